@@ -37,7 +37,7 @@ BENCH_NEEDS: Final = {
     "tron": ("dev", "js=tests/rpc"),
     "backup": ("dev", "apt=util-linux", "apt=restic"),
     "store": ("dev", "apt=util-linux", "mongodb"),
-    "session": ("desktop", "comparisons"),
+    **dict.fromkeys(("session", "link"), ("desktop", "comparisons")),
     "page": ("desktop", "js=tests/bench/others"),
 }
 """The parts that `./lucid setup` installs for a benchmark. All other benchmarks need `desktop`."""

@@ -17,6 +17,7 @@ from tests.bench import (
     evm,
     largebackup,
     largestore,
+    link,
     lookup,
     netagree,
     netblocks,
@@ -64,6 +65,7 @@ OVERLAY: Final[Mapping[str, Callable[[Path, int], object]]] = {
     "engines": engines.main,
     "economy": economy.main,
     "largestore": largestore.main,
+    "link": link.main,
     "lookup": lookup.main,
     "page": page.main,
     "payroll": payroll.main,
@@ -114,15 +116,20 @@ def main() -> int:
         nargs="+",
         default=(),
         metavar="PRODUCT",
-        help="session: measure only these of lucid, xrdp, xpra, tigervnc, freerdp",
+        help="session: measure only these of lucid, xrdp, xpra, tigervnc, freerdp, novnc",
     )
     parser.add_argument(
-        "--rtt", nargs="+", type=int, default=(), metavar="MS", help="session: round-trip times (default: 0 300 700)"
+        "--rtt",
+        nargs="+",
+        type=int,
+        default=(),
+        metavar="MS",
+        help="session, link: round-trip times (default: 0 300 700 for session, 0 300 for link)",
     )
     parser.add_argument(
         "--tor", action="store_true", help="session: connect through onion services on a private Tor network"
     )
-    parser.add_argument("--json", action="store_true", help="session: print only the results, as JSON")
+    parser.add_argument("--json", action="store_true", help="session, link: print only the results, as JSON")
     parser.add_argument(
         "--folder",
         type=Path,
@@ -148,6 +155,7 @@ def main() -> int:
                     "over_tor": options.tor,
                     "as_json": options.json,
                 },
+                "link": {"rtts": options.rtt, "as_json": options.json},
                 "sessions": {"before": options.before},
             }
             bench = partial(OVERLAY[name], **options_of.get(name, {}))

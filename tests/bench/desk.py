@@ -28,6 +28,8 @@ SCREENS, LINE = 8, 18
 ROOT = Path(__file__).parents[2]
 SQUARES, SIDE = 18, 32
 """The number of squares in the band, and their side in pixels."""
+MARKER, MAGENTA = 12, 0xFF00FF
+"""The height and colour of the strip below the band, by which a guest finds the band in a browser's window."""
 
 
 def squares(letter: int, picture: int) -> list[bool]:
@@ -120,6 +122,9 @@ class Workload(Card):
         self._drawn = self._band.create_pixmap(SQUARES * SIDE, SIDE, self._depth)
         self._band.map()
         self._band.set_input_focus(X.RevertToNone, X.CurrentTime)
+        self._window.create_window(
+            0, SIDE, SQUARES * SIDE, MARKER, 0, self._depth, X.CopyFromParent, background_pixel=MAGENTA
+        ).map()
         self._letter = 0
 
     def draw_band(self, picture: int) -> None:

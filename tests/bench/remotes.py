@@ -132,7 +132,7 @@ async def _viewer(command: Sequence[str], log: Path, port: int) -> AsyncIterator
                     guest.close()
 
 
-async def _listening(port: int, name: str, log: Path) -> None:
+async def wait_listening(port: int, name: str, log: Path) -> None:
     """Wait until the port accepts connections."""
     with trio.move_on_after(START_S):
         while True:
@@ -152,7 +152,7 @@ async def _server(
     log = place / "server.log"
     with log.open("ab") as out:
         async with child(command, stdout=out.fileno(), stderr=out.fileno(), ending=signal.SIGTERM) as serving:
-            await _listening(port, command[0], log)
+            await wait_listening(port, command[0], log)
             dial = partial(trio.open_tcp_stream, "127.0.0.1", port)
             yield Host(display, dial, [serving.pid], partial(_viewer, viewer, place / "viewer.log"))
 
@@ -166,7 +166,8 @@ XFREERDP: Final = (
 
 
 @asynccontextmanager
-async def _tigervnc(place: Path) -> AsyncIterator[Host]:
+async def tigervnc(place: Path) -> AsyncIterator[Host]:
+    """Serve a new display with TigerVNC."""
     port = free_port()
     async with virtual_display(*SIZE) as display:
         command = ["X0tigervnc", "-display", display, f"-rfbport={port}", "-localhost", "-SecurityTypes=None"]
@@ -299,6 +300,6 @@ def share_x_cookie(place: Path) -> None:
 PEERS: Final = (
     Remote("xrdp", ("xrdp", "Xorg", FREERDP, "openssl"), _xrdp),
     Remote("xpra", ("xpra",), _xpra),
-    Remote("TigerVNC", ("X0tigervnc", "xtigervncviewer"), _tigervnc),
+    Remote("TigerVNC", ("X0tigervnc", "xtigervncviewer"), tigervnc),
     Remote("FreeRDP's shadow", (SHADOW_SERVER, FREERDP), _shadow),
 )

@@ -28,6 +28,7 @@ from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import NoDisplayError
 from tests.bench.line import Line, line, onions
 from tests.bench.measure import cpu_of, table
+from tests.bench.novnc import NOVNC
 from tests.bench.remotes import NOTHING, PEERS, SIZE, Guest, Host, Remote, share_x_cookie
 from tests.bench.sharing import LUCID
 
@@ -39,7 +40,7 @@ APART_S: Final = (0.2, 0.4)
 """The range of intervals between keystrokes."""
 IDLE_S, SETTLE_S, LAST_S, FIRST_S = 2.5, 1.0, 4.0, 30.0
 Lines = Callable[[Callable[[], Awaitable[Any]]], AbstractAsyncContextManager[Line]]
-REMOTES: Final = (LUCID, *PEERS)
+REMOTES: Final = (LUCID, *PEERS, NOVNC)
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +88,7 @@ def _server(display: str) -> int:
 
 
 @asynccontextmanager
-async def _working(display: str, load: str) -> AsyncIterator[None]:
+async def working(display: str, load: str) -> AsyncIterator[None]:
     """Run a workload on the display during the block."""
     reading, writing = os.pipe()
     command = [sys.executable, "-P", "-m", "tests.bench.desk", "--display", display, "--answer", load]
@@ -103,7 +104,7 @@ async def _own_cost() -> dict[str, float]:
     found = {}
     async with virtual_display(*SIZE) as display:
         for load in LOADS:
-            async with _working(display, load):
+            async with working(display, load):
                 before = cpu_of(_server(display))
                 await trio.sleep(IDLE_S)
                 found[load] = (cpu_of(_server(display)) - before) / IDLE_S * 100
@@ -119,7 +120,7 @@ async def _until(guest: Guest, letter: int, seconds: float = FIRST_S) -> bool:
     return False
 
 
-async def _type(guest: Guest, chance: random.Random) -> list[float]:
+async def type_keys(guest: Guest, chance: random.Random) -> list[float]:
     """Type all KEYS, and return the ms until each one, or a later one, appeared. Keys that never appear are omitted."""
     pressed, began = list[float](), len(guest.seen) - 1
     for letter in KEYS:
@@ -141,7 +142,7 @@ async def _visit(remote: Remote, host: Host, kind: str, over: Lines, own: dict[s
     async with over(host.dial) as way, AsyncExitStack() as until:
         guest: Guest | None = None
         for load in LOADS:
-            async with _working(host.display, load):
+            async with working(host.display, load):
                 guest = guest or await until.enter_async_context(host.visit(way.port))
                 if not await _until(guest, 0):
                     raise NoDisplayError(f"{remote.name} shows nothing")
@@ -150,11 +151,11 @@ async def _visit(remote: Remote, host: Host, kind: str, over: Lines, own: dict[s
                 frames, down, cpu, at = len(guest.seen), way.down, _cpu(pids), time.monotonic()
                 if load == "rest":
                     await trio.sleep(IDLE_S)
-                took = [] if load == "rest" else await _type(guest, chance)
+                took = [] if load == "rest" else await type_keys(guest, chance)
                 lasted = time.monotonic() - at
                 kb, cost = (way.down - down) / 1000 / lasted, (_cpu(pids) - cpu) / lasted * 100 - own[load]
                 pictures = sum(one.picture != before.picture for before, one in pairwise(guest.seen[frames - 1 :]))
-                took = took or await _type(guest, chance)
+                took = took or await type_keys(guest, chance)
             await _until(guest, NOTHING[0])
             key, worst = (round(statistics.median(took)), round(max(took))) if took else (0, 0)
             yield Row(

@@ -1,0 +1,209 @@
+"""Benchmark of sharing by link, beside noVNC in the same browser, over a private Tor network.
+
+    Firefox ── simulated link ── tor ── private Tor network ── tor ── `share --link`, or websockify and TigerVNC
+
+Each `share` starts in a new data directory, so its time includes creating the keys and starting tor. The desktop
+scrolls throughout.
+"""
+
+import json
+import os
+import random
+import secrets
+import signal
+import statistics
+import sys
+import tempfile
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import asdict, dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+import trio
+
+from node.testbed.cli_runner import command
+from node.tor.interface import ManagedTor, OnionService, Tor, TorLimits
+from node.tor.network import tor_network
+from node.tor.onion import Onion
+from node.tor.socks import DialFailedError, dial_onion
+from node.tor.supervisor import open_tor
+from pipeline.child import child
+from pipeline.sources.desktop import virtual_display
+from tests.bench.browser_guest import TorBrowser, tor_browser
+from tests.bench.line import LOOPBACK_MBIT, Line
+from tests.bench.measure import table
+from tests.bench.novnc import NOVNC, PAGE
+from tests.bench.remotes import SIZE, share_x_cookie
+from tests.bench.session import KEYS, MBIT, SETTLE_S, type_keys, working
+from tests.system.waiting import awaited, within
+
+RTTS: Final = (0, 300)
+PINGS: Final = 7
+Handler = Callable[[trio.SocketStream], Awaitable[None]]
+
+
+@dataclass(frozen=True, slots=True)
+class Row:
+    """The results of one product at one added round-trip time."""
+
+    product: str
+    added_ms: int
+    round_trip_ms: int
+    """The median echo time through the simulated link and an onion service."""
+    reachable_s: float | None
+    """From the start of `share` until it reports that the link is reachable."""
+    first_picture_s: float
+    """From opening the address until the desktop is on the guest's screen, including the consent."""
+    key_ms: int
+    key_worst_ms: int
+    keys_seen: int
+
+
+@asynccontextmanager
+async def _listening(path: Path, serve: Handler) -> AsyncIterator[None]:
+    """Serve a Unix socket during the block."""
+    with trio.socket.socket(trio.socket.AF_UNIX) as listener:
+        await listener.bind(str(path))
+        listener.listen(64)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(trio.serve_listeners, serve, [trio.SocketListener(listener)])
+            yield
+            nursery.cancel_scope.cancel()
+
+
+@asynccontextmanager
+async def _onion(tor: Tor, path: Path, serve: Handler) -> AsyncIterator[Onion]:
+    """Serve a new onion service during the block, which starts once the service responds."""
+    async with _listening(path, serve):
+        onion = await tor.serve(OnionService(secrets.token_bytes(32), {80: path}))
+
+        async def responds() -> bool:
+            with suppress(DialFailedError):
+                await (await tor.dial(onion, 80, "probe")).aclose()
+                return True
+            return False
+
+        await awaited("onion service", responds)
+        yield onion
+
+
+async def _echo(stream: trio.SocketStream) -> None:
+    with suppress(trio.BrokenResourceError):
+        async for data in stream:
+            await stream.send_all(data)
+
+
+async def _round_trip_ms(socks: Path, echo: Onion) -> int:
+    times = []
+    async with await dial_onion(socks, echo, 80, "echo") as stream:
+        for _ in range(PINGS):
+            started = time.monotonic()
+            await stream.send_all(b".")
+            await stream.receive_some(1)
+            times.append(1000 * (time.monotonic() - started))
+    return round(statistics.median(times))
+
+
+@asynccontextmanager
+async def _share(place: Path, torrc: str, display: str) -> AsyncIterator[tuple[str, float]]:
+    """Run `share --link` in a new data directory. Yield the link and the seconds until it was reachable."""
+    home = place / "home"
+    home.mkdir(mode=0o700)
+    (home / "torrc").write_text(torrc)
+    (place / "passphrase").write_text(secrets.token_hex())
+    words = ["share", "--link", "--display", display, "--allow", "keyboard", "--allow", "mouse"]
+    words += ["--passphrase-file", str(place / "passphrase")]
+    reading, writing = os.pipe()
+    started = time.monotonic()
+    sharing = child(command(home, words), stdout=writing, stderr=2, ending=signal.SIGTERM)
+    async with trio.lowlevel.FdStream(reading) as out, sharing:
+        os.close(writing)
+        output = b""
+        facts = dict[str, Any]()
+        with within(lambda: f"the link is not reachable: {output.decode()}"):
+            while not facts.get("reachable"):
+                if not (more := await out.receive_some()):
+                    raise RuntimeError(f"`lucid-node share` exited: {output.decode()}")
+                output += more
+                for line in output.split(b"\n")[:-1]:
+                    facts |= json.loads(line)
+        yield facts["link"], round(time.monotonic() - started, 2)
+
+
+async def _visit(browser: TorBrowser, url: str, *, asks_consent: bool) -> tuple[float, int, int, int]:
+    """Return the seconds to the first picture, the median and worst key latency, and the number of keys seen."""
+    opened = time.monotonic()
+    async with browser.visit(url, asks_consent=asks_consent) as guest:
+        await awaited("picture", lambda: guest.seen)
+        guest.click()
+        await trio.sleep(SETTLE_S)
+        took = await type_keys(guest, random.Random(0)) or [0]
+    first = round(guest.seen[0].at - opened, 2)
+    return first, round(statistics.median(took)), round(max(took)), sum(map(bool, took))
+
+
+async def _compare(place: Path, added_ms: int, torrc: str, client: Path, host: Tor) -> list[Row]:
+    """Measure both products in one browser, whose link to its tor adds `added_ms` to the round trip."""
+    place.mkdir()
+    socks = place / "socks"
+    slow = Line(partial(trio.open_unix_socket, client), added_ms, MBIT)
+    async with _listening(socks, slow.serve), tor_browser(place / "browser", socks) as browser:
+        async with _onion(host, place / "echo", _echo) as echo:
+            round_trip = await _round_trip_ms(socks, echo)
+        async with NOVNC.host(place) as vnc, working(vnc.display, "scrolling"):
+            async with _onion(host, place / "vnc", Line(vnc.dial, 0, LOOPBACK_MBIT).serve) as onion:
+                theirs = await _visit(browser, f"http://{onion}.onion/{PAGE}", asks_consent=False)
+                await browser.page.show("about:blank")
+        async with (
+            virtual_display(*SIZE) as display,
+            working(display, "scrolling"),
+            _share(place, torrc, display) as (link, reachable),
+        ):
+            ours = await _visit(browser, link, asks_consent=True)
+            decoder = await browser.page.run("return lucid.decoder")
+    return [
+        Row(f"Lucid ({decoder})", added_ms, round_trip, reachable, *ours),
+        Row(NOVNC.name, added_ms, round_trip, None, *theirs),
+    ]
+
+
+async def _measure(place: Path, rtts: Sequence[int]) -> list[Row]:
+    rows = list[Row]()
+    async with tor_network(place / "net") as net, open_tor(ManagedTor(place / "host", net.torrc), TorLimits()) as host:
+        client = await net.client(0)
+        status = host.status()
+        while status.progress != 100:
+            status = await host.changed(status)
+        for number, added_ms in enumerate(rtts):
+            print(f"  Tor +{added_ms} ms", file=sys.stderr, flush=True)
+            rows += await _compare(place / str(number), added_ms, net.torrc, client.socks, host)
+    return rows
+
+
+def _cells(row: Row) -> list[str]:
+    return [
+        row.product,
+        f"Tor +{row.added_ms} ms",
+        str(row.round_trip_ms),
+        "–" if row.reachable_s is None else f"{row.reachable_s:g}",
+        f"{row.first_picture_s:g}",
+        f"{row.key_ms}/{row.key_worst_ms}" + " (lost some)" * (row.keys_seen < len(KEYS)),
+        f"{row.key_ms / max(1, row.round_trip_ms):.2f}",
+    ]
+
+
+def main(_folder: Path, _rounds: int, *, rtts: Sequence[int] = (), as_json: bool = False) -> None:
+    """Measure and print both products at each added round-trip time."""
+    if missing := NOVNC.missing_programs:
+        sys.exit(f"{' and '.join(missing)} not installed: run ./lucid bench link")
+    with tempfile.TemporaryDirectory(prefix="lb-", ignore_cleanup_errors=True) as place:
+        share_x_cookie(Path(place))
+        rows = trio.run(_measure, Path(place), rtts or RTTS)
+    if as_json:
+        print(json.dumps([asdict(row) for row in rows]))
+        return
+    header = ["", "link", "round trip ms", "reachable s", "first picture s", "key: scrolling", "× round trip"]
+    table([header, *map(_cells, rows)])
