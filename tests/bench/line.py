@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import trio
 
+from node.net.nursery import bare_nursery
 from node.tor.interface import ManagedTor, OnionService, Tor, TorLimits
 from node.tor.network import tor_network
 from node.tor.supervisor import open_tor
@@ -36,7 +37,7 @@ class Line:
         """Forward one connection until either end closes it."""
         self.opened = self.opened or time.monotonic()
         with suppress(OSError, trio.BrokenResourceError, trio.ClosedResourceError):
-            async with near, await self._dial() as far, trio.open_nursery() as nursery:
+            async with near, await self._dial() as far, bare_nursery() as nursery:
                 for stream in (one for one in (near, far) if isinstance(one, trio.SocketStream)):
                     for buffer in (trio.socket.SO_RCVBUF, trio.socket.SO_SNDBUF):
                         stream.setsockopt(trio.socket.SOL_SOCKET, buffer, KERNEL)
@@ -59,7 +60,7 @@ class Line:
                 await sink.send_all(data)
 
         free = 0.0
-        async with trio.open_nursery() as nursery, send:
+        async with bare_nursery() as nursery, send:
             nursery.start_soon(deliver)
             while data := bytes(await source.receive_some(PART)):
                 self.down += len(data) * counts
