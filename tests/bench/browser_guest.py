@@ -91,9 +91,10 @@ class PageGuest(ScreenGuest):
         await super().press(letter)
 
     def click(self) -> None:
-        """Click the middle of the band."""
+        """Click above the band, where the pointer does not cover it."""
         assert self._band is not None
-        xtest.fake_input(self._hands, X.MotionNotify, x=self._band.left + self._band.width // 2, y=self._band.y)
+        left, y, width = self._band
+        xtest.fake_input(self._hands, X.MotionNotify, x=left + width // 2, y=y - 4 * SIDE)
         for kind in (X.ButtonPress, X.ButtonRelease):
             xtest.fake_input(self._hands, kind, 1)
         self._hands.sync()

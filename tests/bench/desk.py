@@ -5,7 +5,7 @@
 - scrolling: the page moves ten times per second.
 - video: a third of the screen changes smoothly, 25 times per second.
 
-With --answer, a band of black and white squares along the top encodes the last letter typed and the frame number.
+With --answer, a band of black and white squares near the bottom encodes the last letter typed and the frame number.
 """
 
 import argparse
@@ -28,6 +28,8 @@ SCREENS, LINE = 8, 18
 ROOT = Path(__file__).parents[2]
 SQUARES, SIDE = 18, 32
 """The number of squares in the band, and their side in pixels."""
+TOP = 640
+"""The band's distance from the top of the screen, where Lucid's indicator would cover it."""
 MARKER, MAGENTA = 12, 0xFF00FF
 """The height and colour of the strip below the band, by which a guest finds the band in a browser's window."""
 
@@ -117,13 +119,13 @@ class Workload(Card):
     def answer(self) -> None:
         """Create the band and give it the keyboard focus."""
         self._band = self._window.create_window(
-            0, 0, SQUARES * SIDE, SIDE, 0, self._depth, X.CopyFromParent, event_mask=X.KeyPressMask
+            0, TOP, SQUARES * SIDE, SIDE, 0, self._depth, X.CopyFromParent, event_mask=X.KeyPressMask
         )
         self._drawn = self._band.create_pixmap(SQUARES * SIDE, SIDE, self._depth)
         self._band.map()
         self._band.set_input_focus(X.RevertToNone, X.CurrentTime)
         self._window.create_window(
-            0, SIDE, SQUARES * SIDE, MARKER, 0, self._depth, X.CopyFromParent, background_pixel=MAGENTA
+            0, TOP + SIDE, SQUARES * SIDE, MARKER, 0, self._depth, X.CopyFromParent, background_pixel=MAGENTA
         ).map()
         self._letter = 0
 

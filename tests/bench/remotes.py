@@ -25,7 +25,7 @@ from Xlib.ext import xtest
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import COOKIE, FAMILY_LOCAL, AuthEntry, NoDisplayError, open_display, screen_size
-from tests.bench.desk import SIDE, SQUARES, decode_band
+from tests.bench.desk import SIDE, SQUARES, TOP, decode_band
 from tests.reservations import free_port
 from tests.system.windows import FREERDP
 
@@ -38,7 +38,7 @@ NOTHING: Final = (-1, -1)
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """A reading of the band at the top of the desktop, with the time at which the guest first saw it."""
+    """A reading of the band on the desktop, with the time at which the guest first saw it."""
 
     at: float
     letter: int
@@ -100,7 +100,7 @@ class ScreenGuest:
     def _look(self) -> None:
         root = self._eyes.screen().root
         while not self._over.wait(LOOK_S):
-            row = root.get_image(0, SIDE // 2, SQUARES * SIDE, 1, X.ZPixmap, 0xFFFFFFFF).data
+            row = root.get_image(0, TOP + SIDE // 2, SQUARES * SIDE, 1, X.ZPixmap, 0xFFFFFFFF).data
             add_reading(self.seen, [row[4 * (n * SIDE + SIDE // 2) + 1] > 127 for n in range(SQUARES)])
 
     async def press(self, letter: str) -> None:

@@ -1,6 +1,6 @@
 """Benchmark of a remote desktop over a slow link, compared with other products: key latency, frame rate and load.
 
-The guest uses each product's own viewer. A band at the top of the desktop encodes the last letter typed and the frame
+The guest uses each product's own viewer. A band on the desktop encodes the last letter typed and the frame
 number, and the guest's view of it is sampled every 4 ms. All products use the same link: either 4 Mbit/s or an onion
 service.
 """

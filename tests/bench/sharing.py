@@ -29,7 +29,7 @@ from pipeline.child import child
 from pipeline.proofs.manifest import consent
 from pipeline.sources.desktop import virtual_display
 from pipeline.video.fmp4 import PIECE_BYTES_MAX
-from tests.bench.desk import SIDE, SQUARES
+from tests.bench.desk import SIDE, SQUARES, TOP
 from tests.bench.remotes import SIZE, Guest, Host, Remote, Seen, add_reading
 from tests.system.homes import connected
 
@@ -84,7 +84,7 @@ class DecodingGuest:
         packet.time_base = Fraction(1, 1000)
         for frame in self._decoder.decode(packet):
             plane = frame.reformat(format="bgr0").planes[0]
-            row = memoryview(plane)[SIDE // 2 * plane.line_size :]
+            row = memoryview(plane)[(TOP + SIDE // 2) * plane.line_size :]
             add_reading(self.seen, [row[4 * (n * SIDE + SIDE // 2) + 1] > 127 for n in range(SQUARES)])
 
 
