@@ -147,7 +147,7 @@ async def check_image_clipboard(page: Browser, display: str, folder: Path) -> No
         "{type: 'image/png'});"
         "const event = new Event('paste'); event.clipboardData = {getData: () => '', files: [file]};"
         "document.getElementById('text').dispatchEvent(event);"
-        "window.ClipboardItem = function (content) { window.kept = content['image/png'].size }"
+        "window.ClipboardItem = function (content) { window.written = content['image/png'].size }"
     )
     picture = b"\x89PNG\r\n\x1a\n" + b"a" * 300_000
     with trio.fail_after(PATIENCE_S):
@@ -155,7 +155,7 @@ async def check_image_clipboard(page: Browser, display: str, folder: Path) -> No
             await trio.sleep(0.05)
     (folder / "picture").write_bytes(picture)
     async with child([*clipboard, "-quiet", "-i", str(folder / "picture")]):
-        kept = "if (!$('take').hidden) $('take').click(); return window.kept"
+        kept = "if (!$('take').hidden) $('take').click(); return window.written"
         assert await wait_for_script(page, kept) == len(picture)
 
 

@@ -41,7 +41,7 @@ function onStatus({ id, at, size, name, error }: TransferStatus): void {
   if (isUpload(id)) return
   if (error) setStatus(`${id}: ${error}`)
   if (!running.has(id) && !listed.some((file) => file.name === id)) return // such as an image for the clipboard
-  const row = running.get(id) ?? new TransferRow("fetched", id)
+  const row = running.get(id) ?? new TransferRow("downloads", id)
   if (error || name) {
     running.delete(id)
     row.finish(error ?? "downloaded", Boolean(error))

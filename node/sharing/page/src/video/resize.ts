@@ -3,6 +3,7 @@ import { byId, element, setVisible } from "../dom.ts"
 import { sendJson } from "../visit/connection.ts"
 import { Kind } from "../visit/protocol.ts"
 import { offers, on, visit } from "../visit/state.ts"
+import { pixelRatio } from "./view.ts"
 
 const SETTLE_MS = 400
 
@@ -13,7 +14,7 @@ const isOffered = (): boolean => offers("resize") && !visit.isObserver
 function requestSize(): void {
   if (!toggle.checked || !isOffered() || !visit.isAdmitted || visit.isOver) return
   const { width, height } = byId("workspace").getBoundingClientRect()
-  sendJson(Kind.resize, { width: Math.floor(width * devicePixelRatio), height: Math.floor(height * devicePixelRatio) })
+  sendJson(Kind.resize, { width: Math.floor(width * pixelRatio()), height: Math.floor(height * pixelRatio()) })
 }
 
 export function setUpResize(): void {

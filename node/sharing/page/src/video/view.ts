@@ -17,15 +17,21 @@ export let zoom = 1
 let shift: Point = [0, 0]
 let isActualSize = false
 
+/**
+ * Return how many of the desktop's pixels make one CSS pixel at the actual size. A dense screen counts as an ordinary
+ * one: the desktop's text would be tiny on it, and Tor Browser reports a ratio of 2 for every screen.
+ */
+export const pixelRatio = (): number => (devicePixelRatio < 2 ? devicePixelRatio : 1)
+
 /** Return the monitor that is shown alone, if any. */
 export const selectedMonitor = (): Monitor | undefined => monitors[monitorList.selectedIndex - 1]
 
 /** Size the canvas for the current mode. */
 export function fit(): void {
   const room = stage.getBoundingClientRect()
-  const fitting = Math.min(room.width / canvas.width, room.height / canvas.height) * devicePixelRatio
+  const fitting = Math.min(room.width / canvas.width, room.height / canvas.height) * pixelRatio()
   const scale = isActualSize || (fitting >= 1 && fitting < SHARP_SCALE) ? 1 : fitting
-  canvas.style.width = `${(canvas.width * scale) / devicePixelRatio}px`
+  canvas.style.width = `${(canvas.width * scale) / pixelRatio()}px`
 }
 
 /** Return the desktop's pixel under a position in the window. */
