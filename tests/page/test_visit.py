@@ -178,7 +178,7 @@ def test_corrupted_files_get_the_same_faults_on_the_page() -> None:
 
 
 def test_lists_are_bounded_and_the_rest_is_counted() -> None:
-    lines = [chat(number, "x" * 60_000) for number in range(CHAT_LISTED_BYTES // 60_000 + 5)]
+    lines = [chat(number, "x" * 15_000) for number in range(CHAT_LISTED_BYTES // 15_000 + 5)]
     (found,) = verify_with_both(joined([block(0, b"", lines)]))
     unlisted = len(lines) - len(found["chat"])
     assert found["chat_lines"] == len(lines) > len(found["chat"]) > 100
