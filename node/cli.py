@@ -37,6 +37,7 @@ COMMANDS: Final = {
         ("pause", "pause a recording", "record"),
         ("resume", "resume a paused recording", "record"),
         ("recover", "close sessions that were interrupted by a crash", "recover"),
+        ("timestamps", "turn independent timestamps on or off, and request missing ones", "timestamps"),
         ("grants", "list or revoke the grants that let guests reconnect", "grants"),
         ("policy", "check a policy file that limits what guests can do", "policy"),
     ),

@@ -69,6 +69,8 @@ class Home:
     """The progress of the scan for chunks to move to external storage (node/sessions/offload)."""
     replicas = _HomePath("replicas")
     """Directory of the chunks stored for other nodes."""
+    timestamps = _HomePath("timestamps")
+    """Directory of the sessions' RFC 3161 timestamps (node/sessions/timestamps/files)."""
     agreements = _HomePath("agreements")
     """Directory of the reconnect grants that this node has given and received (node/sharing/reconnect_grants)."""
     policies = _HomePath("policies")

@@ -116,6 +116,7 @@ def _one_of(*words: str) -> TextFormat:
 _PORT: Final = "(?:[1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])"
 _BRIDGE: Final = rf"(?:\w+ )?(?:\d+(?:\.\d+){{3}}|\[[0-9A-Fa-f:.]+\]):{_PORT}(?: [0-9A-Fa-f]{{40}})?(?: [\w-]+=[!-~]+)*"
 _URL: Final = r"https?://[^\s,]+"
+_HTTP_URL: Final = rf"https?://[A-Za-z0-9.-]+(?::{_PORT})?(?:/[!-~]*)?"
 _ORIGIN: Final = r"[a-z][a-z-]*://[^\s/,]+"
 _LENGTH: Final = r"|[1-9]\d{0,4} ?(?:d|days?|w|weeks?|y|years?)"
 _LENGTHS: Final = 'a duration such as "90 days", "26 weeks" or "7 years"'
@@ -160,6 +161,27 @@ class Config:
         "off",
         'The sound to record: "desktop" is the audio output, and "mic" is the microphone.',
         _one_of("off", "desktop", "mic"),
+    )
+    timestamps: str = _setting(
+        "record.timestamps",
+        "ask",
+        "Whether recordings made outside a network get RFC 3161 timestamps. The requests leave Tor by an exit. "
+        'With "ask", nothing is sent until you have agreed at a terminal.',
+        _one_of("ask", "on", "off"),
+    )
+    timestamp_authorities: str = _setting(
+        "record.timestamp_authorities",
+        "http://timestamp.digicert.com http://timestamp.sectigo.com",
+        "The timestamp authorities. Each is asked for every timestamp, through tor unless it is on this machine.",
+        TextFormat(rf"{_HTTP_URL}(?: {_HTTP_URL})*", "URLs such as http://HOST/PATH, separated by spaces"),
+        separator=" ",
+    )
+    timestamp_roots: str = _setting(
+        "record.timestamp_roots",
+        "",
+        "A PEM file with the root certificates of authorities that you chose. A response is stored only if it leads "
+        "to one of these or to a root that Lucid pins.",
+        _FILE,
     )
 
     quota_gb: int = _setting(
@@ -505,7 +527,8 @@ def set_values(chosen: Mapping[str, int | str], text: str) -> str:
         rest = text[begins.end() :]
         ends = re.search(r"(?m)^\s*\[", rest)
         inside, after = (rest, "") if ends is None else (rest[: ends.start()], rest[ends.start() :])
-        inside, count = re.subn(rf"(?m)^(?:# )?{name}\s*=\s*[^\s#]+", line.replace("\\", r"\\"), inside, count=1)
+        assignment = rf'(?m)^(?:# )?{name}\s*=\s*(?:"[^"\n]*"(?!\S)|[^\s#]+)'  # a quoted value may contain spaces
+        inside, count = re.subn(assignment, line.replace("\\", r"\\"), inside, count=1)
         text = before + (inside if count else f"\n{line}{inside}") + after
     return text
 

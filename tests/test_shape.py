@@ -55,7 +55,9 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/tor/onion.py",
         "node/web/accounts.py",
     ),
+    "rfc3161_client": ("pipeline/proofs/rfc3161.py",),
     "cryptography": (
+        "pipeline/proofs/rfc3161.py",
         "pipeline/sealing/seal.py",
         "pipeline/sealing/replica.py",
         "node/wallet/",
@@ -138,6 +140,7 @@ SUPERVISING: Final = (
     "pipeline/sources/audit.py",
     "node/net/serving.py",
     "node/supervisor.py",
+    "node/sessions/timestamps/stamper.py",  # no failure of a timestamp may end a recording
     "netsim/engine/world.py",
 )
 """The modules that may catch every exception, because they turn failures into error messages."""

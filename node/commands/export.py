@@ -44,9 +44,9 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
         )
     check_records(local, kept, anchors, deletion)
     handover = _handover(args, home, kept.opening) if is_playable else None
-    added = {
-        name: data for name, data in zip(OPTIONAL_FILES, (anchors, deletion, handover), strict=True) if data is not None
-    }
+    stamps = local.timestamps.load(kept)
+    optional = (anchors, deletion, handover, stamps.encoded)
+    added = {name: data for name, data in zip(OPTIONAL_FILES, optional, strict=True) if data is not None}
     chunks = kept.chunks if with_chunks else ()
     progress = console.progress("exported", total=sum(chunk.size for chunk in chunks) or None)
     page = f"{args.out}.html" if args.page else None
@@ -65,6 +65,8 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
     for incident in manifest.incidents:
         if incident.damaging:
             console.warn(f"the manifest records damage, which `verify` will report: {incident.what}")
+    for warning in stamps.warnings():
+        console.warn(warning)
     if not args.in_page:
         advice = "export it with --in-page to get a web page" if _is_page_name(args.out) else ""
         warn_if_misnamed(console, args.out, "a tar archive", advice)
@@ -73,6 +75,8 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
         what = "with the record of its deletion"
     console.say(f"Exported session {manifest.session.hex()} {what}: {args.out}, {size(length)}.")
     console.say("The bundle includes its anchors." if anchors is not None else f"It has no anchors: {missing}.")
+    if stamps.encoded is not None:
+        console.say("The bundle includes its timestamps.")
     if any(kept.opening.policy):
         console.say("The bundle includes the guest policy; `verify` shows what it allowed.")
     if args.in_page:
@@ -92,6 +96,7 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
             "bytes": length,
             "with_chunks": with_chunks,
             "anchored": anchors is not None,
+            "timestamped": stamps.encoded is not None,
             "root": manifest.root,
             "playable": is_playable,
             "recipients": args.to or [],

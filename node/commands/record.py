@@ -15,6 +15,7 @@ from node.command_tor import CommandTor, open_command_tor
 from node.commands.options import CommandParser, SingleValue
 from node.commands.recover import apply_retention, print_closed, print_recovered, run_guarded
 from node.commands.recover import now as wall_clock
+from node.commands.timestamps import finish_stamping, open_stamper, print_hint
 from node.config import Home, display
 from node.console import Console, clock, format_count, size
 from node.exits import DONE, UnavailableError, UsageError
@@ -25,6 +26,7 @@ from node.sessions.pause_control import PAUSE, RESUME, request_state
 from node.sessions.record_to_home import Beside, record
 from node.sessions.recorder import DesktopOptions, Recorder, RecordingInput, RecordingStats
 from node.sessions.recorder_api import HomeLedger
+from node.sessions.timestamps.stamper import Stamper, StampingLedger
 from node.settings import Config
 from node.shutdown import is_ignored, terminal_signals, wait_disconnected
 from node.store import StoreBusyError
@@ -34,6 +36,7 @@ from node.wallet.vault import Secrets
 from pipeline.proofs.link_guests import event_incidents
 from pipeline.proofs.manifest import Manifest, Opening
 from pipeline.sealing.chunk import Bounds
+from pipeline.stores import Ledger
 
 
 def run_record(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -77,11 +80,17 @@ async def record_with(
             await close_interrupted(opened.library, wall_clock, partial(print_closed, console))
             print_recovered(console, opened, *await reclaim(opened.library))
             await apply_retention(console, opened)
-    return await _record_into(args, home, console, secrets, beside)
+    async with open_stamper(home, config, tor) as stamper:
+        return await _record_into(args, home, console, secrets, beside, stamper)
 
 
 async def _record_into(
-    args: argparse.Namespace, home: Home, console: Console, secrets: Secrets, beside: Beside | None
+    args: argparse.Namespace,
+    home: Home,
+    console: Console,
+    secrets: Secrets,
+    beside: Beside | None,
+    stamper: Stamper | None,
 ) -> int:
     recorder = Recorder()
     manifest = None
@@ -97,6 +106,10 @@ async def _record_into(
                 "fg or `lucid-node resume` resumes it."
             )
 
+    def ledger_of(session: SessionId) -> Ledger:
+        ledger = HomeLedger(home, session, tell=console.warn)
+        return ledger if stamper is None else StampingLedger(ledger, session, stamper)
+
     with console.deferring_failures(recorder.stop.set if is_attended else lambda: None):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_signals, recorder, nursery.cancel_scope, console)
@@ -111,7 +124,7 @@ async def _record_into(
                 subject,
                 LocalSessions.of(home),
                 secrets,
-                lambda session: HomeLedger(home, session, tell=console.warn),
+                ledger_of,
                 bounds=Bounds(*args.chunk_bytes) if args.chunk_bytes else Bounds(),
                 begun=begun,
                 beside=beside or partial(_show, subject, console),
@@ -120,7 +133,12 @@ async def _record_into(
             nursery.cancel_scope.cancel()
         if manifest is None:
             raise UnavailableError("stopped immediately: `lucid-node recover` closes this session from its journals")
-        return _report(manifest, recorder, secrets, console)
+        code = _report(manifest, recorder, secrets, console)
+        if stamper is None:
+            print_hint(home, console)
+        else:
+            await finish_stamping(stamper, console)
+        return code
 
 
 async def _subject(recorder: Recorder, args: argparse.Namespace, config: Config) -> RecordingInput:

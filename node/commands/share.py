@@ -24,6 +24,7 @@ from node.commands.qr import render_qr
 from node.commands.record import add_sound_option, record_with, status_line
 from node.commands.recover import run_guarded
 from node.commands.share_link import LinkSharing
+from node.commands.timestamps import ask_once
 from node.config import Home, display, downloads
 from node.console import Console, clock
 from node.control.client import answers, ask, short_socket_path, start_hint
@@ -70,6 +71,7 @@ FPS: Final = 25
 def share(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Record and share a desktop until the session ends."""
     args.policy = policy_from_options(args, console)
+    may_ask = args.link  # scripts for earlier releases, which had no --link, expect no question
     args.link = args.link or not home.network.exists()
     is_virtual = args.fresh is not None or args.rdp
     config = home.config()
@@ -89,6 +91,8 @@ def share(args: argparse.Namespace, home: Home, console: Console) -> int:
             raise UsageError("there is no display to share: name one with --display :N, or start one with --fresh")
     secrets, is_new = open_or_create(home, args.passphrase_file, console)
     try:
+        if may_ask:
+            ask_once(home, console)
         return run_guarded(partial(_share, args, home, console, secrets))
     finally:
         if is_new:

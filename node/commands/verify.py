@@ -24,6 +24,7 @@ from node.sessions.verification import VerificationResult, verify_session_or_bun
 from node.sharing.policy import describe_policy
 from node.sharing.view_receipts import count_guest_views
 from pipeline.proofs.link_guests import LINK_CAVEAT, event_incidents
+from pipeline.proofs.timestamps import TimestampVerdict
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -59,9 +60,12 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
             checkpoint=args.checkpoint,
             signer=args.signer,
             require=args.require,
+            timestamp_roots=args.timestamp_root or (),
             progress=show,
         )
         problem = None if file is None or found.verdict.valid else file.problem()
+    for warning in found.warnings:
+        console.warn(warning)
     if file is not None and file.is_blank_page:
         console.say(f"Nothing to verify: {args.what} {problem}.")
     elif problem is not None:
@@ -141,6 +145,8 @@ def _unmet(found: VerificationResult) -> str:
         case "chunks":
             where = "This bundle does not contain them" if found.verdict.deletion is None else "They were deleted"
             return f"Required: the sealed chunks. {where}."
+        case "timestamped":
+            return "Required: a timestamp of the manifest from a trusted authority. There is none."
         case level:
             why = found.anchored.why or "its anchors are invalid"
             return f"Required: anchored as {level}. It is not: {why}."
@@ -189,6 +195,7 @@ def _print_verdict(found: VerificationResult, console: Console, *, names_signer:
         who = f"by the owner of {' or '.join(names)}" if names else "with the passphrase that was chosen for it"
         console.say(f"  can be played {who}")
     _print_anchors(found.anchored, console)
+    _print_timestamps(found.timestamps, console)
     subject = "the session's anchors"
     for shown in found.proven:
         console.say(f"  proven: {plain_statement(shown, subject)}")
@@ -207,6 +214,22 @@ def _print_anchors(found: AnchorLevel, console: Console) -> None:
     console.say(f"  closed   in {_where(at.closed)}" if at.closed else f"  closed   not anchored: {found.why}")
     console.say(f"  longest time between anchors: {at.stretch_s} s")
     console.say(f"  trust    {describe_trust(at.trust, at.trust_hour)}")
+
+
+def _print_timestamps(found: TimestampVerdict, console: Console) -> None:
+    """Print each authority's timestamps of the opening, its last head and the manifest."""
+    last = {(stamp.subject.kind, stamp.authority, stamp.root_sha256): stamp for stamp in found.trusted}
+    for stamp in sorted(last.values(), key=lambda stamp: stamp.subject):
+        root = "a root that Lucid pins" if stamp.root == "pinned" else "a root that you supplied"
+        console.say(
+            f"  stamped  {stamp.subject.name} existed no later than {format_time(1000 * stamp.latest_s)}, "
+            f"by {stamp.authority}, under {root}"
+        )
+    if unknown := len(found.checked) - len(found.trusted):
+        console.say(
+            f"  stamped  {format_count(unknown, 'timestamp')} NOT TRUSTED: if you trust the authority, "
+            "name its root certificate with --timestamp-root FILE"
+        )
 
 
 def _where(at: "AnchoredAt") -> str:
@@ -246,8 +269,15 @@ def define_verify(parser: CommandParser) -> None:
     )
     parser.add_argument(
         "--require",
-        choices=("signer", "chunks", "witnessed", "final"),
-        help="also require a trusted signer, the chunks, an anchored start, or an anchored start and end",
+        choices=("signer", "chunks", "timestamped", "witnessed", "final"),
+        help="also require a trusted signer, the chunks, a trusted timestamp of the end, an anchored start, "
+        "or an anchored start and end",
+    )
+    parser.add_argument(
+        "--timestamp-root",
+        metavar="FILE",
+        action="append",
+        help="also trust timestamps under the root certificates in this PEM file; can be repeated",
     )
     parser.add_argument(
         "--from-network", action="store_true", help="fetch missing chunks from storage nodes through the running node"

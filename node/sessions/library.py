@@ -13,6 +13,7 @@ from node.sessions.journal_lock import LOCK_FILE, is_recording
 from node.sessions.orphans import OrphanFile, find_orphans, import_metadata_archives, save_orphan_totals, sealed_of
 from node.sessions.records import SessionRecords, StoreLedger, load_open
 from node.sessions.spool import has_spool, import_spool
+from node.sessions.timestamps.files import TimestampFiles
 from node.store import Store
 from node.store.files import ChunkFiles
 from node.wallet.vault import Secrets
@@ -33,6 +34,7 @@ class SessionLibrary:
     store: Store
     chunks: ChunkFiles
     journals: Journals
+    timestamps: TimestampFiles
 
     def places(self, session: SessionId) -> SessionStorage:
         """Return the storage locations of a session, creating its journal directory."""

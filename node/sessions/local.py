@@ -8,6 +8,7 @@ from pathlib import Path
 from node.config import Home
 from node.layout import Journals, RecordPaths
 from node.sessions.tiers import chunks_of
+from node.sessions.timestamps.files import TimestampFiles
 from node.store.tiers import TieredChunks
 
 
@@ -17,6 +18,7 @@ class LocalSessions:
 
     records: RecordPaths
     journals: Journals
+    timestamps: TimestampFiles
     chain: Path
     """The directory of the chain on which the sessions are anchored."""
     network_file: Path
@@ -32,6 +34,7 @@ class LocalSessions:
         return cls(
             records=home.records,
             journals=home.journals,
+            timestamps=TimestampFiles(home.timestamps),
             chain=home.chain,
             network_file=home.network,
             open_chunks=partial(chunks_of, home),

@@ -12,6 +12,7 @@ from node.sessions.library import SessionLibrary, import_spools
 from node.sessions.records import held_files, summarise
 from node.sessions.store_location import engine
 from node.sessions.tiers import chunks_of
+from node.sessions.timestamps.files import TimestampFiles
 from node.settings import Config
 from node.store import Store
 from node.store.disk_full import BallastStore
@@ -34,7 +35,9 @@ class OpenHome:
     @property
     def library(self) -> SessionLibrary:
         """The sessions, without the settings and the other paths."""
-        return SessionLibrary(self.secrets, self.store, self.chunks, self.home.journals)
+        return SessionLibrary(
+            self.secrets, self.store, self.chunks, self.home.journals, TimestampFiles(self.home.timestamps)
+        )
 
 
 @asynccontextmanager

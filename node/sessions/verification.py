@@ -4,9 +4,9 @@ secret.
 
 import os
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -18,12 +18,16 @@ from node.sessions.deletions.queries import DELETIONS
 from node.sessions.local import LocalSessions
 from node.sessions.onchain.verdict import AnchorLevel, anchored_level, anchors_of
 from node.sessions.read_home import closed_session, open_for_reading
+from node.sessions.timestamps.files import StoredTimestamps
+from node.sessions.timestamps.roots import load_roots
 from node.store.files import ChunkFiles
 from node.store.reading import StoreDamagedError
+from pipeline.proofs.archive import TIMESTAMPS, entries
 from pipeline.proofs.bundle import NO_SIGNER, NO_TIME, Fault, Read, Verdict, verify, verify_bundle, with_deletion
 from pipeline.proofs.deletion import deletion_to_json
 from pipeline.proofs.link_guests import event_incidents
 from pipeline.proofs.manifest import Chunk
+from pipeline.proofs.timestamps import SignedRecords, TimestampVerdict, verify_timestamps
 from pipeline.sealing.sealed_file import OVERHEAD, PLAIN_BYTES_MAX
 
 WORKERS: Final = 2
@@ -42,11 +46,14 @@ class VerificationResult:
     is_trusted: bool
     """Whether the signer is the one that the caller trusts."""
     required: str | None
-    """The additional requirement, if any: "signer", "chunks", "witnessed" or "final"."""
+    """The additional requirement, if any: "signer", "chunks", "timestamped", "witnessed" or "final"."""
+    timestamps: TimestampVerdict = field(default_factory=TimestampVerdict)
+    warnings: tuple[str, ...] = ()
+    """Problems in the data directory that do not affect the verdict."""
 
     @property
     def is_met(self) -> bool:
-        """Whether the caller's extra requirement (trusted signer, chunks present, witnessed or final) is met."""
+        """Whether the caller's extra requirement is met."""
         match self.required:
             case None:
                 return True
@@ -54,6 +61,8 @@ class VerificationResult:
                 return self.is_trusted
             case "chunks":
                 return self.verdict.with_chunks
+            case "timestamped":
+                return self.timestamps.covers_manifest
             case level:
                 return self.anchored.level in {level, "final"}
 
@@ -64,18 +73,19 @@ class VerificationResult:
 
     @property
     def proven(self) -> tuple[str, ...]:
-        """The statements that the records and the chain prove."""
-        return self.verdict.proven + (self.anchored.verdict.proven if self.anchored.verdict else ())
+        """The statements that the records, the chain and the timestamps prove."""
+        chain = self.anchored.verdict
+        return self.verdict.proven + (chain.proven if chain else ()) + self.timestamps.proven
 
     @property
     def not_proven(self) -> tuple[str, ...]:
         """The statements that remain unproven."""
         chain = self.anchored.verdict
         settled = {NO_SIGNER} if self.is_trusted else set[str]()
-        if chain is not None:
+        if chain is not None or self.timestamps.trusted:
             settled.add(NO_TIME)
         rest = tuple(statement for statement in self.verdict.not_proven if statement not in settled)
-        return rest + (chain.not_proven if chain else ())
+        return rest + (chain.not_proven if chain else ()) + self.timestamps.not_proven
 
     def to_json(self) -> dict[str, Any]:
         """Return the fields of `verify --json`. Byte strings are not converted."""
@@ -103,6 +113,7 @@ class VerificationResult:
             "deletion": None if verdict.deletion is None else deletion_to_json(verdict.deletion),
             "playable": verdict.handover is not None,
             **self.anchored.to_json(),
+            "timestamps": [stamp.to_json() for stamp in self.timestamps.checked],
             "proven": self.proven,
             "not_proven": self.not_proven,
             "required": self.required,
@@ -118,25 +129,44 @@ def verify_session_or_bundle(
     checkpoint: str | Path | None = None,
     signer: str | None = None,
     require: str | None = None,
+    timestamp_roots: Sequence[str] = (),
     progress: Progress = lambda _done, _total: None,
 ) -> VerificationResult:
     """Verify a closed local session, or the bytes of a bundle.
 
     The anchors are verified against `network` (default: the joined network), from its genesis or from the `checkpoint`
-    file. `signer` is the key that the caller trusts, in hex. Raises UnavailableError, CheckFailedError, UsageError.
+    file. `signer` is the key that the caller trusts, in hex. `timestamp_roots` are PEM files with roots to trust
+    besides the pinned ones. Raises UnavailableError, CheckFailedError, UsageError.
     """
+    roots = load_roots(timestamp_roots)
     if isinstance(of, memoryview):
         verdict = verify_bundle(of, check_in_parallel)
         missing = "the bundle contains no anchors"
+        stamps = _timestamps_in(of, verdict)
     else:
-        verdict, missing = _verify_session(of, local, progress)
+        verdict, missing, stamps = _verify_session(of, local, progress)
     if network is None and verdict.valid and verdict.anchors is not None:
         network = terms_in(local.network_file)
     found = anchored_level(verdict, network, checkpoint, missing)
     if found.fault is not None:
         verdict = replace(verdict, faults=(*verdict.faults, found.fault))
+    timestamps = TimestampVerdict()
+    if verdict.valid and stamps.encoded is not None and stamps.records is not None:
+        try:
+            timestamps = verify_timestamps(stamps.encoded, stamps.records, roots)
+        except MalformedError as error:
+            verdict = replace(verdict, faults=(Fault("timestamps", f"a timestamp was changed or is damaged: {error}"),))
     is_trusted = signer is not None and verdict.opening is not None and verdict.opening.identity.hex() == signer.lower()
-    return VerificationResult(verdict, found, is_trusted, require)
+    return VerificationResult(verdict, found, is_trusted, require, timestamps, tuple(stamps.warnings()))
+
+
+def _timestamps_in(bundle: memoryview, verdict: Verdict) -> StoredTimestamps:
+    """Return the unverified timestamps of a bundle, if it is otherwise valid."""
+    files = {entry.name: entry.data for entry in entries(bundle)} if verdict.valid else {}
+    if TIMESTAMPS not in files:
+        return StoredTimestamps()
+    records = SignedRecords(bytes(files["opening.cbor"]), verdict.heads, bytes(files["manifest.cbor"]))
+    return StoredTimestamps(bytes(files[TIMESTAMPS]), records)
 
 
 def check_in_parallel(check: Callable[[Chunk], Fault | None], chunks: Iterable[Chunk]) -> Iterable[Fault | None]:
@@ -145,21 +175,25 @@ def check_in_parallel(check: Callable[[Chunk], Fault | None], chunks: Iterable[C
         return list(pool.map(check, chunks))
 
 
-def _verify_session(session: SessionId, local: LocalSessions, progress: Progress) -> tuple[Verdict, str]:
-    """Return the verdict with the local anchors, and the reason if there are no anchors."""
+def _verify_session(
+    session: SessionId, local: LocalSessions, progress: Progress
+) -> tuple[Verdict, str, StoredTimestamps]:
+    """Return the verdict with the local anchors, the reason if there are no anchors, and the timestamps."""
     with open_for_reading(local.records) as reader:
         try:
             kept = closed_session(reader, session)
             evidence = kept.evidence(None)
             total = sum(chunk.size for chunk in kept.chunks)
         except (MalformedError, StoreDamagedError) as error:
-            return Verdict((Fault("store", f"the records of session {session.hex()} are damaged: {error}"),)), ""
+            fault = Fault("store", f"the records of session {session.hex()} are damaged: {error}")
+            return Verdict((fault,)), "", StoredTimestamps()
         anchors, missing = anchors_of(local, session, reader)
         deletion = reader.get(DELETIONS, (session,))
     if deletion is not None:  # the chunks are gone, so only the records can be checked
-        return with_deletion(replace(verify(evidence), anchors=anchors), deletion), missing
+        return with_deletion(replace(verify(evidence), anchors=anchors), deletion), missing, StoredTimestamps()
     read = _reader(local.open_chunks(), lambda done: progress(done, total))
-    return replace(verify(replace(evidence, read=read), check_in_parallel), anchors=anchors), missing
+    verdict = replace(verify(replace(evidence, read=read), check_in_parallel), anchors=anchors)
+    return verdict, missing, local.timestamps.load(kept) if verdict.valid else StoredTimestamps()
 
 
 def _reader(files: ChunkFiles, progress: Callable[[int], None]) -> Read:

@@ -21,7 +21,7 @@ from node.web.auth import accounts, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.process import web_urls
 from node.web.rendering import page, see_other
-from pipeline.proofs.archive import OPTIONAL_FILES
+from pipeline.proofs.archive import ANCHORS, DELETION, TIMESTAMPS
 
 router: Final = APIRouter(include_in_schema=False)
 
@@ -35,7 +35,8 @@ def build_bundle(home: Home, session: str, *, with_chunks: bool) -> tuple[str, I
         deletion = reader.get(DELETIONS, (kept.opening.session,))
     if with_chunks and deletion is not None:
         raise CheckFailedError("the chunks of this session were deleted: request its proof without chunks")
-    added = {key: data for key, data in zip(OPTIONAL_FILES, (anchors, deletion), strict=False) if data is not None}
+    optional = {ANCHORS: anchors, DELETION: deletion, TIMESTAMPS: local.timestamps.load(kept).encoded}
+    added = {name: data for name, data in optional.items() if data is not None}
     check_records(local, kept, anchors, deletion)
     files = local.open_chunks()
     repair = partial(repair_session, local, kept.opening.session)

@@ -6,6 +6,7 @@
     anchors.cbor      optional: evidence from the network's chain, opaque to this package
     deletion.cbor     optional: when and why the chunks were deleted (pipeline.proofs.deletion)
     handover.cbor     optional: who can play the session besides its owner (pipeline.proofs.handover)
+    timestamps.cbor   optional: RFC 3161 tokens for the signed records (pipeline.proofs.timestamps)
     chunks/video-00000000.sealed …      only with --with-chunks
 
 Any `tar xf` can extract it. Each header depends only on name and size, padding is zeros, and two zero blocks end the
@@ -27,7 +28,8 @@ RECORDS: Final = ("opening.cbor", "heads.cbor", "listing.cbor", "proofs.cbor", "
 ANCHORS: Final = "anchors.cbor"
 DELETION: Final = "deletion.cbor"
 HANDOVER: Final = "handover.cbor"
-OPTIONAL_FILES: Final = (ANCHORS, DELETION, HANDOVER)
+TIMESTAMPS: Final = "timestamps.cbor"
+OPTIONAL_FILES: Final = (ANCHORS, DELETION, HANDOVER, TIMESTAMPS)
 """The optional files that may follow the records, in this order."""
 _VERSION_LISTED: Final = "3\n"
 _BLOCK: Final = 512

@@ -39,6 +39,8 @@ class VisitGap(NamedTuple):
     after: int | None
     """The time of the last frame before the gap, or None if there is none."""
     blocks: int
+
+
 CHAT_LINE_BYTES: Final = 16 << 10
 """More than any chat message needs. It bounds the nesting, which can crash Python's parser once the EVM is loaded."""
 

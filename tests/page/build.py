@@ -23,6 +23,7 @@ from pipeline.proofs.delivery import Delivery
 from pipeline.proofs.handover import Handover
 from pipeline.proofs.manifest import Head, Listing, Manifest, Opening, Signed
 from pipeline.proofs.policy import Policy
+from pipeline.proofs.timestamps import Timestamps
 
 ROOT: Final = Path(__file__).parent.parent.parent
 SOURCES: Final = ROOT / "pipeline" / "proofs" / "page"
@@ -39,6 +40,7 @@ READ: Final = (
     Delivery,
     Handover,
     Policy,
+    Timestamps,
     AnchorEvidence,
     Vote,
     TrustPoint,
@@ -55,6 +57,7 @@ def build_page() -> str:
         *(NODE, LIBRARIES / "esbuild" / "bin" / "esbuild", SOURCES / "page.mjs"),
         *("--bundle", "--minify", "--format=iife", "--target=es2022", "--charset=utf8", "--legal-comments=eof"),
         f"--define:RECORDS={json.dumps(records)}",
+        f"--define:TIMESTAMP_ROOTS={json.dumps((SOURCES.parent / 'timestamp_roots.pem').read_text())}",
     ]
     made = subprocess.run(command, env={"NODE_PATH": str(LIBRARIES)}, check=True, capture_output=True, text=True).stdout
     made = re.sub(r" \(https://[^)]*\)", "", made)  # strip the URLs from the libraries' licence notices

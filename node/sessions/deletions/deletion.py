@@ -151,6 +151,7 @@ class SessionDeleter:
             files = [Digest(value[at : at + 32]) for at in range(0, len(value), 32)]
             files += [] if kept is None else [chunk.file for chunk in kept.chunks]
             await trio.to_thread.run_sync(self._free, files)
+            await trio.to_thread.run_sync(self.library.timestamps.remove, session)
             for left in self.library.journals.of(session).glob(f"*{DAMAGED}"):
                 left.unlink()
             if signed is not None:

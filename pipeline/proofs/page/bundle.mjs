@@ -7,9 +7,10 @@ import { isLinkGuestNote, linkParticipants, unprovenByLink } from "./link_guests
 import { describePolicy } from "./policy.mjs"
 import { read, unpack } from "./records.mjs"
 import { digest, hasher, leafOf, proofsOf, rootOf, signedBy } from "./signing.mjs"
+import { timestampConclusions, verifyTimestamps } from "./timestamps.mjs"
 
 const RECORDS = ["opening.cbor", "heads.cbor", "listing.cbor", "proofs.cbor", "manifest.cbor", "manifest.json"]
-const ADDED = ["anchors.cbor", "deletion.cbor", "handover.cbor"]
+const ADDED = ["anchors.cbor", "deletion.cbor", "handover.cbor", "timestamps.cbor"]
 const STREAMS = ["video", "audit", "sound"]
 const [LAST, RAW] = [1, 2]
 const [EPHEMERAL, IDENTITY] = [0, 1]
@@ -52,9 +53,9 @@ class Findings {
 
 /**
  * Verifies a bundle (a Blob), and also its anchors if the network's specification is given.
- * `progress` is awaited with the number of bytes checked and the total.
+ * `progress` is awaited with the number of bytes checked and the total. `roots` are trusted for timestamps, besides the pinned ones.
  */
-export async function verifyBundle(archive, networkSpec = null, progress = async () => {}) {
+export async function verifyBundle(archive, networkSpec = null, progress = async () => {}, roots = []) {
   const findings = new Findings()
   const found = new Map()
   try {
@@ -98,6 +99,15 @@ export async function verifyBundle(archive, networkSpec = null, progress = async
   verdict.anchors = more["anchors.cbor"] ?? null
   verdict.anchored = await anchored(verdict, networkSpec, progress)
   if (verdict.anchored.fault) verdict.faults.push(verdict.anchored.fault)
+  if (more["timestamps.cbor"] && !verdict.faults.length) {
+    const records = { opening: parts[0], heads: verdict.heads, manifest: parts[4] }
+    try {
+      verdict.timestamps = await verifyTimestamps(more["timestamps.cbor"], records, roots, progress)
+    } catch (error) {
+      if (!(error instanceof MalformedError)) throw error
+      verdict.faults.push({ part: "timestamps", reason: `a timestamp was changed or is damaged: ${error.message}`, chunk: null })
+    }
+  }
   return { ...verdict, ...conclusions(verdict) }
 }
 
@@ -335,7 +345,7 @@ function handoverOf(data, opening) {
   return handover
 }
 
-function conclusions({ faults, opening, manifest, policy, deletion, withChunks, anchored: { chain } }) {
+function conclusions({ faults, opening, manifest, policy, deletion, withChunks, timestamps = [], anchored: { chain } }) {
   const proven = []
   const byLink = manifest ? linkParticipants(manifest) : []
   if (!faults.length) {
@@ -352,12 +362,13 @@ function conclusions({ faults, opening, manifest, policy, deletion, withChunks, 
   if (!deletion && opening && !isZero(opening.policy) && !policy) notProven.push("what its policy allowed: the recorder crashed before the policy was added to the manifest")
   notProven.push(...byLink.map(unprovenByLink))
   if (!deletion && manifest?.participants.length) notProven.push("who used a guest's key, and whether that person read the notice or looked at the screen")
-  notProven.push(...NOT_PROVEN.filter((one) => !chain || one !== NO_TIME))
-  return { proven: [...proven, ...(chain?.proven ?? [])], notProven: [...notProven, ...(chain?.notProven ?? [])] }
+  const stamped = timestampConclusions(timestamps)
+  notProven.push(...NOT_PROVEN.filter((one) => !(chain || stamped.proven.length) || one !== NO_TIME))
+  return { proven: [...proven, ...(chain?.proven ?? []), ...stamped.proven], notProven: [...notProven, ...(chain?.notProven ?? []), ...stamped.notProven] }
 }
 
 /** Converts a verdict to the fields that `lucid-node verify --json` prints. */
-export function verdictToJson({ faults, opening, manifest, chunks, withChunks, bytes, policy, deletion, handover, anchored: { level, why, chain }, proven, notProven }) {
+export function verdictToJson({ faults, opening, manifest, chunks, withChunks, bytes, policy, deletion, handover, timestamps = [], anchored: { level, why, chain }, proven, notProven }) {
   return {
     valid: !faults.length,
     session: opening ? hex(opening.session) : null,
@@ -386,6 +397,7 @@ export function verdictToJson({ faults, opening, manifest, chunks, withChunks, b
     closed: chain?.closed ?? null,
     heads_anchored: chain ? Object.fromEntries(chain.heads) : null,
     longest_stretch_s: chain?.stretch ?? null,
+    timestamps,
     proven,
     not_proven: notProven,
   }

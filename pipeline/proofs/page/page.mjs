@@ -5,6 +5,7 @@ import { verdictToJson, verifyBundle } from "./bundle.mjs"
 import { decode, hex, MalformedError } from "./cbor.mjs"
 import { FILE_BYTES_MAX, isNetworkFile, readNetwork } from "./network.mjs"
 import { unpack } from "./records.mjs"
+import { readRoots } from "./rfc3161.mjs"
 import { verify } from "./signing.mjs"
 import { LANGUAGE, label, translate } from "./texts.mjs"
 import { isVisitFile, verifyVisit } from "./visit.mjs"
@@ -17,8 +18,9 @@ const KEY = /^[0-9a-f]{64}$/
 
 /** The interface for scripts, such as those run by Node.js. */
 globalThis.lucid = {
-  /** Verifies a bundle (a Blob) like `lucid-node verify --json`. With a network file's bytes, also verifies its anchors. */
-  verify: async (bundle, network = null) => verdictToJson(await verifyBundle(bundle, network && readNetwork(network))),
+  /** Verifies a bundle (a Blob) like `lucid-node verify --json`. With a network file's bytes, also verifies its anchors. `roots` is a PEM file's bytes. */
+  verify: async (bundle, network = null, roots = undefined) =>
+    verdictToJson(await verifyBundle(bundle, network?.length ? readNetwork(network) : null, undefined, readRoots(new TextDecoder().decode(roots)))),
   /** Verifies a visit file (a Blob) like `lucid-node verify --json`. */
   verifyVisit,
   /** Verifies an encoded `ChainProof` from an encoded `TrustPoint`. */
@@ -65,6 +67,15 @@ function anchors({ anchored: { level, chain } }) {
   if (chain.heads.size) sentences.push(`${label("headed")} ${chain.heads.size}`)
   if (chain.closed) sentences.push(`${label("closed")} ${at(chain.closed)}`)
   return [createElement("ul", "", { className: "good" }, ...[...sentences, `${label("stretch")} ${chain.stretch}`].map((sentence) => createElement("li", sentence)))]
+}
+
+/** Lists each authority's timestamps of the opening, its last head and the manifest. */
+function timestamps(all) {
+  const trusted = all.filter((stamp) => stamp.trusted)
+  const last = new Map(trusted.map((stamp) => [`${stamp.record} ${stamp.root_sha256} ${stamp.authority}`, stamp]))
+  const describe = ({ record, no_later_than, authority, root }) => `${label("stamped")[record]} ${formatTime(no_later_than)}. ${label("authority")} ${authority} (${label("stampRoot")[root]})`
+  const shown = trusted.length ? list("timestamps", "good", [...last.values()].map(describe)) : all.length ? [createElement("h3", label("timestamps"))] : []
+  return trusted.length < all.length ? [...shown, createElement("p", label("unknownRoot"))] : shown
 }
 
 function details({ opening, manifest, handover }, found) {
@@ -127,13 +138,14 @@ function showVerdict({ name, isFromPage }, verdict, expected) {
   const faults = found.faults.map(({ chunk, part, reason }) => `${chunk ?? part}: ${reason}`)
   const open = found.not_proven.filter((sentence) => !(isTrusted && sentence.startsWith("who the signer is")))
   const rest = found.valid
-    ? [...list("proven", "good", found.proven.map(translate)), ...list("notProven", "open", open.map(translate)), createElement("h3", label("anchors")), ...anchors(verdict), ...list("policy", "good", found.policy ?? []), ...list("noted", "open", events(verdict, found)), createElement("h3", label("details")), details(verdict, found)]
+    ? [...list("proven", "good", found.proven.map(translate)), ...list("notProven", "open", open.map(translate)), ...timestamps(found.timestamps), ...(found.timestamps.length && found.anchored === "none" ? [] : [createElement("h3", label("anchors")), ...anchors(verdict)]), ...list("policy", "good", found.policy ?? []), ...list("noted", "open", events(verdict, found)), createElement("h3", label("details")), details(verdict, found)]
     : list("faults", "bad", faults)
   result.replaceChildren(...title, ...rest)
   result.hidden = false
 }
 
 let [bundle, networkSpec, latest, currentVerdict] = [null, null, null, null]
+const suppliedRoots = []
 
 /** Replaces the progress bar with a message. */
 function stop(sentence, isBad = true) {
@@ -164,6 +176,9 @@ async function embeddedText(file) {
   // The brackets keep this pattern from matching its own text in the page.
   return /<template id=["]carried">([^<]*)/.exec(await file.slice(0, PAGE_BYTES).text())?.[1] ?? null
 }
+
+/** Returns whether a file is PEM text. A bundle or a visit file may quote a certificate, but always has a zero byte. */
+const isCertificateFile = (data) => !data.includes(0) && readRoots(new TextDecoder().decode(data)).length > 0
 
 function decodeBundle(base64, name) {
   let text = ""
@@ -202,10 +217,11 @@ async function acceptFiles(chosen) {
       const data = file.size <= FILE_BYTES_MAX ? await bytesOf(file) : null
       if (embedded) bundle = Object.assign(decodeBundle(embedded, file.name), { isFromPage: true })
       else if (data && isNetworkFile(data)) networkSpec = readNetwork(data)
+      else if (data && isCertificateFile(data)) suppliedRoots.push(...readRoots(new TextDecoder().decode(data)))
       else bundle = file
     }
-    if (!bundle) return stop(label("isNetwork"), false)
-    const verdict = (await isVisitFile(bundle)) ? await verifyVisit(bundle, progress) : await verifyBundle(bundle, networkSpec, progress)
+    if (!bundle) return stop(label(networkSpec ? "isNetwork" : "isRoot"), false)
+    const verdict = (await isVisitFile(bundle)) ? await verifyVisit(bundle, progress) : await verifyBundle(bundle, networkSpec, progress, suppliedRoots)
     if (latest !== request) return
     currentVerdict = verdict
     showForSigner()

@@ -55,6 +55,12 @@ const LABELS = {
     policy: "Policy for guests, signed before the first guest connected",
     giver: "This page is only as trustworthy as the person who gave it to you. If that person also made the recording, get the page from an independent Lucid installation, or repeat the check with lucid-node verify.",
     unreadable: "This file cannot be read. If it is still being copied, or is on a USB stick or network drive, copy it to this computer first.",
+    timestamps: "Timestamps from independent authorities (RFC 3161)",
+    stamped: { opening: "The start existed no later than", head: "An intermediate state existed no later than", manifest: "The whole recording existed no later than" },
+    authority: "Confirmed by",
+    stampRoot: { pinned: "its root certificate is built into Lucid", supplied: "its root certificate is one that you chose" },
+    unknownRoot: "The bundle contains timestamps that lead to no trusted root certificate. They prove nothing. If you trust their authority, also choose its root certificate (a PEM file). Obtain that file from the authority itself.",
+    isRoot: "This is a certificate file. Now choose the proof bundle.",
     anchors: "Timestamps in the network's blockchain (anchors)",
     opened: "Start registered on",
     closed: "End registered on",
@@ -118,6 +124,12 @@ const LABELS = {
     policy: "Richtlinie für Gäste, signiert vor der ersten Verbindung eines Gastes",
     giver: "Diese Seite ist nur so vertrauenswürdig wie die Person, von der Sie sie erhalten haben. Hat diese Person auch die Aufzeichnung erstellt, beziehen Sie die Seite aus einer unabhängigen Lucid-Installation oder wiederholen Sie die Prüfung mit lucid-node verify.",
     unreadable: "Diese Datei kann nicht gelesen werden. Falls sie noch kopiert wird oder auf einem USB-Stick oder Netzlaufwerk liegt, kopieren Sie sie zuerst auf diesen Computer.",
+    timestamps: "Zeitstempel unabhängiger Dienste (RFC 3161)",
+    stamped: { opening: "Der Beginn existierte spätestens am", head: "Ein Zwischenstand existierte spätestens am", manifest: "Die gesamte Aufzeichnung existierte spätestens am" },
+    authority: "Bestätigt von",
+    stampRoot: { pinned: "das Stammzertifikat ist in Lucid enthalten", supplied: "das Stammzertifikat haben Sie ausgewählt" },
+    unknownRoot: "Die Nachweisdatei enthält Zeitstempel ohne vertrauenswürdiges Stammzertifikat. Sie beweisen nichts. Wenn Sie dem Dienst vertrauen, wählen Sie zusätzlich sein Stammzertifikat (eine PEM-Datei) aus. Beziehen Sie diese Datei vom Dienst selbst.",
+    isRoot: "Dies ist eine Zertifikatsdatei. Wählen Sie nun die Nachweisdatei aus.",
     anchors: "Zeitstempel in der Blockchain des Netzwerks (Anker)",
     opened: "Beginn registriert am",
     closed: "Ende registriert am",
@@ -135,6 +147,27 @@ const LABELS = {
 // A statement without `en` is shown as it is. Those about the chain's finality have a fixed wording in the protocol's
 // test vectors, so the page explains them in plainer words.
 const STATEMENTS = {
+  "that the session's opening existed no later than #-#-# #:#:# UTC, according to a timestamp authority": {
+    de: "dass der Beginn der Sitzung laut einem Zeitstempeldienst spätestens am #-#-# um #:#:# UTC existierte",
+  },
+  "that the recording up to head # existed no later than #-#-# #:#:# UTC, according to a timestamp authority": {
+    de: "dass die Aufzeichnung bis zum Zwischenstand # laut einem Zeitstempeldienst spätestens am #-#-# um #:#:# UTC existierte",
+  },
+  "that the whole recording existed no later than #-#-# #:#:# UTC, according to a timestamp authority": {
+    de: "dass die gesamte Aufzeichnung laut einem Zeitstempeldienst spätestens am #-#-# um #:#:# UTC existierte",
+  },
+  "that it was not recorded earlier, or that no other version of it was timestamped too": {
+    de: "dass nicht schon früher aufgezeichnet wurde oder dass keine andere Fassung ebenfalls einen Zeitstempel erhielt",
+  },
+  "that the timestamp authority was honest and its certificate has not been revoked": {
+    de: "dass der Zeitstempeldienst ehrlich war und sein Zertifikat nicht widerrufen wurde",
+  },
+  "when the recording was finished: its manifest has no timestamp from a trusted authority": {
+    de: "wann die Aufzeichnung beendet wurde: Ihr Abschlussprotokoll hat keinen Zeitstempel eines vertrauenswürdigen Dienstes",
+  },
+  "anything by the timestamps that lead to no trusted root certificate (#)": {
+    de: "was die Zeitstempel ohne vertrauenswürdiges Stammzertifikat (#) behaupten",
+  },
   "that the encrypted recording has all its signed parts, unchanged and in their original order": {
     de: "dass die verschlüsselte Aufzeichnung alle signierten Teile enthält, unverändert und in der ursprünglichen Reihenfolge",
   },

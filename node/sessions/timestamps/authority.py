@@ -1,0 +1,42 @@
+"""One request to a timestamp authority, through tor unless the authority is on this machine."""
+
+import os
+from contextlib import closing
+from typing import Final
+
+from consensus.encoding import MalformedError
+from node.exits import UnavailableError
+from node.net.endpoints import Endpoint
+from node.sessions.timestamps.roots import load_roots
+from node.tor.http import HttpClient, HttpError
+from pipeline.proofs.rfc3161 import build_request, pinned_roots, read_token, trusted_root
+from pipeline.proofs.timestamps import RESPONSE_BYTES_MAX
+
+_HEADERS: Final = {"content-type": "application/timestamp-query"}
+
+
+def request_token(url: str, record: bytes, socks: Endpoint | None, roots_file: str, timeout_s: float) -> bytes:
+    """Return an authority's verified response for a record. Blocks; raises CommandError.
+
+    A response must lead to a trusted root, because a Tor exit could otherwise answer in the authority's place.
+    """
+    roots = [*pinned_roots(), *load_roots([roots_file] if roots_file else [])]
+    request, nonce = build_request(record)
+    # Each request gets its own circuit: requests cannot be linked by their exit, and a retry avoids a blocked one.
+    isolation = f"lucid-timestamp-{os.urandom(8).hex()}"
+    try:
+        with closing(HttpClient(socks, isolation, timeout_s)) as client:
+            response = client.request("POST", url, _HEADERS, request, max_bytes=RESPONSE_BYTES_MAX)
+        if response.status != 200:
+            raise UnavailableError(f"it responded with HTTP status {response.status}")
+        token = read_token(response.body, record)
+    except HttpError as error:
+        raise UnavailableError(str(error)) from error
+    except MalformedError as error:
+        raise UnavailableError(f"its response is invalid ({error})") from error
+    if trusted_root(token, record, roots, nonce) is None:
+        raise UnavailableError(
+            "its response does not answer this request under a trusted root certificate: "
+            "if you chose this authority, name its root in record.timestamp_roots"
+        )
+    return response.body
