@@ -44,7 +44,7 @@ class _Identity(NamedTuple):
         return cls(status.st_ino, status.st_mtime_ns, status.st_size)
 
 
-class _Member(NamedTuple):
+class _ArchivedFile(NamedTuple):
     """A file of the archive."""
 
     path: tuple[str, ...]
@@ -121,7 +121,7 @@ class FolderArchive:
         """Close the file that is being read."""
         self._steps.close()
 
-    def _walk(self, path: tuple[str, ...], prefix: str) -> Iterator[_Member]:
+    def _walk(self, path: tuple[str, ...], prefix: str) -> Iterator[_ArchivedFile]:
         if len(path) > DEPTH_MAX:
             raise FileRefusedError(f"a folder is limited to {DEPTH_MAX} levels: ask the owner to pack it into a file")
         taken = set[str]()
@@ -135,7 +135,7 @@ class FolderArchive:
             if is_directory:
                 yield from self._walk((*path, name), f"{prefix}/{portable}")
             else:
-                yield _Member((*path, name), f"{prefix}/{portable}", _Identity.of(status))
+                yield _ArchivedFile((*path, name), f"{prefix}/{portable}", _Identity.of(status))
 
     def _may_include(self, name: str, status: os.stat_result) -> bool:
         spellings = {name, clean(name)}
@@ -168,7 +168,7 @@ class FolderArchive:
                         yield
         yield
 
-    def _blocks(self, member: _Member) -> Generator[bytes, None, None]:
+    def _blocks(self, member: _ArchivedFile) -> Generator[bytes, None, None]:
         """Yield a file's content, provided that it is still the file that was listed."""
         flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
         with closing(open_directory(self._root, member.path[:-1])) as directory:
