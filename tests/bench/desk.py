@@ -5,7 +5,7 @@
 - scrolling: the page moves ten times per second.
 - video: a third of the screen changes smoothly, 25 times per second.
 
-With --answer, a band of black and white squares near the bottom encodes the last letter typed and the frame number.
+With --answer, a band of black and white squares along the bottom encodes the last letter typed and the frame number.
 """
 
 import argparse
@@ -28,8 +28,10 @@ SCREENS, LINE = 8, 18
 ROOT = Path(__file__).parents[2]
 SQUARES, SIDE = 18, 32
 """The number of squares in the band, and their side in pixels."""
-TOP = 640
-"""The band's distance from the top of the screen, where Lucid's indicator would cover it."""
+TOP = 676
+"""The band's first row. Lucid's indicator covers the upper edge, and away from an edge the band would make scrolling
+text appear twice.
+"""
 MARKER, MAGENTA = 12, 0xFF00FF
 """The height and colour of the strip below the band, by which a guest finds the band in a browser's window."""
 
