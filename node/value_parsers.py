@@ -509,7 +509,7 @@ NORMALISERS: Final[Mapping[object, Callable[[str], str]]] = {
     "DIR": file_name,
     "BUNDLE": file_name,
     "SESSION": session,
-    "SESSION|BUNDLE": session_or_file,
+    "SESSION|BUNDLE|VISIT": session_or_file,
     "FILE|TEXT": offer_or_file,
     "NODE": key,
 }
