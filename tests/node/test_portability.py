@@ -9,7 +9,12 @@ from pathlib import Path
 import pytest
 import zstandard
 
+from consensus.records import pack
+from pipeline.proofs.archive import TIMESTAMPS, VERSION_NAME, layout
+from pipeline.proofs.timestamps import RecordKind, Timestamp, Timestamps
+from tests.pipeline.authorities import CA, TIME_STAMPING, certify, stamp
 from tests.pipeline.films import picture
+from tests.pipeline.sessions import archived, small
 from tests.pipeline.visits import joined, visit
 
 pytestmark = pytest.mark.component
@@ -73,6 +78,17 @@ def test_verdict_is_the_same_as_on_linux(folder: Path, words: tuple[str, ...]) -
     for system in SYSTEMS:
         assert json.loads(succeed(system, folder, "verify", *words, "--json")) == expected
     assert not (folder / "nobody").exists()
+
+
+def test_timestamps_are_checked_on_windows(tmp_path: Path) -> None:
+    root = certify("Root", None, CA)
+    records = small().records()
+    token = Timestamp(RecordKind.MANIFEST, 0, stamp(certify("TSA", root, TIME_STAMPING), records["manifest.cbor"]))
+    stamped = records | {VERSION_NAME: layout([TIMESTAMPS]), TIMESTAMPS: pack(Timestamps((token,)))}
+    (tmp_path / "stamped.tar").write_bytes(archived(stamped))
+    (tmp_path / "root.pem").write_bytes(root.pem)
+    verdict = json.loads(succeed("win32", tmp_path, "verify", "stamped.tar", "--timestamp-root", "root.pem", "--json"))
+    assert [(each["authority"], each["root"]) for each in verdict["timestamps"]] == [("TSA", "supplied")]
 
 
 def test_damage_is_reported_in_a_legacy_console_encoding(folder: Path) -> None:
