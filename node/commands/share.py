@@ -71,7 +71,6 @@ FPS: Final = 25
 def share(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Record and share a desktop until the session ends."""
     args.policy = policy_from_options(args, console)
-    may_ask = args.link  # scripts for earlier releases, which had no --link, expect no question
     args.link = args.link or not home.network.exists()
     is_virtual = args.fresh is not None or args.rdp
     config = home.config()
@@ -91,7 +90,7 @@ def share(args: argparse.Namespace, home: Home, console: Console) -> int:
             raise UsageError("there is no display to share: name one with --display :N, or start one with --fresh")
     secrets, is_new = open_or_create(home, args.passphrase_file, console)
     try:
-        if may_ask:
+        if args.link:
             ask_once(home, console)
         return run_guarded(partial(_share, args, home, console, secrets))
     finally:
