@@ -186,6 +186,9 @@ class Firefox(Browser):
         url = page if isinstance(page, str) else page.as_uri()
         await self._of_tab("browsingContext.navigate", url=url, wait="complete")
 
+    async def reload(self) -> None:
+        await self._of_tab("browsingContext.reload", wait="complete")
+
     async def choose(self, field: str, *files: Path) -> None:
         found = await self._of_tab("browsingContext.locateNodes", locator={"type": "css", "value": field})
         await self._of_tab("input.setFiles", element=found["nodes"][0], files=[str(file) for file in files])

@@ -16,7 +16,7 @@ const PROBABLY_ENDED_MS = 120_000
 const SLOW_RETRY_MS = 30_000
 const TERMS =
   "The owner records this session: the screen, your actions on it, file transfers and chat. " +
-  "If you agree, this page signs that you were told so."
+  "If you agree, this page signs that you have been informed of this."
 const NEW_LINK = "ask the owner for a new link"
 
 type Challenge = Record<"owner" | "session" | "network" | "nonce" | "challenge" | "signature" | "files", string>

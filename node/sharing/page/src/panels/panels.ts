@@ -44,5 +44,5 @@ export function setUpPanels(): void {
     openPanel(null)
   })
   on("changed", showButtons)
-  on("ended", () => isOpen("chat-panel") || openPanel(null))
+  on("ended", () => openPanel(null))
 }

@@ -1,0 +1,359 @@
+"""The viewer as a guest by link: Firefox with Tor Browser's preferences, real keys and clicks, and a real gateway."""
+
+import io
+import json
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from fractions import Fraction
+
+import av
+import numpy as np
+import pytest
+import trio
+from PIL import Image
+
+from consensus.ids import Millis
+from consensus.records import pack
+from consensus.signing import KeyPair, digest
+from node.sharing.policy_file import parse_policy
+from node.sharing.protocol import SharingMessageKind
+from node.sharing.shared_folder import Permission, SharedFiles
+from node.testbed.tor_browser import PREFERENCES
+from pipeline.proofs.policy import sign_policy
+from pipeline.proofs.visit import verify_visit
+from pipeline.sources import sound
+from pipeline.stream import Fragment
+from pipeline.video.boxes import frame, segment_header, split_access_unit
+from tests.node.sharing.linked import OWNER, linked_desktop
+from tests.system.test_desk import MEASURE_PITCH
+from tests.system.waiting import awaited, within
+from tests.viewer.build import VIEWER
+from tests.windowed import REAL_FOCUS, Window, windowed
+
+pytestmark = pytest.mark.system
+LIVE = "document.body.dataset.stale === 'false' && lucid.newest > 0"
+WARNS_BEFORE_CLOSING = "return !dispatchEvent(new Event('beforeunload', {cancelable: true}))"
+STANDARD = {name: value for name, value in PREFERENCES.items() if not name.startswith("network.")} | REAL_FOCUS
+WITHOUT_WASM = STANDARD | {"javascript.options.wasm": False}
+RED, BLUE = (200, 40, 60), (30, 90, 220)
+COLOUR_TOLERANCE = 9
+"""Less than the error of a conversion with BT.601 in place of BT.709."""
+STRANGER = KeyPair.from_seed(b"x" * 32)
+
+
+class Screen:
+    """Encodes a plain colour as Constrained Baseline, ten times a second. Neither side is a multiple of 16."""
+
+    def __init__(self, stage):
+        self._stage = stage
+        self.colour = RED
+        self.size = 650, 360
+
+    def _encoder(self):
+        encoder = av.CodecContext.create("libx264", "w")
+        encoder.width, encoder.height = self.size
+        encoder.pix_fmt, encoder.time_base = "yuv420p", Fraction(1, 10)
+        colours = "colorprim=bt709:transfer=bt709:colormatrix=bt709"
+        encoder.options = {"profile": "baseline", "preset": "ultrafast", "tune": "zerolatency", "x264-params": colours}
+        return encoder
+
+    async def run(self):
+        began = trio.current_time()
+        while True:
+            state, encoder, number = (self._stage.devices.keys, self.size), self._encoder(), 0
+            while state == (self._stage.devices.keys, self.size):  # a new encoder starts with a keyframe
+                number += 1
+                picture = av.VideoFrame.from_image(Image.new("RGB", self.size, self.colour))
+                picture = picture.reformat(format="yuv420p", dst_colorspace="ITU709")
+                picture.pts = number
+                (packet,) = encoder.encode(picture)
+                parameters, data, is_key = split_access_unit(bytes(packet))
+                data = b"".join(len(one).to_bytes(4, "big") + one for one in parameters) + data  # as for a link
+                header = segment_header(parameters, *self.size) if number == 1 else b""
+                at = Millis(1 + round(1000 * (trio.current_time() - began)))
+                self._stage.desk.show(Fragment(header + frame(number, at, data, key=is_key), at, at))
+                await trio.sleep(0.1)
+
+
+async def play_tone(desk):
+    """Send a tone of 1,000 Hz in fragments of four AAC frames."""
+    encoder = av.CodecContext.create("aac", "w")
+    encoder.sample_rate, encoder.layout, encoder.format = sound.RATE, "stereo", "fltp"
+    for number in range(1, 10_000):
+        start = 4 * sound.SAMPLES * number
+        wave = np.sin(2 * np.pi * 1000 * np.arange(start, start + 4 * sound.SAMPLES) / sound.RATE) / 2
+        samples = av.AudioFrame.from_ndarray(np.array([wave, wave], np.float32), format="fltp", layout="stereo")
+        samples.sample_rate = sound.RATE
+        frames = [bytes(packet) for packet in encoder.encode(samples)]
+        desk.sound(Fragment(sound.fragment(number, start, frames), Millis(0), Millis(0)))
+        await trio.sleep(4 * sound.SAMPLES / sound.RATE)
+
+
+class TorWindow(Window):
+    """A window whose page is told that it is at the corner of the screen, so its real position is measured."""
+
+    async def place(self, selector, pixel=None):
+        await self.page.run("window.pointed = null; onpointermove = event => { pointed = [event.x, event.y] }")
+
+        async def point():
+            await self.xdotool("mousemove", 701, 500, "mousemove", 700, 500, "sleep", 0.1)
+            return await self.page.run("return pointed")
+
+        left, top = await awaited("pointer in the page", point)
+        x, y = await super().place(selector, pixel)
+        return [x + 700 - round(left), y + 500 - round(top)]
+
+
+class Guest:
+    """A guest's browser and the desktop behind the link."""
+
+    def __init__(self, window, stage, folder):
+        self.window, self.stage, self.screen = window, stage, Screen(stage)
+        self.downloads, self.shared = folder / "downloads", folder / "shared"
+
+    async def agree(self):
+        await self.window.until("$('policy').open")
+        assert await self.window.until("$('consent-code').textContent") == self.stage.announced[-1].code
+        assert not self.stage.desk.guests
+        await self.window.click("#agree")
+        await self.window.until(LIVE)
+
+    async def sees(self, colour):
+        """Wait for a colour in a screenshot, because Tor Browser adds noise to what a page reads from a canvas."""
+        self.screen.colour = colour
+        found = (0, 0, 0)
+        with within(lambda: f"the picture has the colour {found} instead of {colour}"):
+            while max(abs(one - other) for one, other in zip(found, colour, strict=True)) > COLOUR_TOLERANCE:
+                await trio.sleep(0.1)
+                picture = Image.open(io.BytesIO(await self.window.page.picture())).convert("RGB")
+                found = picture.getpixel((picture.width // 3, picture.height // 2))
+
+    async def types(self, text):
+        done = self.stage.devices.done
+        done.clear()
+        await self.window.click("canvas")
+        await self.window.xdotool("type", text)
+        await awaited(f"the text {text}", lambda: "".join(one[1] for one in done if one[0] == "t") == text)
+
+    async def download(self, control, pattern):
+        await self.window.click(control)
+
+        def finished():
+            found = [file for file in self.downloads.glob(pattern) if file.stat().st_size]
+            return not [*self.downloads.glob("*.part")] and found
+
+        (file,) = await awaited(f"a download {pattern}", finished)
+        return file
+
+    async def saved_visit(self):
+        """Save the guest's file, and check that it verifies and that every frame of it plays."""
+        file = await self.download("#card-save", f"lucid-visit-{self.stage.desk.opening.session.hex()[:12]}-part1.mp4")
+        with file.open("rb") as opened:
+            verdict = verify_visit(opened)
+        assert (verdict.fault, verdict.gap_count) == (None, 0)
+        with av.open(file) as video:
+            assert sum(1 for _ in video.decode(video=0)) == verdict.frames > 0
+        assert not await self.window.page.run("return document.getElementById('evidence-problem').textContent")
+        return verdict
+
+    def events(self, kind):
+        return [fields for name, fields in self.stage.trail if name == kind]
+
+
+@asynccontextmanager
+async def visiting(folder, settings):
+    driving = {
+        "browser.download.folderList": 2,
+        "browser.download.dir": str(folder / "downloads"),
+        "browser.download.alwaysOpenPanel": False,
+        "dom.disable_beforeunload": True,  # the browser's question would block its driver
+    }
+    async with linked_desktop() as stage, windowed("firefox", settings | driving) as window:
+        guest, desk = Guest(TorWindow(window.page, window.display), stage, folder), stage.desk
+        for directory in (guest.downloads, guest.shared):
+            directory.mkdir(exist_ok=True)
+        permission = Permission(desk.refusal, desk.wait_until_refused, lambda _name, _size: "")
+        files = SharedFiles(guest.shared, permission, lambda *_, **__: None, stage.devices.put)
+        desk.streams |= {SharingMessageKind.OFFER: files.receive, SharingMessageKind.FETCH: files.send}
+        for right in ("keyboard", "mouse"):
+            desk.allow(right)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(guest.screen.run)
+            nursery.start_soon(desk.monitor_guests)
+            nursery.start_soon(files.announce, desk.guests)
+            yield guest
+            nursery.cancel_scope.cancel()
+
+
+async def check_chat(guest):
+    window = guest.window
+    guest.stage.desk.say("<b>Hello</b>")
+    await window.until("$('unread').textContent === '1'")
+    await window.click("#chat")
+    await window.until("document.activeElement.id === 'chat-text'")
+    await window.xdotool("type", "Good day")
+    await window.xdotool("key", "Return")
+    await window.until("$('chat-log').textContent === 'Owner<b>Hello</b>YouGood day'")
+    assert [line["text"] for line in guest.events("chat")] == ["<b>Hello</b>", "Good day"]
+    await window.page.run("document.getElementById('chat-text').value = 'x'.repeat(2001)")
+    await window.xdotool("key", "Return")
+    await window.until("$('chat-problem').textContent.includes('the limit is 2000')")
+    await window.click("#panel-close")
+
+
+async def check_latched_alt(guest):
+    for control in ("#keys", "[data-modifier=a]"):
+        await guest.window.click(control)
+    guest.stage.devices.done.clear()
+    await guest.window.xdotool("type", "xy")
+    await awaited("Alt+X and Y", lambda: guest.stage.devices.done[-2:] == [["k", "x", "a"], ["t", "y"]])
+
+
+async def check_clipboard_panel(guest):
+    guest.stage.desk.allow("paste")
+    await guest.window.until("lucid.allowed.includes('paste')")
+    for control in ("#clipboard-open", "#clipboard-out"):
+        await guest.window.click(control)
+    await guest.window.xdotool("type", "some text")
+    await guest.window.click("#clipboard-send")
+    await awaited("the clipboard's text", lambda: "some text" in guest.stage.devices.done)
+    await guest.window.click("#panel-close")
+
+
+async def check_sound(guest):
+    await guest.window.page.run(MEASURE_PITCH)
+    guest.stage.desk.allow("sound")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(play_tone, guest.stage.desk)
+        await guest.window.until("typeof AudioDecoder === 'undefined'")
+        await guest.window.until("pitch.filter(one => one > 990 && one < 1010).length > 3")
+        nursery.cancel_scope.cancel()
+
+
+async def check_files(guest):
+    for right in ("upload", "download"):
+        guest.stage.desk.allow(right)
+    (source := guest.shared.parent / "für dich.bin").write_bytes(bytes(range(256)) * 1000)
+    await guest.window.page.choose("#choose", source)
+    await guest.window.until("$('sent').textContent.includes('uploaded as für dich.bin')")
+    assert (guest.shared / source.name).read_bytes() == source.read_bytes()
+    await guest.window.until("$('kept').children.length")
+    assert (await guest.download("#kept a", "f*.bin")).read_bytes() == source.read_bytes()
+    await guest.window.until(LIVE)
+
+
+async def test_guest_works_with_webassembly_survives_a_reload_and_saves_the_visit(tmp_path):
+    async with visiting(tmp_path, STANDARD) as guest:
+        window, desk, sizes = guest.window, guest.stage.desk, []
+        desk.resize = lambda *size: sizes.append([*size])
+        await window.page.show(guest.stage.link().text().upper() + ").")
+        await window.until("$('policy').open")
+        await window.click("#consent-name")
+        await window.xdotool("type", "Ann")
+        await guest.agree()
+        assert await window.until("lucid.decoder") == "WebAssembly"
+        await guest.sees(RED)
+        await guest.types("Hello, you!")
+        assert sizes[-1] == await window.until("[$('stage').clientWidth, $('stage').clientHeight]")
+        await check_chat(guest)
+        await check_latched_alt(guest)
+        await check_clipboard_panel(guest)
+        await check_sound(guest)
+
+        assert await window.page.run(WARNS_BEFORE_CLOSING)
+        await window.page.reload()
+        await window.until(LIVE)
+        await window.until("$('chat-log').children.length === 2")
+        await awaited("the name", lambda: [one.name for one in desk.guests] == ["Ann"])
+        assert len(guest.stage.announced) == 1
+        await guest.types("again")
+        guest.screen.size = 330, 200
+        await window.until("$('screen').width === 330")
+        await guest.sees(BLUE)
+        desk.guests[0].hang_up()
+        connection, guest.stage.now = desk.guests[0], guest.stage.now + 1
+        await awaited("a new connection", lambda: desk.guests and desk.guests[0] is not connection)
+        await awaited("a receipt", lambda: desk.guests[0].signed)
+        await window.click("#disconnect")
+        await awaited("the end of the visit", lambda: not desk.guests)
+        assert await window.page.run(WARNS_BEFORE_CLOSING), "the file is not saved yet"
+        verdict = await guest.saved_visit()
+        assert not await window.page.run(WARNS_BEFORE_CLOSING)
+        assert (verdict.shown > 0, verdict.received, verdict.statement.by_link) == (True, 0, True)
+        assert [line.text for line in verdict.chat] == ["<b>Hello</b>", "Good day"]
+
+
+async def test_standalone_file_works_with_media_source_and_signs_only_for_receiving(tmp_path):
+    async with visiting(tmp_path, WITHOUT_WASM) as guest:
+        window, desk = guest.window, guest.stage.desk
+        link = guest.stage.link()
+        await window.page.show(VIEWER)
+        for text, problem in (
+            (link.text()[:-1], "incomplete"),
+            (link.text().replace("http", "ftp"), "not a Lucid link"),
+        ):
+            await enter_link(window, text)
+            await window.until(f"$('link-problem').textContent.includes({json.dumps(problem)})")
+        await enter_link(window, link.text())
+        await guest.agree()
+        assert await window.until("lucid.decoder") == "Media Source"
+        for colour in (RED, BLUE):
+            await guest.sees(colour)
+        await guest.types("hello")
+        await check_files(guest)
+        await awaited("a receipt", lambda: guest.events("received"))
+        await desk.close()
+        await window.until("$('card-text').textContent.includes('has ended the session')")
+        verdict = await guest.saved_visit()
+        assert (verdict.received > 0, verdict.shown, guest.events("seen")) == (True, 0, [])
+
+
+async def enter_link(window, text):
+    await window.until("!$('link-form').hidden")
+    await window.click("#link")
+    await window.xdotool("key", "ctrl+a")
+    await window.xdotool("type", text)
+    await window.xdotool("key", "Return")
+
+
+def set_policy(desk, key):
+    policy = parse_policy(b'[rights]\nmay = "keyboard, mouse"\n', "policy")
+    desk.opening = replace(desk.opening, policy=digest("policy", desk.opening.network, pack(policy)))
+    desk.policy = policy
+    desk._signed = sign_policy(policy, key, desk.opening.network)
+
+
+async def test_guest_is_told_when_the_owner_cannot_be_trusted(tmp_path):
+    async with visiting(tmp_path, STANDARD) as guest:
+        window, stage = guest.window, guest.stage
+
+        async def refused(link, reason):
+            await window.page.show("about:blank")
+            await window.page.show(link.text())
+            await window.until(f"lucid.isOver && $('card-text').textContent.includes({json.dumps(reason)})")
+            assert not stage.desk.guests
+
+        used = stage.link()
+        await refused(replace(used, fingerprint=bytes(16)), "does not have the key that the link names")
+        assert not stage.announced
+        await refused(replace(used, secret=bytes(16)), "already used")
+        set_policy(stage.desk, STRANGER)
+        await refused(stage.link(), "policy is not signed by its owner")
+
+        set_policy(stage.desk, OWNER)
+        await window.page.show("about:blank")
+        await window.page.show(stage.link().text())
+        await window.until("$('policy').open && $('rules').innerText.includes('can be allowed: keyboard, mouse.')")
+        await window.click("#decline")
+        await window.until("lucid.isOver")
+        await window.click("#here")
+        await guest.agree()
+        stage.desk.guests[0].deliveries.add_item(trio.current_time(), b"an item that was never sent")
+        await window.until("$('note').innerText.includes('does not match what you received')")
+
+
+async def test_link_stays_unused_if_the_browser_has_no_decoder(tmp_path):
+    async with visiting(tmp_path, WITHOUT_WASM | {"media.mediasource.enabled": False}) as guest:
+        await guest.window.page.show(guest.stage.link().text())
+        await guest.window.page.says("Change the level to “Standard”")
+        assert len(guest.stage.desk.invitations.unused(Millis(guest.stage.now))) == 1
