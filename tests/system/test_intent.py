@@ -166,6 +166,7 @@ async def test_guest_signs_only_seen_frames_and_input_needs_live_video(folder, k
             await check_pause_blocks_input(window, owner, received)
             await check_minimised_signs_nothing(window)
             await check_second_tab(window, visit.url)
+            await window.until("lucid.fileBytes > 0 && !$('evidence-problem').textContent")
             assert await sharing.interrupt() == 0
         (seen,) = (await typed(owner, "verify", "last", "--seen"))["seen"].values()
         assert seen["same"] == seen["signed"] > 0
