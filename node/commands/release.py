@@ -40,7 +40,7 @@ def init_repository(args: argparse.Namespace, _home: Home, console: Console) -> 
     """Generate the signing keys, and create a repository signed by them."""
     folder = ReleaseRepository(Path(args.folder))
     keys = Path(args.keys)
-    phrase = new_passphrase(args.passphrase_file, "the release keys")
+    phrase = new_passphrase(args.passphrase_file, "the release key set")
     names = [*(f"{role}-{number + 1}" for role, (count, _) in KEYS.items() for number in range(count)), ONLINE]
     made = {name: Secrets.generate() for name in names}
     folder.create(

@@ -52,7 +52,9 @@ class LinkSharing:
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1", backlog=BACKLOG)
         port = listener.socket.getsockname()[1]
         async with trio.open_nursery() as nursery:
-            await nursery.start(Gateway(self._address, self._desktop, self._identity, self._announce).run, listener)
+            gateway = Gateway(self._address, self._desktop, self._identity, self._announce)
+            gateway.declined = lambda key: self._console.say(f"{key.hex()[:12]} has left without agreeing.")
+            await nursery.start(gateway.run, listener)
             await publish_link(home.path, tor, self._seed, port, self._console.say, self._reachable)
 
     def _reachable(self) -> None:
@@ -60,9 +62,13 @@ class LinkSharing:
         self._console.result({"session": self._desktop.opening.session, "reachable": True})
 
     def _announce(self, guest: LinkGuest) -> None:
+        grants = self._desktop.grants
+        advice = "Ask your guest to read theirs to you before you allow anything."
+        if grants.allowed:
+            advice = f"Guests may already use: {grants.describe()}. Type `deny` if you have not compared the codes."
         self._console.say(
             f"{guest.key.hex()[:12]} has opened the link {'in a browser' if guest.in_browser else 'with a node'}. "
-            f"Verification code: {guest.code}. Ask your guest to read theirs to you before you allow anything."
+            f"Verification code: {guest.code}. {advice}"
         )
         facts = {"guest": guest.key, "by_link": guest.in_browser, "code": guest.code}
         self._console.result({"session": self._desktop.opening.session, **facts})

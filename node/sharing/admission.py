@@ -48,12 +48,13 @@ class Invitations:
         entry = self._entries.get(secret)
         if entry is None or entry.node not in {None, node}:
             raise GuestRefusedError(
-                "this invitation was already used, or is not for this desktop: ask the owner for a new one"
+                "this link or invitation was already used, or was not copied exactly: "
+                "check it, or ask the owner for a new one"
             )
         if objection:
             raise GuestRefusedError(objection)
         if entry.node is None and now > entry.expires:
-            raise GuestRefusedError("this invitation has expired: ask the desktop's owner for a new one")
+            raise GuestRefusedError("this link or invitation has expired: ask the desktop's owner for a new one")
         entry.node = node
         return entry.watches
 

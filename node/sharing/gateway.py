@@ -57,6 +57,8 @@ class Gateway:
         self._connections = GatewayConnections()
         self._files = dict[str, tuple[NodeId, GuestFiles]]()
         """The file transfers of each open WebSocket, by its token."""
+        self.declined: Callable[[NodeId], None] = lambda _guest: None
+        """Called when a browser leaves before its guest has agreed to the recording."""
 
     async def run(
         self,
@@ -123,6 +125,8 @@ class Gateway:
             await self._desktop.serve(guest.key, socket)
         finally:
             del self._files[challenge.token]
+        if guest.in_browser and all(participant.key != guest.key for participant in self._desktop.participants):
+            self.declined(guest.key)
 
     @asynccontextmanager
     async def _open_stream(self, guest: NodeId) -> AsyncIterator[trio.SocketStream]:

@@ -30,7 +30,9 @@ OWNER_DOMAIN: Final = "link-owner"
 GUEST_DOMAIN: Final = "link-guest"
 MESSAGE_BYTES: Final = 2_048
 """More than any handshake message needs. It bounds the nesting that a stranger can make the JSON parser follow."""
-NOT_THE_OWNER: Final = "this desktop does not have the key that the link names: ask its owner for a new link"
+NOT_THE_OWNER: Final = (
+    "this desktop does not have the key that the link names: check the link for a typo, or ask the owner for a new one"
+)
 
 
 @dataclass(frozen=True, slots=True)

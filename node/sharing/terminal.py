@@ -11,7 +11,7 @@ import trio
 from node.console import Console, clock, format_time, size
 from node.exits import CommandError
 from node.sharing.host_commands import HostCommand, HostCommandHandler, parse_command
-from node.sharing.permissions import COPY, PASTE
+from node.sharing.permissions import COPY, PASTE, RIGHTS
 
 HELP: Final = """allow            let guests use keyboard and mouse, or name other rights:
                  `allow paste` to paste here, `allow copy` to receive what is copied here,
@@ -74,6 +74,10 @@ class OwnerTerminal:
             await orders.execute(
                 HostCommand("cancel") if line in {"", "n", "no"} else HostCommand("confirm", code=code)
             )
+        elif line == "say":
+            self._console.say("Type your message after it: `say TEXT`.")
+        elif line.split()[:1] in (["allow"], ["deny"]):
+            self._console.say(f"“{line[:40]}” names an unknown right: choose from {', '.join(RIGHTS)}.")
         elif line:
             self._console.say(HELP if line in {"help", "?"} else f"{HELP}\n“{line[:40]}” is not one of these commands.")
 
@@ -94,7 +98,7 @@ class OwnerTerminal:
         for guest in self._orders.desktop.guests:
             since = clock((self._now() - guest.since) / 1000)
             self._console.say(
-                f"  {guest.title}  since {since}  {guest.connection_summary}{'  observer' * guest.watches}"
+                f"  {guest.title}  connected for {since}  {guest.connection_summary}{'  observer' * guest.watches}"
             )
         self._console.say(self._orders.describe_rights())
 

@@ -25,7 +25,12 @@ from pipeline.sources.display import NoDisplayError, open_display
 from pipeline.sources.viewport import XErrorTranslator
 
 MANAGERS: Final = ("openbox", "x-window-manager")
-TERMINALS: Final = ("xterm -fa Monospace -fs 11", "x-terminal-emulator")
+_XTERM_PASTE: Final = "XTerm*VT100.translations: #override Ctrl Shift <Key>V: insert-selection(CLIPBOARD)"
+TERMINALS: Final = (
+    # By default xterm uses the primary selection, which guests can neither fill nor read.
+    f"xterm -fa Monospace -fs 11 -xrm 'XTerm*selectToClipboard: true' -xrm '{_XTERM_PASTE}'",
+    "x-terminal-emulator",
+)
 BACKGROUND: Final = 0x2F4F6F
 """The colour of the empty desktop. A black one would be taken for a screen that is switched off."""
 OF_OTHER_SESSIONS: Final = ("WAYLAND_DISPLAY", "SESSION_MANAGER", "DBUS_SESSION_BUS_ADDRESS", "DESKTOP_STARTUP_ID")
@@ -40,7 +45,7 @@ _DESKTOP: Final = """
 while :; do
     case $1 in
         openbox) openbox --startup "$2" ;;
-        *) (sleep 2; $2) & "$1" ;;
+        *) (sleep 2; eval "$2") & "$1" ;;
     esac
     sleep 1
 done"""

@@ -11,8 +11,11 @@ import trio
 
 from node.exits import UnavailableError
 from node.sharing.virtual_desktop import fresh_desktop
+from node.sharing.x11_clipboard import Clipboard
 from pipeline.child import child
-from tests.system.waiting import within
+from pipeline.sources.desktop import virtual_display
+from tests.system.waiting import awaited, within
+from tests.windowed import xdotool
 
 OWNER = """
 import sys
@@ -66,6 +69,29 @@ async def test_guest_programs_are_sandboxed_and_die_with_the_owner(walls: None, 
             with within(lambda: "a program that a guest left behind still runs"):
                 while await heard.receive_some():
                     pass
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("shortcut", ["shift+Insert", "ctrl+shift+v"])
+async def test_terminal_pastes_the_clipboard(shortcut: str, tmp_path: Path) -> None:
+    pasted = tmp_path / "pasted"
+    (tmp_path / "home").mkdir()
+    async with (
+        virtual_display(640, 400) as display,
+        fresh_desktop(display, tmp_path / "home", print),
+        trio.open_nursery() as nursery,
+    ):
+        clipboard = await trio.to_thread.run_sync(Clipboard, display)
+        nursery.start_soon(clipboard.watch, lambda: False, print)
+        await clipboard.put(f"touch {pasted}")
+
+        async def paste() -> bool:
+            await xdotool(display, "key", shortcut, "sleep", 0.3, "key", "Return")
+            return pasted.exists()
+
+        await awaited("the pasted command's effect", paste)
+        nursery.cancel_scope.cancel()
+        clipboard.close()
 
 
 async def _next(heard: trio.lowlevel.FdStream) -> bytes:

@@ -17,6 +17,7 @@ export const isZero = (bytes: Bytes): boolean => bytes.every((byte) => byte === 
 
 /** Format a number of bytes in decimal units. */
 export function formatSize(bytes: number): string {
+  if (bytes < 1e3) return `${bytes} B`
   if (bytes < 1e6) return `${Math.ceil(bytes / 1e3)} kB`
   return bytes < 1e9 ? `${(bytes / 1e6).toFixed(1)} MB` : `${(bytes / 1e9).toFixed(2)} GB`
 }

@@ -109,7 +109,8 @@ export class LinkRoute implements Route {
       [of.session, of.network, nonce, question].every((value) => value.length === 32) &&
       same(of.owner.subarray(0, link.ownerPrefix.length), link.ownerPrefix) &&
       isSignedByOwner(of, "link-owner", join(address, of.session, identity.key, nonce), unhex(challenge.signature))
-    if (!isOwner) throw new Error(`this desktop does not have the key that the link names: ${NEW_LINK}`)
+    if (!isOwner)
+      throw new Error(`this desktop does not have the key that the link names: check it for a typo, or ${NEW_LINK}`)
     update({ code: identity.verificationCode(of, nonce) })
     const signature = identity.sign("link-guest", of.network, join(address, of.session, question))
     sendJson(Kind.link, { signature: hex(signature), reveal: hex(identity.reveal) })

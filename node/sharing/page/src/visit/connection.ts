@@ -35,6 +35,7 @@ let socket: WebSocket | null = null
 let attempts = 0
 let failingSince = 0
 let hasResponded = false
+let wasAdmitted = false
 let retryTimer = 0
 
 export const currentRoute = (): Route => route
@@ -116,6 +117,7 @@ function onClosed(closed: WebSocket, code: number, reason: string): void {
 function onWelcome(welcome: Welcome): void {
   if (visit.isOver) return
   attempts = 0
+  wasAdmitted = true
   if (welcome.features) sendJson(Kind.options, ["delivery", "chat"])
   update({
     isAdmitted: true,
@@ -132,6 +134,6 @@ function onWelcome(welcome: Welcome): void {
 export function startVisit(chosen: Route): void {
   route = chosen
   onJson(Kind.welcome, onWelcome)
-  onJson<string>(Kind.no, endVisit)
+  onJson<string>(Kind.no, (reason) => endVisit(reason, wasAdmitted ? {} : { title: "Cannot open the desktop" }))
   connect()
 }

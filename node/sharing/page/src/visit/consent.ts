@@ -37,6 +37,11 @@ export function askConsent(request: ConsentRequest): void {
     close()
     request.onAgree(element("consent-name", HTMLInputElement).value.trim())
   }
+  byId("consent-name").onkeydown = (event) => {
+    if (event.key !== "Enter") return
+    event.preventDefault()
+    byId("agree").focus()
+  }
   byId("decline").onclick = () => {
     close()
     request.onDecline()

@@ -2,7 +2,7 @@
 import { type Bytes, formatSize, hex, isZero, join, same, unhex } from "../bytes.ts"
 import { byId, create, messageOf, onClick, setText, setVisible } from "../dom.ts"
 import { type Frame, taggedBox } from "../mp4.ts"
-import { notify, setStatus } from "../notices.ts"
+import { notify } from "../notices.ts"
 import { type Delivery, hash, openDelivery, type Session } from "../proofs.ts"
 import { onMessage } from "./connection.ts"
 import { digestOf } from "./digests.ts"
@@ -131,7 +131,6 @@ function save(): void {
   link.click()
   setTimeout(() => URL.revokeObjectURL(link.href), DOWNLOAD_MS)
   hasAskedToSave = hasDropped = false
-  if (!visit.isOver) setStatus(`saving ${link.download} (${formatSize(content.size)})`)
   show()
 }
 
