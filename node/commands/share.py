@@ -169,7 +169,7 @@ def _create_desktop(
     desktop = SharedDesktop(
         opening, recorder.steering, hands, clipboard, fps, now, report_event, recorder.participants, *under
     )
-    recorder.show = desktop.show
+    recorder.show_frames(desktop.show)
     recorder.hear = desktop.sound
     recorder.notice = desktop.process_audit
     recorder.on_state = lambda: desktop.set_recording_state(

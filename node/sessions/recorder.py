@@ -125,6 +125,7 @@ class Recorder:
         """The name of the monitor that is recorded; empty unless one was chosen."""
         self.show: Callable[[Fragment], None] = lambda _frame: None
         """Called with each recorded frame."""
+        self._segment_start: Fragment | None = None
         self.notice: Callable[[bytes], None] = lambda _trail: None
         """Called with each audit trail entry about the display."""
         self.on_state: Callable[[], None] = lambda: None
@@ -299,8 +300,16 @@ class Recorder:
     def _counted(self, capturing: RestartableSource) -> Source:
         return self._breaks.source(capturing, self._count_bytes)
 
+    def show_frames(self, show: Callable[[Fragment], None]) -> None:
+        """Pass each further frame to `show`, after the current segment's first, whose header the others need."""
+        self.show = show
+        if self._segment_start is not None:
+            show(self._segment_start)
+
     def _on_frame(self, fragment: Fragment) -> None:
         self._count_bytes(fragment)
+        if fragment.data[4:8] == b"ftyp":
+            self._segment_start = fragment
         self.show(fragment)
 
     def _on_trail_entry(self, fragment: Fragment) -> None:

@@ -24,7 +24,10 @@ pytestmark = pytest.mark.component
         ("keys exprot", "unknown command 'exprot': did you mean `export`? (see `lucid-node keys --help`)"),
         ("xyzzy", "unknown command 'xyzzy' (see `lucid-node --help`)"),
         ("record --durtion 5s", "--durtion 5s: did you mean `--duration`? (see `lucid-node record --help`)"),
-        ("verify last --require finl", "is not one of signer, chunks, witnessed, final: did you mean `final`?"),
+        (
+            "verify last --require finl",
+            "is not one of signer, chunks, timestamped, witnessed, final: did you mean `final`?",
+        ),
         ("status now", "unrecognized arguments: now (see `lucid-node status --help`)"),
     ],
 )

@@ -12,6 +12,7 @@ from trio.testing import memory_stream_pair
 
 from consensus.ids import Address, Millis, Network, NodeId, SessionId
 from consensus.signing import KeyPair
+from node.sessions.recorder import Recorder
 from node.sharing.desktop import SharedDesktop
 from node.sharing.guests import GONE_S, NOTES_BURST, SOUNDS_MAX, Guest
 from node.sharing.input_queue import LostKeys
@@ -169,6 +170,17 @@ async def test_guest_signs_consent_then_receives_frames_from_a_keyframe() -> Non
         assert await guest.expect(SharingMessageKind.EPOCH) == EPOCH
         assert await guest.expect(SharingMessageKind.FRAME) == (3).to_bytes(4, "big") + third
         assert await guest.expect(SharingMessageKind.FRAME) == (4).to_bytes(4, "big") + fourth
+
+
+async def test_desktop_that_starts_after_the_first_frame_still_has_the_header() -> None:
+    recorder = Recorder()
+    for data in (EPOCH + frame(1, 40, b"first", key=True), frame(2, 80, b"second", key=False)):
+        recorder._on_frame(Fragment(data, Millis(0), Millis(0)))
+    async with desktop_harness() as stage:
+        recorder.show_frames(stage.desk.show)
+        guest = stage.connect(KEYS[0])
+        await guest.join(stage.desk.invite(1_000)[0])
+        assert await guest.expect(SharingMessageKind.EPOCH) == EPOCH
 
 
 async def test_guest_input_is_injected_only_while_allowed() -> None:
