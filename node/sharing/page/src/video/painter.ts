@@ -7,7 +7,8 @@ import { fit, isFullyVisible, selectedMonitor } from "./view.ts"
 
 /** A hidden or covered tab gets no animation frames. */
 const PAINT_WAIT_MS = 250
-const BACKLOG_MS = 500
+/** A browser that paints too slowly skips to the newest picture, because a queue would delay every key. */
+const BACKLOG_MS = 50
 
 interface Queued {
   number: number
@@ -15,7 +16,7 @@ interface Queued {
   at: number
 }
 
-const context = canvas.getContext("2d") as CanvasRenderingContext2D
+const context = canvas.getContext("2d", { alpha: false }) as CanvasRenderingContext2D
 const queue: Queued[] = []
 let scheduled: { animation: number; timer: number } | null = null
 
