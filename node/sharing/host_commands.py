@@ -139,10 +139,10 @@ class HostCommandHandler:
         if order.do == "invite":
             seen = " Everyone who is connected can read and use it if it appears on the shared screen."
             grants = self.desktop.grants
-            rights = f" They get the current rights: {grants.describe()}." if grants.allowed and not order.watch else ""
+            given = f" They get the current rights: {grants.describe()}." if grants.allowed and not order.watch else ""
             return (
                 "Create an invitation for "
-                f"{'an observer' if order.watch else 'a guest'}?{rights}{seen * bool(self.desktop.guests)}"
+                f"{'an observer' if order.watch else 'a guest'}?{given}{seen * bool(self.desktop.guests)}"
             )
         if order.do == "again":
             return f"Let {self._reconnecting_guest(order).title} join later sessions for {order.days} days?"

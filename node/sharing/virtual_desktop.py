@@ -42,7 +42,7 @@ FORBIDDEN: Final = (
 POLL_S: Final = 0.25
 _ADD_STATE: Final = 1
 _DESKTOP: Final = """
-while :; do
+while kill -0 "$PPID" 2>/dev/null; do
     case $1 in
         openbox) openbox --startup "$2" ;;
         *) (sleep 2; eval "$2") & "$1" ;;
@@ -51,6 +51,7 @@ while :; do
 done"""
 """The session's script. Windows created while a window manager is starting are never shown; openbox runs its startup
 command once it is ready. Choosing "Exit" in its menu restarts it, because only the owner may end the session.
+It stops once its parent is gone, because without a sandbox nothing else would end it.
 """
 
 
