@@ -46,7 +46,14 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/web/pages/",
     ),
     # FFmpeg's libraries can crash, so only subprocesses load them
-    "av": ("pipeline/sources/grabbers.py", "pipeline/sources/screen.py", "pipeline/video/reencode.py"),
+    "av": (
+        "pipeline/sources/frame_buffer.py",
+        "pipeline/sources/library_encoder.py",
+        "pipeline/sources/screen.py",
+        "pipeline/video/reencode.py",
+        "pipeline/video/tile_layer.py",
+    ),
+    "numpy": ("pipeline/sources/", "pipeline/video/"),
     "nacl": (
         "consensus/signing.py",
         "consensus/members/admission.py",
@@ -71,6 +78,8 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "pipeline/sources/audit.py",
         "pipeline/sources/testcard.py",
         "pipeline/sources/viewport.py",
+        "pipeline/sources/x11_image.py",
+        "pipeline/sources/x11_requests.py",
         "pipeline/sources/redaction.py",
         "pipeline/sources/stacking.py",
         "pipeline/sources/properties.py",

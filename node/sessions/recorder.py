@@ -11,6 +11,7 @@ events:
     pause, resume    pauses
     gap              a gap in a stream, from `t` to `until`, with its `reason`
     clock            the wall clock was set from `was` to `shows`
+    rate             the frame rate is limited to `fps` for a `reason`, which is empty when the full rate returns
 
 The trail uses the session's clock, which changes to the wall clock do not affect.
 """
@@ -21,7 +22,7 @@ import sys
 import uuid
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from importlib.metadata import version
 from pathlib import Path
@@ -237,7 +238,7 @@ class Recorder:
     async def screen(self, display: str, options: DesktopOptions) -> RecordingInput:
         """Return a desktop as a recording input. Raises NoDisplayError, NoEncoderError, UnavailableError."""
         view = CaptureView(options.monitor, options.window, _hidden(options.policy), self._on_capture, self._missing)
-        view = await resolve(display, view)
+        view = await resolve(display, replace(view, throttled=self._throttled, is_live=options.live))
         self.monitor = view.identity if view.monitor else ""
         names = None if options.encoder == "auto" else [options.encoder]
         encoder = BASELINE if options.baseline else await probe(names)
@@ -292,6 +293,9 @@ class Recorder:
             figures.changed = at
         self.seen.set()
         self.on_state()
+
+    def _throttled(self, fps: int, reason: str) -> None:
+        self.log_event("rate", fps=fps, reason=reason)
 
     def _missing(self, reason: str) -> None:
         self.figures.missing = reason

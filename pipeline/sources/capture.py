@@ -107,6 +107,10 @@ class CaptureView:
     """Called repeatedly with the reason while no frames can be captured."""
     identity: str = ""
     """The window or monitor that `resolve` found."""
+    throttled: Callable[[int, str], None] = lambda _fps, _reason: None
+    """Called with the frame rate and the reason when the machine's state lowers it, and without a reason afterwards."""
+    is_live: bool = False
+    """Whether guests watch the frames as they are recorded."""
 
 
 async def probe(names: Sequence[str] | None = None) -> Encoder:
@@ -161,7 +165,8 @@ def _command(*words: str) -> list[str]:
     """Return the command for the screen process. -P keeps it from importing from the working directory."""
     if shutil.which("setpriv") is None:
         raise NoEncoderError("setpriv is not installed: apt-get install util-linux")
-    return [sys.executable, "-P", "-m", "pipeline.sources.screen", *words]
+    # NumPy would start a thread for each core, for linear algebra that is never used.
+    return ["env", "OPENBLAS_NUM_THREADS=1", sys.executable, "-P", "-m", "pipeline.sources.screen", *words]
 
 
 def _view_arguments(view: CaptureView | None) -> list[str]:
@@ -214,12 +219,14 @@ async def capture(
     outlet = _FrameSender(send, now, now() if since is None else since, shown, patient=patient)
     command = _command("--display", display, "--encoder", encoder.name, "--fps", str(fps), *_view_arguments(shown))
     command += ["--baseline"] if encoder.is_baseline else []
+    command += ["--live"] if shown.is_live else []
     backoff = BACKOFF_S[0]
     failing = trio.current_time()
     while True:
         sent = outlet.sent
         reason = await _run(command, outlet, stop, steered, bounds, on_start)
         outlet.start_gap(reason, away=outlet.away)
+        outlet.set_rate(fps, "")
         if stop.is_set():
             break
         if outlet.sent > sent:
@@ -256,6 +263,7 @@ class _FrameSender:
         self._last = now()  # time of the last recorded frame
         self._beginning = b""
         self._number = 0
+        self._is_throttled = False
         self.reason = ""  # why there has been no frame since then
         self.away = False
         """Whether the display is unavailable, as opposed to a failure of the screen process."""
@@ -271,6 +279,12 @@ class _FrameSender:
             self.away = away
             self._view.missing(reason)
 
+    def set_rate(self, fps: int, reason: str) -> None:
+        """Report a limit on the frame rate, or its end if `reason` is empty."""
+        if reason or self._is_throttled:
+            self._view.throttled(fps, reason)
+        self._is_throttled = bool(reason)
+
     async def handle(self, message: ScreenMessage) -> None:
         """Handle a message from the child process that captures the screen."""
         match message.kind:
@@ -280,6 +294,8 @@ class _FrameSender:
             case MessageKind.LOST:
                 self.patient |= Flag.SEEN in message.flags  # a frame still in the encoder counts as a successful start
                 self.start_gap(message.body.decode(errors="replace"), away=True)
+            case MessageKind.RATE:
+                self.set_rate(int.from_bytes(message.body[:1], "big"), message.body[1:].decode(errors="replace"))
             case MessageKind.PICTURE:
                 ago = time.clock_gettime_ns(time.CLOCK_BOOTTIME) // 1_000_000 - message.at
                 at = Millis(max(self._last + 1, self._now() - ago))

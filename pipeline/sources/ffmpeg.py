@@ -59,7 +59,7 @@ class FfmpegEncoder:
         self._pending = bytearray()
         self._skip = _HEADER
 
-    def encode(self, picture: Any, at: int, *, key: bool) -> list[tuple[int, bytes]]:  # noqa: ARG002 - shared interface
+    def encode(self, picture: Any, at: int, **_hints: object) -> list[tuple[int, bytes]]:
         """Submit a frame, and return the time and byte stream of each frame that is ready."""
         planes = zip(picture.planes, (1, 2, 2), strict=True)
         left = memoryview(

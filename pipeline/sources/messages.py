@@ -27,6 +27,8 @@ class MessageKind(IntEnum):
     """One frame, as stored in `mdat`."""
     LOST = 3
     """Why no frame can be captured, in UTF-8. It is repeated every few seconds, so that silence indicates a hang."""
+    RATE = 4
+    """A new limit on the frame rate as one byte, then its reason in UTF-8, which is empty at the full rate."""
 
 
 class Flag(IntFlag):
@@ -68,7 +70,7 @@ class ScreenMessageParser:
         while len(self._pending) >= _HEAD.size:
             kind, flags, ms, length = _HEAD.unpack_from(self._pending)
             if kind not in _KINDS or length > PIECE_BYTES_MAX or ms >= 1 << 63:
-                raise MalformedVideoError("the process that sees the screen told nonsense")
+                raise MalformedVideoError("the process that sees the screen sent an invalid message")
             end = _HEAD.size + length
             if end > len(self._pending):
                 return

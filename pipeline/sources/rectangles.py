@@ -45,6 +45,11 @@ class Rect(NamedTuple):
         """Width and height."""
         return self.right - self.left, self.bottom - self.top
 
+    @property
+    def slices(self) -> tuple[slice, slice]:
+        """The rows and columns, as an index into an array. The rectangle must have no negative edge."""
+        return slice(self.top, self.bottom), slice(self.left, self.right)
+
     def rounded(self) -> "Rect":
         """Return the enclosing rectangle on a coarse grid, so that a moving window produces few distinct ones."""
         left = self.left // _GRID * _GRID
@@ -61,14 +66,11 @@ SCREEN: Final = Rect(0, 0, 1 << 15, 1 << 15)
 
 
 def paint(picture: Any, places: Iterable[Rect]) -> None:
-    """Overwrite areas of a frame with stripes, in place, so that none of the original pixels remain."""
-    plane = picture.planes[0]
-    pixel = picture.format.padded_bits_per_pixel // 8
-    whole = Rect(0, 0, picture.width, picture.height)
-    line = plane.line_size
-    pixels = memoryview(plane).cast("B")
+    """Overwrite areas of an array of pixels with stripes, in place, so that none of the original pixels remain."""
+    height, width, pixel = picture.shape
+    whole = Rect(0, 0, width, height)
     dark, light = (bytes((grey,)) * pixel * STRIPE for grey in _GREYS)
-    stripes = (dark + light) * (picture.width // (2 * STRIPE) + 2)
+    stripes = (dark + light) * (width // (2 * STRIPE) + 2)
     cuts = {cut for place in places if not (cut := place.within(whole)).is_empty}
     for top, bottom in pairwise(sorted({edge for cut in cuts for edge in (cut.top, cut.bottom)})):
         painted = 0  # paint each pixel once, even if areas overlap
@@ -76,7 +78,6 @@ def paint(picture: Any, places: Iterable[Rect]) -> None:
             begin = max(left, painted)
             length = (right - max(left, painted)) * pixel
             for row in range(top, bottom) if length > 0 else ():
-                start = row * line + begin * pixel
                 shift = (begin + row) % (2 * STRIPE) * pixel
-                pixels[start : start + length] = stripes[shift : shift + length]
+                picture[row, begin:right].data.cast("B")[:] = stripes[shift : shift + length]
             painted = max(painted, right)

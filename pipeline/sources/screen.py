@@ -11,32 +11,30 @@ once every STILL_MS. If frames were missed, the process reports the reason and s
 """
 
 import argparse
-import ctypes
 import json
 import os
 import select
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
-from fractions import Fraction
-from typing import Any, Final
+from typing import Final
 
 import av
-from av.video.frame import PictureType
 
 from pipeline.sources.display import NoDisplayError
 from pipeline.sources.encoders import BASELINE, Encoder, encoder
 from pipeline.sources.ffmpeg import FfmpegEncoder, FfmpegError
-from pipeline.sources.grabbers import Grabber, WaylandScreen, XScreen, apply_filters, open_screen
+from pipeline.sources.grabbers import open_screen
+from pipeline.sources.library_encoder import LibraryEncoder
 from pipeline.sources.messages import KEYFRAME, NO_SERVER, Flag, MessageKind, ScreenMessage
 from pipeline.sources.redaction import RedactionRules
+from pipeline.sources.segment import SegmentEncoder, SendMessage
+from pipeline.sources.source import GrabError, ScreenSource
+from pipeline.sources.throttle import Thermometer, Throttle
 from pipeline.sources.viewport import Area, CaptureTarget, NoXServerError
-from pipeline.video.boxes import STILL_MS, segment_header, split_access_unit
+from pipeline.video.boxes import STILL_MS, split_access_unit
 
-KEY_MS = 20_000
-KEY_PICTURES = 120
-"""Maximum time and number of frames between keyframes. This limits how much a player must decode to seek."""
 MISSING_MS: Final = 2 * STILL_MS
 """An interval between frames of this length or more is a gap."""
 DARK_MS: Final = 30_000
@@ -50,15 +48,11 @@ DOUBT_MS: Final = 5_000
 BACKOFF_S: Final = (0.1, 2.0)
 AHEAD: Final = 2
 """Frames that may be sent ahead of the frame rate, so that a key typed while a page scrolls appears immediately."""
-CALM_MS: Final = (1_000, 230)
-"""Idle time after which the pointer, whose motion is not reported, is polled less often; and the interval used then."""
+EARLY_MS: Final = 20
+"""How long before STILL_MS a frame of an unchanged screen is due, so that it is ready in time."""
 DRAWN_MS: Final = 4
 """Time allowed for an application to finish drawing one update."""
-
-_memcmp: Final = ctypes.CDLL(None).memcmp
-_memcmp.argtypes = [ctypes.c_void_p, ctypes.c_void_p, ctypes.c_size_t]
-
-SendMessage = Callable[[ScreenMessage], None]
+NEVER: Final = 1 << 62
 
 
 def clock(which: int = time.CLOCK_BOOTTIME) -> int:
@@ -75,127 +69,21 @@ class ParentRequests:
         self.key = False
         self.stopped = False
 
-    def wait(self, seconds: float, news: int | None = None) -> None:
-        """Wait until the timeout expires, `news` becomes readable, or the parent requests a keyframe or exit."""
+    def wait(self, seconds: float, news: int | None = None) -> bool:
+        """Wait for the timeout, `news`, or a request for a keyframe or exit. Return whether `news` is readable."""
         until = time.monotonic() + seconds
         both = [self._fd] if news is None else [self._fd, news]
         while not self.stopped:
             ready = select.select(both, [], [], max(0.0, until - time.monotonic()))[0]
             if self._fd not in ready:
-                return
+                return bool(ready)
             asked = os.read(self._fd, 64)
             self.stopped = not asked
             self.fps = ([self.fps] + [wish for wish in asked if wish != KEYFRAME])[-1]
             if KEYFRAME in asked:
                 self.key = True
-                return
-
-
-class LibraryEncoder:
-    """An encoder from FFmpeg's libraries."""
-
-    def __init__(self, chosen: Encoder, width: int, height: int, fps: int) -> None:
-        context: Any = av.CodecContext.create(chosen.name, "w")
-        context.width = width
-        context.height = height
-        context.pix_fmt = "yuv420p"
-        context.time_base = Fraction(1, 1000)
-        context.framerate = Fraction(fps)
-        context.color_range = context.colorspace = context.color_primaries = context.color_trc = 1  # BT.709, limited
-        context.options = dict(chosen.options)
-        context.max_b_frames = 0
-        context.gop_size = 1 << 20
-        context.open()
-        self._context = context
-
-    def encode(self, picture: av.VideoFrame, at: int, *, key: bool) -> list[tuple[int, bytes]]:
-        """Submit a frame, and return the time and byte stream of each frame that is ready."""
-        picture.pts, picture.time_base = at, Fraction(1, 1000)
-        picture.pict_type = PictureType.I if key else PictureType.NONE
-        return [(packet.pts, bytes(packet)) for packet in self._context.encode(picture)]
-
-    def close(self) -> None:
-        """Do nothing: this encoder buffers no frames."""
-
-
-class SegmentEncoder:
-    """Grabs and encodes one video segment: a run of frames of an area whose size does not change."""
-
-    def __init__(self, screen: XScreen | WaylandScreen, chosen: Encoder, fps: int) -> None:
-        self.area = area = screen.area()
-        self._screen = screen
-        self._grabber = screen.grabber(area)
-        self._size = area.width + area.width % 2, area.height + area.height % 2  # H.264 requires even sizes
-        self._encoder = (FfmpegEncoder if chosen.program else LibraryEncoder)(chosen, *self._size, fps)
-        self._repeats_parameters = chosen.is_baseline
-        """Whether keyframes carry the parameter sets, so that players follow size changes in a link guest's file."""
-        self._begun = clock()
-        self._keyed = 0
-        self._since_key = 0
-        self._light = self._begun
-        """The last time at which the screen changed or was found not to be black."""
-        self._parameters: list[bytes] = []
-        self._last: av.VideoFrame | None = None
-        self._picture: av.VideoFrame | None = None
-
-    def close(self) -> None:
-        """Close the grabber and the encoder."""
-        if isinstance(self._grabber, Grabber):
-            self._grabber.close()
-        self._encoder.close()
-
-    @property
-    def is_fresh(self) -> bool:
-        """Whether nothing of this segment has been sent yet."""
-        return not self._parameters
-
-    def grab(self) -> bool:
-        """Grab a frame and return whether it differs from the previous one."""
-        frame = self._grabber.grab()
-        last = self._last
-        self._last = frame
-        if last is not None:
-            new = frame.planes[0]
-            old = last.planes[0]
-            if not _memcmp(new.buffer_ptr, old.buffer_ptr, min(new.buffer_size, old.buffer_size)):
-                return False
-        self._picture, self._light = None, clock()
-        return True
-
-    def encode(self, at: int, flags: Flag, send: SendMessage) -> None:
-        """Encode and send the last frame, grabbed at time `at`, preceded by a segment header if it needs one."""
-        if self._picture is None:
-            assert self._last is not None
-            self._picture = self._convert(self._last)
-        overdue = at - self._keyed >= KEY_MS or self._since_key >= KEY_PICTURES
-        key = not self._parameters or overdue or Flag.KEY in flags
-        for ms, stream in self._encoder.encode(self._picture, at - self._begun, key=key):
-            parameters, data, is_key = split_access_unit(stream)
-            if parameters and parameters != self._parameters:
-                self._parameters = parameters
-                send(ScreenMessage(MessageKind.EPOCH, self._begun + ms, segment_header(parameters, *self._size)))
-            self._since_key += 1
-            if is_key:
-                self._keyed = self._begun + ms
-                self._since_key = 1
-                if self._repeats_parameters:
-                    data = b"".join(len(unit).to_bytes(4, "big") + unit for unit in self._parameters) + data
-            frame_flags = flags & ~Flag.KEY | (Flag.KEY if is_key else Flag(0))
-            send(ScreenMessage(MessageKind.PICTURE, self._begun + ms, data, frame_flags))
-
-    def has_been_dark(self, at: int) -> bool:
-        """Return whether the screen has been black for DARK_MS. Call this while it is not changing."""
-        if at < self._light + DARK_MS:
-            return False
-        if self._screen.is_dark(self.area):
-            return True
-        self._light = at
+                break
         return False
-
-    def _convert(self, frame: av.VideoFrame) -> av.VideoFrame:
-        if (frame.width, frame.height) != self._size:
-            frame = apply_filters(frame, f"pad={self._size[0]}:{self._size[1]}")
-        return frame.reformat(format="yuv420p", dst_colorspace="ITU709", dst_color_range="MPEG", threads=1)
 
 
 class ScreenCapture:
@@ -209,6 +97,8 @@ class ScreenCapture:
         wishes: ParentRequests,
         send: SendMessage,
         hidden: RedactionRules = RedactionRules(),  # noqa: B008 - it never changes
+        *,
+        is_live: bool = False,
     ) -> None:
         self._display = display
         self._part = part
@@ -216,6 +106,12 @@ class ScreenCapture:
         self._wishes = wishes
         self._send_message = send
         self._hidden = hidden
+        self._is_live = is_live
+        self._throttle = Throttle(wishes.fps, clock(), Thermometer().is_hot)
+        self._compared = self._doubtful = 0
+        """When the whole area was last compared, and until when it is compared for every frame."""
+        self._light = 0
+        """The last time at which the screen changed or was found not to be black."""
         self._area: Area | None = None
         """The area of the last attempt to grab a frame."""
         self._at = 0
@@ -243,71 +139,97 @@ class ScreenCapture:
                 wait = BACKOFF_S[0] if self._at > before else min(2 * wait, BACKOFF_S[1])
                 self._wishes.wait(wait)
 
-    def _watch_across_resizes(self, view: XScreen | WaylandScreen) -> None:
+    def _watch_across_resizes(self, view: ScreenSource) -> None:
         """Capture like `_watch`. A grab that fails because the screen has just shrunk is not a gap."""
         while True:
             try:
                 self._watch(view)
-            except av.FFmpegError:
+            except GrabError:
                 if view.area() == self._area:
                     raise
             else:
                 return
 
-    def _watch(self, view: XScreen | WaylandScreen) -> None:
+    def _watch(self, view: ScreenSource) -> None:
         """Capture on one connection until exit is requested, then send a last frame of the screen at that time."""
-        reel: SegmentEncoder | None = None
-        doubtful = 0
+        segment: SegmentEncoder | None = None
         try:
             while True:
                 last = self._wishes.stopped
                 begun = clock()
-                interval = 1000 // self._wishes.fps
-                again = interval if begun < self._paced + CALM_MS[0] else max(interval, CALM_MS[1])
+                fps = min(self._wishes.fps, self._throttle.limit.fps)
+                interval = 1000 // fps
                 with self._during(f"the X server of {self._display} did not answer"):
                     area = self._area = view.area()
                     changed = view.changed()
-                    if reel is None or reel.area != area or self._lost:
-                        if reel is not None:
-                            reel.close()
-                        reel = SegmentEncoder(view, self._encoder, self._wishes.fps)
-                    fresh = reel.is_fresh
-                    due = fresh or last or self._wishes.key or begun + again - self._at >= STILL_MS
-                    new = (changed or due or begun < doubtful) and reel.grab()
+                    if segment is None or segment.area != area or self._lost:
+                        if segment is not None:
+                            segment.close()
+                        segment = SegmentEncoder(area, self._encoder, fps, begun, is_live=self._is_live)
+                    due = segment.is_fresh or last or self._wishes.key or begun >= self._still_due
+                    has_tiles = begun >= self._tiles_due(segment, interval)
+                    new = (changed or due or has_tiles or begun < self._doubtful) and self._grab(view, segment, due=due)
                     at = clock()  # the frame shows nothing later than this
                     if view.area() != area:
                         continue  # the size of that frame is unknown
                 if self._detect_gap(at):
                     continue
-                if new and not changed and not fresh:
-                    doubtful = at + DOUBT_MS
-                if new or due:
-                    self._send_frame(reel, at, new=new, last=last)
+                is_sent = (new or due or has_tiles) and self._send_frame(segment, at, new=new, due=due, last=last)
                 if last:
                     return
-                if not new and reel.has_been_dark(at):
-                    self._wait_for_light(view, reel)
+                if self._throttle.account(begun, clock(), is_sent):
+                    limit = self._throttle.limit
+                    self._send_message(ScreenMessage(MessageKind.RATE, at, bytes((limit.fps,)) + limit.reason.encode()))
                 if new:
                     self._paced = max(self._paced, at) + interval
-                self._rest(view, begun + again, interval)
+                    self._light = at
+                elif at >= self._light + DARK_MS:
+                    self._wait_for_light(view, segment)
+                poll = begun + interval if view.needs_polling() or begun < self._doubtful else NEVER
+                self._rest(view, min(poll, self._still_due, self._tiles_due(segment, interval)), interval)
         finally:
-            if reel is not None:
-                reel.close()
+            if segment is not None:
+                segment.close()
 
-    def _rest(self, view: XScreen | WaylandScreen, until: int, interval: int) -> None:
+    @property
+    def _still_due(self) -> int:
+        return self._at + STILL_MS - EARLY_MS
+
+    def _tiles_due(self, segment: SegmentEncoder, interval: int) -> int:
+        """Return the time at which tiles justify a frame of their own."""
+        return NEVER if segment.tiles_due is None else max(segment.tiles_due, self._at + interval)
+
+    def _grab(self, view: ScreenSource, segment: SegmentEncoder, *, due: bool) -> bool:
+        """Grab what the window system has reported, and return whether the picture has changed.
+
+        Some programs draw without a report. So the whole area is compared twice a second, and for every frame after a
+        change that was not reported.
+        """
+        now = clock()
+        new = bool(segment.buffer.update(view.grab(segment.area, whole=False)))
+        if (due and not new) or now < self._doubtful or now - self._compared >= STILL_MS:
+            self._compared = now
+            if segment.buffer.update(view.grab(segment.area, whole=True)):
+                new = True
+                if view.change_fd() is not None:
+                    self._doubtful = now + DOUBT_MS
+        return new
+
+    def _rest(self, view: ScreenSource, until: int, interval: int) -> None:
         """Wait for the next change, as far as the frame rate allows, or until the next poll is due."""
-        if (early := self._paced - AHEAD * interval - clock()) > 0:
+        if (early := min(self._paced - AHEAD * interval, self._still_due - DRAWN_MS) - clock()) > 0:
             self._wishes.wait(early / 1000)
-        if (news := view.change_fd()) is not None:
-            self._wishes.wait((until - DRAWN_MS - clock()) / 1000, news)
-        self._wishes.wait(DRAWN_MS / 1000)
+        if (news := view.change_fd()) is None or self._wishes.wait((until + 1 - clock()) / 1000, news):
+            self._wishes.wait(DRAWN_MS / 1000)
 
-    def _send_frame(self, reel: SegmentEncoder, at: int, *, new: bool, last: bool) -> None:
+    def _send_frame(self, segment: SegmentEncoder, at: int, *, new: bool, due: bool, last: bool) -> bool:
         wanted = Flag(Flag.CHANGED * new | Flag.KEY * self._wishes.key | Flag.LAST * last)
         self._wishes.key = self._lost = False
         with self._during("the recorder did not take its pictures"):
-            reel.encode(at, wanted, self._send_message)
+            if not segment.encode(at, wanted, self._send_message, only_with_tiles=not (new or due)):
+                return False
         self._at, self._awake, self._slowest = at, clock(time.CLOCK_MONOTONIC), (0, "")
+        return True
 
     def _detect_gap(self, at: int) -> bool:
         """Report a gap if too much time has passed since the last frame, and return whether there was one."""
@@ -318,13 +240,12 @@ class ScreenCapture:
         self._report_gap("the machine was suspended" if asleep >= MISSING_MS else busy)
         return True
 
-    def _wait_for_light(self, view: XScreen | WaylandScreen, reel: SegmentEncoder) -> None:
+    def _wait_for_light(self, view: ScreenSource, segment: SegmentEncoder) -> None:
         """Report a gap in the recording, instead of sending frames, while the screen is black."""
-        while (
-            not self._wishes.stopped and view.area() == reel.area and not (reel.grab() and not view.is_dark(reel.area))
-        ):
+        while not self._wishes.stopped and view.area() == segment.area and view.is_dark(segment.area):
             self._report_gap("the screen is all black: switched off, locked, or hidden from X programs")
             self._wishes.wait(STILL_MS / 1000)
+        self._light = clock()
 
     def _report_gap(self, reason: str) -> None:
         self._lost = True
@@ -351,6 +272,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     parser.add_argument("--hidden", default="")
     parser.add_argument("--encoder", default="")
     parser.add_argument("--baseline", action="store_true")
+    parser.add_argument("--live", action="store_true")
     parser.add_argument("--fps", type=int, default=15)
     parser.add_argument("--wishes", type=int)
     options = parser.parse_args(arguments)
@@ -364,7 +286,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
             _probe_display(options.display, part, hidden)
         else:
             wishes = ParentRequests(options.wishes, options.fps)
-            ScreenCapture(options.display, part, chosen, wishes, _write_message, hidden).run()
+            ScreenCapture(options.display, part, chosen, wishes, _write_message, hidden, is_live=options.live).run()
     except NoXServerError as problem:
         sys.stderr.write(f"{problem}\n")
         sys.exit(NO_SERVER)
@@ -381,9 +303,9 @@ def _write_message(message: ScreenMessage) -> None:
 def _probe_display(display: str, part: CaptureTarget, hidden: RedactionRules) -> None:
     """Grab one frame, and print its size and the identity of its window or monitor."""
     with closing(open_screen(display, part, hidden)) as screen:
-        frame = screen.grabber(screen.area()).grab()
+        height, width, _ = screen.grab(screen.area(), whole=True).pixels.shape
         identity = [screen.identity()] if part.monitor or part.window else []
-    json.dump([frame.width, frame.height, *identity], sys.stdout)
+    json.dump([width, height, *identity], sys.stdout)
 
 
 def _test_encoder(chosen: Encoder) -> None:

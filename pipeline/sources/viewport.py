@@ -5,20 +5,25 @@ colour depths) is rejected with a suggested fix, and a change of size is detecte
 blocks on the X server, so it must run in a process that can be killed.
 """
 
+import time
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
 from Xlib import X, error
-from Xlib.ext import damage, randr
+from Xlib.ext import damage, ge, randr, xfixes, xinput
 
 from pipeline.sources.display import NoDisplayError, open_display
 from pipeline.sources.monitors import monitors, select_monitor
+from pipeline.sources.rectangles import Rect
 from pipeline.sources.selection import find_window, has_identity, identify, window_id
+from pipeline.sources.x11_requests import RECTANGLES_MAX, ServerRegion
 
 SIDE_MIN: Final = 16
 DEPTHS: Final = (16, 24, 32)
+POINTER_REST_S: Final = 1.0
+"""A moving pointer is polled, because a mouse sends up to 1,000 events a second. After this long, events take over."""
 
 X_SESSION: Final = (
     "log out and choose an X session at the login screen (GNOME: the gear, “GNOME on Xorg” or “Ubuntu on Xorg”; "
@@ -60,8 +65,14 @@ class Viewport:
         self._identity = part.identity
         self._damaged = True
         self._damage: int | None = None
+        self._region: ServerRegion | None = None
+        self._damaged_places: list[Rect] | None = None
         self._area: Area | None = None
-        self._pointer = (0, 0)
+        self._pointer: tuple[int, int] | None = None
+        """The pointer's position in the recorded window or on the screen, or None while it is on another screen."""
+        self._has_new_pointer_shape = False
+        self._moved_at = 0.0
+        self._awaits_motion = False
         try:
             self._connection = open_display(display)
         except NoDisplayError as problem:
@@ -115,14 +126,37 @@ class Viewport:
         with self._translate_errors():
             was_damaged = self._damaged
             self._damaged = self._damage is None
-            if was_damaged and self._damage is not None:
-                self._connection.damage_subtract(self._damage)
+            request = None
+            if was_damaged and self._damage is not None and self._region is not None:
+                self._connection.damage_subtract(self._damage, X.NONE, self._region.id)
+                request = self._region.request_rectangles()
             # The reply arrives after the damage has been cleared, so no change is lost between two frames.
-            at = self._root.query_pointer()
-            place = (at.root_x, at.root_y)
+            at = self._drawn.query_pointer()
+            if request is not None and self._damaged_places is not None:
+                self._damaged_places += ServerRegion.rectangles(request)
+                if len(self._damaged_places) > 2 * RECTANGLES_MAX:
+                    self._damaged_places = None
+            place = (at.win_x, at.win_y) if at.same_screen else None
             moved = place != self._pointer
             self._pointer = place
+            self._moved_at = time.monotonic() if moved else self._moved_at
+            self._await_motion(yes=time.monotonic() - self._moved_at >= POINTER_REST_S)
         return was_damaged or moved
+
+    def needs_polling(self) -> bool:
+        """Return whether the pointer may move without `change_fd` announcing it."""
+        return not self._awaits_motion
+
+    def _await_motion(self, *, yes: bool) -> None:
+        if yes != self._awaits_motion and self._connection.has_extension(xinput.extname):
+            self._awaits_motion = yes
+            self._root.xinput_select_events([(xinput.AllMasterDevices, xinput.RawMotionMask * yes)])
+            self._connection.flush()
+
+    def _take_damage(self) -> list[Rect] | None:
+        """Return what `changed` has found damaged since the last call, or None if it may be anything."""
+        places, self._damaged_places = self._damaged_places, None if self._damage is None else []
+        return places
 
     def change_fd(self) -> int | None:
         """Return a descriptor that becomes readable on the next change, or None if a change is already pending."""
@@ -160,7 +194,13 @@ class Viewport:
         self._root.change_attributes(event_mask=X.StructureNotifyMask)
         if connection.query_extension("RANDR"):
             self._root.xrandr_select_input(randr.RRScreenChangeNotifyMask | randr.RRCrtcChangeNotifyMask)
-        if connection.query_extension("DAMAGE"):
+        if connection.has_extension(xinput.extname):
+            connection.xinput_query_version()
+        if not connection.has_extension("XFIXES"):
+            return
+        self._region = ServerRegion(connection)
+        connection.xfixes_select_cursor_input(self._root, xfixes.XFixesDisplayCursorNotifyMask)
+        if connection.has_extension("DAMAGE"):
             connection.damage_query_version()
             self._damage = self._drawn.damage_create(damage.DamageReportNonEmpty)
 
@@ -172,10 +212,15 @@ class Viewport:
                 event = connection.next_event()
                 if self._damage is not None and event.type == connection.extension_event.DamageNotify:
                     self._damaged = True
+                elif self._region is not None and event.type == connection.extension_event.DisplayCursorNotify[0]:
+                    self._damaged = self._has_new_pointer_shape = True
+                elif event.type == ge.GenericEventCode:
+                    self._damaged = True
+                    self._moved_at = time.monotonic()
                 elif event.type == X.DestroyNotify and self._window is not None:
                     raise self._closed()
                 else:
-                    self._area = None
+                    self._area = self._damaged_places = None
 
     def _measure(self) -> Area:
         if self._part.monitor:

@@ -20,10 +20,10 @@ SHM = "wl_shm"
 OUTPUT = "wl_output"
 SCREENCOPY = "zwlr_screencopy_manager_v1"
 VERSIONS: Final = {SHM: 1, OUTPUT: 4, SCREENCOPY: 3}
-FORMATS: Final = {0: "bgr0", 1: "bgr0", 0x34324258: "rgb0", 0x34324241: "rgb0"}
-"""Maps wl_shm pixel formats to FFmpeg's names."""
-TRANSFORM_FILTERS: Final = ("", "transpose=clock", "hflip,vflip", "transpose=cclock", "hflip")
-"""The filters that make a frame upright, by output transform. The rare rotated and mirrored ones are unsupported."""
+FORMATS: Final = {0: False, 1: False, 0x34324258: True, 0x34324241: True}
+"""The supported wl_shm pixel formats, and whether their first byte is red instead of blue."""
+TRANSFORM_MAX: Final = 4
+"""Output transforms 1 to 3 are quarter turns, and 4 is a mirror. The rare rotated and mirrored ones are unsupported."""
 
 FAILURES: Final = 5
 """Consecutive failed copies that are tolerated. Each may be caused by a change of size."""
@@ -39,16 +39,17 @@ class ScreencopyUnavailableError(NoDisplayError):
     """The compositor does not support screencopy."""
 
 
-class Pixels(NamedTuple):
+class SharedFrame(NamedTuple):
     """A frame in the memory shared with the compositor. Copy it immediately."""
 
     data: memoryview
     width: int
     height: int
     stride: int
-    form: str
-    filters: str
-    """The FFmpeg filters that make the frame upright."""
+    is_rgb: bool
+    is_flipped: bool
+    """Whether the last row comes first."""
+    transform: int
 
 
 def find_socket(display: str) -> str | None:
@@ -182,7 +183,7 @@ class WaylandSession:
             name, transform = self._outputs[thing]
             if opcode == 0:
                 transform = struct.unpack_from("=I", body, len(body) - 4)[0]
-                if transform >= len(TRANSFORM_FILTERS):
+                if transform > TRANSFORM_MAX:
                     raise NoDisplayError(f"the Wayland session {self._name} is mirrored and turned: undo one of them")
             elif opcode == 4:
                 name = unpack_string(body, 0)
@@ -220,14 +221,12 @@ class Compositor(WaylandSession):
         while not self._ready:
             self._process_events(wait=True)
 
-    def pixels(self) -> Pixels:
+    def frame(self) -> SharedFrame:
         """Return the current frame's pixels. The buffer is valid until the next one is requested."""
         assert self._memory is not None
         form, width, height, stride = self._shape
         transform = self._outputs[self._output][1]
-        filters = ["vflip"] if self._flipped else []
-        filters += [TRANSFORM_FILTERS[transform]] if transform else []
-        return Pixels(memoryview(self._memory), width, height, stride, FORMATS[form], ",".join(filters))
+        return SharedFrame(memoryview(self._memory), width, height, stride, FORMATS[form], self._flipped, transform)
 
     def request_frame(self) -> None:
         """Ask the compositor for another frame as soon as the screen changes."""

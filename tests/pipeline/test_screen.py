@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from itertools import pairwise
 
-import av
+import numpy as np
 import pytest
 
 from pipeline.sources import screen
@@ -15,6 +15,8 @@ from pipeline.sources.encoders import ENCODERS
 from pipeline.sources.messages import Flag, MessageKind, ScreenMessage
 from pipeline.sources.redaction import RedactionRules
 from pipeline.sources.screen import ScreenCapture
+from pipeline.sources.segment import KEY_PICTURES
+from pipeline.sources.source import Picture
 from pipeline.sources.viewport import Area, CaptureTarget, NoXServerError
 from pipeline.video.boxes import STILL_MS
 
@@ -44,17 +46,17 @@ class Simulation:
     messages: list[ScreenMessage] = field(default_factory=list)
     grabbed: int = 0
     opened: int = 0
-    _known: int = -1
+    _known: object = None
 
     @property
     def reports_change(self) -> bool:
         """Whether the X server has reported a change since the last query."""
-        return self.honest and self._known != self.shade
+        return self.honest and self._known != (self.shade, self.area)
 
     def clock(self, which: int = time.CLOCK_BOOTTIME) -> int:
         return self.now - (self.asleep if which == time.CLOCK_MONOTONIC else 0)
 
-    def wait(self, seconds: float, news: int | None = None) -> None:
+    def wait(self, seconds: float, news: int | None = None) -> bool:
         end = self.now + max(1, round(1000 * seconds))
         for at in sorted(self.script):
             if BOOTED + at <= end:
@@ -64,6 +66,7 @@ class Simulation:
                     end = self.now
         self.now = max(self.now, end)
         self.stopped = self.now >= BOOTED + self.until
+        return news is not None and self.reports_change
 
 
 class Screen:
@@ -82,22 +85,22 @@ class Screen:
         return self.simulation.area
 
     def changed(self) -> bool:
-        reported, self.simulation._known = self.simulation.reports_change, self.simulation.shade
+        reported = self.simulation.reports_change
+        self.simulation._known = self.simulation.shade, self.simulation.area
         return reported
 
     def change_fd(self) -> int | None:
         return None if self.simulation.reports_change else 7
 
-    def grabber(self, _area: Area) -> "Screen":
-        return self
+    def needs_polling(self) -> bool:
+        return False
 
-    def grab(self) -> av.VideoFrame:
-        self.simulation.grabbed += 1
+    def grab(self, area: Area, *, whole: bool) -> Picture:
+        self.simulation.grabbed += whole
         self.simulation.now += self.simulation.grabbing_ms
         self.simulation.grabbing_ms = 0
-        frame = av.VideoFrame(self.simulation.area.width, self.simulation.area.height, "bgr0")
-        frame.planes[0].update(bytes([self.simulation.shade]) * frame.planes[0].buffer_size)
-        return frame
+        pixels = np.full((area.height, area.width, 4), self.simulation.shade, np.uint8)
+        return Picture(pixels, None if whole or self.simulation.honest else ())
 
     def is_dark(self, _area: Area) -> bool:
         return self.simulation.black
@@ -170,18 +173,18 @@ def test_server_that_misses_change_events_is_polled_continuously(
 
 def test_keyframes_are_sent_on_request_and_periodically(played: Callable[..., Simulation]) -> None:
     script: Script = {7_000: lambda simulation: setattr(simulation, "key", True)}
-    keys = [at for at, flags in pictures(played(60_000, script)) if flags & Flag.KEY]
+    keys = [at for at, flags in pictures(played(200_000, script)) if flags & Flag.KEY]
     assert keys[0] == 0
     assert 0 <= keys[1] - 7_000 <= INTERVAL
-    assert all(later - earlier <= screen.KEY_MS + STILL_MS for earlier, later in pairwise([*keys, 60_000]))
+    assert all(later - earlier <= KEY_PICTURES * STILL_MS for earlier, later in pairwise([*keys, 200_000]))
     assert len(keys) == 4
 
     busy: Script = {
-        at: lambda simulation: setattr(simulation, "shade", 21 - simulation.shade) for at in range(10, 15_000, INTERVAL)
+        at: lambda simulation: setattr(simulation, "shade", 21 - simulation.shade) for at in range(10, 20_000, INTERVAL)
     }
-    flags = [flags for _, flags in pictures(played(15_000, busy))]
+    flags = [flags for _, flags in pictures(played(20_000, busy))]
     places = [place for place, flag in enumerate(flags) if flag & Flag.KEY]
-    assert [later - earlier for earlier, later in pairwise(places)] == [screen.KEY_PICTURES] * (len(places) - 1)
+    assert [later - earlier for earlier, later in pairwise(places)] == [KEY_PICTURES] * (len(places) - 1)
     assert len(places) == 3
 
 
@@ -240,6 +243,18 @@ def test_missing_display_is_reported_and_yields_no_frames(played: Callable[..., 
     assert set(losses(simulation)) == {"connection refused"}
     assert pictures(simulation) == []
     assert issubclass(NoXServerError, NoDisplayError)
+
+
+def test_overload_lowers_the_frame_rate_and_is_reported(played):
+    def slow_change(simulation):
+        simulation.shade, simulation.grabbing_ms = (simulation.shade + 1) % 99, 150
+
+    simulation = played(60_000, dict.fromkeys(range(10, 20_000, 10), slow_change))
+    rates = [(one.body[0], one.body[1:].decode()) for one in simulation.messages if one.kind is MessageKind.RATE]
+    assert rates[0] == (3, "the machine is overloaded")
+    assert rates[-1] == (simulation.fps, "")
+    assert len([at for at, _ in pictures(simulation) if 10_000 <= at < 20_000]) <= 31
+    assert losses(simulation) == []
 
 
 def test_wayland_is_refused_if_redaction_is_required() -> None:

@@ -15,9 +15,9 @@ from pipeline.clock import SessionClock
 from pipeline.sources.audit import audit
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import open_display
-from pipeline.sources.grabbers import Grabber
-from pipeline.sources.redaction import RedactionRules, Redactor
-from pipeline.sources.viewport import Area
+from pipeline.sources.redaction import RedactionRules
+from pipeline.sources.viewport import CaptureTarget
+from pipeline.sources.x11_screen import XScreen
 from pipeline.stream import Fragment, Piece
 from tests.system import popups
 from tests.system.waiting import within
@@ -46,11 +46,10 @@ class Watch:
         screen.root.change_attributes(background_pixel=0)
         screen.root.clear_area()
         self._connection.sync()
-        area = Area(0, 0, screen.width_in_pixels, screen.height_in_pixels)
-        self._grabbers = dict[RedactionRules, Grabber]()
-        for policy in policies:
-            cover = partial(stack.enter_context(closing(Redactor(display, policy))).cover, x=0, y=0)
-            self._grabbers[policy] = stack.enter_context(closing(Grabber(display, area, cover, pointer=False)))
+        self._screens = {
+            policy: stack.enter_context(closing(XScreen(display, CaptureTarget(), policy, pointer=False)))
+            for policy in policies
+        }
 
     def windows(self) -> set[int]:
         """List the top-level windows that are on the screen."""
@@ -66,7 +65,9 @@ class Watch:
 
     def visible(self) -> dict[RedactionRules, int]:
         """Count, for each policy, the bytes of a frame that are neither stripes nor background."""
-        pictures = {policy: bytearray(grabber.grab().planes[0]) for policy, grabber in self._grabbers.items()}
+        pictures = {
+            policy: bytearray(one.grab(one.area(), whole=False).pixels) for policy, one in self._screens.items()
+        }
         for picture in pictures.values():
             del picture[3::4]
         return {policy: len(picture.translate(None, STRIPES_AND_BLACK)) for policy, picture in pictures.items()}

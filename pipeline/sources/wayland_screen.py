@@ -1,0 +1,44 @@
+"""A monitor of a wlroots compositor as a source of pictures."""
+
+import numpy as np
+
+from pipeline.sources.source import Picture
+from pipeline.sources.viewport import Area, CaptureTarget
+from pipeline.sources.wayland import Compositor, SharedFrame
+from pipeline.video.tile_layer import Pixels
+
+
+class WaylandScreen(Compositor):
+    """A monitor of a Wayland session. See ScreenSource."""
+
+    def __init__(self, path: str, part: CaptureTarget) -> None:
+        super().__init__(path, part)
+        self._taken = _upright_copy(self.frame())
+        self.request_frame()
+
+    def grab(self, area: Area, *, whole: bool) -> Picture:  # noqa: ARG002 - the compositor reports every change
+        """Return the compositor's latest copy. After a change of size, wait for a new one, which comes immediately."""
+        is_new = False
+        while (self.changed() and not is_new) or self._taken.shape[1::-1] != (self.area().width, self.area().height):
+            self.wait()
+            self._taken, is_new = _upright_copy(self.frame()), True
+            self.request_frame()
+        return Picture(self._taken, None if is_new else ())
+
+    def needs_polling(self) -> bool:
+        """Return False: the compositor announces every change."""
+        return False
+
+    def is_dark(self, area: Area) -> bool:  # noqa: ARG002 - shared interface
+        """Return False: a black frame from the compositor is the real content of the screen."""
+        return False
+
+
+def _upright_copy(frame: SharedFrame) -> Pixels:
+    pixels: Pixels = np.ndarray((frame.height, frame.width, 4), np.uint8, frame.data, 0, (frame.stride, 4, 1))
+    words = pixels.view(np.uint32)[::-1] if frame.is_flipped else pixels.view(np.uint32)
+    words = words[:, ::-1] if frame.transform == 4 else np.rot90(words, -frame.transform)
+    pixels = words.copy().view(np.uint8)
+    if frame.is_rgb:
+        pixels[..., [0, 2]] = pixels[..., [2, 0]]
+    return pixels

@@ -1,0 +1,103 @@
+"""An X display as a source of pictures: only damaged rows are grabbed, and the pointer and redaction are added."""
+
+from functools import partial
+
+import numpy as np
+
+from pipeline.sources.display import NoDisplayError
+from pipeline.sources.isolation import IsolatedWindow
+from pipeline.sources.pointer import PointerShape
+from pipeline.sources.rectangles import Rect
+from pipeline.sources.redaction import RedactionRules, Redactor
+from pipeline.sources.source import Picture
+from pipeline.sources.viewport import Area, CaptureTarget, Viewport
+from pipeline.sources.x11_image import XImage
+from pipeline.video.tile_layer import Pixels
+
+
+class XScreen(Viewport):
+    """A part of an X display. See ScreenSource."""
+
+    def __init__(self, display: str, part: CaptureTarget, hidden: RedactionRules, *, pointer: bool = True) -> None:
+        if part.window and hidden != RedactionRules():
+            raise NoDisplayError(
+                "one window alone cannot be recorded while others are covered: record the whole screen"
+            )
+        self._shield: Redactor | IsolatedWindow | None = None  # set first: close() also runs if the screen is rejected
+        self._image: XImage | None = None
+        self._shape: PointerShape | None = None
+        self._drawn_pointer: tuple[PointerShape, int, int] | None = None
+        super().__init__(display, part)
+        self._draws_pointer = pointer and self._connection.has_extension("XFIXES")
+        try:
+            if part.window:
+                self._shield = IsolatedWindow(display, self.area().window)
+            elif hidden != RedactionRules():
+                self._shield = Redactor(display, hidden)
+        except BaseException:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        """Close all connections to the X server."""
+        super().close()
+        if self._shield is not None:
+            self._shield.close()
+
+    def grab(self, area: Area, *, whole: bool) -> Picture:
+        """Return the current picture. Call `changed` first, which collects the damage and the pointer's position."""
+        frame = Rect(0, 0, area.width, area.height)
+        reported = self._take_damage()
+        # What is covered can change without any damage, so a shield always gets a fresh copy of the whole area.
+        if reported is None or self._shield is not None or self._image is None or self._image.area != area:
+            reported = [frame.moved(area.x, area.y)]
+        damage = [part for place in reported if not (part := place.moved(-area.x, -area.y).within(frame)).is_empty]
+        refresh = partial(self._refresh, area, damage, whole=whole)
+        if isinstance(self._shield, Redactor):
+            pixels = self._shield.cover(refresh, area.x, area.y)
+        else:
+            pixels = refresh() if self._shield is None else self._shield.cover(refresh)
+        return Picture(pixels, None if whole else damage)
+
+    def is_dark(self, area: Area) -> bool:
+        """Return whether the area is completely black, ignoring the pointer."""
+        with self._translate_errors():
+            image = XImage(self._connection, area)
+            image.refresh([Rect(0, 0, area.width, area.height)])
+            image.close()
+        return not image.pixels[..., :3].any()
+
+    def _refresh(self, area: Area, damage: list[Rect], *, whole: bool) -> Pixels:
+        """Bring the image up to date, and add the pointer's movement to `damage`."""
+        frame = Rect(0, 0, area.width, area.height)
+        with self._translate_errors():
+            if self._image is None or self._image.area != area:
+                if self._image is not None:
+                    self._image.close()
+                self._image = XImage(self._connection, area)
+            before, now = self._drawn_pointer, self._current_pointer(area)
+            places = [one[0].place(*one[1:]).within(frame) for one in (before, now) if one is not None]
+            places = [place for place in places if not place.is_empty]
+            has_moved = before is not now and not (before and now and before[0] is now[0] and before[1:] == now[1:])
+            # The pointer is blended in, so its rows are either all copied again or not touched.
+            is_redrawn = whole or has_moved or any(_share_rows(place, part) for place in places for part in damage)
+            self._image.refresh([frame] if whole else damage + places * is_redrawn)
+        if is_redrawn and now is not None:
+            now[0].draw(self._image.pixels, *now[1:])
+        self._drawn_pointer = now
+        damage += places * has_moved
+        return self._image.pixels
+
+    def _current_pointer(self, area: Area) -> tuple[PointerShape, int, int] | None:
+        if not self._draws_pointer or self._pointer is None:
+            return None
+        if self._shape is None or self._has_new_pointer_shape:
+            self._has_new_pointer_shape = False
+            image = self._connection.xfixes_get_cursor_image(self._root)
+            pixels = np.array(image.cursor_image, "<u4").view(np.uint8).reshape(image.height, image.width, 4)
+            self._shape = PointerShape(pixels, image.xhot, image.yhot)
+        return self._shape, self._pointer[0] - area.x, self._pointer[1] - area.y
+
+
+def _share_rows(one: Rect, other: Rect) -> bool:
+    return one.top < other.bottom and other.top < one.bottom
