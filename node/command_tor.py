@@ -20,6 +20,8 @@ from node.exits import UnavailableError
 from node.net.endpoints import PATH_BYTES_MAX, BadEndpointError, Endpoint
 from node.net.nursery import bare_nursery
 from node.settings import Config
+from node.tor.blocking import BOOTSTRAP_TIMEOUT_S
+from node.tor.dials import OnionDialer
 from node.tor.interface import ExternalOnion, ManagedTor, Tor, TorOutdatedError, TorState
 from node.tor.supervisor import NOT_STARTED, open_tor
 from node.transport_setup import exit_socks_endpoint, is_listening, read_extra_torrc, tor_limits, tor_mode
@@ -68,8 +70,15 @@ class CommandTor:
         daemons = exit_socks_endpoint(self._home, self._config)
         if self._config.tor_mode != "managed" or (self._tor is None and await is_listening(daemons)):
             return daemons
-        await self.connected(report)
-        return self._exit
+        with trio.move_on_after(BOOTSTRAP_TIMEOUT_S):
+            await self.connected(report)
+            return self._exit
+        raise UnavailableError(f"cannot connect to the Tor network: {(await self.start()).status().reason}")
+
+    async def onion_dialer(self, report: Callable[[str], None]) -> OnionDialer:
+        """Return a dialer that uses new circuits for each attempt, on any tor. Raises UnavailableError."""
+        limits = tor_limits(self._config, read_extra_torrc(self._home))
+        return OnionDialer(await self.exit_socks(report), limits)
 
     async def _run(self, *, task_status: trio.TaskStatus[Tor]) -> None:
         torrc = read_extra_torrc(self._home)

@@ -30,7 +30,6 @@ from node.sharing.reconnect_grants import GuestAgreement
 from node.sharing.tunnel import Arguments, Result
 from node.sharing.viewer import Visit, visit
 from node.sharing.visit_file import VisitFile
-from node.tor.socks import dial_onion
 from node.value_parsers import decode_text
 from pipeline.session import cause
 
@@ -91,9 +90,9 @@ def _connect_by_link(args: argparse.Namespace, home: Home, console: Console, lin
 
     async def stay() -> None:
         async with open_command_tor(home, home.config()) as tor:
-            socks = await tor.exit_socks(console.say)
+            dialer = await tor.onion_dialer(console.say)
             console.say("Connecting to the link.")
-            dial = partial(dial_onion, socks, link.onion, PORT, link.address)
+            dial = partial(dialer.dial, link.onion, PORT, link.address)
             connector = LinkConnector(link, secrets.identity, dial)
             try:
                 async with connector.open() as (_, desktop):

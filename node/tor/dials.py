@@ -22,13 +22,20 @@ from node.tor.onion import Onion
 from node.tor.socks import DialFailedError, dial_onion
 
 
+async def _skip_refresh(_onion: Onion) -> None:
+    """Do nothing, because only the control port can refresh a descriptor."""
+
+
 class OnionDialer:
     """Dials onion services through one SOCKS port.
 
-    `renew` refreshes a service's descriptor. It must return in bounded time and must not raise.
+    `renew` refreshes a service's descriptor. It must return in bounded time and must not raise. It needs tor's control
+    port.
     """
 
-    def __init__(self, socks: Endpoint, limits: TorLimits, renew: Callable[[Onion], Awaitable[object]]) -> None:
+    def __init__(
+        self, socks: Endpoint, limits: TorLimits, renew: Callable[[Onion], Awaitable[object]] = _skip_refresh
+    ) -> None:
         self._socks = socks
         self._limits = limits
         self._renew = renew

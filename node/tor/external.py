@@ -27,7 +27,7 @@ class ExternalTor:
     def __init__(self, mode: ExternalOnion, limits: TorLimits) -> None:
         self._mode = mode
         self._limits = limits
-        self._dials = OnionDialer(mode.socks, limits, _skip_refresh)
+        self._dials = OnionDialer(mode.socks, limits)
         self._status = LatestStatus(TorStatus(TorState.CONNECTING))
         self._served = False
         self._reached = trio.Event()
@@ -124,8 +124,3 @@ class ExternalTor:
         onions = (self._mode.onion,) if self._served and reached else ()
         self._status.set(TorStatus(state, why, progress=100 if reached else 0, onions=onions))
         return state is TorState.UP
-
-
-async def _skip_refresh(_: Onion) -> None:
-    """Do nothing: without a control port, tor decides when to refresh a descriptor."""
-    await trio.lowlevel.checkpoint()

@@ -1,0 +1,27 @@
+"""The tor of a command that works without the daemon."""
+
+import pytest
+import trio
+
+from node.command_tor import CommandTor
+from node.config import Home
+from node.exits import UnavailableError
+from node.settings import Config
+from node.tor.blocking import BOOTSTRAP_TIMEOUT_S
+from node.tor.interface import TorState, TorStatus
+
+
+class BlockedTor:
+    def status(self):
+        return TorStatus(TorState.CONNECTING, progress=10, reason="connected to a relay")
+
+    async def changed(self, _status):
+        await trio.sleep_forever()
+
+
+async def test_tor_that_never_connects_is_given_up(tmp_path, nursery, autojump_clock):
+    tor = CommandTor(Home(tmp_path), Config(), nursery)
+    tor._tor = BlockedTor()
+    with pytest.raises(UnavailableError, match="cannot connect to the Tor network: connected to a relay"):
+        await tor.exit_socks()
+    assert trio.current_time() == BOOTSTRAP_TIMEOUT_S
