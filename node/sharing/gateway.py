@@ -115,6 +115,7 @@ class Gateway:
         challenge = self._handshake.challenge(await socket.expect(SharingMessageKind.KEY))
         await socket.send(SharingMessageKind.KEY, challenge.message)
         guest = self._handshake.finish(challenge, await socket.expect(SharingMessageKind.KEY))
+        connection.is_desktop = True
         self._connections.authenticate(connection, guest.key)
         if guest.key not in self._desktop.link_guests:
             self._desktop.link_guests[guest.key] = guest

@@ -27,6 +27,8 @@ class GatewayConnection(trio.abc.Stream):
     def __init__(self, stream: trio.abc.Stream) -> None:
         self.scope = trio.CancelScope(deadline=trio.current_time() + STRANGER_S)
         self.guest: NodeId | None = None
+        self.is_desktop = False
+        """Whether it carries the video and the input, which file transfers must not displace."""
         self._stream = stream
         self._left = STRANGER_BYTES_MAX
 
@@ -81,7 +83,9 @@ class GatewayConnections:
         others = self._open[connection.guest]
         others.append(connection)
         if len(others) > most:
-            others.pop(0).scope.cancel()
+            oldest = min(others[:-1], key=lambda other: other.is_desktop)
+            others.remove(oldest)
+            oldest.scope.cancel()
 
     def _remove(self, connection: GatewayConnection) -> None:
         if connection in self._open[connection.guest]:

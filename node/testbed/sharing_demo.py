@@ -47,8 +47,9 @@ Guest = Callable[[str], list[str]]
 
 async def _visit_by_link(root: Path, options: argparse.Namespace, console: Console) -> int:
     console.say("Starting a private Tor network on this machine.")
-    shutil.rmtree(root, ignore_errors=True)
     owner, guest = root / "owner", root / "guest"
+    for home in (owner, guest):  # the rest of the directory has the files that earlier guests saved
+        shutil.rmtree(home, ignore_errors=True)
     with TemporaryDirectory(prefix="lucid-") as name:  # short, because the paths of sockets are limited
         async with tor_network(Path(name) / "tor") as network:
             for home in (owner, guest):

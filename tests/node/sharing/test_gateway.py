@@ -2,7 +2,7 @@
 
 import io
 import json
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from dataclasses import replace
 
 import pytest
@@ -14,7 +14,13 @@ from trio.testing import memory_stream_pair, wait_all_tasks_blocked
 
 from consensus.records import unpack
 from node.exits import CheckFailedError, UsageError
-from node.sharing.gateway_limits import STRANGER_BYTES_MAX, STRANGER_S, STRANGERS_MAX
+from node.sharing.gateway_limits import (
+    GUEST_CONNECTIONS_MAX,
+    STRANGER_BYTES_MAX,
+    STRANGER_S,
+    STRANGERS_MAX,
+    GatewayConnections,
+)
 from node.sharing.guests import GuestRefusedError
 from node.sharing.link import Link, is_link, read_link
 from node.sharing.link_handshake import GuestHandshake, OwnerHandshake
@@ -194,6 +200,16 @@ async def test_strangers_are_limited_in_number_time_and_bytes(autojump_clock):
             await wait_all_tasks_blocked()
         assert ended == [("large", 0), (0, 0), (1, 0)]
     assert {at for _, at in ended[3:]} == {STRANGER_S}
+
+
+async def test_too_many_transfers_close_the_oldest_transfer_and_not_the_desktop():
+    connections, opened = GatewayConnections(), []
+    with ExitStack() as stack:
+        for number in range(GUEST_CONNECTIONS_MAX + 2):
+            opened.append(stack.enter_context(connections.track(memory_stream_pair()[0])))
+            opened[-1].is_desktop = number == 0
+            connections.authenticate(opened[-1], KEYS[0].public)
+        assert [number for number, one in enumerate(opened) if one.scope.cancel_called] == [1, 2]
 
 
 async def test_files_need_the_token_of_a_proven_key():
