@@ -38,6 +38,7 @@ from node.overlay.kademlia.rendezvous import REPUBLISH_CHECK_MS
 from node.sessions.recorder import Recorder
 from node.sharing.calls import AGREE, MEET, AgreeArguments, MeetArguments
 from node.sharing.desktop import SharedDesktop
+from node.sharing.devices import Devices, open_devices
 from node.sharing.host_commands import HostCommandHandler, command_from_args
 from node.sharing.invitation import Invitation
 from node.sharing.owner_view import OwnerView
@@ -52,10 +53,6 @@ from node.sharing.shared_folder import Permission, SharedFiles
 from node.sharing.takeover import take_over_display
 from node.sharing.terminal import OwnerTerminal, describe_event
 from node.sharing.virtual_desktop import fresh_desktop
-from node.sharing.wayland_clipboard import open_clipboard
-from node.sharing.wayland_input import open_input_injector
-from node.sharing.x11_clipboard import Clipboard
-from node.sharing.x11_input import InputInjector
 from node.wallet.vault import Secrets
 from pipeline.proofs.link_guests import link_guest_incident, link_guests
 from pipeline.proofs.manifest import Opening, Role
@@ -105,7 +102,12 @@ async def _share(args: argparse.Namespace, home: Home, console: Console, secrets
             await tor.start()  # it connects while the desktop and the recording start
         rdp = await stack.enter_async_context(rdp_server()) if args.rdp else None
         resizer = await _start_fresh(args, home, console, stack, rdp) if args.fresh is not None or rdp else None
-        host = partial(_host, args, home, console, secrets.identity, tor, rdp, resizer=resizer)
+
+        async def host(recorder: Recorder, opening: Opening, folder: Path) -> None:
+            async with open_devices(args.display, recorder.monitor) as devices:
+                hosting = partial(_host, args, home, console, secrets.identity, tor, rdp)
+                await hosting(recorder, opening, folder, devices=devices, resizer=resizer)
+
         return await record_with(args, home, console, secrets, tor, host)
 
 
@@ -157,8 +159,7 @@ def _create_desktop(
     fps: int,
     recorder: Recorder,
     opening: Opening,
-    hands: InputInjector,
-    clipboard: Clipboard,
+    devices: Devices,
     report_event: Callable[..., None],
 ) -> tuple[SharedDesktop, SharedFiles]:
     """Create the shared desktop and its file transfer directory, both restricted by the policy."""
@@ -166,9 +167,7 @@ def _create_desktop(
     signed = extract_policy(recorder.notes) or b""
     now = recorder.now
     under = policy, signed, recorder.breach
-    desktop = SharedDesktop(
-        opening, recorder.steering, hands, clipboard, fps, now, report_event, recorder.participants, *under
-    )
+    desktop = SharedDesktop(opening, recorder.steering, *devices, fps, now, report_event, recorder.participants, *under)
     recorder.show_frames(desktop.show)
     recorder.hear = desktop.sound
     recorder.notice = desktop.process_audit
@@ -189,7 +188,7 @@ def _create_desktop(
         kept.absolute(),
         Permission(desktop.refusal, desktop.wait_until_refused, partial(file_refusal, policy), is_once),
         crossed,
-        clipboard.offer,
+        devices.clipboard.offer,
         offers_folders=not args.files,  # an owner who names a directory does not expect its subdirectories to be shared
     )
     desktop.streams |= {SharingMessageKind.OFFER: files.receive, SharingMessageKind.FETCH: files.send}
@@ -209,13 +208,12 @@ async def _host(
     opening: Opening,
     folder: Path,
     *,
+    devices: Devices,
     resizer: DisplayResizer | None,
 ) -> None:
     """Accept guest connections and the owner's commands for a shared desktop, until cancelled."""
-    hands = await trio.to_thread.run_sync(open_input_injector, args.display, recorder.monitor)
-    clipboard = await trio.to_thread.run_sync(open_clipboard, args.display)
     report_event = partial(_report_event, recorder, console)
-    desktop, files = _create_desktop(args, args.fps, recorder, opening, hands, clipboard, report_event)
+    desktop, files = _create_desktop(args, args.fps, recorder, opening, devices, report_event)
     if rdp:
         desktop.by_rdp, rdp.hear = rdp.admit, desktop.handle_message
     desktop.keep_participants = partial(save_participants, folder)
@@ -277,9 +275,6 @@ async def _host(
     finally:
         recorder.show = recorder.hear = lambda _piece: None
         (folder / "display").unlink(missing_ok=True)
-        with trio.CancelScope(shield=True):
-            await trio.to_thread.run_sync(hands.close)
-            clipboard.close()
 
 
 def _daemon_status(home: Home, *, is_required: bool) -> Mapping[str, Any]:

@@ -23,10 +23,12 @@ from node.net.nursery import bare_nursery
 from node.sharing.admission import SECRET_BYTES, Invitations, ask_consent
 from node.sharing.broadcast import Broadcast, FrameControl
 from node.sharing.chat import Chat, chat_text
+from node.sharing.clipboard import TEXT_BYTES_MAX, Clipboard
 from node.sharing.deliveries import Deliveries
 from node.sharing.file_transfer import TransferStream, parse_fields
 from node.sharing.grants import CONTROL, Grants
 from node.sharing.guests import Guest, GuestRefusedError, LinkGuest, display_name
+from node.sharing.input_queue import InputInjector
 from node.sharing.permissions import COPY, PASTE, RIGHTS, SOUND
 from node.sharing.policy import UNRESTRICTED, focused_classes, guest_refusal, matches_any
 from node.sharing.protocol import (
@@ -39,8 +41,6 @@ from node.sharing.protocol import (
     SharingMessageReader,
 )
 from node.sharing.view_receipts import receipt_fields, verify_view_receipt
-from node.sharing.x11_clipboard import TEXT_BYTES_MAX, Clipboard
-from node.sharing.x11_input import InputInjector
 from pipeline.proofs.manifest import Opening, Participant, Role
 from pipeline.proofs.policy import Policy, policy_digest
 from pipeline.sources.monitors import Monitor

@@ -1,7 +1,8 @@
-"""Deliver a guest's input in order, and only while it is allowed.
+"""The interface for input injection: it delivers a guest's input in order, and only while it is allowed.
 
 Input is normally delivered at once. Keys wait while the owner uses the desktop, and while a busy program has not read
 the spare keys that it was sent. A thread then delivers them, so that the caller is not held up.
+`node.sharing.devices` chooses the implementation.
 """
 
 import threading
@@ -17,6 +18,7 @@ from Xlib import error
 from node.sharing import keysyms
 from node.sharing.permissions import KEYBOARD, MOUSE
 from pipeline.sources.display import NoDisplayError
+from pipeline.sources.monitors import Monitor
 
 STEPS_MAX: Final = 20
 """Maximum wheel steps in one event."""
@@ -54,8 +56,8 @@ class _Event(NamedTuple):
         return KEYBOARD if self.kind == "k" else MOUSE
 
 
-class InputQueue(ABC):
-    """The part of input injection that is independent of the window system. Its methods are thread-safe."""
+class InputInjector(ABC):
+    """Injects input into one desktop. Its methods are thread-safe, and block briefly."""
 
     def __init__(self) -> None:
         self._lock = threading.RLock()
@@ -119,6 +121,14 @@ class InputQueue(ABC):
         """Drop all queued guest input."""
         with self._lock:
             self._lose_all(NOT_ALLOWED)
+
+    @abstractmethod
+    def monitors(self) -> list[Monitor]:
+        """List the monitors in the shared picture, or none if a single monitor is shared."""
+
+    @abstractmethod
+    def close(self) -> None:
+        """Drop pending input, release the buttons, and leave the desktop as it was."""
 
     def _deliver(self) -> None:
         """Inject queued events in order, stopping at the first that cannot be injected yet."""

@@ -58,7 +58,7 @@ class SharingMessageKind(IntEnum):
     the frame was not fully visible, and 1 if it cannot know.
     """
     INPUT = ord("I")
-    """Guest: a list of input events, in the format of `InputQueue.inject`."""
+    """Guest: a list of input events, in the format of `InputInjector.inject`."""
     RECEIPT = ord("V")
     """Guest: a view receipt, as {first, last, frames, digest, signature, claim, stream}. See view_receipts.py."""
     PASTE = ord("P")

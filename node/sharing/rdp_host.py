@@ -29,7 +29,7 @@ from node.sharing.guests import Guest, GuestRefusedError
 from node.sharing.permissions import KEYBOARD, MOUSE, PASTE
 from node.sharing.protocol import READ_BYTES, SharingMessage, SharingMessageKind
 from node.sharing.virtual_desktop import FORBIDDEN
-from node.sharing.x11_clipboard import Clipboard
+from node.sharing.x11_clipboard import X11Clipboard
 from node.sharing.xkb import Xkb
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display, x_server
@@ -120,7 +120,7 @@ class RdpServer:
         """Connect to both displays and detach the guest's devices. Raises NoDisplayError."""
         self.display = display
         self.door = place / "door"
-        self.clipboard = Clipboard(lock)
+        self.clipboard = X11Clipboard(lock)
         self.hear: Callable[[Guest, SharingMessage], Awaitable[None]]
         """Passes a guest's message to the desktop, which checks the guest's rights."""
         self.taken = trio.Lock()

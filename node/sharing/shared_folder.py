@@ -24,6 +24,7 @@ import trio
 from consensus.ids import NodeId
 from node.exits import reason
 from node.net.nursery import bare_nursery
+from node.sharing.clipboard import FILES, PICTURE
 from node.sharing.file_transfer import (
     GOODBYE_S,
     ConnectionLostError,
@@ -40,7 +41,6 @@ from node.sharing.guests import Guest
 from node.sharing.permissions import COPY, DOWNLOAD, PASTE, UPLOAD
 from node.sharing.protocol import BadMessageError, SharingMessage, SharingMessageKind
 from node.sharing.transfer_storage import DownloadContent, FileDownload, ImageUpload, PartialUpload
-from node.sharing.x11_clipboard import FILES, PICTURE
 from pipeline.stores import free_bytes
 
 FILE_BYTES_MAX: Final = 64 * 10**9

@@ -9,12 +9,12 @@ from typing import BinaryIO, Final, Protocol
 import trio
 from blake3 import blake3
 
+from node.sharing.clipboard import PICTURE, PICTURE_BYTES_MAX
 from node.sharing.file_transfer import (
     FileRefusedError,
 )
 from node.sharing.filenames import free_names
 from node.sharing.protocol import PIECE_BYTES, BadMessageError
-from node.sharing.x11_clipboard import PICTURE, PICTURE_BYTES_MAX
 from pipeline import durable
 
 PNG: Final = b"\x89PNG\r\n\x1a\n"

@@ -11,17 +11,13 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
 
-import trio
-
-from node.sharing.wayland_input import SEAT, session_of
-from node.sharing.x11_clipboard import PICTURE, TEXT, Clipboard, size_limit, with_aliases
+from node.sharing.clipboard import BlockingClipboard, Copy, preferred_type, size_limit, with_aliases
+from node.sharing.wayland_input import SEAT
 from pipeline.sources.display import NoDisplayError
 from pipeline.sources.viewport import X_SESSION, CaptureTarget
 from pipeline.sources.wayland import WaylandSession, pack_string, unpack_string
 
 CONTROL: Final = "zwlr_data_control_manager_v1"
-TEXTS: Final = ("text/plain;charset=utf-8", "UTF8_STRING", "text/plain")
-"""The text types in order of preference. An image is requested if a program offers none of them."""
 OURS: Final = "application/x-lucid-guest"
 """A MIME type that marks our own offers."""
 READ_BYTES: Final = 1 << 18
@@ -63,23 +59,22 @@ class _Selection(WaylandSession):
         self._send(self._device, 0, struct.pack("=I", self._source))
         self._round_trip()  # the paste keystroke comes over another connection and must not overtake this
 
-    def poll(self, *, is_wanted: bool) -> list[tuple[str, bytes | None]]:
+    def poll(self, *, is_wanted: bool) -> list[Copy]:
         """Return the content copied since the last call, if `is_wanted`."""
         self._process_events(wait=False)
         copied = self._copied
         self._copied = 0
         kinds = self._offers.get(copied, [])
-        kind = next((name for name in (*TEXTS, PICTURE) if name in kinds), None)
+        kind = preferred_type(kinds)
         self.copies += bool(kinds) and OURS not in kinds
         if not is_wanted or kind is None or OURS in kinds:
             return []
         reading, writing = os.pipe()
         self._send(copied, 0, pack_string(kind), writing)
         os.close(writing)
-        what = PICTURE if kind == PICTURE else TEXT
-        found = _read(reading, size_limit(what))
+        found = _read(reading, size_limit(kind))
         os.close(reading)
-        return [(what, found)]
+        return [(kind, found)]
 
     def _event(self, thing: int, opcode: int, body: bytes) -> None:
         match thing, opcode:
@@ -109,31 +104,31 @@ class _Selection(WaylandSession):
         os.close(fd)
 
 
-class WaylandClipboard(Clipboard):
+class WaylandClipboard(BlockingClipboard):
     """The clipboard of one Wayland session."""
 
     def __init__(self, path: str) -> None:
         """Connect to the compositor. Raises NoDisplayError."""
-        self._display = self._selection = _Selection(path)
-        self._one_at_a_time = trio.CapacityLimiter(1)
-        self.copies = 0
+        super().__init__()
+        self._selection = _Selection(path)
+
+    def close(self) -> None:
+        """Close the connection, which gives up the selection."""
+        self._selection.close()
+
+    def _fileno(self) -> int:
+        return self._selection.fileno()
 
     def _own(self, what: Mapping[str, bytes]) -> None:
         self._selection.own(what)
         self._is_unfetched = True
         self._selection.fetches = 0
 
-    def _poll(self, *, is_wanted: bool) -> list[tuple[str, bytes | None]]:
+    def _poll(self, *, is_wanted: bool) -> list[Copy]:
         news = self._selection.poll(is_wanted=is_wanted)
         self.copies = self._selection.copies
         self._is_unfetched &= not self._selection.fetches
         return news
-
-
-def open_clipboard(display: str) -> Clipboard:
-    """Open the clipboard of a display, using Wayland or X11 as required. Raises NoDisplayError."""
-    session = session_of(display)
-    return Clipboard(display) if session is None else WaylandClipboard(session)
 
 
 def _read(fd: int, most: int) -> bytes | None:

@@ -17,15 +17,14 @@ from typing import Final
 
 from Xlib import XK, error
 
-from node.sharing.input_queue import InputQueue
+from node.sharing.input_queue import InputInjector
 from node.sharing.key_readers import KeyReaders
 from node.sharing.keysyms import FUNCTION_KEYS, VOID
 from node.sharing.spare_keys import LEARN_S, Slot, SpareKeys
-from node.sharing.x11_input import InputInjector
 from pipeline.sources.display import NoDisplayError, open_display
-from pipeline.sources.monitors import Monitor, is_xwayland
+from pipeline.sources.monitors import Monitor
 from pipeline.sources.viewport import X_SESSION, CaptureTarget
-from pipeline.sources.wayland import OUTPUT, WaylandSession, find_socket
+from pipeline.sources.wayland import OUTPUT, WaylandSession
 
 SEAT = "wl_seat"
 KEYBOARDS = "zwp_virtual_keyboard_manager_v1"
@@ -172,7 +171,7 @@ class WaylandInputInjector(InputInjector):
 
     def __init__(self, path: str, monitor: str = "", xwayland: str = "") -> None:
         """Create the devices. `xwayland` is the session's X display, if known. Raises NoDisplayError."""
-        InputQueue.__init__(self)
+        super().__init__()
         self._input = _Input(path, monitor)
         # Wayland programs receive each keymap in order with the keys. Only X programs can read a key too late.
         self._display = open_display(xwayland) if xwayland else None
@@ -180,11 +179,6 @@ class WaylandInputInjector(InputInjector):
         self._spare = SpareKeys(self._x_caught_up)
         self._spare.meanings = {Slot(code, level): 0 for level in range(len(LEVELS)) for code in BORROWED}
         self._load_keymap()
-
-    @property
-    def owner_is_active(self) -> bool:
-        """Always False, because a compositor does not report the owner's input to programs."""
-        return False
 
     def monitors(self) -> list[Monitor]:
         """Return an empty list, because only a single monitor is shared."""
@@ -272,26 +266,6 @@ class WaylandInputInjector(InputInjector):
         self._input.layout(LAYOUT % " ".join(rows))
         self._input.sync()
         time.sleep(LEARN_S)  # programs that had no keyboard yet ask for it, and Xwayland passes the keymap on
-
-
-def session_of(display: str) -> str | None:
-    """Return the socket of the Wayland session that a display names or belongs to, or None for an X session."""
-    if ":" in display:
-        connection = open_display(display)
-        is_wayland = is_xwayland(connection)
-        connection.close()
-        if not is_wayland:
-            return None
-    if (session := find_socket(display)) is None:
-        raise NoDisplayError(f"the display {display} does not exist: use an X display name such as :0 or :1")
-    return session
-
-
-def open_input_injector(display: str, monitor: str = "") -> InputInjector:
-    """Create the input injector for a display, using Wayland or X11 as required. Raises NoDisplayError."""
-    if (session := session_of(display)) is None:
-        return InputInjector(display, monitor)
-    return WaylandInputInjector(session, monitor, display if ":" in display else "")
 
 
 def _level(modifiers: str) -> int | None:

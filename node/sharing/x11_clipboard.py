@@ -1,56 +1,30 @@
-"""The clipboard of an X display. Pasting from guests and copying to them are independent, for text, images and files.
-
-Content above the size limit is not transferred. Source: ICCCM §2, §2.7.2 (INCR); the XFIXES extension.
-"""
+"""The clipboard of an X display. Source: ICCCM §2, §2.7.2 (INCR); the XFIXES extension."""
 
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from itertools import cycle
 from typing import Any, Final
 
-import trio
 from Xlib import X, Xatom
 from Xlib.protocol import event
 
+from node.sharing.clipboard import PICTURE, TEXT, TEXT_BYTES_MAX, BlockingClipboard, Copy, size_limit, with_aliases
 from pipeline.sources.display import open_display
 
-TEXT_BYTES_MAX: Final = 200_000
-PICTURE_BYTES_MAX: Final = 16 << 20
 PIECE_BYTES: Final = TEXT_BYTES_MAX
 """The size of one INCR piece. X accepts requests of up to 256 KiB."""
 TRANSFERS_MAX: Final = 16
 """Maximum concurrent INCR transfers to programs."""
-
-TEXT = "UTF8_STRING"
-PICTURE = "image/png"
-FILES = "text/uri-list"
-_ALSO: Final = {TEXT: ("STRING", "text/plain;charset=utf-8", "text/plain")}
-"""Equivalent type names."""
-
-PASTE_WAIT_S: Final = 2.0
-"""How long later keys wait for a program to fetch what a guest has pasted."""
-POLL_S: Final = 0.5
 SETTLE_S: Final = 0.05
 """Delay before requesting a new selection. Some programs announce it twice and answer one request at a time."""
 
 
-def size_limit(kind: str) -> int:
-    """Return the size limit for a content type, in bytes."""
-    return PICTURE_BYTES_MAX if kind == PICTURE else TEXT_BYTES_MAX
-
-
-def with_aliases(what: Mapping[str, bytes]) -> dict[str, bytes]:
-    """Return the content under all the type names by which programs request it."""
-    return {name: data for kind, data in what.items() for name in (kind, *_ALSO.get(kind, ()))}
-
-
-class Clipboard:
+class X11Clipboard(BlockingClipboard):
     """The clipboard of one X display."""
-
-    _is_unfetched = False
 
     def __init__(self, display: str) -> None:
         """Connect to the display. Raises NoDisplayError."""
+        super().__init__()
         self._display = d = open_display(display)
         d.set_error_handler(lambda *_: None)  # a program may exit while it is pasting
         root = d.screen().root
@@ -68,59 +42,13 @@ class Clipboard:
         self._going = dict[tuple[int, int], tuple[Any, int, memoryview]]()
         """The remaining data of each outgoing INCR transfer, by window and property."""
         self._coming: tuple[str, bytearray] | None = None
-        self._one_at_a_time = trio.CapacityLimiter(1)
-        self.copies = 0
-        """The number of copies made by programs. The viewer uses it to decide whose clipboard is newer."""
-
-    async def put(self, text: str) -> None:
-        """Put text on the clipboard."""
-        await self.offer({TEXT: text.encode()})
-
-    async def offer(self, what: Mapping[str, bytes]) -> None:
-        """Offer this content for pasting, under all equivalent type names."""
-        await self._in_thread(lambda: self._own(what))
-
-    async def wait_until_pasted(self) -> None:
-        """Wait until a program has read the clipboard. GTK pastes asynchronously, so later keys could overtake it."""
-        with trio.move_on_after(PASTE_WAIT_S):
-            while self._is_unfetched:  # noqa: ASYNC110 - another thread clears it
-                await trio.sleep(0.01)
-        self._is_unfetched = False
-
-    async def watch(
-        self,
-        may_leave: Callable[[], bool],
-        copied: Callable[[str], None],
-        pictured: Callable[[bytes], None] | None = None,
-        refused: Callable[[int], None] = lambda _most: None,
-        changed: Callable[[], None] = lambda: None,
-    ) -> None:
-        """Serve programs that paste, and report copied content while `may_leave` returns True, until cancelled.
-
-        `refused` is called with the size limit if the content is too large. `changed` is called when `copies` has
-        grown, whether or not the content may be shared.
-        """
-        while True:
-            before, news = self.copies, await self._in_thread(lambda: self._poll(is_wanted=may_leave()))
-            if self.copies != before:
-                changed()
-            for kind, data in news:
-                if data is None:
-                    refused(size_limit(kind))
-                elif kind == TEXT:
-                    copied(data.decode(errors="replace"))
-                elif pictured is not None:
-                    pictured(data)
-            with trio.move_on_after(POLL_S):  # `put` may have consumed our events
-                await trio.lowlevel.wait_readable(self._display.fileno())
 
     def close(self) -> None:
         """Close the connection, which gives up the selection."""
         self._display.close()
 
-    async def _in_thread(self, act: Callable[[], Any]) -> Any:
-        """Run a call in a thread, so that a stalled X server blocks nothing else."""
-        return await trio.to_thread.run_sync(act, limiter=self._one_at_a_time, abandon_on_cancel=True)
+    def _fileno(self) -> int:
+        return int(self._display.fileno())
 
     def _own(self, what: Mapping[str, bytes]) -> None:
         self._offered = {self._display.intern_atom(name): data for name, data in with_aliases(what).items()}
@@ -128,9 +56,8 @@ class Clipboard:
         self._window.set_selection_owner(self._clipboard, X.CurrentTime)
         self._display.sync()  # the paste keystroke comes over another connection and must not overtake this
 
-    def _poll(self, *, is_wanted: bool) -> list[tuple[str, bytes | None]]:
-        """Process pending events and return the newly copied content. Its data is None if it is too large."""
-        found = list[tuple[str, bytes | None]]()
+    def _poll(self, *, is_wanted: bool) -> list[Copy]:
+        found = list[Copy]()
         is_new = False
         while self._has_events() or is_new:
             if not self._display.pending_events():
@@ -164,7 +91,7 @@ class Clipboard:
         self._window.delete_property(self._here)
         self._window.convert_selection(self._clipboard, kind, self._here, X.CurrentTime)
 
-    def _handle_reply(self, happened: Any) -> Sequence[tuple[str, bytes | None]]:
+    def _handle_reply(self, happened: Any) -> Sequence[Copy]:
         """Handle the reply to our request, which is either the list of targets or the content."""
         if happened.target == self._targets:
             reply = self._window.get_full_property(self._here, X.AnyPropertyType) if happened.property else None
@@ -187,7 +114,7 @@ class Clipboard:
         data = bytes(reply.value)
         return [(kind, data if len(data) <= size_limit(kind) and not reply.bytes_after else None)]
 
-    def _continue_transfer(self, happened: Any) -> Sequence[tuple[str, bytes | None]]:
+    def _continue_transfer(self, happened: Any) -> Sequence[Copy]:
         """Continue an incoming or outgoing INCR transfer, X11's way to pass large clipboard data in parts."""
         if happened.window.id != self._window.id:
             if happened.state == X.PropertyDelete:

@@ -12,7 +12,7 @@ from typing import Final
 from Xlib import X
 from Xlib.ext import xtest
 
-from node.sharing.input_queue import RETRY_S, InputQueue
+from node.sharing.input_queue import RETRY_S, InputInjector
 from node.sharing.key_readers import KeyReaders
 from node.sharing.owner_activity import OwnerActivity
 from node.sharing.x11_keyboard import XKeyboard
@@ -25,8 +25,8 @@ CLOSING_S: Final = 3.0
 """How long busy programs get to read the last spare keys before their mappings are removed."""
 
 
-class InputInjector(InputQueue):
-    """Injects input into one X display. All methods block briefly."""
+class X11InputInjector(InputInjector):
+    """Injects input into one X display."""
 
     def __init__(self, display: str, monitor: str = "") -> None:
         """Connect to a whole display, or to one of its monitors. Raises NoDisplayError."""

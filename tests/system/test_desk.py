@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from node.network_spec.network_file import Carrier
-from node.sharing.x11_clipboard import Clipboard
+from node.sharing.x11_clipboard import X11Clipboard
 from node.testbed.cli_runner import command
 from node.testbed.devnet import devnet
 from pipeline.child import child
@@ -107,7 +107,7 @@ async def check_text_clipboard(page: Browser, sharing: Program, display: str, re
         'field.dispatchEvent(new KeyboardEvent("keydown", {key: "Insert", shiftKey: true}))'
     )
     await awaited("the pasted text", lambda: received.read_text().endswith("hier"))
-    program = await trio.to_thread.run_sync(Clipboard, display)
+    program = await trio.to_thread.run_sync(X11Clipboard, display)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(program.watch, lambda: False, print)
         await program.put("von dort, mit €")

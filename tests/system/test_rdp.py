@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from node.network_spec.network_file import Carrier
-from node.sharing.x11_clipboard import Clipboard
+from node.sharing.x11_clipboard import X11Clipboard
 from node.testbed.devnet import devnet
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
@@ -33,9 +33,9 @@ ANSWERS = """
 import os, sys
 from pathlib import Path
 import trio
-from node.sharing.x11_clipboard import Clipboard
+from node.sharing.x11_clipboard import X11Clipboard
 async def main():
-    here = Clipboard(os.environ["DISPLAY"])
+    here = X11Clipboard(os.environ["DISPLAY"])
     Path(sys.argv[1]).touch()
     async with trio.open_nursery() as nursery:
         def pasted(text):
@@ -74,7 +74,7 @@ class GuestScreen:
 async def check_clipboard(eyes: str, sharing: Program) -> None:
     """Check that text copied by the guest reaches a program on the desktop, and that its reply comes back."""
     came = list[str]()
-    own = await trio.to_thread.run_sync(Clipboard, eyes)
+    own = await trio.to_thread.run_sync(X11Clipboard, eyes)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(own.watch, lambda: True, came.append)
         await own.put("not allowed")

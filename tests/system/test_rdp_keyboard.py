@@ -9,7 +9,7 @@ import trio
 from Xlib.ext import xinput
 
 from node.sharing.rdp_host import rdp_server
-from node.sharing.x11_input import InputInjector
+from node.sharing.x11_input import X11InputInjector
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.keyboards import CTRL, Keyboard, Setting, receiver, text_of
@@ -50,7 +50,7 @@ async def test_input_is_correct_with_lock_keys_set_while_keyboard_denied(
     ):
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
         nursery.start_soon(trio.serve_listeners, partial(forward, server.door), [listener])
-        guest, desktop, hands = Keyboard(display), Keyboard(server.display), InputInjector(server.display)
+        guest, desktop, hands = Keyboard(display), Keyboard(server.display), X11InputInjector(server.display)
         await guest.set(Setting(layout, caps_lock=True, num_lock=True))
         guest.press(F9)  # applies the layout to the XTEST keyboard
 

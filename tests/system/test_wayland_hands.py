@@ -3,15 +3,15 @@
 import os
 import shutil
 from collections.abc import Iterator
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
 import trio
 from Xlib.display import Display
 
-from node.sharing.wayland_clipboard import open_clipboard
-from node.sharing.wayland_input import open_input_injector, session_of
-from node.sharing.x11_clipboard import PICTURE
+from node.sharing.clipboard import PICTURE
+from node.sharing.devices import open_devices, session_of
 from pipeline.sources.desktop import virtual_display
 from tests.keyboards import TEXTS
 from tests.node.sharing.test_x11_input import RARE, stopped
@@ -40,11 +40,11 @@ def folder(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 
 async def test_keyboard_mouse_and_clipboard_work_on_wayland(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     received, copied, picture = folder / "received", list[str | bytes](), b"\x89PNG" + bytes(300_000)
-    async with test_wayland.session(folder) as display, trio.open_nursery() as nursery:
+    async with test_wayland.session(folder) as display, AsyncExitStack() as stack:
         monkeypatch.setenv("WAYLAND_DISPLAY", next(folder.glob("wayland-?")).name)
         await awaited("terminal", received.exists)
-        injector = await trio.to_thread.run_sync(open_input_injector, display)
-        clipboard = await trio.to_thread.run_sync(open_clipboard, display)
+        injector, clipboard = await stack.enter_async_context(open_devices(display))
+        nursery = await stack.enter_async_context(trio.open_nursery())
 
         async def check_input(*what: object, expected: bytes) -> None:
             before = received.read_bytes()
@@ -76,8 +76,6 @@ async def test_keyboard_mouse_and_clipboard_work_on_wayland(folder: Path, monkey
         await clipboard.offer({PICTURE: picture[::-1]})
         assert (await trio.run_process(["wl-paste", "-t", PICTURE], capture_stdout=True)).stdout == picture[::-1]
         nursery.cancel_scope.cancel()
-    injector.close()
-    clipboard.close()
 
 
 @pytest.mark.parametrize("terminal", ["foot", "xterm -u8 -e"])
@@ -87,17 +85,16 @@ async def test_suspended_wayland_or_x_program_receives_every_character(
     script = TERMINAL.replace("exec foot", f"echo $$ >process; LC_ALL=C.UTF-8 exec {terminal}")
     monkeypatch.setattr(test_wayland, "SESSION", script)
     received = folder / "received"
-    async with test_wayland.session(folder) as display:
+    async with test_wayland.session(folder) as display, AsyncExitStack() as stack:
         monkeypatch.setenv("WAYLAND_DISPLAY", next(folder.glob("wayland-?")).name)
         await awaited("terminal", received.exists)
-        injector = await trio.to_thread.run_sync(open_input_injector, display)
+        injector, _ = await stack.enter_async_context(open_devices(display))
         await awaited("first key", lambda: injector.inject([["t", "."]], lambda _right: True) or received.read_bytes())
         with stopped(int((folder / "process").read_text())):
             await trio.to_thread.run_sync(injector.inject, [["t", RARE + "\n"]], lambda _right: True)
             await trio.sleep(1.5)  # long enough for a spare keycode to be reused too early
         await awaited("text", lambda: received.read_bytes().endswith(b"\n"))
         assert received.read_text().lstrip(".") == RARE + "\n"
-        injector.close()
 
 
 async def test_xwayland_is_detected_by_extension_not_monitor_name(

@@ -13,13 +13,12 @@ from trio.testing import memory_stream_pair
 from consensus.ids import Address, Millis, Network, NodeId, SessionId
 from consensus.signing import KeyPair
 from node.sessions.recorder import Recorder
+from node.sharing.clipboard import Clipboard
 from node.sharing.desktop import SharedDesktop
 from node.sharing.guests import GONE_S, NOTES_BURST, SOUNDS_MAX, Guest
-from node.sharing.input_queue import LostKeys
+from node.sharing.input_queue import InputInjector, LostKeys
 from node.sharing.permissions import RIGHTS
 from node.sharing.protocol import GUESTS_MAX, SharingMessage, SharingMessageKind, SharingMessageReader
-from node.sharing.x11_clipboard import Clipboard
-from node.sharing.x11_input import InputInjector
 from pipeline.proofs.manifest import Opening, Participant, Role, consent
 from pipeline.sources.monitors import Monitor
 from pipeline.stream import Fragment, Stream

@@ -10,12 +10,12 @@ import pytest
 import trio
 
 from consensus.ids import Millis, NodeId
+from node.sharing.clipboard import Clipboard
 from node.sharing.desktop import SharedDesktop
+from node.sharing.input_queue import InputInjector
 from node.sharing.permissions import DOWNLOAD, UPLOAD
 from node.sharing.policy import UNRESTRICTED, PolicyViolationError, file_refusal
 from node.sharing.protocol import SharingMessageKind
-from node.sharing.x11_clipboard import Clipboard
-from node.sharing.x11_input import InputInjector
 from pipeline.proofs.manifest import consent
 from pipeline.proofs.policy import Policy, policy_digest
 from tests.node.sharing.test_desktop import KEYS, NETWORK, OPENING, DesktopHarness, FakeGuest, at_once, desktop_harness

@@ -13,7 +13,7 @@ from trio.testing import MockClock
 from node.sharing import resizing
 from node.sharing.resizing import INTERVAL_S, DisplayResizer, fit_size
 from node.sharing.virtual_desktop import fresh_desktop
-from node.sharing.x11_input import InputInjector
+from node.sharing.x11_input import X11InputInjector
 from pipeline.sources.desktop import resize_display, virtual_display
 from pipeline.sources.display import NoDisplayError, open_display, screen_size
 from tests.system.test_screen import CapturedStream, capture_during
@@ -72,7 +72,7 @@ def _recorded_size(film: CapturedStream) -> tuple[int, int]:
 async def test_recording_pointer_monitor_and_terminal_follow(tmp_path: Path) -> None:
     async def resize(film: CapturedStream) -> None:
         await film.pictures(1)
-        with closing(InputInjector(display)) as hands, closing(open_display(display)) as connection:
+        with closing(X11InputInjector(display)) as hands, closing(open_display(display)) as connection:
             for width, height in ((1000, 700), (400, 900), (640, 400)):
                 await trio.to_thread.run_sync(resize_display, display, width, height)
                 await film.until(lambda size=(width, height): _recorded_size(film) == size)  # type: ignore[misc]

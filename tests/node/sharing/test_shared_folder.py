@@ -19,6 +19,7 @@ from consensus.ids import NodeId
 from node.net.http import HttpConnection
 from node.sharing import guest_files
 from node.sharing import shared_folder as hosting_files
+from node.sharing.clipboard import FILES, PICTURE, PICTURE_BYTES_MAX
 from node.sharing.file_transfer import SendWindow
 from node.sharing.guest_files import GuestFiles
 from node.sharing.permissions import COPY, DOWNLOAD, PASTE, UPLOAD
@@ -26,7 +27,6 @@ from node.sharing.policy import UNRESTRICTED, file_refusal
 from node.sharing.protocol import PIECE_BYTES, SharingMessage, SharingMessageKind
 from node.sharing.shared_folder import FILE_BYTES_MAX, LISTED_MAX, Permission, SharedFiles, build_file_list
 from node.sharing.transfer_storage import PNG, PartialUpload
-from node.sharing.x11_clipboard import FILES, PICTURE, PICTURE_BYTES_MAX
 from tests.node.sharing.test_desktop import KEYS, DesktopHarness, desktop_harness
 from tests.system.waiting import PATIENCE_S
 

@@ -16,8 +16,8 @@ from consensus.ids import Millis, NodeId, SessionId
 from node.sharing.invitation import Invitation
 from node.sharing.protocol import SharingMessage, SharingMessageKind
 from node.sharing.viewer import Visit
-from node.sharing.x11_clipboard import Clipboard
-from node.sharing.x11_input import InputInjector
+from node.sharing.x11_clipboard import X11Clipboard
+from node.sharing.x11_input import X11InputInjector
 from pipeline.child import child
 from tests.keyboards import CTRL, SETTINGS, SHIFT, SHORTCUTS, TEXTS, Keyboard, Received, Setting, names_of, text_of
 from tests.node.sharing.test_page import MONITORS
@@ -33,7 +33,7 @@ F9, C, V, X_KEY = 75, 54, 55, 53
 class OwnerConnection:
     """The owner's end of the connection. It injects the viewer's input and records every message."""
 
-    def __init__(self, hands: InputInjector) -> None:
+    def __init__(self, hands: X11InputInjector) -> None:
         self._hands = hands
         self._page: socket.socket | None = None
         self.actions, self.pasted, self.asked = list[Any](), list[str](), list[str]()
@@ -184,7 +184,7 @@ async def copy_in_another_window(window: Window, selection: str) -> None:
 @pytest.mark.parametrize("kind", BROWSERS)
 async def test_guest_clipboard_is_sent_only_for_an_intended_paste(kind: str, tmp_path: Path) -> None:
     async with session(kind, tmp_path) as guest, trio.open_nursery() as nursery:
-        window, own = guest.window, Clipboard(guest.window.display)
+        window, own = guest.window, X11Clipboard(guest.window.display)
         nursery.start_soon(own.watch, lambda: False, print)
 
         async def copies(text: str) -> None:

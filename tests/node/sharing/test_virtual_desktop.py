@@ -11,7 +11,7 @@ import trio
 
 from node.exits import UnavailableError
 from node.sharing.virtual_desktop import fresh_desktop
-from node.sharing.x11_clipboard import Clipboard
+from node.sharing.x11_clipboard import X11Clipboard
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.system.waiting import awaited, within
@@ -22,7 +22,7 @@ import sys
 from pathlib import Path
 import trio
 from node.sharing.virtual_desktop import fresh_desktop
-from node.sharing.x11_input import InputInjector
+from node.sharing.x11_input import X11InputInjector
 from pipeline.sources.desktop import virtual_display, virtual_speaker
 async def main():
     async with (
@@ -30,7 +30,7 @@ async def main():
         virtual_display(640, 400) as display,
         fresh_desktop(display, Path(sys.argv[1]), sys.exit),
     ):
-        hands = InputInjector(display)
+        hands = X11InputInjector(display)
         while True:  # the first lines come before the terminal
             hands.inject([["t", sys.argv[2] + "\\n"]], lambda right: True)
             await trio.sleep(0.5)
@@ -81,7 +81,7 @@ async def test_terminal_pastes_the_clipboard(shortcut: str, tmp_path: Path) -> N
         fresh_desktop(display, tmp_path / "home", print),
         trio.open_nursery() as nursery,
     ):
-        clipboard = await trio.to_thread.run_sync(Clipboard, display)
+        clipboard = await trio.to_thread.run_sync(X11Clipboard, display)
         nursery.start_soon(clipboard.watch, lambda: False, print)
         await clipboard.put(f"touch {pasted}")
 

@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.sharing import x11_clipboard as hosting_clipboard
-from node.sharing.x11_clipboard import FILES, PICTURE, TEXT, TEXT_BYTES_MAX, Clipboard
+from node.sharing import clipboard as hosting_clipboard
+from node.sharing.clipboard import FILES, PICTURE, TEXT, TEXT_BYTES_MAX
+from node.sharing.x11_clipboard import X11Clipboard
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.system.waiting import PATIENCE_S, awaited
@@ -26,9 +27,9 @@ def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @asynccontextmanager
-async def clipboard(told: trio.MemorySendChannel[object]) -> AsyncIterator[tuple[str, Clipboard]]:
+async def clipboard(told: trio.MemorySendChannel[object]) -> AsyncIterator[tuple[str, X11Clipboard]]:
     async with virtual_display(64, 48) as display:
-        with closing(Clipboard(display)) as ours:
+        with closing(X11Clipboard(display)) as ours:
             async with trio.open_nursery() as nursery:
                 say = told.send_nowait
                 nursery.start_soon(ours.watch, lambda: True, say, say, say)
@@ -54,7 +55,7 @@ async def test_copied_content_is_received_intact_or_rejected(kind: str, tmp_path
 async def test_copies_are_counted_without_sending_their_content(tmp_path: Path) -> None:
     (file := tmp_path / "content").write_text("secret")
     async with virtual_display(64, 48) as display, trio.open_nursery() as nursery:
-        ours, heard = Clipboard(display), list[object]()
+        ours, heard = X11Clipboard(display), list[object]()
         changed = lambda: heard.append(ours.copies)  # noqa: E731
         nursery.start_soon(ours.watch, lambda: False, heard.append, heard.append, heard.append, changed)
         await ours.put("from the guest")

@@ -15,7 +15,7 @@ from Xlib import X
 
 from node.sharing import input_queue, owner_activity
 from node.sharing.input_queue import NOT_ALLOWED, NOT_RESPONDING, OWNER_MOVED_ON, LostKeys
-from node.sharing.x11_input import InputInjector
+from node.sharing.x11_input import X11InputInjector
 from node.sharing.xkb import LockState
 from pipeline.sources.desktop import virtual_display
 from tests.keyboards import (
@@ -47,7 +47,7 @@ CLICK = [["b", 1, True, ""], ["b", 1, False, ""]]
 @dataclass
 class Desktop:
     display: str
-    hands: InputInjector
+    hands: X11InputInjector
     keyboard: Keyboard
     program: Receiver
     allowed: set[str] = field(default_factory=lambda: {"keyboard", "mouse"})
@@ -64,7 +64,7 @@ class Desktop:
 @asynccontextmanager
 async def desktop(folder: Path) -> AsyncIterator[Desktop]:
     async with virtual_display(640, 360) as display, receiver(display, folder) as program:
-        hands, keyboard = InputInjector(display), Keyboard(display)
+        hands, keyboard = X11InputInjector(display), Keyboard(display)
         try:
             yield Desktop(display, hands, keyboard, program)
         finally:
@@ -141,7 +141,7 @@ async def test_owners_held_or_latched_modifiers_are_ignored_and_restored(
 
 async def test_stopped_program_gets_all_characters_and_spare_keys_are_freed(tmp_path: Path) -> None:
     async with virtual_display(640, 360) as display, receiver(display, tmp_path) as program:
-        owner = Desktop(display, InputInjector(display), Keyboard(display), program)
+        owner = Desktop(display, X11InputInjector(display), Keyboard(display), program)
         unused = owner.keyboard.xkb.keymap().unused
         with stopped(program.process.pid):
             await owner.play(["t", RARE], *CLICK)
@@ -162,7 +162,7 @@ async def test_busy_browser_receives_every_character(kind: str, tmp_path: Path) 
         await window.click("textarea")
         await window.until("document.hasFocus() && document.activeElement.matches('textarea')")
         hands, keyboard, text = (
-            InputInjector(window.display),
+            X11InputInjector(window.display),
             Keyboard(window.display),
             TEXTS["de"] + RARE + TEXTS["ru"],
         )
