@@ -98,7 +98,10 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/sharing/virtual_desktop.py",
         "node/sharing/wayland_input.py",
     ),
-    "jeepney": ("node/sharing/indicator/notification.py",),
+    "jeepney": (
+        "pipeline/sources/portal/bus.py",
+        "node/sharing/indicator/notification.py",
+    ),
     "lmdb": ("node/store/",),
     **dict.fromkeys(("bson", "pymongo"), ("node/store/mongo",)),
     "google": (

@@ -48,6 +48,7 @@ from pipeline.sources.audit_buffer import line
 from pipeline.sources.capture import CaptureControl, CaptureLostError, CaptureView, capture, probe, resolve
 from pipeline.sources.display import NoDisplayError
 from pipeline.sources.encoders import BASELINE
+from pipeline.sources.portal.session import PortalSession
 from pipeline.sources.redaction import RedactionRules
 from pipeline.stream import Fragment, Piece, Stream
 
@@ -124,6 +125,8 @@ class Recorder:
         self.steering = CaptureControl()
         self.monitor = ""
         """The name of the monitor that is recorded; empty unless one was chosen."""
+        self.portal: PortalSession | None = None
+        """The portal session through which the desktop is recorded, if it needs one."""
         self.show: Callable[[Fragment], None] = lambda _frame: None
         """Called with each recorded frame."""
         self._segment_start: Fragment | None = None

@@ -1,0 +1,354 @@
+"""The portal session of a recording. It outlives the desktop's sessions, which a lock or a changed monitor ends.
+
+| what happens | what the desktop does | what this module does |
+| --- | --- | --- |
+| the screen is locked | GNOME closes its session, Plasma does not | a gap until it is unlocked |
+| the owner presses the stop button | closes its session; the token still works | ends for good |
+| a monitor is rotated or resized | stops the stream, but still accepts input | a gap and a new session |
+| the portal or its back end crashes | nothing | a gap and a new session |
+
+A desktop's session ends with its D-Bus connection, so the recorder holds it, and not the screen process.
+"""
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, contextmanager, suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, Final
+
+import trio
+
+from pipeline.session import cause
+from pipeline.sources.portal import consent, dialog
+from pipeline.sources.portal.bus import DAEMON, Bus, PortalError, Signal, open_bus
+from pipeline.sources.portal.dialog import PATH, PREFIX, SERVICE, Abilities, DeclinedError, Device, Grant
+from pipeline.sources.portal.layout import PortalStream
+from pipeline.sources.rectangles import Rect
+
+DIALOG_S: Final = 300.0
+"""How long the first dialog may stay unanswered. A dialog during a recording waits, and the recording has a gap."""
+RESTORE_S: Final = 3.0
+"""After this long, a remembered consent has probably not been accepted, and the dialog is shown."""
+SETTLE_S: Final = 1.5
+"""How long the cause of an interruption may take to show. GNOME reports a lock only after its animation."""
+RESTARTS: Final = 3
+"""Consecutive failed attempts to start a new session after which the recording ends."""
+
+LOCKED: Final = "the screen is locked"
+STOPPED: Final = "screen sharing was stopped on the desktop"
+CRASHED: Final = "the desktop portal exited unexpectedly"
+
+_BACK_END: Final = "org.freedesktop.impl.portal.desktop"
+_SCREEN_SAVERS: Final = ("org.gnome.ScreenSaver", "org.freedesktop.ScreenSaver")
+
+Connectors = Mapping[tuple[int, int], str]
+"""The names of the monitors, such as HDMI-1, by their logical positions."""
+
+
+async def _no_connectors() -> Connectors:
+    return {}
+
+
+@dataclass(frozen=True, slots=True)
+class PortalOptions:
+    """What to ask the desktop for."""
+
+    address: str
+    """The D-Bus address of the session bus."""
+    is_shared: bool = False
+    """Whether to ask for the keyboard, the pointer and the clipboard too, and to keep the screen from idling."""
+    window: bool = False
+    """Whether the owner picks one window. It never comes with input, which would follow the focus to other windows."""
+    monitor: str = ""
+    """The only monitor to record of those that the owner shares: its name, or its number from the left."""
+    token_file: Path | None = None
+    choose_again: bool = False
+    """Whether to ignore the remembered consent."""
+    applications: Path | None = None
+    """The user's directory of desktop entries."""
+    connectors: Callable[[], Awaitable[Connectors]] = _no_connectors
+    tell: Callable[[str], None] = lambda _message: None
+    """Called with what the owner needs to know."""
+
+
+class PortalSession:
+    """The desktop's permission to capture, and perhaps to send input. Create it with `open_portal`."""
+
+    def __init__(self, bus: Bus, abilities: Abilities, options: PortalOptions) -> None:
+        self.bus = bus
+        self.abilities = abilities
+        self.is_window = options.window
+        self.streams: tuple[PortalStream, ...] = ()
+        """The recorded streams. While `is_live`, each has its place in the picture."""
+        self.devices = Device(0)
+        self.has_clipboard = False
+        self.pointer: tuple[int, int] | None = None
+        """The pointer's last known position in the picture of a session with input."""
+        self.generation = 0
+        """The number of desktop sessions so far. Pressed keys and the clipboard's ownership end with each."""
+        self.ended = trio.Event()
+        """Set when the session has ended for good. `interruption` says why."""
+        self.has_failed = False
+        """Whether it ended against the owner's will."""
+        self._options = options
+        self._with_input = options.is_shared and not options.window and bool(abilities.remote_desktop)
+        self._token = consent.load_token(options.token_file) if options.token_file and not options.choose_again else ""
+        self._monitor = ""
+        self._handle = self._closed_handle = ""
+        self._trouble = ""
+        self._has_crashed = self._is_locked = self._has_pictures = False
+        self._changed = trio.Event()
+
+    @property
+    def interruption(self) -> str:
+        """Why the desktop provides no pictures at the moment, or "" if it should."""
+        return LOCKED if self._is_locked and not self.ended.is_set() else self._trouble
+
+    @property
+    def is_live(self) -> bool:
+        """Whether the desktop's current picture is being recorded. Input must be sent only then."""
+        return self._has_pictures and not self.interruption
+
+    @property
+    def changed(self) -> trio.Event:
+        """An event that is set by the next change of any attribute except `pointer`. Read it again for each wait."""
+        return self._changed
+
+    async def call(self, interface: str, method: str, signature: str = "", *args: Any) -> tuple[Any, ...]:
+        """Call a method of a portal interface, such as "RemoteDesktop". Raises PortalError.
+
+        The session's handle is the first argument, and is part of neither `signature` nor `args`.
+        """
+        if self._trouble:
+            raise PortalError(self._trouble)
+        return await self.bus.call(SERVICE, PATH, f"{PREFIX}{interface}.{method}", f"o{signature}", self._handle, *args)
+
+    @contextmanager
+    def signals(self, interface: str) -> Iterator[trio.MemoryReceiveChannel[Signal]]:
+        """Receive the signals of a portal interface for this session, also after restarts, without the handle."""
+        send, receive = trio.open_memory_channel[Signal](float("inf"))
+
+        def listen(signal: Signal) -> None:
+            # The connection has one session at a time, whose first signals can precede the answer to Start.
+            if signal.interface == PREFIX + interface:
+                send.send_nowait(signal._replace(body=signal.body[1:]))
+
+        with self.bus.listening(listen):
+            yield receive
+
+    # Reports of the screen process (pipeline.sources.portal.feed)
+
+    def note_pictures(self, places: Sequence[Rect] | None) -> None:
+        """Note that the streams are recorded at these places, or with None that they are not recorded."""
+        self._has_pictures = places is not None
+        if places is not None:
+            self.streams = tuple(replace(one, place=place) for one, place in zip(self.streams, places, strict=True))
+        self._announce()
+
+    def interrupt(self, reason: str) -> None:
+        """Give up the desktop's current session. A new one is started unless the owner has stopped the sharing."""
+        self._trouble = self._trouble or reason
+        self.note_pictures(None)
+
+    # The desktop's sessions
+
+    async def run(self, task_status: trio.TaskStatus[None]) -> None:
+        """Get the owner's consent, and then keep a session until it ends for good. Only the start raises errors."""
+        with self.bus.listening(self._on_signal):
+            async with trio.open_nursery() as nursery:
+                await self._start_first()
+                task_status.started()
+                nursery.start_soon(self._end_with_bus, nursery.cancel_scope)
+                if self._options.is_shared:
+                    nursery.start_soon(dialog.inhibit_idle, self.bus, "The desktop is shared")
+                while not self.ended.is_set():
+                    await self._wait_until(lambda: bool(self._trouble))
+                    await self._recover()
+                nursery.cancel_scope.cancel()
+
+    async def _start_first(self) -> None:
+        if self.is_window and not self.abilities.has_windows:
+            raise PortalError("this desktop's portal cannot share a single window: leave --window out")
+        if self._options.is_shared and not self.is_window and not self._with_input:
+            self._options.tell("this desktop's portal offers no remote control: guests can only watch")
+        if await self._ask_locked():
+            raise PortalError(f"{LOCKED}: unlock it, and run the command again")
+        with trio.move_on_after(DIALOG_S):
+            await self._start()
+            return
+        raise PortalError(
+            f"the desktop's dialog was not answered within {DIALOG_S / 60:g} minutes: run the command again, and "
+            "choose Share on the desktop's screen"
+        )
+
+    async def _start(self) -> None:
+        self._has_crashed = False
+        was_remembered = bool(self._token)
+        grant = await self._ask()
+        streams = await self._select(grant)
+        # With one of its monitors switched off, a token gives a session that has input devices but no streams.
+        if not streams and was_remembered:
+            await dialog.close_session(self.bus, grant.handle)
+            self._options.tell("a monitor that you shared before is no longer available: choose again")
+            self._keep_token("")
+            grant = await self._ask()
+            streams = await self._select(grant)
+        if not streams:
+            await dialog.close_session(self.bus, grant.handle)
+            raise PortalError("the dialog did not share the screen: run the command again, and select a monitor")
+        if self._with_input and not grant.devices:
+            self._options.tell(
+                "“Allow Remote Interaction” was off, so guests can only watch: to let them type and click, run the "
+                "command again and switch it on"
+            )
+        self._handle, self.streams, self.pointer = grant.handle, streams, None
+        self.devices, self.has_clipboard = grant.devices, grant.has_clipboard
+        self.generation += 1
+        self._trouble = STOPPED if self._closed_handle == grant.handle else ""
+        self.note_pictures(None)
+
+    async def _ask(self) -> Grant:
+        """Start a session of the desktop, with advice if its dialog appears, and keep its token."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._advise, RESTORE_S if self._token else 0)
+            await trio.lowlevel.checkpoint()
+            grant = await dialog.start_session(
+                self.bus, self.abilities, self._token, with_input=self._with_input, window=self.is_window
+            )
+            nursery.cancel_scope.cancel()
+        # A remembered refusal of input would be restored forever, without a dialog in which to change it.
+        self._keep_token(grant.token, is_stored=bool(grant.devices) or not self._with_input)
+        return grant
+
+    async def _advise(self, delay: float) -> None:
+        await trio.sleep(delay)
+        steps = "pick the window" if self.is_window else "select the monitors"
+        steps += ", switch on “Allow Remote Interaction” if guests may type and click" if self._with_input else ""
+        self._options.tell(f"waiting for the desktop's dialog: {steps}, then choose Share (Ctrl-C cancels)")
+
+    def _keep_token(self, token: str, *, is_stored: bool = True) -> None:
+        self._token = token
+        if self._options.token_file is not None:
+            try:
+                consent.store_token(self._options.token_file, token if is_stored else "")
+            except OSError as problem:
+                self._options.tell(f"your consent cannot be remembered ({problem}): the desktop will ask again")
+
+    async def _select(self, grant: Grant) -> tuple[PortalStream, ...]:
+        """Name the streams, and return those to record. The chosen monitor is never replaced by another."""
+        names = {} if self.is_window else await self._options.connectors()
+        streams = tuple(
+            replace(stream, name=(stream.position and names.get(stream.position)) or stream.name)
+            for stream in grant.streams
+        )
+        wanted = self._options.monitor
+        if not wanted or not streams:
+            return streams
+        if self.generation:
+            return tuple(stream for stream in streams if stream.name == self._monitor)[:1]
+        for number, stream in enumerate(streams, 1):
+            is_named = stream.position in names and wanted.lower() == stream.name.lower()
+            if is_named or wanted == str(number) or (wanted == "primary" and len(streams) == 1):
+                self._monitor = stream.name
+                return (stream,)
+        await dialog.close_session(self.bus, grant.handle)
+        shared = ", ".join(
+            f"{number} {stream.name}" if stream.position in names else str(number)
+            for number, stream in enumerate(streams, 1)
+        )
+        raise PortalError(
+            f"“{wanted}” is not one of the shared monitors ({shared}): name one of them, or share another with "
+            "--choose-again"
+        )
+
+    async def _recover(self) -> None:
+        """Find out why the desktop's session was interrupted, and start a new one unless the owner ended it."""
+        # The stop button also stops the stream, and that can be noticed before the session is reported closed.
+        with trio.move_on_after(SETTLE_S):
+            await self._wait_until(lambda: self._is_locked)
+        is_closed = self._closed_handle == self._handle or not await dialog.close_session(self.bus, self._handle)
+        if is_closed and not self._has_crashed and self._trouble != LOCKED and not await self._ask_locked():
+            self._end(STOPPED, has_failed=False)
+            return
+        failures = 0
+        while True:
+            await self._wait_until(lambda: not self._is_locked)
+            try:
+                await consent.register(self.bus, None)  # a portal that was restarted has forgotten us
+                await self._start()
+            except* DeclinedError:
+                self._end("the desktop's dialog was cancelled", has_failed=False)
+            except* PortalError as problems:
+                failures += not await self._ask_locked()
+                if failures == RESTARTS:
+                    self._end(f"screen sharing could not be started again: {cause(problems)}", has_failed=True)
+            else:
+                return
+            if self.ended.is_set():
+                return
+            await trio.sleep(SETTLE_S)
+
+    async def _ask_locked(self) -> bool:
+        for service in _SCREEN_SAVERS:
+            with suppress(PortalError):
+                (is_active,) = await self.bus.call(service, "/" + service.replace(".", "/"), f"{service}.GetActive")
+                self._set_locked(is_locked=bool(is_active))
+                break
+        return self._is_locked
+
+    def _set_locked(self, *, is_locked: bool) -> None:
+        self._is_locked = is_locked
+        if is_locked:
+            self._trouble = self._trouble and LOCKED
+            self.note_pictures(None)
+        self._announce()
+
+    def _on_signal(self, signal: Signal) -> None:
+        if self.ended.is_set():
+            return
+        if (signal.interface, signal.member) == (f"{PREFIX}Session", "Closed"):
+            self._closed_handle = signal.path
+            if signal.path == self._handle:
+                self.interrupt(LOCKED if self._is_locked else STOPPED)
+        elif signal.interface in _SCREEN_SAVERS and signal.member == "ActiveChanged":
+            self._set_locked(is_locked=bool(signal.body[0]))
+        elif (signal.interface, signal.member) == (DAEMON, "NameOwnerChanged"):
+            name, previous, _ = signal.body
+            # The GTK back end runs beside the desktop's own, and has no part in screen sharing.
+            if previous and name != f"{_BACK_END}.gtk" and self._handle and self._closed_handle != self._handle:
+                self._has_crashed = True
+                self.interrupt(CRASHED)
+
+    async def _end_with_bus(self, scope: trio.CancelScope) -> None:
+        await self.bus.lost.wait()
+        self._end("the desktop session has ended", has_failed=False)
+        scope.cancel()
+
+    def _end(self, reason: str, *, has_failed: bool) -> None:
+        self._trouble, self.has_failed = reason, has_failed
+        self.ended.set()
+        self.note_pictures(None)
+
+    def _announce(self) -> None:
+        self._changed.set()
+        self._changed = trio.Event()
+
+    async def _wait_until(self, holds: Callable[[], bool]) -> None:
+        while not holds():
+            await self._changed.wait()
+
+
+@asynccontextmanager
+async def open_portal(options: PortalOptions) -> AsyncIterator[PortalSession]:
+    """Get the owner's consent, and keep the session until the context exits. Raises PortalError, in a group."""
+    async with open_bus(options.address) as bus, trio.open_nursery() as nursery:
+        await consent.register(bus, options.applications)
+        session = PortalSession(bus, await dialog.find_abilities(bus), options)
+        await bus.subscribe(sender=SERVICE, path_namespace=PATH)
+        for name in (SERVICE, _BACK_END):
+            await bus.subscribe(sender=DAEMON, member="NameOwnerChanged", first_argument_under=name)
+        for service in _SCREEN_SAVERS:
+            await bus.subscribe(sender=service, interface=service, member="ActiveChanged")
+        await nursery.start(session.run)
+        yield session
+        nursery.cancel_scope.cancel()
