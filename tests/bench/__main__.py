@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from node.value_parsers import screen
 from tests.bench import (
     backup,
     chain,
@@ -116,7 +117,7 @@ def main() -> int:
         nargs="+",
         default=(),
         metavar="PRODUCT",
-        help="session: measure only these of lucid, xrdp, xpra, tigervnc, freerdp, novnc",
+        help="session: measure only these of lucid, 7bd35fb, xrdp, xpra, tigervnc, freerdp, novnc",
     )
     parser.add_argument(
         "--rtt",
@@ -125,6 +126,20 @@ def main() -> int:
         default=(),
         metavar="MS",
         help="session, link: round-trip times (default: 0 300 700 for session, 0 300 for link)",
+    )
+    parser.add_argument(
+        "--size",
+        nargs="+",
+        type=screen,
+        default=(),
+        metavar="WIDTHxHEIGHT",
+        help="session: screen sizes (default: 1280x720)",
+    )
+    parser.add_argument("--mbit", type=_count, metavar="N", help="session: the link's rate in Mbit/s (default: 4)")
+    parser.add_argument(
+        "--jitter",
+        action="store_true",
+        help="session: add up to 100 ms in each direction, and stall the link for one second in five",
     )
     parser.add_argument(
         "--tor", action="store_true", help="session: connect through onion services on a private Tor network"
@@ -152,6 +167,9 @@ def main() -> int:
                 "session": {
                     "only": options.only,
                     "rtts": options.rtt,
+                    "sizes": options.size,
+                    "mbit": options.mbit,
+                    "jitters": options.jitter,
                     "over_tor": options.tor,
                     "as_json": options.json,
                 },

@@ -28,12 +28,16 @@ SCREENS, LINE = 8, 18
 ROOT = Path(__file__).parents[2]
 SQUARES, SIDE = 18, 32
 """The number of squares in the band, and their side in pixels."""
-TOP = 676
-"""The band's first row. Lucid's indicator covers the upper edge, and away from an edge the band would make scrolling
-text appear twice.
-"""
 MARKER, MAGENTA = 12, 0xFF00FF
 """The height and colour of the strip below the band, by which a guest finds the band in a browser's window."""
+
+
+def band_top(height: int) -> int:
+    """Return the band's first row on a screen of this height.
+
+    Lucid's indicator covers the upper edge, and away from an edge the band would make scrolling text appear twice.
+    """
+    return height - SIDE - MARKER
 
 
 def squares(letter: int, picture: int) -> list[bool]:
@@ -120,14 +124,15 @@ class Workload(Card):
 
     def answer(self) -> None:
         """Create the band and give it the keyboard focus."""
+        top = band_top(self._height)
         self._band = self._window.create_window(
-            0, TOP, SQUARES * SIDE, SIDE, 0, self._depth, X.CopyFromParent, event_mask=X.KeyPressMask
+            0, top, SQUARES * SIDE, SIDE, 0, self._depth, X.CopyFromParent, event_mask=X.KeyPressMask
         )
         self._drawn = self._band.create_pixmap(SQUARES * SIDE, SIDE, self._depth)
         self._band.map()
         self._band.set_input_focus(X.RevertToNone, X.CurrentTime)
         self._window.create_window(
-            0, TOP + SIDE, SQUARES * SIDE, MARKER, 0, self._depth, X.CopyFromParent, background_pixel=MAGENTA
+            0, top + SIDE, SQUARES * SIDE, MARKER, 0, self._depth, X.CopyFromParent, background_pixel=MAGENTA
         ).map()
         self._letter = 0
 

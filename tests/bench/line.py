@@ -4,6 +4,7 @@ A link buffers at most QUEUE bytes, as much as a Tor circuit, and then blocks th
 instead, from a tor client to an onion service on a private Tor network.
 """
 
+import random
 import secrets
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -25,13 +26,32 @@ KERNEL: Final = 32_768
 """The size of the kernel's socket buffers, kept small because they add to the queue."""
 
 
+class Jitter:
+    """The varying extra delay of a link. It depends on the link's age alone, so every product meets the same stalls."""
+
+    STEP_S: Final = 0.25
+    MOST_S: Final = 0.1
+    """Each direction's delay takes a new value up to MOST_S after every STEP_S."""
+    STALL_S: Final = 1.0
+    PERIOD_S: Final = 5.0
+    """Nothing is delivered during the last STALL_S of each period."""
+
+    @classmethod
+    def arrival(cls, due: float) -> float:
+        """Return when data arrives that a steady link would deliver `due` seconds after its first connection."""
+        due += random.Random(int(due / cls.STEP_S)).uniform(0, cls.MOST_S)
+        left = cls.PERIOD_S - due % cls.PERIOD_S
+        return due + left if left < cls.STALL_S else due
+
+
 class Line:
     """A simulated link for any number of connections."""
 
-    def __init__(self, dial: Callable[[], Awaitable[Any]], rtt_ms: int, mbit: float) -> None:
+    def __init__(self, dial: Callable[[], Awaitable[Any]], rtt_ms: int, mbit: float, *, jitters: bool = False) -> None:
         self.port, self.down, self.opened = 0, 0, 0.0
         """The bytes sent to the guest so far, and the time of the first connection."""
         self._dial, self._delay, self._rate = dial, rtt_ms / 2000, mbit * 125_000
+        self._jitters = jitters
 
     async def serve(self, near: trio.SocketStream) -> None:
         """Forward one connection until either end closes it."""
@@ -56,7 +76,8 @@ class Line:
 
         async def deliver() -> None:
             async for due, data in receive:
-                await trio.sleep_until(due)
+                age = due - trio.current_time() + time.monotonic() - self.opened
+                await trio.sleep_until(due + Jitter.arrival(age) - age if self._jitters else due)
                 await sink.send_all(data)
 
         free = 0.0
@@ -69,10 +90,12 @@ class Line:
 
 
 @asynccontextmanager
-async def line(dial: Callable[[], Awaitable[Any]], rtt_ms: int, mbit: float) -> AsyncIterator[Line]:
+async def line(
+    dial: Callable[[], Awaitable[Any]], rtt_ms: int, mbit: float, *, jitters: bool = False
+) -> AsyncIterator[Line]:
     """Run a link to the target of `dial` during the block."""
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
-    one = Line(dial, rtt_ms, mbit)
+    one = Line(dial, rtt_ms, mbit, jitters=jitters)
     one.port = listener.socket.getsockname()[1]
     async with trio.open_nursery() as nursery:
         nursery.start_soon(trio.serve_listeners, one.serve, [listener])

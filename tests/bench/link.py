@@ -153,7 +153,7 @@ async def _compare(place: Path, added_ms: int, torrc: str, client: Path, host: T
     async with _listening(socks, slow.serve), tor_browser(place / "browser", socks) as browser:
         async with _onion(host, place / "echo", _echo) as echo:
             round_trip = await _round_trip_ms(socks, echo)
-        async with NOVNC.host(place) as vnc, working(vnc.display, "scrolling"):
+        async with NOVNC.host(place, SIZE) as vnc, working(vnc.display, "scrolling"):
             async with _onion(host, place / "vnc", Line(vnc.dial, 0, LOOPBACK_MBIT).serve) as onion:
                 theirs = await _visit(browser, f"http://{onion}.onion/{PAGE}", asks_consent=False)
                 await browser.page.show("about:blank")

@@ -12,7 +12,7 @@ import trio
 
 from pipeline.child import child
 from tests.bench.browser_guest import tor_browser
-from tests.bench.remotes import Guest, Host, Remote, tigervnc, wait_listening
+from tests.bench.remotes import Guest, Host, Remote, Size, tigervnc, wait_listening
 from tests.reservations import free_port
 
 FILES: Final = "/usr/share/novnc"
@@ -30,9 +30,9 @@ async def _guest(port: int) -> AsyncIterator[Guest]:
 
 
 @asynccontextmanager
-async def _host(place: Path) -> AsyncIterator[Host]:
+async def _host(place: Path, size: Size) -> AsyncIterator[Host]:
     port, log = free_port(), place / "websockify.log"
-    async with tigervnc(place) as vnc:
+    async with tigervnc(place, size) as vnc:
         async with await vnc.dial() as probe:
             target = probe.socket.getpeername()[1]
         command = ["websockify", "--web", FILES, f"127.0.0.1:{port}", f"127.0.0.1:{target}"]

@@ -25,9 +25,11 @@ from Xlib.ext import xtest
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import COOKIE, FAMILY_LOCAL, AuthEntry, NoDisplayError, open_display, screen_size
-from tests.bench.desk import SIDE, SQUARES, TOP, decode_band
+from tests.bench.desk import SIDE, SQUARES, band_top, decode_band
 from tests.reservations import free_port
 from tests.system.windows import FREERDP
+
+Size = tuple[int, int]
 
 SIZE: Final = (1280, 720)
 LOOK_S: Final = 0.004
@@ -72,7 +74,7 @@ class Remote:
 
     name: str
     programs: Sequence[str]
-    host: Callable[[Path], AbstractAsyncContextManager[Host]] = field(repr=False)
+    host: Callable[[Path, Size], AbstractAsyncContextManager[Host]] = field(repr=False)
 
     @property
     def missing_programs(self) -> list[str]:
@@ -98,9 +100,9 @@ class ScreenGuest:
         self._thread.start()
 
     def _look(self) -> None:
-        root = self._eyes.screen().root
+        root, top = self._eyes.screen().root, band_top(self._eyes.screen().height_in_pixels)
         while not self._over.wait(LOOK_S):
-            row = root.get_image(0, TOP + SIDE // 2, SQUARES * SIDE, 1, X.ZPixmap, 0xFFFFFFFF).data
+            row = root.get_image(0, top + SIDE // 2, SQUARES * SIDE, 1, X.ZPixmap, 0xFFFFFFFF).data
             add_reading(self.seen, [row[4 * (n * SIDE + SIDE // 2) + 1] > 127 for n in range(SQUARES)])
 
     async def press(self, letter: str) -> None:
@@ -119,10 +121,11 @@ class ScreenGuest:
 
 
 @asynccontextmanager
-async def _viewer(command: Sequence[str], log: Path, port: int) -> AsyncIterator[Guest]:
-    """Run a viewer on its own display. PORT in its command is replaced by the desktop's port."""
-    async with virtual_display(*SIZE) as display:
-        words = ["env", f"DISPLAY={display}", *(word.replace("PORT", str(port)) for word in command)]
+async def _viewer(command: Sequence[str], log: Path, size: Size, port: int) -> AsyncIterator[Guest]:
+    """Run a viewer on its own display. PORT and SIZE in its command are replaced by those of the desktop."""
+    async with virtual_display(*size) as display:
+        words = ["env", f"DISPLAY={display}", *command]
+        words = [word.replace("PORT", str(port)).replace("SIZE", f"{size[0]}x{size[1]}") for word in words]
         with log.open("ab") as out:
             async with child(words, stdout=out.fileno(), stderr=out.fileno(), ending=signal.SIGTERM):
                 guest = ScreenGuest(display)
@@ -146,7 +149,7 @@ async def wait_listening(port: int, name: str, log: Path) -> None:
 
 @asynccontextmanager
 async def _server(
-    command: Sequence[str], viewer: Sequence[str], display: str, place: Path, port: int
+    command: Sequence[str], viewer: Sequence[str], display: str, place: Path, port: int, size: Size
 ) -> AsyncIterator[Host]:
     """Run a program that serves a display on a port."""
     log = place / "server.log"
@@ -154,40 +157,40 @@ async def _server(
         async with child(command, stdout=out.fileno(), stderr=out.fileno(), ending=signal.SIGTERM) as serving:
             await wait_listening(port, command[0], log)
             dial = partial(trio.open_tcp_stream, "127.0.0.1", port)
-            yield Host(display, dial, [serving.pid], partial(_viewer, viewer, place / "viewer.log"))
+            yield Host(display, dial, [serving.pid], partial(_viewer, viewer, place / "viewer.log", size))
 
 
 SHADOW_SERVER: Final = "freerdp-shadow-cli" if shutil.which("freerdp-shadow-cli") else "freerdp-shadow-cli3"
 # With "lan", xrdp uses RemoteFX. With any slower network type it sends plain bitmaps, and a keystroke takes seconds.
 XFREERDP: Final = (
-    FREERDP, "/v:127.0.0.1:PORT", "/cert:ignore", "/u:guest", "/p:guest", f"/size:{SIZE[0]}x{SIZE[1]}", "/bpp:32",
+    FREERDP, "/v:127.0.0.1:PORT", "/cert:ignore", "/u:guest", "/p:guest", "/size:SIZE", "/bpp:32",
     "/network:lan", "-grab-keyboard",
 )  # fmt: skip
 
 
 @asynccontextmanager
-async def tigervnc(place: Path) -> AsyncIterator[Host]:
+async def tigervnc(place: Path, size: Size) -> AsyncIterator[Host]:
     """Serve a new display with TigerVNC."""
     port = free_port()
-    async with virtual_display(*SIZE) as display:
+    async with virtual_display(*size) as display:
         command = ["X0tigervnc", "-display", display, f"-rfbport={port}", "-localhost", "-SecurityTypes=None"]
         viewer = ["xtigervncviewer", "-FullScreen", "-SecurityTypes=None", "127.0.0.1::PORT"]
-        async with _server(command, viewer, display, place, port) as host:
+        async with _server(command, viewer, display, place, port, size) as host:
             yield host
 
 
 @asynccontextmanager
-async def _shadow(place: Path) -> AsyncIterator[Host]:
+async def _shadow(place: Path, size: Size) -> AsyncIterator[Host]:
     port = free_port()
-    async with virtual_display(*SIZE) as display:
+    async with virtual_display(*size) as display:
         command = ["env", f"DISPLAY={display}", f"HOME={place}", SHADOW_SERVER, f"/port:{port}"]
         command += ["/bind-address:127.0.0.1", "-auth", "-sec-nla"]
-        async with _server(command, [*XFREERDP, "/sec:tls", "/gfx:AVC420"], display, place, port) as host:
+        async with _server(command, [*XFREERDP, "/sec:tls", "/gfx:AVC420"], display, place, port, size) as host:
             yield host
 
 
 @asynccontextmanager
-async def _xpra(place: Path) -> AsyncIterator[Host]:
+async def _xpra(place: Path, size: Size) -> AsyncIterator[Host]:
     port = free_port()
     own = ["env", f"HOME={place}", f"XDG_RUNTIME_DIR={place}"]
     quiet = [
@@ -200,11 +203,11 @@ async def _xpra(place: Path) -> AsyncIterator[Host]:
         "--printing=no",
         "--webcam=no",
     ]
-    async with virtual_display(*SIZE) as display:
+    async with virtual_display(*size) as display:
         command = [*own, "xpra", "shadow", display, f"--bind-tcp=127.0.0.1:{port}", "--daemon=no", "--html=off"]
         command += ["--tray=no", f"--socket-dir={place}", *quiet]
         viewer = [*own, "xpra", "attach", "tcp://127.0.0.1:PORT/", "--tray=no", *quiet]
-        async with _server(command, viewer, display, place, port) as host:
+        async with _server(command, viewer, display, place, port, size) as host:
             yield host
 
 
@@ -273,7 +276,7 @@ async def _xorg(place: Path) -> AsyncIterator[str]:
 
 
 @asynccontextmanager
-async def _xrdp(place: Path) -> AsyncIterator[Host]:
+async def _xrdp(place: Path, size: Size) -> AsyncIterator[Host]:
     port = free_port()
     files = ["-keyout", str(place / "key"), "-out", str(place / "certificate")]
     made = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=desktop", *files]
@@ -281,10 +284,10 @@ async def _xrdp(place: Path) -> AsyncIterator[Host]:
     async with _xorg(place) as display:
         (place / "xrdp.ini").write_text(XRDP.format(port=port, place=place, number=display[1:]))
         command = ["xrdp", "-n", "-c", str(place / "xrdp.ini")]
-        async with _server(command, [*XFREERDP, "/sec:tls", "/rfx"], display, place, port) as host:
+        async with _server(command, [*XFREERDP, "/sec:tls", "/rfx"], display, place, port, size) as host:
             async with host.visit(port):  # the first client sets the display's size
                 with trio.fail_after(START_S):
-                    while screen_size(display) != SIZE:
+                    while screen_size(display) != size:
                         await trio.sleep(0.2)
             yield host
 

@@ -1,8 +1,9 @@
 """Benchmark of a remote desktop over a slow link, compared with other products: key latency, frame rate and load.
 
 The guest uses each product's own viewer. A band on the desktop encodes the last letter typed and the frame
-number, and the guest's view of it is sampled every 4 ms. All products use the same link: either 4 Mbit/s or an onion
-service.
+number, and the guest's view of it is sampled every 4 ms. All products use the same link: either a simulated one or an
+onion service. The workloads are a still page (`rest`), the guest typing on that page (`typing`), and the guest typing
+while the page scrolls or a video plays.
 """
 
 import json
@@ -15,7 +16,7 @@ import tempfile
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
@@ -27,10 +28,10 @@ from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import NoDisplayError
 from tests.bench.line import Line, line, onions
-from tests.bench.measure import cpu_of, table
+from tests.bench.measure import table
 from tests.bench.novnc import NOVNC
-from tests.bench.remotes import NOTHING, PEERS, SIZE, Guest, Host, Remote, share_x_cookie
-from tests.bench.sharing import LUCID
+from tests.bench.remotes import NOTHING, PEERS, SIZE, Guest, Host, Remote, Size, share_x_cookie
+from tests.bench.sharing import LUCID, RELEASE
 
 MBIT: Final = 4
 RTTS: Final = (0, 300, 700)
@@ -38,9 +39,11 @@ LOADS: Final = ("rest", "scrolling", "video")
 KEYS: Final = "abcdefghijklmnopqrst"
 APART_S: Final = (0.2, 0.4)
 """The range of intervals between keystrokes."""
-IDLE_S, SETTLE_S, LAST_S, FIRST_S = 2.5, 1.0, 4.0, 30.0
+OWN_S, SETTLE_S, LAST_S, FIRST_S = 2.0, 1.0, 4.0, 30.0
+IDLE_SETTLE_S, IDLE_S = 3.0, 8.0
+"""The idle cost is small, so it is measured for longer, and only after the work of a new connection is over."""
 Lines = Callable[[Callable[[], Awaitable[Any]]], AbstractAsyncContextManager[Line]]
-REMOTES: Final = (LUCID, *PEERS, NOVNC)
+REMOTES: Final = (LUCID, RELEASE, *PEERS, NOVNC)
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,22 +63,29 @@ class Row:
     """Sent to the guest. For the idle workload it is measured without typing."""
     cpu: float
     """The % of a core on the owner's machine, excluding the X server's cost for the workload itself."""
+    size: str
+    frame_cpu_ms: float | None
+    """The CPU time for each frame that the guest saw."""
+    cpu_ratio: float | None = None
+    """`cpu` divided by that of release 7bd35fb, if the run includes it."""
 
 
 def _tree(pid: int) -> list[int]:
     """Return the PIDs of a process and its running descendants."""
+    children = list[str]()
     with suppress(OSError):
-        children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-        return [pid, *(one for started in children for one in _tree(int(started)))]
-    return []
+        for thread in Path(f"/proc/{pid}/task").iterdir():
+            with suppress(OSError):
+                children += (thread / "children").read_text().split()
+    return [pid, *(one for started in children for one in _tree(int(started)))]
 
 
 def _cpu(pids: Sequence[int]) -> float:
+    """Return the CPU seconds of these processes and their descendants, from the scheduler's nanosecond counters."""
     total = 0.0
-    for pid in pids:
-        for one in _tree(pid):
-            with suppress(OSError):
-                total += cpu_of(one)
+    for pid in (one for root in pids for one in _tree(root)):
+        with suppress(OSError):
+            total += time.clock_gettime(~pid << 3 | 2)  # the result of clock_getcpuclockid(3), which Python lacks
     return total
 
 
@@ -99,15 +109,15 @@ async def working(display: str, load: str) -> AsyncIterator[None]:
         yield
 
 
-async def _own_cost() -> dict[str, float]:
+async def _own_cost(size: Size) -> dict[str, float]:
     """Return the X server's CPU use for each workload without a viewer."""
     found = {}
-    async with virtual_display(*SIZE) as display:
+    async with virtual_display(*size) as display:
         for load in LOADS:
             async with working(display, load):
-                before = cpu_of(_server(display))
-                await trio.sleep(IDLE_S)
-                found[load] = (cpu_of(_server(display)) - before) / IDLE_S * 100
+                before = _cpu([_server(display)])
+                await trio.sleep(OWN_S)
+                found[load] = (_cpu([_server(display)]) - before) / OWN_S * 100
     return found
 
 
@@ -136,9 +146,36 @@ async def type_keys(guest: Guest, chance: random.Random) -> list[float]:
     return [1000 * took for took in first if took > 0]
 
 
-async def _visit(remote: Remote, host: Host, kind: str, over: Lines, own: dict[str, float]) -> AsyncIterator[Row]:
+async def _visit(
+    remote: Remote, host: Host, size: Size, kind: str, over: Lines, own: dict[str, float]
+) -> AsyncIterator[Row]:
     """Connect one guest, and yield a row for each workload."""
     pids, chance = [*host.processes, _server(host.display)], random.Random(kind)
+
+    async def measure(guest: Guest, name: str, own_cpu: float) -> Row:
+        frames, down, cpu, at = len(guest.seen), way.down, _cpu(pids), time.monotonic()
+        if name == "rest":
+            await trio.sleep(IDLE_S)
+        took = [] if name == "rest" else await type_keys(guest, chance)
+        lasted = time.monotonic() - at
+        cost = (_cpu(pids) - cpu) / lasted * 100 - own_cpu
+        pictures = sum(one.picture != before.picture for before, one in pairwise(guest.seen[frames - 1 :]))
+        rate = (len(guest.seen) - frames if name == "typing" else pictures) / lasted
+        return Row(
+            product=remote.name,
+            line=kind,
+            load=name,
+            first_picture_s=round(guest.seen[0].at - way.opened, 2),
+            key_ms=round(statistics.median(took or [0])),
+            key_worst_ms=round(max(took, default=0)),
+            keys_seen=len(took),
+            pictures_s=round(rate, 1),
+            kb_s=round((way.down - down) / 1000 / lasted, 1),
+            cpu=round(cost, 2),
+            size=f"{size[0]}x{size[1]}",
+            frame_cpu_ms=round(10 * cost / rate, 1) if rate else None,
+        )
+
     async with over(host.dial) as way, AsyncExitStack() as until:
         guest: Guest | None = None
         for load in LOADS:
@@ -146,68 +183,64 @@ async def _visit(remote: Remote, host: Host, kind: str, over: Lines, own: dict[s
                 guest = guest or await until.enter_async_context(host.visit(way.port))
                 if not await _until(guest, 0):
                     raise NoDisplayError(f"{remote.name} shows nothing")
-                first = guest.seen[0].at - way.opened
-                await trio.sleep(SETTLE_S)
-                frames, down, cpu, at = len(guest.seen), way.down, _cpu(pids), time.monotonic()
+                await trio.sleep(IDLE_SETTLE_S if load == "rest" else SETTLE_S)
+                rows = [await measure(guest, load, own[load])]
                 if load == "rest":
-                    await trio.sleep(IDLE_S)
-                took = [] if load == "rest" else await type_keys(guest, chance)
-                lasted = time.monotonic() - at
-                kb, cost = (way.down - down) / 1000 / lasted, (_cpu(pids) - cpu) / lasted * 100 - own[load]
-                pictures = sum(one.picture != before.picture for before, one in pairwise(guest.seen[frames - 1 :]))
-                took = took or await type_keys(guest, chance)
+                    keys = await measure(guest, "typing", own[load])
+                    idle = replace(
+                        rows[0], key_ms=keys.key_ms, key_worst_ms=keys.key_worst_ms, keys_seen=keys.keys_seen
+                    )
+                    rows = [idle, keys]
             await _until(guest, NOTHING[0])
-            key, worst = (round(statistics.median(took)), round(max(took))) if took else (0, 0)
-            yield Row(
-                remote.name,
-                kind,
-                load,
-                round(first, 2),
-                key,
-                worst,
-                len(took),
-                round(pictures / lasted, 1),
-                round(kb, 1),
-                round(cost, 1),
-            )
+            for row in rows:
+                yield row
 
 
-async def _measure(remotes: Sequence[Remote], rtts: Sequence[int], place: Path, *, over_tor: bool) -> list[Row]:
-    rows, own = list[Row](), await _own_cost()
+async def _measure(
+    remotes: Sequence[Remote], sizes: Sequence[Size], lines: Mapping[str, Lines], place: Path, *, over_tor: bool
+) -> list[Row]:
+    rows = list[Row]()
     async with AsyncExitStack() as until:
-        lines: Mapping[str, Lines] = {f"+{rtt} ms": partial(line, rtt_ms=rtt, mbit=MBIT) for rtt in rtts}
         if over_tor:
             lines = {"Tor": (await until.enter_async_context(onions(place / "tor"))).line}
-        for remote in remotes:
-            if missing_programs := remote.missing_programs:
-                print(f"  skipping {remote.name}: {' and '.join(missing_programs)} not installed", file=sys.stderr)
-                continue
-            with tempfile.TemporaryDirectory(prefix="ses-") as folder:
-                async with remote.host(Path(folder)) as host:
-                    for kind, over in lines.items():
-                        print(f"  {remote.name}, {kind}", file=sys.stderr, flush=True)
-                        rows += [row async for row in _visit(remote, host, kind, over, own)]
+        for size in sizes:
+            own = await _own_cost(size)
+            for remote in remotes:
+                if missing_programs := remote.missing_programs:
+                    print(f"  skipping {remote.name}: {' and '.join(missing_programs)} not installed", file=sys.stderr)
+                    continue
+                if remote is NOVNC and size != SIZE:
+                    print(f"  skipping {remote.name}: its browser window has a fixed size", file=sys.stderr)
+                    continue
+                with tempfile.TemporaryDirectory(prefix="ses-") as folder:
+                    async with remote.host(Path(folder), size) as host:
+                        for kind, over in lines.items():
+                            print(f"  {remote.name}, {size[0]}x{size[1]}, {kind}", file=sys.stderr, flush=True)
+                            rows += [row async for row in _visit(remote, host, size, kind, over, own)]
     return rows
 
 
-def _print(rows: Sequence[Row], kind: str) -> None:
-    """Print one table, with a row per product and the values for all workloads in each cell."""
-    found: dict[str, list[Row]] = {}
-    for row in rows:
-        if row.line == kind:
-            found.setdefault(row.product, []).append(row)
-    lines = [[kind, "first s", *(f"key: {load}" for load in LOADS), "frames/s", "kB/s", "% of a core"]]
-    for name, loads in found.items():
-        keys = [f"{one.key_ms}/{one.key_worst_ms}" + " (lost some)" * (one.keys_seen < len(KEYS)) for one in loads]
-        figures = [
-            "  ".join(f"{value:g}" for value in values)
-            for values in (
-                [one.pictures_s for one in loads[1:]],
-                [one.kb_s for one in loads],
-                [one.cpu for one in loads],
-            )
-        ]
-        lines.append([name, f"{loads[0].first_picture_s:g}", *keys, *figures])
+def _with_ratios(rows: Sequence[Row]) -> list[Row]:
+    """Relate each row's CPU use to that of the release under the same conditions."""
+    release = {(row.size, row.line, row.load): row.cpu for row in rows if row.product == RELEASE.name}
+    return [
+        replace(row, cpu_ratio=round(row.cpu / base, 2))
+        if (base := release.get((row.size, row.line, row.load)))
+        else row
+        for row in rows
+    ]
+
+
+def _print(rows: Sequence[Row], size: str, kind: str) -> None:
+    """Print one table, with a row for each product and workload."""
+    columns = ["first s", "key ms: median/worst", "frames/s", "kB/s", "% of a core", "CPU ms/frame"]
+    lines = [[f"{size}, {kind}", "workload", *columns, f"CPU/{RELEASE.name}"]]
+    for row in (row for row in rows if (row.size, row.line) == (size, kind)):
+        is_idle = row.load == "rest"
+        keys = f"{row.key_ms}/{row.key_worst_ms}" + " (lost some)" * (row.keys_seen < len(KEYS))
+        figures = (None if is_idle else row.pictures_s, row.kb_s, row.cpu, row.frame_cpu_ms, row.cpu_ratio)
+        start = [row.product, "idle", f"{row.first_picture_s:g}", ""] if is_idle else ["", row.load, "", keys]
+        lines.append([*start, *("" if figure is None else f"{figure:g}" for figure in figures)])
     table(lines)
 
 
@@ -217,16 +250,25 @@ def main(
     *,
     only: Sequence[str] = (),
     rtts: Sequence[int] = (),
+    sizes: Sequence[Size] = (),
+    mbit: float | None = None,
+    jitters: bool = False,
     over_tor: bool = False,
     as_json: bool = False,
 ) -> None:
     """Measure and print all products, or those whose name starts with an entry of `only`."""
     remotes = [one for one in REMOTES if not only or one.name.lower().startswith(tuple(map(str.lower, only)))]
+    suffix = (f", {mbit:g} Mbit/s" if mbit else "") + ", jitter and stalls" * jitters
+    lines: Mapping[str, Lines] = {
+        f"+{rtt} ms{suffix}": partial(line, rtt_ms=rtt, mbit=mbit or MBIT, jitters=jitters) for rtt in rtts or RTTS
+    }
     with tempfile.TemporaryDirectory(prefix="sb-") as place:
         share_x_cookie(Path(place))
-        rows = trio.run(partial(_measure, remotes, rtts or RTTS, Path(place), over_tor=over_tor))
+        rows = _with_ratios(
+            trio.run(partial(_measure, remotes, sizes or [SIZE], lines, Path(place), over_tor=over_tor))
+        )
     if as_json:
         print(json.dumps([asdict(row) for row in rows]))
         return
-    for kind in dict.fromkeys(row.line for row in rows):
-        _print(rows, kind)
+    for size, kind in dict.fromkeys((row.size, row.line) for row in rows):
+        _print(rows, size, kind)

@@ -7,7 +7,8 @@ place of Tor.
 import json
 import os
 import signal
-from collections.abc import AsyncIterator
+import tarfile
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from fractions import Fraction
 from functools import partial
@@ -29,11 +30,12 @@ from pipeline.child import child
 from pipeline.proofs.manifest import consent
 from pipeline.sources.desktop import virtual_display
 from pipeline.video.fmp4 import PIECE_BYTES_MAX
-from tests.bench.desk import SIDE, SQUARES, TOP
-from tests.bench.remotes import SIZE, Guest, Host, Remote, Seen, add_reading
+from tests.bench.desk import SIDE, SQUARES, band_top
+from tests.bench.remotes import Guest, Host, Remote, Seen, Size, add_reading
 from tests.system.homes import connected
 
 BEFORE_PICTURE = 108
+RELEASE_SOURCE = Path(__file__).parents[1] / "released" / "7bd35fb-source.tar.xz"
 
 
 class DecodingGuest:
@@ -84,7 +86,7 @@ class DecodingGuest:
         packet.time_base = Fraction(1, 1000)
         for frame in self._decoder.decode(packet):
             plane = frame.reformat(format="bgr0").planes[0]
-            row = memoryview(plane)[(TOP + SIDE // 2) * plane.line_size :]
+            row = memoryview(plane)[(band_top(frame.height) + SIDE // 2) * plane.line_size :]
             add_reading(self.seen, [row[4 * (n * SIDE + SIDE // 2) + 1] > 127 for n in range(SQUARES)])
 
 
@@ -106,14 +108,14 @@ async def _connect_guest(place: Path, node: NodeId) -> trio.SocketStream:
 
 
 @asynccontextmanager
-async def _shared(place: Path) -> AsyncIterator[Host]:
+async def _shared(place: Path, size: Size, prefix: Sequence[str] = ()) -> AsyncIterator[Host]:
     reading, writing = os.pipe()
     keys = KeyPair.from_seed(os.urandom(32))
-    async with devnet(place, 2, Carrier.LOOPBACK, TIMINGS[Mode.SANDBOX]) as net, virtual_display(*SIZE) as display:
+    async with devnet(place, 2, Carrier.LOOPBACK, TIMINGS[Mode.SANDBOX]) as net, virtual_display(*size) as display:
         home = net.nodes[1].home
         await connected(net)
         words = ["share", "--display", display, "--allow", "keyboard", "--allow", "mouse"]
-        sharing = child(command(home.path, words), stdout=writing, stderr=2, ending=signal.SIGTERM)
+        sharing = child([*prefix, *command(home.path, words)], stdout=writing, stderr=2, ending=signal.SIGTERM)
         async with trio.lowlevel.FdStream(reading) as out, sharing as owner:
             os.close(writing)
             output = b""
@@ -129,4 +131,15 @@ async def _shared(place: Path) -> AsyncIterator[Host]:
             yield Host(display, dial, [owner.pid], partial(_guest, invitation, keys))
 
 
+@asynccontextmanager
+async def _shared_by_release(place: Path, size: Size) -> AsyncIterator[Host]:
+    """Run the `share` command of release 7bd35fb. The daemons, which are not measured, are those of this checkout."""
+    with tarfile.open(RELEASE_SOURCE) as archive:
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has none
+        archive.extractall(place / "release")
+    async with _shared(place, size, ["env", f"PYTHONPATH={place / 'release'}"]) as host:
+        yield host
+
+
 LUCID = Remote("Lucid", ("Xvfb", "setpriv"), _shared)
+RELEASE = Remote("7bd35fb", LUCID.programs, _shared_by_release)
