@@ -36,6 +36,7 @@ RESTARTS: Final = 3
 
 LOCKED: Final = "the screen is locked"
 STOPPED: Final = "screen sharing was stopped on the desktop"
+ASKING: Final = "the owner is being asked to allow screen sharing again"
 CRASHED: Final = "the desktop portal exited unexpectedly"
 
 _BACK_END: Final = "org.freedesktop.impl.portal.desktop"
@@ -136,6 +137,11 @@ class PortalSession:
         with self.bus.listening(listen):
             yield receive
 
+    def ask_again(self) -> None:
+        """Forget the owner's consent, and show the dialog again. The recording has a gap until it is answered."""
+        self._keep_token("")
+        self.interrupt(ASKING)
+
     # Reports of the screen process (pipeline.sources.portal.feed)
 
     def note_pictures(self, places: Sequence[Rect] | None) -> None:
@@ -198,8 +204,8 @@ class PortalSession:
             raise PortalError("the dialog did not share the screen: run the command again, and select a monitor")
         if self._with_input and not grant.devices:
             self._options.tell(
-                "“Allow Remote Interaction” was off, so guests can only watch: to let them type and click, run the "
-                "command again and switch it on"
+                "“Allow Remote Interaction” was off, so guests can only watch: to let them type and click, type "
+                "`allow`, and switch it on when the desktop asks again"
             )
         self._handle, self.streams, self.pointer = grant.handle, streams, None
         self.devices, self.has_clipboard = grant.devices, grant.has_clipboard
@@ -222,6 +228,9 @@ class PortalSession:
 
     async def _advise(self, delay: float) -> None:
         await trio.sleep(delay)
+        if self.generation:
+            self._trouble = ASKING
+            self._announce()
         steps = "pick the window" if self.is_window else "select the monitors"
         steps += ", switch on “Allow Remote Interaction” if guests may type and click" if self._with_input else ""
         self._options.tell(f"waiting for the desktop's dialog: {steps}, then choose Share (Ctrl-C cancels)")
