@@ -18,9 +18,9 @@ class Encoder:
     """Whether the output is limited to the Constrained Baseline profile."""
 
 
-_FOR_DESKTOPS: Final = "me=umh:merange=64:cabac=1:ipratio=0.7:scenecut=0:weightp=0"
+_FOR_DESKTOPS: Final = "me=umh:merange=64:ipratio=0.7:scenecut=0:weightp=0"
 """The motion search covers vertical scrolling by 120 pixels. Keyframes are slightly coarser so that they do not block a
-slow connection for long; the next frame restores the quality. CABAC, which the preset leaves out, saves up to 40 %.
+slow connection for long; the next frame restores the quality.
 """
 
 ENCODERS: Final = (
@@ -31,6 +31,7 @@ ENCODERS: Final = (
             ("tune", "zerolatency"),
             ("qp", "26"),  # constant quality: text is sharp immediately, even while scrolling
             ("threads", "1"),  # a second thread costs more than it gains
+            ("coder", "cabac"),  # saves up to 40 %; the Baseline profile overrides it
             ("mb_info", "1"),  # accept a list of the changed rectangles
             ("x264-params", _FOR_DESKTOPS),
         ),

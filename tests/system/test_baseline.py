@@ -16,7 +16,7 @@ pytestmark = pytest.mark.system
 @pytest.mark.parametrize(
     ("options", "profile"),
     [
-        (DesktopOptions(audit=False), "High"),
+        (DesktopOptions(audit=False), "Main"),
         (DesktopOptions(audit=False, baseline=True, encoder="h264_nvenc"), "Constrained Baseline"),
     ],
 )
