@@ -5,9 +5,7 @@ import signal
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Final, TextIO
-
-_CHECK_INTERVAL_S: Final = 0.5
+from typing import TextIO
 
 
 def is_ignored(number: signal.Signals) -> bool:
@@ -24,13 +22,13 @@ async def wait_disconnected(stream: TextIO) -> None:
     """Return once the terminal or pipe behind an output stream has closed. For a file this never happens."""
     import trio  # most commands do not need it, and it is slow to load
 
-    poller = select.poll()
-    try:
-        poller.register(stream.fileno(), 0)  # hangups and errors are always reported
-    except (OSError, ValueError):
-        await trio.sleep_forever()
-    while not poller.poll(0):  # noqa: ASYNC110 - trio cannot wait for a hangup alone
-        await trio.sleep(_CHECK_INTERVAL_S)
+    with select.epoll() as poller:  # trio cannot wait for a hangup alone, but it can wait for this
+        try:
+            poller.register(stream.fileno(), 0)  # hangups and errors are always reported
+        except (OSError, ValueError):
+            await trio.sleep_forever()
+        while not poller.poll(0):
+            await trio.lowlevel.wait_readable(poller.fileno())
 
 
 @contextmanager

@@ -37,6 +37,7 @@ class PauseController:
         self._lines: list[_GapInserter] = []
         self._pause = ""
         self._changed = trio.Event()
+        self._next_poll = trio.CancelScope()
 
     @property
     def paused(self) -> str:
@@ -64,6 +65,10 @@ class PauseController:
         self._changed.set()
         self._changed = trio.Event()
 
+    async def wait_changed(self) -> None:
+        """Wait until `paused` or `is_quiet` may have changed."""
+        await self._changed.wait()
+
     async def wait_settled(self) -> None:
         """Wait until the pause has taken effect or is over, or the session ends."""
         await self._wait_while(lambda: bool(self._pause) and not self.is_quiet)
@@ -71,7 +76,8 @@ class PauseController:
     async def watch(self) -> None:
         """Poll the clocks and report suspends until cancelled."""
         while True:
-            await trio.sleep(POLL_S)
+            with trio.move_on_after(POLL_S) as self._next_poll:
+                await trio.sleep_forever()
             self.poll()
             for line in tuple(self._lines):
                 with suppress(
@@ -87,6 +93,8 @@ class PauseController:
                     self._suspends.append(found)
                 case ClockSet():
                     self._was_set(found)
+        if not any(line.reported < len(self._suspends) for line in self._lines):
+            self._next_poll.deadline = trio.current_time() + POLL_S  # while data flows, `watch` need not wake up
         return self._suspends
 
     def source(
@@ -171,7 +179,7 @@ class _GapInserter:
         self._lock = trio.Lock()
         self._last = now()  # end of the last piece
         self._missed = Millis(0)  # end of the last reported gap
-        self._reported = len(look())
+        self.reported = len(look())
         self._away: Gap | None = None
         self.capturing = False
 
@@ -181,7 +189,11 @@ class _GapInserter:
 
     async def forward(self, piece: Piece) -> None:
         """Send a source's data fragment or gap marker to the writer, preceded by any pending gap."""
-        async with self._lock:
+        try:
+            self._lock.acquire_nowait()  # each wait, however short, costs a round of the scheduler for every frame
+        except trio.WouldBlock:
+            await self._lock.acquire()
+        try:
             match piece:
                 case Fragment():
                     await self._send_gap(piece.first, None)
@@ -194,11 +206,13 @@ class _GapInserter:
                     is_new = rest.first == piece.first or rest.last - rest.first >= NOTABLE_MS
                     await self._send_gap(piece.last, rest if is_new else None)
             self._last = max(self._last, piece.last)
+        finally:
+            self._lock.release()
 
     async def report_suspend(self) -> None:
         """Send the gap of a suspend on an idle stream, after giving the source time to report a gap itself."""
         async with self._lock:
-            slept = self._look()[self._reported :]
+            slept = self._look()[self.reported :]
             if self._away is None and slept and self._now() - slept[-1].last >= GRACE_MS:
                 await self._send_gap(self._now(), None)
 
@@ -209,8 +223,8 @@ class _GapInserter:
 
     async def _send_gap(self, until: Millis, other: Gap | None) -> None:
         """Send one gap marker for all the time since the last output. `other` is a gap reported by the source."""
-        slept = self._look()[self._reported :]
-        self._reported += len(slept)
+        slept = self._look()[self.reported :]
+        self.reported += len(slept)
         missing = [Gap(max(self._last, one.first), one.last, SUSPENDED) for one in slept]
         if self._away is not None:
             missing.append(Gap(self._away.first, until, self._away.reason))

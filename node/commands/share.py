@@ -258,7 +258,7 @@ async def _host(
             nursery.start_soon(door.watch, desktop.end)
             nursery.start_soon(desktop.monitor_guests)
             nursery.start_soon(desktop.share_clipboard, files.set_copied_image)
-            nursery.start_soon(files.announce, desktop.guests)
+            nursery.start_soon(files.announce, desktop.guests, desktop.wait_changed)
             nursery.start_soon(desktop.enforce_time_limits)
             nursery.start_soon(_close, desktop, recorder)
             for older in take_over_display(home, folder, args.display, alone=args.alone):

@@ -8,11 +8,11 @@ import time
 from pathlib import Path
 from typing import Final
 
-import trio
-
 from consensus.ids import SessionId
 from node.exits import UnavailableError, UsageError
+from node.file_changes import watch_writes
 from node.layout import Journals
+from node.net.nursery import bare_nursery
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.journal_lock import is_recording
 from node.sessions.recorder import Recorder
@@ -31,25 +31,37 @@ async def serve_pause_requests(recorder: Recorder, folder: Path) -> None:
     wanted = folder / "wanted"
     doing = folder / "doing"
     wanted.unlink(missing_ok=True)
-    reported = ""
     try:
-        while True:
-            if asked := read_word(wanted):
-                wanted.unlink(missing_ok=True)
-                if asked == PAUSE:
-                    recorder.pause()
-                elif asked == RESUME:  # a partially written request matches no case
-                    recorder.resume()
-                elif asked == END:
-                    recorder.stop.set()
-            does = PAUSED if recorder.is_quiet else RECORDING
-            if does != reported and bool(recorder.paused) == recorder.is_quiet:
-                doing.write_text(does)
-                reported = does
-            await trio.sleep(POLL_S)
+        with watch_writes(folder, POLL_S) as written:
+            async with bare_nursery() as nursery:
+                nursery.start_soon(_publish_state, recorder, doing)
+                while True:
+                    if asked := read_word(wanted):
+                        wanted.unlink(missing_ok=True)
+                        _apply(recorder, asked)
+                    await written()
     finally:
         wanted.unlink(missing_ok=True)
         doing.unlink(missing_ok=True)
+
+
+def _apply(recorder: Recorder, asked: str) -> None:
+    if asked == PAUSE:
+        recorder.pause()
+    elif asked == RESUME:  # a partially written request matches no case
+        recorder.resume()
+    elif asked == END:
+        recorder.stop.set()
+
+
+async def _publish_state(recorder: Recorder, doing: Path) -> None:
+    reported = ""
+    while True:
+        does = PAUSED if recorder.is_quiet else RECORDING
+        if does != reported and bool(recorder.paused) == recorder.is_quiet:
+            doing.write_text(does)
+            reported = does
+        await recorder.wait_pause_changed()
 
 
 def recorder_state(folder: Path) -> str:

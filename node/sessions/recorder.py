@@ -167,6 +167,10 @@ class Recorder:
         """Wait until a pause has taken effect or is over, or the session ends."""
         await self._breaks.wait_settled()
 
+    async def wait_pause_changed(self) -> None:
+        """Wait until `paused` or `is_quiet` may have changed."""
+        await self._breaks.wait_changed()
+
     def resume(self) -> None:
         """Resume capturing after a pause."""
         if self.paused and self.seen.is_set():

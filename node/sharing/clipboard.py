@@ -25,7 +25,6 @@ _PREFERRED: Final = ("text/plain;charset=utf-8", TEXT, "text/plain", PICTURE)
 
 PASTE_WAIT_S: Final = 2.0
 """How long later keys wait for a program to fetch what a guest has pasted."""
-POLL_S: Final = 0.5
 
 
 def size_limit(kind: str) -> int:
@@ -111,15 +110,20 @@ class BlockingClipboard(Clipboard):
     def __init__(self) -> None:
         super().__init__()
         self._one_at_a_time = trio.CapacityLimiter(1)
+        self._waiting = trio.CancelScope()
 
     async def offer(self, what: Mapping[str, bytes]) -> None:
         """Offer this content for pasting, under all equivalent type names."""
-        await self._in_thread(lambda: self._own(what))
+        try:
+            await self._in_thread(lambda: self._own(what))
+        finally:
+            self._waiting.cancel()  # that may have read events, which then no longer show on the descriptor
 
     async def _serve(self, may_leave: Callable[[], bool], report: Callable[[list[Copy]], None]) -> None:
         while True:
+            self._waiting = trio.CancelScope()
             report(await self._in_thread(lambda: self._poll(is_wanted=may_leave())))
-            with trio.move_on_after(POLL_S):  # `offer` may have consumed our events
+            with self._waiting:
                 await trio.lowlevel.wait_readable(self._fileno())
 
     async def _in_thread(self, act: Callable[[], T]) -> T:

@@ -56,6 +56,8 @@ READ_S: Final = 600.0
 GOODBYE_S: Final = 2.0
 """Time allowed for a guest who is being disconnected to send a last view receipt."""
 PACE_S: Final = 0.25
+QUIET_S: Final = 0.6
+"""Guests are checked with the first frame after PACE_S, which needs no wake-up of its own, or else after QUIET_S."""
 STATUS_S: Final = 5.0
 """Interval at which guests are sent their connection's latency."""
 GAP_PATIENCE_S: Final = 3.0
@@ -130,6 +132,9 @@ class SharedDesktop:
         self.resize: Callable[[int, int], None] | None = None
         """Requests a new size for the desktop without blocking, if it can be resized."""
         self._chat = Chat(self.guests, now)
+        self._checked_at, self._suspension = 0.0, ""
+        """When the guests were last checked, and why their input was suspended then."""
+        self._until_check = trio.CancelScope()
 
     # ------------------------------------------------------------------ the owner's commands
 
@@ -198,6 +203,10 @@ class SharedDesktop:
             await self.changed.wait()
         return why
 
+    async def wait_changed(self) -> None:
+        """Wait until guests, rights or requests may have changed."""
+        await self.changed.wait()
+
     def note_use(self, right: str) -> None:
         """Note that a guest has used a right, and revoke it if it was allowed once."""
         if right in self.grants.once:
@@ -216,6 +225,8 @@ class SharedDesktop:
     async def enforce_time_limits(self) -> None:
         """Disconnect guests when the policy no longer admits them, until cancelled."""
         while True:
+            while not (self.guests and (self.policy.hours or self.policy.visit_s)):
+                await self.changed.wait()
             await trio.sleep(1)
             for guest in tuple(self.guests):
                 if why := self._policy_refusal(guest.node):
@@ -249,6 +260,8 @@ class SharedDesktop:
         """Send a recorded frame to the viewers."""
         if self._broadcast.show(fragment):
             self._monitors = None
+        if trio.current_time() - self._checked_at >= PACE_S:
+            self._until_check.cancel()
 
     async def serve_owner(self, send: Callable[[bytes], Awaitable[None]]) -> None:
         """Send the video to the owner's remote viewer until cancelled. `send` must block while the connection is
@@ -294,14 +307,14 @@ class SharedDesktop:
         status_at = trio.current_time()
         input_state = self._input_state()
         silent = set[Guest]()
-        suspension = ""
         while True:
-            await trio.sleep(PACE_S)
+            with self._until_check:
+                await trio.sleep(QUIET_S)
+            self._until_check, self._checked_at = trio.CancelScope(), trio.current_time()
             before = silent
             silent = {guest for guest in self.guests if guest.is_silent and not guest.watches}
-            was_suspended = suspension
-            suspension = self.grants.suspension
-            if silent - before or (suspension and not was_suspended):  # a button's release would not arrive
+            was_suspended, self._suspension = self._suspension, self.grants.suspension
+            if silent - before or (self._suspension and not was_suspended):  # a button's release would not arrive
                 await self.release()
             if self._monitors is None:
                 self._monitors = await self._in_input_thread(self._hands.monitors)
@@ -573,6 +586,8 @@ class SharedDesktop:
     def _send_status(self) -> None:
         self.changed.set()
         self.changed = trio.Event()
+        if self.grants.suspension != self._suspension:
+            self._until_check.cancel()
         for guest in self.guests:
             facts = self._rights_of(guest)
             self.grants.had_control |= not CONTROL.isdisjoint(facts["allowed"])

@@ -149,7 +149,8 @@ class Guest:
         """Note that the viewer has acknowledged a frame."""
         self._heard = trio.current_time()
         self._pacer.acknowledge(self._heard, number)
-        self._more.set()
+        if self._pacer.has_waiting:
+            self._more.set()
 
     @property
     def slows(self) -> bool:
@@ -211,6 +212,6 @@ class Guest:
             out += self._statements(ends=ended)
             if out:
                 await self._send(bytes(out))
-            elif not ended:
+            if not (ended or (out and self._pacer.has_waiting)):
                 await self._more.wait()
         self._has_ended = True

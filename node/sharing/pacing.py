@@ -53,6 +53,11 @@ class FramePacer:
         """The best recent time from here to the guest's screen and back; 0 until it is known."""
         return round(1000 * self._best) if self._mean else 0
 
+    @property
+    def has_waiting(self) -> bool:
+        """Whether frames are queued."""
+        return bool(self._waiting)
+
     def new_segment(self) -> None:
         """Note that the encoder has restarted, so the queued frames are obsolete."""
         self._waiting.clear()

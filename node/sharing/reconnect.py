@@ -83,6 +83,7 @@ class ReconnectEndpoint:
         """Ties an invitation to a node, so that ending that node's visit also revokes an invitation not used yet."""
         self._admitted = dict[Digest, NodeId]()
         """The guest of each agreement that was used to enter this session."""
+        self._was_used = trio.Event()
 
     def offer(self, guest: NodeId, role: Role, days: int) -> Millis:
         """Offer a guest an agreement to join later sessions without an invitation. Return its expiry time."""
@@ -92,6 +93,7 @@ class ReconnectEndpoint:
 
     async def watch(self, end: Callable[[NodeId], Awaitable[None]]) -> None:
         """Call `end` for each guest who entered by an agreement that has since ended or expired, until cancelled."""
+        await self._was_used.wait()
         while True:
             await trio.sleep(CHECK_INTERVAL_S)
             for name in [name for name in self._admitted if not self._agreements.is_valid(name, self._now())]:
@@ -151,6 +153,7 @@ class ReconnectEndpoint:
         invitation = self._invite(agreement.role)
         self.reserve(invitation.secret, node)
         self._admitted[agreement.name] = node
+        self._was_used.set()
         await stream.send_all(SharingMessage(SharingMessageKind.WELCOME, invitation.text().encode()).pack())
 
     def _valid_agreement(self, node: NodeId, name: bytes) -> SignedAgreement:

@@ -194,8 +194,11 @@ class SharedFiles:
             return 0  # the folder stays in the list, so that a guest who requests it learns the reason
         return archive.size if archive.files else None
 
-    async def announce(self, guests: list[Guest]) -> None:
-        """Send the file list to guests who may download, whenever it changes, until cancelled."""
+    async def announce(self, guests: list[Guest], changed: Callable[[], Awaitable[None]]) -> None:
+        """Send the file list to guests who may download, whenever it changes, until cancelled.
+
+        `changed` waits for a change of the guests or their rights.
+        """
         announced_to = dict[Guest, list[dict[str, object]]]()
         while True:
             here = [
@@ -210,7 +213,10 @@ class SharedFiles:
                 if announced_to.get(guest) != listing:
                     guest.enqueue(SharingMessageKind.LIST, listing)
             announced_to = dict.fromkeys(here, listing)
-            await trio.sleep(max(POLL_S, (trio.current_time() - started) / POLL_SHARE))
+            if here:
+                await trio.sleep(max(POLL_S, (trio.current_time() - started) / POLL_SHARE))
+            else:
+                await changed()
 
     def _open(self, name: str, fields: dict[str, object]) -> _OpenDownload:
         """Open a listed file or folder, never a symbolic link or a device. Raises FileRefusedError."""

@@ -24,6 +24,7 @@ import select
 import socket
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias
 
 import trio
@@ -232,6 +233,13 @@ async def _listen(
             lost.append(reason)
             over.set()
 
+    quiet = trio.CancelScope()
+
+    def wake() -> None:
+        quiet.cancel()
+
+    hearing.log.on_first = partial(token.run_sync_soon, wake)
+
     async def begin_when_ready() -> None:
         for event in heard:
             await event.wait()
@@ -246,7 +254,10 @@ async def _listen(
                 nursery.start_soon(_either, stop, over)
                 nursery.start_soon(begin_when_ready)
                 while not over.is_set():
-                    with trio.move_on_after(hearing.log.left_s()):
+                    with trio.move_on_after(BEAT_S) as quiet:
+                        if hearing.log.is_empty:
+                            await over.wait()
+                    with trio.move_on_after(0 if hearing.log.is_empty else hearing.log.left_s()):
                         await over.wait()
                     if all(event.is_set() for event in heard):
                         await hearing.check_server()

@@ -50,10 +50,23 @@ class AuditBuffer:
         self._counts: dict[tuple[int, str], tuple[Counter[str], Counter[str]]] = {}
         self._lines: list[tuple[int, bytes]] = []
         self._dropped = 0
+        self.on_first: Callable[[], None] = lambda: None
+        """Called, in the caller's thread, when an event is about to enter the empty buffer."""
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether there is nothing to take, now or when the current interval ends."""
+        with self._lock:
+            return not (self._counts or self._lines)
+
+    def _announce(self) -> None:
+        if not (self._counts or self._lines):
+            self.on_first()
 
     def count(self, kind: str, what: str, *, held: bool = False) -> None:
         """Count one press of a key class or button."""
         with self._lock:
+            self._announce()
             t = self._now()
             slot = (t - t % self._window, kind)
             if slot not in self._counts and len(self._counts) >= LINES_MAX:
@@ -67,6 +80,7 @@ class AuditBuffer:
     def add(self, kind: str, **fields: object) -> None:
         """Add an event as its own audit line, stamped with the current time."""
         with self._lock:
+            self._announce()
             if len(self._lines) >= LINES_MAX:
                 self._dropped += 1
                 return

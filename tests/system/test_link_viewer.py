@@ -180,7 +180,7 @@ async def visiting(folder, settings):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(guest.screen.run)
             nursery.start_soon(desk.monitor_guests)
-            nursery.start_soon(files.announce, desk.guests)
+            nursery.start_soon(files.announce, desk.guests, desk.wait_changed)
             yield guest
             nursery.cancel_scope.cancel()
 

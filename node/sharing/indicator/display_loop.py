@@ -17,7 +17,9 @@ from node.sharing.indicator.window import IndicatorWindow
 from pipeline.sources.display import NoDisplayError, open_display
 
 CHECK_S: Final = 0.25
-"""How often a visible indicator is checked. It also keeps a contest with another topmost window from using the CPU."""
+"""The least time between two checks, which keeps a contest with another topmost window from using the CPU."""
+UNPROMPTED_S: Final = 10.0
+"""How often a visible indicator is checked although the server has reported nothing."""
 RETRY_S: Final = 2.0
 
 
@@ -77,16 +79,18 @@ class DisplayLoop:
             except CannotDrawError as problem:
                 self._warn_of_no_indicator(problem)
             self._callbacks.on_ready(hotkey.name)
-            check_at = 0.0
+            checked_at = check_at = 0.0
             while not self._is_stopped:
                 view = self._callbacks.view()
                 if window and (self._is_outdated or time.monotonic() >= check_at):
                     self._is_outdated = False
                     window.update(view, is_at_top=self._is_at_top)
-                    check_at = time.monotonic() + CHECK_S
+                    checked_at = time.monotonic()
+                    check_at = checked_at + (CHECK_S if window.is_arming else UNPROMPTED_S)
                 connection.flush()
                 while connection.pending_events():
                     event = connection.next_event()
+                    check_at = min(check_at, checked_at + CHECK_S)
                     if hotkey.is_pressed(event):
                         self._callbacks.on_action("revoke", None)
                     elif window:

@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from Xlib import X, Xatom, Xutil, error
+from Xlib.ext import randr
 
 from node.sharing.indicator import view as rules
 from node.sharing.indicator.canvas import Box, Canvas
@@ -48,16 +49,24 @@ class IndicatorWindow:
         self._appeared_ms: int | None = None
         """When the question appeared, on the X server's clock. Clicks count by their timestamp, not their arrival."""
         self._stamps_pending = 0
+        self._is_watching = False
 
     def close(self) -> None:
         """Free the renderer. The window is destroyed with the connection."""
         self._canvas.close()
 
+    @property
+    def is_arming(self) -> bool:
+        """Whether a later `update` has yet to draw the buttons as enabled."""
+        return self._drawn is not None and not self._drawn[2]
+
     def update(self, view: DesktopView, *, is_at_top: bool) -> None:
         """Bring the window up to date, and restore it if it was moved, hidden, covered or destroyed."""
         if not view.guests and view.question is None:
             self._destroy()
+            self._watch_screen(yes=False)
             return
+        self._watch_screen(yes=True)
         placement = self._placement(is_at_top)
         is_covered = self._is_covered()
         # A Wayland compositor ignores requests to raise these windows, and stacks them by age.
@@ -92,6 +101,15 @@ class IndicatorWindow:
             self._pressed = (action, self._question) if action and event.type == X.ButtonPress else None
             if action and pressed and event.type == X.ButtonRelease and pressed[0] == action:
                 self._on_click(*pressed)
+
+    def _watch_screen(self, *, yes: bool) -> None:
+        """Ask for events about all that can displace or cover the window: monitors, the DPI setting, other windows."""
+        if yes != self._is_watching:
+            self._is_watching = yes
+            events = X.StructureNotifyMask | X.SubstructureNotifyMask | X.PropertyChangeMask
+            self._root.change_attributes(event_mask=events * yes)
+            if self._connection.has_extension(randr.extname):
+                self._root.xrandr_select_input((randr.RRScreenChangeNotifyMask | randr.RRCrtcChangeNotifyMask) * yes)
 
     def _action_at(self, event: Any) -> Action | None:
         """Find the enabled button under the pointer."""
@@ -160,7 +178,7 @@ class IndicatorWindow:
         return False
 
     def _create(self) -> None:
-        events = X.StructureNotifyMask | X.VisibilityChangeMask | X.PropertyChangeMask
+        events = X.StructureNotifyMask | X.SubstructureNotifyMask | X.VisibilityChangeMask | X.PropertyChangeMask
         window = self._window = self._root.create_window(
             0, 0, 1, 1, 0, self._depth, override_redirect=True, event_mask=events
         )
