@@ -18,10 +18,11 @@ class Encoder:
     """Whether the output is limited to the Constrained Baseline profile."""
 
 
-_FOR_DESKTOPS: Final = "me=umh:merange=64:ipratio=0.7:scenecut=0:weightp=0"
-"""The motion search covers vertical scrolling by 120 pixels. Keyframes are slightly coarser so that they do not block a
-slow connection for long; the next frame restores the quality.
-"""
+WIDE_SEARCH: Final = "me=umh:merange=64"
+NARROW_SEARCH: Final = "me=dia:merange=4"
+"""The wide motion search covers scrolling by 120 pixels. The narrow one halves the time for a frame without detail."""
+_FOR_DESKTOPS: Final = f"{WIDE_SEARCH}:ipratio=0.7:scenecut=0:weightp=0"
+"""Keyframes are slightly coarser so that they do not block a slow link for long; the next frame refines them."""
 
 ENCODERS: Final = (
     Encoder(

@@ -1,6 +1,9 @@
 """The last picture of a screen, as grabbed and as the encoder needs it. Only changed parts are copied and converted."""
 
+import ctypes
+import math
 from collections.abc import Sequence
+from typing import Final, NamedTuple
 
 import av
 import numpy as np
@@ -8,9 +11,27 @@ from av.video.reformatter import VideoReformatter
 
 from pipeline.sources import cells
 from pipeline.sources.cells import CELL, Cells
+from pipeline.sources.motion import Difference
 from pipeline.sources.rectangles import Rect
 from pipeline.sources.source import Picture
 from pipeline.video.tile_layer import Pixels
+
+_LARGE_CELLS: Final = 256
+"""The size of a change from which it pays to examine how it moved."""
+_MOSTLY: Final = 7 / 8
+
+_memcmp: Final = ctypes.CDLL(None).memcmp
+_memcmp.argtypes = [ctypes.c_void_p, ctypes.c_void_p, ctypes.c_size_t]
+
+
+class Changes(NamedTuple):
+    """The difference between two frames."""
+
+    cells: Cells
+    places: Sequence[Rect]
+    """Pixels that include those cells."""
+    is_smooth: bool
+    """Whether nearly all of it is without fine detail."""
 
 
 class FrameBuffer:
@@ -26,44 +47,94 @@ class FrameBuffer:
         self.frame = av.VideoFrame(*self.size, "yuv420p")
         self._planes = _planes(self.frame)
         self._changed: Cells = np.ones(grid, np.bool_)
+        self._smooth = 0
+        """The number of changed cells whose difference has no fine detail."""
         self._is_empty = True
         self._reformatter = VideoReformatter()
 
     def update(self, picture: Picture) -> list[Rect]:
         """Take over a picture, and return the parts that differ from the previous one, as rectangles of cells."""
-        places = [self._whole] if picture.damage is None or self._is_empty else picture.damage
+        if self._is_empty:
+            self._is_empty = False
+            self.pixels[self._whole.slices] = picture.pixels
+            self._convert(everything := cells.enclosing(self._whole))
+            return [everything]
+        places = [self._whole] if picture.damage is None else picture.damage
         found = list[Rect]()
         for block in (cells.enclosing(part) for place in places if not (part := place.within(self._whole)).is_empty):
             part = cells.in_pixels(block).within(self._whole).slices
+            if picture.damage is None and _is_identical(picture.pixels, self.pixels[part]):
+                break
             differing = cells.differing(picture.pixels[part], self.pixels[part])
             self._changed[block.slices] |= differing
             for band in cells.bands(differing):
                 found.append(band.moved(block.left, block.top))
-                part = cells.in_pixels(found[-1]).within(self._whole).slices
-                self.pixels[part] = picture.pixels[part]
-        if self._is_empty:
-            self._is_empty = False
-            return [cells.enclosing(self._whole)]
+                self._replace(found[-1], picture.pixels)
         return found
 
-    def convert(self) -> tuple[Cells, Sequence[Rect]]:
-        """Bring `frame` up to date. Return the cells that changed since the last call, and pixels that include them."""
-        changed, self._changed = self._changed, np.zeros_like(self._changed)
-        places = [cells.in_pixels(band).within(Rect(0, 0, *self.size)) for band in cells.bands(changed)]
-        for place in places:
-            # Averaging each 2×2 block needs no neighbouring pixels, so a part converts exactly as in a whole frame.
-            converted = self._reformatter.reformat(
-                av.VideoFrame.from_numpy_buffer(self.pixels[place.slices], "bgra"),
-                format="yuv420p",
-                dst_colorspace="ITU709",
-                dst_color_range="MPEG",
-                interpolation="AREA",
-                threads=1,
-            )
-            half = Rect(*(edge // 2 for edge in place))
-            for plane, part, new in zip(self._planes, (place, half, half), _planes(converted), strict=True):
-                plane[part.slices] = new
-        return changed, places
+    def take_changes(self) -> Changes:
+        """Return what has changed since the last call."""
+        changed, self._changed = self._changed, np.zeros(self._changed.shape, np.bool_)
+        smooth, self._smooth = self._smooth, 0
+        places = [self._in_video(band) for band in cells.bands(changed)]
+        return Changes(changed, places, smooth > _MOSTLY * np.count_nonzero(changed))
+
+    def _replace(self, block: Rect, new: Pixels) -> None:
+        """Copy and convert a rectangle of cells."""
+        part = cells.in_pixels(block).within(self._whole).slices
+        left = [block]
+        if math.prod(block.size) >= _LARGE_CELLS:
+            difference = Difference(new[part], self.pixels[part])
+            if difference.is_smooth:
+                self._smooth += int(np.count_nonzero(self._changed[block.slices]))
+            elif (shift := difference.scrolled_by()) and not shift % 2:  # two rows share their colour
+                left = self._scroll(block, new, shift)
+        self.pixels[part] = new[part]
+        for band in left:
+            self._convert(band)
+
+    def _scroll(self, block: Rect, new: Pixels, shift: int) -> list[Rect]:
+        """Move what is already converted, which is five times faster. Return the cells for which that was wrong."""
+        bottom = (self._whole.bottom - max(0, shift)) // CELL
+        moved = block.within(Rect(block.left, cells.count(max(0, -shift)), block.right, bottom))
+        if moved.is_empty:
+            return [block]
+        target = cells.in_pixels(moved).within(self._whole)
+        is_wrong = np.ones(block.size[::-1], np.bool_)
+        is_wrong[moved.top - block.top : moved.bottom - block.top] = cells.differing(
+            new[target.slices], self.pixels[target.moved(0, shift).slices]
+        )
+        place = self._in_video(moved)
+        for to, source in zip(self._parts(place), self._parts(place.moved(0, shift)), strict=True):
+            to[:] = source
+        return [band.moved(block.left, block.top) for band in cells.bands(is_wrong)]
+
+    def _convert(self, block: Rect) -> None:
+        place = self._in_video(block)
+        # Averaging each 2×2 block needs no neighbouring pixels, so a part converts as in a whole frame, to within 1.
+        converted = self._reformatter.reformat(
+            av.VideoFrame.from_numpy_buffer(self.pixels[place.slices], "bgra"),
+            format="yuv420p",
+            dst_colorspace="ITU709",
+            dst_color_range="MPEG",
+            interpolation="AREA",
+            threads=1,
+        )
+        for part, new in zip(self._parts(place), _planes(converted), strict=True):
+            part[:] = new
+
+    def _in_video(self, block: Rect) -> Rect:
+        return cells.in_pixels(block).within(Rect(0, 0, *self.size))
+
+    def _parts(self, place: Rect) -> list[Pixels]:
+        """Return a rectangle's part of each plane of the frame."""
+        half = Rect(*(edge // 2 for edge in place)).slices
+        return [self._planes[0][place.slices], self._planes[1][half], self._planes[2][half]]
+
+
+def _is_identical(one: Pixels, other: Pixels) -> bool:
+    """Compare pictures of one size quickly. Return False if they are not laid out for that."""
+    return one.flags.c_contiguous and other.flags.c_contiguous and not _memcmp(one.ctypes, other.ctypes, one.nbytes)
 
 
 def _planes(frame: av.VideoFrame) -> list[Pixels]:

@@ -61,7 +61,7 @@ class SegmentEncoder:
 
     def encode(self, at: int, flags: Flag, send: SendMessage, *, only_with_tiles: bool = False) -> bool:
         """Encode and send the frame buffer as of time `at`. Return False if no frame was necessary."""
-        changed, places = self.buffer.convert()
+        changed, places, is_smooth = self.buffer.take_changes()
         self._changed_at = at if places else self._changed_at
         key = self.is_fresh or Flag.KEY in flags or (not only_with_tiles and self._is_keyframe_due(at))
         if key:
@@ -70,7 +70,8 @@ class SegmentEncoder:
             self._updates.append((at, update))
         elif only_with_tiles and not places:
             return False
-        for ms, stream in self._encoder.encode(self.buffer.frame, at - self._begun, key=key, changed=places):
+        ready = self._encoder.encode(self.buffer.frame, at - self._begun, key=key, changed=places, is_smooth=is_smooth)
+        for ms, stream in ready:
             is_key = self._send_frame(self._begun + ms, stream, flags, send)
             if is_key and not (key and self._begun + ms == at):  # the encoder has its own interval, or a delay
                 self._sharpener.restart(at)

@@ -55,14 +55,12 @@ async def test_partial_grabs_add_up_to_the_screen(depth, options):
                 screen._connection.sync()  # the events have arrived
                 screen.changed()
                 buffer.update(screen.grab(screen.area(), whole=False))
-                buffer.convert()
                 difference = abs(
                     buffer.pixels[:HEIGHT, :WIDTH, :3] - reference(display, root, depth=depth, pointer=pointer)
                 )
                 assert difference.max() <= (0 if depth == 24 else 8), step
     at_once = FrameBuffer(WIDTH, HEIGHT)
     at_once.update(Picture(buffer.pixels[:HEIGHT, :WIDTH]))
-    at_once.convert()
     assert np.array_equal(buffer.frame.to_ndarray(), at_once.frame.to_ndarray())
 
 

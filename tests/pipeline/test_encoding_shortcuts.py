@@ -1,0 +1,88 @@
+"""The shortcuts of conversion and encoding give the same pictures as the long way."""
+
+import random
+
+import av
+import numpy as np
+import pytest
+
+from pipeline.sources import x264
+from pipeline.sources.encoders import BASELINE, ENCODERS
+from pipeline.sources.frame_buffer import FrameBuffer
+from pipeline.sources.library_encoder import LibraryEncoder
+from pipeline.sources.messages import Flag
+from pipeline.sources.source import Picture
+from pipeline.sources.still_frames import StillFrames
+from tests.pipeline.test_tiles import Recording
+
+WIDTH, HEIGHT = 400, 320
+
+
+def page(width, height):
+    """Return grey detail without repetition."""
+    return np.random.default_rng(1).integers(0, 256, (height, width, 1), np.uint8).repeat(4, 2)
+
+
+def waves(step):
+    y, x = np.mgrid[:HEIGHT, :WIDTH]
+    return (128 + 100 * np.sin((x + y + 9 * step) / 40)).astype(np.uint8)[..., None].repeat(4, 2)
+
+
+@pytest.mark.parametrize(("width", "height"), [(WIDTH, HEIGHT), (WIDTH + 3, HEIGHT + 7)])
+@pytest.mark.parametrize("shift", [36, -18, 7, 2, -150])
+def test_scrolled_picture_converts_like_a_new_one(width, height, shift, monkeypatch):
+    long = np.random.default_rng(2).integers(0, 256, (3 * height, width, 4), np.uint8)
+    before, after = long[height : 2 * height].copy(), long[height + shift : 2 * height + shift].copy()
+    before[20:30, 50:90] = after[20:30, 50:90] = 9  # something that does not scroll
+    buffer, fresh, converted = FrameBuffer(width, height), FrameBuffer(width, height), []
+    buffer.update(Picture(before))
+    fresh.update(Picture(after))
+    convert = buffer._convert
+    monkeypatch.setattr(buffer, "_convert", lambda block: (converted.append(block.size[1]), convert(block)))
+    buffer.update(Picture(after))
+    assert abs(buffer.frame.to_ndarray().astype(int) - fresh.frame.to_ndarray()).max() <= 1
+    assert (sum(converted) < height // 16) == (shift % 2 == 0)
+
+
+@pytest.mark.parametrize("encoder", [ENCODERS[0], BASELINE], ids=["main", "baseline"])
+def test_stream_with_copied_still_frames_decodes_like_the_encoders_own(encoder, monkeypatch):
+    submit, decoder, own = LibraryEncoder._submit, av.CodecContext.create("h264", "r"), []
+    decoder.thread_count = 1
+
+    def submit_and_decode(*args, key):
+        packets = submit(*args, key=key)
+        own.extend(frame.to_ndarray(format="bgra") for frame in decoder.decode(av.Packet(bytes(packets[0]))))
+        return packets
+
+    monkeypatch.setattr(LibraryEncoder, "_submit", submit_and_decode)
+    recording, draw = Recording(WIDTH, HEIGHT, encoder), random.Random(3)
+    recording.screen[:] = page(WIDTH, HEIGHT)
+    for step in range(150):
+        if draw.random() < 0.2:
+            recording.screen[draw.randrange(HEIGHT) :, : draw.randrange(WIDTH)] += 40
+        recording.step(Flag(Flag.KEY * (draw.random() < 0.03)), due=True)
+        assert np.array_equal(recording.viewers[0].video, own[-1]), step
+    assert len(own) < 50
+
+
+def test_unknown_slice_header_is_passed_on_and_never_copied():
+    stills, other = StillFrames(), b"\0\0\0\1\x41\xe0\x20\x01\x80"
+    assert [stills.follow(other, is_key=False, is_still=True) for _ in range(3)] == [other] * 3
+    assert stills.copy() is None
+
+
+def test_search_is_narrow_for_smooth_changes_and_wide_again_for_scrolling(monkeypatch):
+    long = page(WIDTH, 2 * HEIGHT)
+
+    def sizes():
+        recording = Recording(WIDTH, HEIGHT, ENCODERS[0])
+        for picture in (*map(waves, range(4)), long[:HEIGHT], long[36 : 36 + HEIGHT]):
+            recording.screen[:] = picture
+            recording.step()
+        return [len(frame.body) for frame in recording.frames]
+
+    *_, new_page, scrolled = sizes()
+    assert scrolled < new_page / 4
+    monkeypatch.setattr(x264, "WIDE_SEARCH", x264.NARROW_SEARCH)  # takes effect only if the search is switched
+    *_, new_page, scrolled = sizes()
+    assert scrolled > new_page / 2
