@@ -4,19 +4,20 @@ import argparse
 import contextlib
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from functools import partial
-from typing import BinaryIO, Final
+from typing import BinaryIO, Final, NamedTuple
 
 from node import value_parsers
 from node.commands.bundle_files import check_bundle_exists, open_bundle_file, warn_if_misnamed
 from node.commands.options import CommandParser
 from node.commands.restore import fetch_session
+from node.commands.sharp_videos import SHARP_HINT, report_tiles, sharp_export
 from node.commands.visit_files import names_visit_file, visit_movie
 from node.config import Home
 from node.console import Console, clock, format_time, size
-from node.exits import DONE, CheckFailedError, UnavailableError, UsageError
+from node.exits import DONE, NO, CheckFailedError, UnavailableError, UsageError
 from node.output_files import output
 from node.sessions.deletions.queries import deletion_of
 from node.sessions.local import LocalSessions
@@ -33,6 +34,7 @@ from pipeline.sealing.restore import DamagedChunkError
 from pipeline.sealing.seal import SessionKeys
 from pipeline.stream import Stream
 from pipeline.video.fmp4 import MalformedVideoError
+from pipeline.video.sharp import SharpExport, contains_tiles
 
 LONG_MS: Final = 600_000
 """The length above which seeking in a recording without an index is slow."""
@@ -40,10 +42,18 @@ SHORTFALL_MS: Final = 250
 """How much shorter than requested a clip can be before a warning is printed."""
 
 
+class _Written(NamedTuple):
+    size: int
+    is_mp4: bool
+    has_tiles: bool
+
+
 def extract(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write the decrypted recording of a session or a playable bundle."""
     if args.out == "-":
         console = replace(console, out=sys.stderr)
+    if args.sharp and (args.raw or args.stream != "video"):
+        raise UsageError("--sharp re-encodes the video: it cannot be used with --raw or another --stream")
     if names_visit_file(args.session):
         return _extract_visit(args, console)
     with contextlib.ExitStack() as stack:
@@ -58,13 +68,16 @@ def _extract_visit(args: argparse.Namespace, console: Console) -> int:
     """Convert a visit file to an indexed MP4, which plays on after a change of size and has no signatures."""
     if args.raw or args.stream != "video":
         raise UsageError("only the video of a visit file can be extracted: omit --raw and --stream")
-    session, movie = visit_movie(args.session, _span(args), console)
-    with _open_output(args.out, movie.size) as out:
-        written = sum(out.write(part) for part in movie.parts)
-    console.say(f"Extracted the visit to {args.out}, {size(written)}. This copy has no proof: keep {args.session} too.")
+    span = _span(args)
+    expected = 0 if span else os.path.getsize(args.session)
+    with _open_output(args.out, expected) as out, _conversion(args, console) as sharp:
+        session, movie = visit_movie(args.session, span, sharp, console)
+        written = _write(movie.parts, out)
+    console.say(
+        f"Extracted the visit to {args.out}, {size(written.size)}. This copy has no proof: keep {args.session} too."
+    )
     warn_if_misnamed(console, args.out, "an MP4 file")
-    console.result({"session": session, "out": args.out, "stream": "video", "bytes": written, "indexed": True})
-    return DONE
+    return _finish({"session": session, "out": args.out, "stream": "video", "indexed": True}, written, sharp, console)
 
 
 def _extract(recording: Recording, args: argparse.Namespace, console: Console) -> int:
@@ -77,30 +90,29 @@ def _extract(recording: Recording, args: argparse.Namespace, console: Console) -
     with_sound = stream is Stream.VIDEO and not args.raw
     joined = [one for one in streams if one is stream or (with_sound and one is not Stream.AUDIT)]
     progress = console.progress("extracted")
-    written = 0
     read = 0
-    is_mp4 = False
 
     def watched(chunk: Chunk) -> bytes | memoryview:
         nonlocal read
         read += chunk.size
-        progress.update(read)
+        if not args.sharp:  # the conversion reports its own progress
+            progress.update(read)
         return recording.read(chunk)
 
     watching = replace(recording, read=watched)
     plain = sum(chunk.plain for chunk in recording.chunks if chunk.stream in joined)
-    with _open_output(args.out, plain) as out:
+    with _open_output(args.out, plain) as out, _conversion(args, console) as sharp:
         try:
-            is_indexed = (
-                stream is not Stream.AUDIT and not args.raw and bool(args.index or span or watching.needs_index(joined))
-            )
+            can_index = stream is not Stream.AUDIT and not args.raw
+            is_indexed = can_index and bool(args.index or args.sharp or span or watching.needs_index(joined))
             progress.total = sum(c.size for c in recording.chunks if c.stream in joined) * (2 if is_indexed else 1)
-            movie = watching.movie(joined, span) if is_indexed else None
-            for part in watching.plain(stream) if movie is None else movie.parts:
-                if not written:
-                    is_mp4 = part[4:8] == b"ftyp"  # `record --input` can record any data
-                written += out.write(part)
+            movie = watching.movie(joined, span, sharp) if is_indexed else None
+            written = _write(watching.plain(stream) if movie is None else movie.parts, out)
         except MalformedVideoError as error:
+            if args.sharp:
+                raise CheckFailedError(
+                    f"no sharp video can be made of this recording: {error}; nothing was written"
+                ) from error
             if span is not None:
                 raise CheckFailedError(f"this clip cannot be cut from the recording: {error}") from error
             raise CheckFailedError(
@@ -111,9 +123,9 @@ def _extract(recording: Recording, args: argparse.Namespace, console: Console) -
                 f"{error}; nothing was written (`lucid-node verify SESSION` lists all the damage)"
             ) from error
     progress.end()
-    console.say(f"Extracted session {session.hex()} to {args.out}, {size(written)}.")
-    if is_mp4 or stream is Stream.AUDIT:
-        warn_if_misnamed(console, args.out, "an MP4 file" if is_mp4 else "JSON Lines text")
+    console.say(f"Extracted session {session.hex()} to {args.out}, {size(written.size)}.")
+    if written.is_mp4 or stream is Stream.AUDIT:
+        warn_if_misnamed(console, args.out, "an MP4 file" if written.is_mp4 else "JSON Lines text")
     if movie is not None and span is not None and args.until is not None:
         _warn_if_short(console, movie.duration_ms, span[1] - span[0])
     lasted = 0 if recording.ended is None else recording.ended - recording.opening.started
@@ -121,10 +133,34 @@ def _extract(recording: Recording, args: argparse.Namespace, console: Console) -
         console.say(
             f"The video is {clock(lasted / 1000)} long and has no index: add --index so that players can seek quickly."
         )
-    console.result(
-        {"session": session, "out": args.out, "stream": args.stream, "bytes": written, "indexed": is_indexed}
-    )
-    return DONE
+    facts = {"session": session, "out": args.out, "stream": args.stream, "indexed": is_indexed}
+    return _finish(facts, written, sharp, console)
+
+
+def _conversion(args: argparse.Namespace, console: Console) -> contextlib.AbstractContextManager[SharpExport | None]:
+    return sharp_export(args.out, console) if args.sharp else contextlib.nullcontext()
+
+
+def _write(parts: Iterable[bytes], out: BinaryIO) -> _Written:
+    written = 0
+    is_mp4 = has_tiles = False
+    for part in parts:
+        if not written:
+            is_mp4 = part[4:8] == b"ftyp"  # `record --input` can record any data
+        has_tiles = has_tiles or (is_mp4 and contains_tiles(part))
+        written += out.write(part)
+    return _Written(written, is_mp4, has_tiles)
+
+
+def _finish(facts: dict[str, object], written: _Written, sharp: SharpExport | None, console: Console) -> int:
+    """Report on the tiles, print the result and return the exit code."""
+    facts = facts | {"bytes": written.size, "sharp": sharp is not None, "tiles": written.has_tiles}
+    if sharp is not None:
+        facts |= report_tiles(sharp.report, console)
+    elif written.has_tiles:
+        console.say(SHARP_HINT)
+    console.result(facts)
+    return NO if sharp is not None and sharp.report.disagreements else DONE
 
 
 def _warn_if_short(console: Console, actual_ms: int, requested_ms: int) -> None:
@@ -256,8 +292,12 @@ def define_extract(parser: CommandParser) -> None:
         "times refer to the file that the same command writes without them. Frames up to the next keyframe are "
         "re-encoded and the rest is copied. Up to 22 ms of sound at the start and 43 ms at the end are replaced by "
         "silence, and a clip that starts in a gap starts black. A clip has no audit trail and carries no proof.",
+        "`--sharp` draws in the lossless tiles that keep small coloured text legible, and re-encodes every frame as "
+        "H.264 4:4:4, which not every player opens. It also compares the tiles with the video under them. If they "
+        "disagree, the file is still written, the times are listed, and the exit code is 1.",
         examples=[
             "lucid-node extract last --out video.mp4",
+            "lucid-node extract last --sharp --out sharp.mp4",
             "lucid-node extract last --from 1:30 --to 2:00 --out clip.mp4",
             "lucid-node extract last --stream audit --out trail.jsonl",
         ],
@@ -282,6 +322,9 @@ def define_extract(parser: CommandParser) -> None:
         help="start at this position, such as 1:30:00 or 90m",
     )
     parser.add_argument("--to", metavar="TIME", dest="until", type=value_parsers.duration, help="end at this position")
+    parser.add_argument(
+        "--sharp", action="store_true", help="re-encode the video so that small coloured text is legible (slower)"
+    )
     form = parser.add_mutually_exclusive_group()
     form.add_argument(
         "--index", action="store_true", help="always write a seekable MP4, even for an old recording without gaps"

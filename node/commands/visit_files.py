@@ -15,6 +15,7 @@ from pipeline.video.fmp4 import MalformedVideoError
 
 if TYPE_CHECKING:
     from pipeline.video.playback import Movie
+    from pipeline.video.sharp import SharpExport
 
 _PIECE: Final = 1 << 20
 
@@ -62,7 +63,9 @@ def describe_signer(*, is_trusted: bool, names_signer: bool) -> str:
     return "Intact. The signer was not checked: name the key that you expect with --signer KEY."
 
 
-def visit_movie(name: str, span: tuple[int, int] | None, console: Console) -> "tuple[bytes, Movie]":
+def visit_movie(
+    name: str, span: tuple[int, int] | None, sharp: "SharpExport | None", console: Console
+) -> "tuple[bytes, Movie]":
     """Verify a visit file, and return its session ID and its video as an indexed MP4. Raises CheckFailedError."""
     from pipeline.video.playback import RecordedStream, movie  # `verify` does not need the video code
 
@@ -80,7 +83,7 @@ def visit_movie(name: str, span: tuple[int, int] | None, console: Console) -> "t
                 yield piece
 
     try:
-        return verdict.statement.session, movie([RecordedStream(parts)], span=span)
+        return verdict.statement.session, movie([RecordedStream(parts)], span=span, sharp=sharp)
     except MalformedVideoError as error:
         raise CheckFailedError(f"{name} cannot be converted: {error}; nothing was written") from error
 

@@ -17,6 +17,7 @@ from pipeline.sealing.seal import SessionKeys
 from pipeline.stream import Stream
 from pipeline.video.playback import Movie, RecordedStream, SeekableMovie, movie, seekable
 from pipeline.video.samples import is_timed
+from pipeline.video.sharp import SharpExport
 
 CACHED_CHUNKS_MAX: Final = 4
 """The number of decrypted chunks that are cached in memory, of up to 16 MB each."""
@@ -111,9 +112,12 @@ class Recording:
         has_gaps = any(gap.stream in streams for gap in self.gaps)
         return len(streams) > 1 or has_gaps or self.is_timed(streams[0])
 
-    def movie(self, streams: Sequence[Stream], span: tuple[int, int] | None = None) -> Movie:
+    def movie(
+        self, streams: Sequence[Stream], span: tuple[int, int] | None = None, sharp: SharpExport | None = None
+    ) -> Movie:
         """Return a seekable MP4 of these streams, or of the `span` between two times in ms.
 
         The gaps of the first stream become chapters. Raises MalformedVideoError, DamagedChunkError.
         """
-        return movie([self.take(stream) for stream in streams], self.chapters(streams[0], lengths=span is None), span)
+        chapters = self.chapters(streams[0], lengths=span is None)
+        return movie([self.take(stream) for stream in streams], chapters, span, sharp)

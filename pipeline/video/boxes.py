@@ -24,6 +24,7 @@ MATRIX: Final = struct.pack(">9I", 0x10000, 0, 0, 0, 0x10000, 0, 0, 0, 0x4000000
 _DPI: Final = 72 << 16
 _UNDEFINED: Final = 0x55C40000  # the language "und" and the field after it
 _MAIN_PROFILES: Final = {66, 77, 88}
+_HIGH_444: Final = 244
 _SPS = 7
 _PPS = 8
 _DELIMITER = 9
@@ -108,7 +109,8 @@ def _configuration(parameters: Sequence[bytes]) -> bytes:
     sets = [[parameter for parameter in parameters if parameter[0] & 31 == kind] for kind in (_SPS, _PPS)]
     sequences, pictures = (b"".join(struct.pack(">H", len(one)) + one for one in ones) for ones in sets)
     profile = sets[0][0][1:4]
-    # High profiles also state chroma format and bit depths: 4:2:0, 8 bits, and no SPS extensions.
-    high = b"" if profile[0] in _MAIN_PROFILES else b"\xfd\xf8\xf8\0"
+    # High profiles also state chroma format and bit depths: 4:4:4 or 4:2:0, 8 bits, and no SPS extensions.
+    chroma = b"\xff" if profile[0] == _HIGH_444 else b"\xfd"
+    high = b"" if profile[0] in _MAIN_PROFILES else chroma + b"\xf8\xf8\0"
     counts = bytes((0xE0 | len(sets[0]),)), bytes((len(sets[1]),))
     return b"\1" + profile + b"\xff" + counts[0] + sequences + counts[1] + pictures + high

@@ -18,7 +18,7 @@ from pipeline.video.samples import MS, NOWHERE, Samples, read, rescale
 
 H264: Final = {b"avc1", b"avc3"}
 """The types of H.264 sample entries."""
-_REORDER_MS: Final = 5_000
+REORDER_MS: Final = 5_000
 """How far past the cut a video with reordered frames is decoded, to find every frame that is shown before the cut."""
 
 
@@ -33,9 +33,7 @@ def cut_video(
     since, until = span
     key = samples.key_before(since)
     shown = samples.shown_at(since)
-    # During a gap a player shows the last frame before it, which is from the part that was cut away.
-    taken = samples.time_of(shown)
-    blank = taken < since and any(first < since and taken < last for first, last in gaps)
+    blank = starts_in_gap(samples, since, gaps)
     can_copy = not samples.shifts and all(epoch.entry[4:8] in H264 and not epoch.edit for epoch in samples.epochs)
     if samples.time_of(key) >= until or (can_copy and key == shown and not blank):
         samples.keep(key, until)
@@ -45,7 +43,7 @@ def cut_video(
     resume = samples.keys[later] if can_copy and later < len(samples.keys) else len(samples.sizes)
     end = min(until, samples.time_of(resume))
     source = copy.copy(samples)
-    source.keep(key, end if can_copy else end + _REORDER_MS)
+    source.keep(key, end if can_copy else end + REORDER_MS)
     begins = source.time_of(0)
     start = max(since, begins)
     data = _reencode(b"".join(mux(source)), start - begins, end - begins, blank=blank)
@@ -55,6 +53,12 @@ def cut_video(
     samples.keep(resume, until)
     samples.prepend(head, len(data), (start, end))
     return data
+
+
+def starts_in_gap(samples: Samples, since: int, gaps: Sequence[tuple[int, int]]) -> bool:
+    """Return whether a player shows a frame from before a gap at this time. A clip must not contain that frame."""
+    taken = samples.time_of(samples.shown_at(since))
+    return taken < since and any(first < since and taken < last for first, last in gaps)
 
 
 def cut_sound(samples: Samples, span: tuple[int, int]) -> None:
@@ -79,10 +83,15 @@ def cut_sound(samples: Samples, span: tuple[int, int]) -> None:
     samples.move(-skipped)
 
 
+def failure_reason(stderr: bytes, status: int) -> str:
+    """Return the last message of a child process that has failed."""
+    return stderr.decode(errors="replace").strip().rpartition("\n")[2] or f"the decoder ended with status {status}"
+
+
 def _reencode(mp4: bytes, start: int, end: int, *, blank: bool) -> bytes:
     command = [sys.executable, "-P", "-m", "pipeline.video.reencode", str(start), str(end), *["--blank"] * blank]
     done = subprocess.run(command, input=mp4, capture_output=True, check=False)
     if done.returncode:
-        reason = done.stderr.decode(errors="replace").strip().rpartition("\n")[2] or f"status {done.returncode}"
+        reason = failure_reason(done.stderr, done.returncode)
         raise MalformedVideoError(f"the frames at the start of the clip cannot be decoded ({reason})")
     return done.stdout

@@ -26,6 +26,7 @@ from pipeline.video.boxes import MATRIX, box
 from pipeline.video.clips import H264, cut_sound, cut_video
 from pipeline.video.fmp4 import MalformedVideoError, segment_offsets
 from pipeline.video.samples import MS, NOWHERE, Samples, read, rescale
+from pipeline.video.sharp import SharpExport
 
 _VIDEO: Final = b"vide"
 _CHAPTERS = 255
@@ -93,20 +94,24 @@ class SeekableMovie:
 
 def seekable(takes: Sequence[RecordedStream], chapters: Sequence[tuple[int, str]] = ()) -> SeekableMovie:
     """Build the same MP4 as `movie` for random access. Indexing reads each stream once. Raises MalformedVideoError."""
-    return SeekableMovie(*_lay_out(_tracks(takes, None), chapters)[:3])
+    return SeekableMovie(*_lay_out(_tracks(takes, None, None), chapters)[:3])
 
 
 def movie(
-    takes: Sequence[RecordedStream], chapters: Sequence[tuple[int, str]] = (), span: tuple[int, int] | None = None
+    takes: Sequence[RecordedStream],
+    chapters: Sequence[tuple[int, str]] = (),
+    span: tuple[int, int] | None = None,
+    sharp: SharpExport | None = None,
 ) -> Movie:
     """Build one MP4 with a track for each stream that has samples. `chapters` are start times in ms with titles.
 
     `span` selects a clip, in ms from the start of the whole movie. The clip contains nothing from outside that span.
+    With `sharp`, the video is re-encoded now, with its tiles drawn in.
 
     Each stream is read once now, and again as the parts are consumed. Memory use is one part per stream plus about 30
     bytes per sample. Raises MalformedVideoError if a stream is not single-track fragmented MP4.
     """
-    return _stream_movie(*_lay_out(_tracks(takes, span), chapters))
+    return _stream_movie(*_lay_out(_tracks(takes, span, sharp), chapters))
 
 
 def _stream_movie(head: bytes, tracks: "Sequence[_Track]", order: Sequence[int], lasts: int) -> Movie:
@@ -119,7 +124,7 @@ def _stream_movie(head: bytes, tracks: "Sequence[_Track]", order: Sequence[int],
     return Movie(len(head) + sum(sum(track.lengths) for track in tracks), lasts, parts())
 
 
-def _tracks(takes: Sequence[RecordedStream], span: tuple[int, int] | None) -> "list[_Track]":
+def _tracks(takes: Sequence[RecordedStream], span: tuple[int, int] | None, sharp: SharpExport | None) -> "list[_Track]":
     """Build an MP4 track for each stream that has samples, cut to the time span if one is given."""
     indexed = [(read(take.parts(), take.starts, span), take) for take in takes]
     held = [(samples, take) for samples, take in indexed if samples.sizes]
@@ -127,9 +132,13 @@ def _tracks(takes: Sequence[RecordedStream], span: tuple[int, int] | None) -> "l
         raise MalformedVideoError("the recording contains no complete frame")
     for samples, take in held:
         samples.lengthen(take.ends)
-    if span is not None:
-        zero = min(samples.origin for samples, _ in held)
-        held = [(samples, _cut(samples, take, (zero + span[0], zero + span[1]))) for samples, take in held]
+    zero = min(samples.origin for samples, _ in held)
+    part = (zero, sys.maxsize) if span is None else (zero + span[0], zero + span[1])
+    for number, (samples, take) in enumerate(held):
+        if sharp is not None and samples.handler == _VIDEO:
+            held[number] = sharp.convert(samples, part, take.gaps, partial(_mux, take)), RecordedStream(sharp.parts)
+        elif span is not None:
+            held[number] = samples, _cut(samples, take, part)
     if not any(samples.sizes for samples, _ in held):
         raise MalformedVideoError("the video ends before the requested part")
     return [_Track(samples, take) for samples, take in held if samples.sizes]

@@ -4,6 +4,7 @@ import io
 import subprocess
 from pathlib import Path
 
+import numpy as np
 import pytest
 import trio
 from PIL import Image, ImageChops, ImageStat
@@ -11,6 +12,9 @@ from PIL import Image, ImageChops, ImageStat
 from pipeline.sources.desktop import virtual_display
 from pipeline.video.playback import RecordedStream, movie
 from tests.pipeline.films import picture, since_opening
+from tests.pipeline.screencast import Screencast
+from tests.pipeline.test_sharp import CARD, sharpen
+from tests.pipeline.textcard import HEIGHT, LEGIBLE_DB, WIDTH, as_bgra, psnr
 from tests.players import BROWSERS, watched
 
 pytestmark = pytest.mark.system
@@ -73,3 +77,18 @@ async def test_browser_plays_clip_with_reencoded_start(browser: str, tmp_path: P
     # Browsers assume different colour matrices for this untagged video, so look for the closest frame.
     frames = {at: frame(recording, at) for at in (0, 1.5, 2.2, 3, 4)}
     assert [min(frames, key=lambda at: difference(image, frames[at])) for image in shown] == [1.5, 4, 2.2]
+
+
+@pytest.mark.parametrize("browser", ["chromium", "firefox-esr"])
+def test_browser_plays_video_with_tiles_and_its_sharp_version(browser: str, tmp_path: Path) -> None:
+    small, large = Screencast(WIDTH, HEIGHT), Screencast(WIDTH + 64, HEIGHT + 32, at=2000)
+    for cast in (small, large):
+        cast.show(CARD, 2000)
+    plain, recording = tmp_path / "plain.mp4", small.mp4() + large.mp4()
+    plain.write_bytes(b"".join(movie([RecordedStream(lambda: [recording])]).parts))
+    for file, least in ((plain, 17), (sharpen(tmp_path, recording)[0], LEGIBLE_DB)):
+        result = watched(browser, file, [1.5, 3.5])
+        assert "error" not in result, result
+        for seen in result["seeks"]:
+            shown = as_bgra(np.asarray(Image.open(io.BytesIO(seen["picture"])).convert("RGB")))
+            assert psnr(shown[:HEIGHT, :WIDTH], CARD) >= least

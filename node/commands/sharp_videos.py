@@ -1,0 +1,70 @@
+"""The part of `extract` that concerns tiles: the conversion for `--sharp`, and its report."""
+
+import contextlib
+import os
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from node.console import Console, clock, format_count
+from node.exits import UnavailableError, reason
+from pipeline.video.sharp import SharpExport, TileReport
+from pipeline.video.spool import Spool, SpoolError
+
+SHARP_HINT: Final = "Players ignore this video's lossless tiles: add --sharp to make small coloured text legible."
+
+
+@contextlib.contextmanager
+def sharp_export(out: str, console: Console) -> Iterator[SharpExport]:
+    """Provide a conversion whose temporary file is beside the output file. Raises UnavailableError."""
+    progress = console.progress("sharpened")
+
+    def advance(done: int, total: int) -> None:
+        progress.total = total
+        progress.update(done)
+
+    try:
+        with contextlib.closing(Spool(_temporary_directory() if out == "-" else Path(out).parent)) as spool:
+            yield SharpExport(spool, advance)
+    except SpoolError as error:
+        fix = "; TMPDIR selects the directory" if out == "-" else ""
+        raise UnavailableError(f"{error}: {reason(error.cause)}{fix}") from error
+    finally:
+        progress.end()
+
+
+def _temporary_directory() -> Path:
+    """Return the directory for a large temporary file. /tmp is often kept in memory."""
+    usual = tempfile.gettempdir()
+    return Path("/var/tmp" if usual == "/tmp" and os.access("/var/tmp", os.W_OK) else usual)  # noqa: S108
+
+
+def report_tiles(report: TileReport, console: Console) -> dict[str, object]:
+    """Print the result of comparing the tiles with the video, and return it as fields for --json."""
+    if report.disagreements:
+        console.warn("WARNING: THE TILES DISAGREE WITH THE VIDEO. Guests and --sharp show other content than players:")
+        for period in report.disagreements:
+            console.warn(f"  {_time(period.from_ms)} to {_time(period.to_ms)}, first at x={period.x}, y={period.y}")
+        if report.unlisted:
+            console.warn(f"  and {format_count(report.unlisted, 'later period')}: use --from to list them")
+        console.warn("The recorder was faulty or dishonest. Extract the video without --sharp too, and compare both.")
+    elif report.frames_with_tiles:
+        console.say(f"The tiles agree with the video under them, in {format_count(report.frames_with_tiles, 'frame')}.")
+    else:
+        console.say("This video has no tiles, so it is no sharper than without --sharp.")
+    if report.coarse_frames:
+        console.warn(
+            f"in {format_count(report.coarse_frames, 'frame')} the video is too coarse to confirm the text in the "
+            "tiles: compare important passages with the video that is extracted without --sharp"
+        )
+    return {
+        "tiles": report.frames_with_tiles > 0,
+        "coarse_frames": report.coarse_frames,
+        "disagreements": [period._asdict() for period in report.disagreements],
+        "disagreements_unlisted": report.unlisted,
+    }
+
+
+def _time(ms: int) -> str:
+    return f"{clock(ms // 1000)}.{ms % 1000:03}"
