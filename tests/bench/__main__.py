@@ -28,6 +28,7 @@ from tests.bench import (
     netsim,
     netsimdisk,
     nettransfer,
+    office,
     page,
     payroll,
     play,
@@ -68,6 +69,7 @@ OVERLAY: Final[Mapping[str, Callable[[Path, int], object]]] = {
     "largestore": largestore.main,
     "link": link.main,
     "lookup": lookup.main,
+    "office": office.main,
     "page": page.main,
     "payroll": payroll.main,
     "session": session.main,
@@ -111,6 +113,7 @@ def main() -> int:
         "--large", action="store_true", help="netsim: also simulate 3,000 and 10,000 nodes (takes hours)"
     )
     parser.add_argument("--out", type=Path, metavar="DIR", help="netsim: write the table as CSV, and a chart")
+    parser.add_argument("--hour", action="store_true", help="office: simulate a whole hour instead of four minutes")
     parser.add_argument("--before", metavar="PROGRAM", help="sessions: another lucid-node to compare with")
     parser.add_argument(
         "--only",
@@ -174,6 +177,7 @@ def main() -> int:
                     "as_json": options.json,
                 },
                 "link": {"rtts": options.rtt, "as_json": options.json},
+                "office": {"hour": options.hour},
                 "sessions": {"before": options.before},
             }
             bench = partial(OVERLAY[name], **options_of.get(name, {}))
