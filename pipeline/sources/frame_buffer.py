@@ -14,7 +14,7 @@ from pipeline.sources.cells import CELL, Cells
 from pipeline.sources.motion import Difference
 from pipeline.sources.rectangles import Rect
 from pipeline.sources.source import Picture
-from pipeline.video.tile_layer import Pixels
+from pipeline.video.tile_layer import Pixels, planes_of
 
 _LARGE_CELLS: Final = 256
 """The size of a change from which it pays to examine how it moved."""
@@ -45,7 +45,7 @@ class FrameBuffer:
         self.pixels: Pixels = np.zeros((CELL * grid[0], CELL * grid[1], 4), np.uint8)
         """The picture, padded to whole cells."""
         self.frame = av.VideoFrame(*self.size, "yuv420p")
-        self._planes = _planes(self.frame)
+        self._planes = planes_of(self.frame)
         self._changed: Cells = np.ones(grid, np.bool_)
         self._smooth = 0
         """The number of changed cells whose difference has no fine detail."""
@@ -120,7 +120,7 @@ class FrameBuffer:
             interpolation="AREA",
             threads=1,
         )
-        for part, new in zip(self._parts(place), _planes(converted), strict=True):
+        for part, new in zip(self._parts(place), planes_of(converted), strict=True):
             part[:] = new
 
     def _in_video(self, block: Rect) -> Rect:
@@ -135,7 +135,3 @@ class FrameBuffer:
 def _is_identical(one: Pixels, other: Pixels) -> bool:
     """Compare pictures of one size quickly. Return False if they are not laid out for that."""
     return one.flags.c_contiguous and other.flags.c_contiguous and not _memcmp(one.ctypes, other.ctypes, one.nbytes)
-
-
-def _planes(frame: av.VideoFrame) -> list[Pixels]:
-    return [np.ndarray((plane.height, plane.width), np.uint8, plane, 0, (plane.line_size, 1)) for plane in frame.planes]

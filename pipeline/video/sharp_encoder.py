@@ -68,7 +68,7 @@ class _Comparison:
     def note_quantiser(self, frame: av.VideoFrame) -> None:
         """Take account of a decoded frame, whether or not it is shown."""
         # `frame.side_data` would form a reference cycle, which keeps the pixels until the next garbage collection.
-        parameters: Any = SideDataContainer(frame).get("VIDEO_ENC_PARAMS")
+        parameters: Any = SideDataContainer(frame).get("VIDEO_ENC_PARAMS")  # type: ignore[call-arg]
         coarsest = 0 if parameters is None else int(parameters.qp_map().max())
         self._quantiser = coarsest if frame.key_frame else max(self._quantiser, coarsest)
 

@@ -9,11 +9,11 @@ from typing import Final
 
 import av
 import numpy as np
-from av.video.reformatter import VideoReformatter
+from av.video.reformatter import Colorspace, VideoReformatter
 from numpy.typing import NDArray
 
 from pipeline.video.reencode import COLOUR_TAGS
-from pipeline.video.tile_layer import TileLayer
+from pipeline.video.tile_layer import TileLayer, planes_of
 
 BLOCK: Final = 8
 """The side of the squares that are compared, in pixels. It is about the size of a character."""
@@ -51,7 +51,7 @@ class TileCanvas:
         """Return a frame with the current tiles drawn in, and update `errors`. It is valid until the next call."""
         if frame.format.name != "yuv420p" or frame.width % 2 or frame.height % 2:
             frame = frame.reformat(format="yuv444p")
-        planes = _planes(frame)
+        planes = planes_of(frame)
         rows = np.flatnonzero(self._changed_rows(planes))
         for run in np.split(rows, np.flatnonzero(np.diff(rows) > 2 * BLOCK) + 1) if rows.size else ():
             self._draw_rows(planes, slice(run[0] // BLOCK * BLOCK, (run[-1] // BLOCK + 1) * BLOCK))
@@ -72,7 +72,7 @@ class TileCanvas:
         return changed
 
     def _draw_rows(self, planes: Sequence[Plane], rows: slice) -> None:
-        targets = [plane[rows] for plane in _planes(self._picture)]
+        targets = [plane[rows] for plane in planes_of(self._picture)]
         for target, plane in zip(targets, planes, strict=True):
             if len(plane) == self.size[1]:
                 target[:] = plane[rows]
@@ -89,11 +89,11 @@ class TileCanvas:
         tiles = self._reformatter.reformat(
             av.VideoFrame.from_numpy_buffer(shown, "bgra"),
             format="yuv444p",
-            dst_colorspace="ITU709",
+            dst_colorspace=Colorspace.ITU709,
             dst_color_range="MPEG",
             threads=1,
         )
-        for target, tile, is_colour in zip(targets, _planes(tiles), (False, True, True), strict=True):
+        for target, tile, is_colour in zip(targets, planes_of(tiles), (False, True, True), strict=True):
             difference = np.zeros((BLOCK * errors.shape[0], BLOCK * errors.shape[1]), np.float32)
             difference[: len(tile), : self.size[0]] = np.subtract(tile, target, dtype=np.int16) * is_tile
             squares = np.square(_halve(difference)) if is_colour else _halve(np.square(difference))
@@ -105,7 +105,3 @@ def _halve(values: NDArray[np.float32]) -> NDArray[np.float32]:
     """Return the mean of each 2×2 block."""
     pairs = values[::2] + values[1::2]
     return (pairs[:, ::2] + pairs[:, 1::2]) * np.float32(0.25)
-
-
-def _planes(frame: av.VideoFrame) -> list[Plane]:
-    return [np.ndarray((plane.height, plane.width), np.uint8, plane, 0, (plane.line_size, 1)) for plane in frame.planes]

@@ -55,6 +55,12 @@ def crop(pixels: Pixels, region: Region) -> Pixels:
     return pixels[region.y : region.y + region.height, region.x : region.x + region.width]
 
 
+def planes_of(frame: av.VideoFrame) -> list[NDArray[np.uint8]]:
+    """Return writable views of a frame's 8-bit planes, without their padding."""
+    planes: Any = frame.planes
+    return [np.ndarray((plane.height, plane.width), np.uint8, plane, 0, (plane.line_size, 1)) for plane in planes]
+
+
 class TileLayer:
     """The tiles of a video with one frame size."""
 
