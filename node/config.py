@@ -103,6 +103,8 @@ class Home:
     """The data directory of the managed tor process."""
     command_tor = _HomePath("tor-commands")
     """The data directory of the tor that a command starts when the daemon is not running (node/command_tor)."""
+    portal = _HomePath("portal")
+    """Directory of the tokens with which the desktop remembers the owner's consent (node/sessions/portal_access)."""
     torrc = _HomePath("torrc")
     """Optional extra configuration for the managed tor process."""
     backups = _HomePath("backups")
@@ -307,6 +309,26 @@ def passphrase_file(option: str | None) -> str | None:
 def display() -> str | None:
     """Return the X display from the environment, else the Wayland display, else None."""
     return os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY") or None
+
+
+def _runtime_directory() -> str:
+    return os.environ.get("XDG_RUNTIME_DIR") or f"/run/user/{os.getuid()}"
+
+
+def session_bus() -> str:
+    """Return the address of the desktop's D-Bus session bus."""
+    return os.environ.get("DBUS_SESSION_BUS_ADDRESS") or f"unix:path={_runtime_directory()}/bus"
+
+
+def pipewire_socket() -> str:
+    """Return the path of the PipeWire daemon's socket."""
+    folder = os.environ.get("PIPEWIRE_RUNTIME_DIR") or _runtime_directory()
+    return os.path.join(folder, os.environ.get("PIPEWIRE_REMOTE") or "pipewire-0")
+
+
+def desktop_entries() -> Path:
+    """Return the directory of the user's own desktop entries."""
+    return Path(os.environ.get("XDG_DATA_HOME") or _user_home() / ".local" / "share") / "applications"
 
 
 def sound_server() -> tuple[str | None, str | None]:

@@ -3,9 +3,10 @@
 import argparse
 import os
 import signal
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
+from typing import Final
 
 import trio
 
@@ -23,11 +24,11 @@ from node.sessions.library import close_interrupted, reclaim
 from node.sessions.local import LocalSessions
 from node.sessions.open_home import open_for_writing
 from node.sessions.pause_control import PAUSE, RESUME, request_state
+from node.sessions.portal_access import open_desktop_portal
 from node.sessions.record_to_home import Beside, record
 from node.sessions.recorder import DesktopOptions, Recorder, RecordingInput, RecordingStats
 from node.sessions.recorder_api import HomeLedger
 from node.sessions.timestamps.stamper import Stamper, StampingLedger
-from node.settings import Config
 from node.shutdown import is_ignored, terminal_signals, wait_disconnected
 from node.store import StoreBusyError
 from node.store.migrate import ClusterUnavailableError
@@ -36,7 +37,11 @@ from node.wallet.vault import Secrets
 from pipeline.proofs.link_guests import event_incidents
 from pipeline.proofs.manifest import Manifest, Opening
 from pipeline.sealing.chunk import Bounds
+from pipeline.sources.portal.session import PortalSession
 from pipeline.stores import Ledger
+
+PICK_WINDOW: Final = "\0"
+"""The value of --window without a title. No command line can contain it."""
 
 
 def run_record(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -48,6 +53,7 @@ def run_record(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def _refuse_screen_options(args: argparse.Namespace) -> None:
     given = [f"--{name}" for name in ("monitor", "window", "fps", "encoder", "audit") if getattr(args, name)]
+    given += ["--choose-again"] if args.choose_again else []
     given += ["--sound"] if args.sound not in {None, "off"} else []
     if given:
         raise UsageError(
@@ -80,8 +86,8 @@ async def record_with(
             await close_interrupted(opened.library, wall_clock, partial(print_closed, console))
             print_recovered(console, opened, *await reclaim(opened.library))
             await apply_retention(console, opened)
-    async with open_stamper(home, config, tor) as stamper:
-        return await _record_into(args, home, console, secrets, beside, stamper)
+    async with open_stamper(home, config, tor) as stamper, AsyncExitStack() as desktop:
+        return await _record_into(args, home, console, secrets, beside, stamper, desktop)
 
 
 async def _record_into(
@@ -91,10 +97,11 @@ async def _record_into(
     secrets: Secrets,
     beside: Beside | None,
     stamper: Stamper | None,
+    desktop: AsyncExitStack,
 ) -> int:
     recorder = Recorder()
     manifest = None
-    subject = await _subject(recorder, args, home.config())
+    subject = await _subject(recorder, args, home, console, desktop)
     # A file or a pipe has an end. A screen must not be recorded unnoticed, unless nohup asked for that.
     is_attended = subject.can_pause and not is_ignored(signal.SIGHUP)
 
@@ -131,6 +138,7 @@ async def _record_into(
                 warn=console.warn,
             )
             nursery.cancel_scope.cancel()
+        await desktop.aclose()  # the desktop's indicator should not stay on while timestamps are fetched
         if manifest is None:
             raise UnavailableError("stopped immediately: `lucid-node recover` closes this session from its journals")
         code = _report(manifest, recorder, secrets, console)
@@ -141,12 +149,30 @@ async def _record_into(
         return code
 
 
-async def _subject(recorder: Recorder, args: argparse.Namespace, config: Config) -> RecordingInput:
+async def _subject(
+    recorder: Recorder, args: argparse.Namespace, home: Home, console: Console, desktop: AsyncExitStack
+) -> RecordingInput:
+    """Open what is to be recorded. A portal session lasts until `desktop` is closed."""
     if args.input is not None:
         return await recorder.file(args.input)
     name = args.display or display()
     if name is None:
         raise UsageError("there is no display to record: name one with --display :N, or a file with --input FILE")
+    config = home.config()
+    picks_window = args.window == PICK_WINDOW
+
+    async def open_portal() -> PortalSession:
+        opening = open_desktop_portal(
+            home,
+            name,
+            console.warn,
+            is_shared=args.live,
+            window=picks_window,
+            monitor=args.monitor or "",
+            choose_again=args.choose_again,
+        )
+        return await desktop.enter_async_context(opening)
+
     options = DesktopOptions(
         fps=args.fps or config.fps,
         encoder=args.encoder or config.encoder,
@@ -154,10 +180,12 @@ async def _subject(recorder: Recorder, args: argparse.Namespace, config: Config)
         titles=config.titles,
         sound=args.sound or config.sound,
         monitor=args.monitor or "",
-        window=args.window or "",
+        window="" if picks_window else args.window or "",
         policy=args.policy,
         live=args.live,
         baseline=args.baseline,
+        picks_window=picks_window,
+        open_portal=open_portal,
     )
     return await recorder.screen(name, options)
 
@@ -331,15 +359,17 @@ def define_record(parser: CommandParser) -> None:
         "Recording continues until you press Ctrl-C, the process receives SIGTERM or the input ends. Ctrl-Z or "
         "`lucid-node pause` pauses it; `fg` or `lucid-node resume` resumes it. A pause, "
         "a system suspend and a lost screen are recorded as signed gaps.",
-        "X11 sessions can be recorded, and so can Wayland sessions with a wlroots compositor (labwc, sway, wayfire). "
-        "With GNOME or KDE Plasma, choose the X11 session when you log in.",
+        "X11 and Wayland sessions can be recorded. On Wayland, GNOME and KDE Plasma first ask for your consent in a "
+        "dialog, in which you select the monitors, and can remember it. Locking the screen causes a gap, and the "
+        "desktop's own stop button ends the recording.",
         "The window, monitor and sound device are selected once, when the recording starts. "
         "While one is unavailable the recording has a gap, and nothing else is recorded in its place.",
         "`--window` selects the window with this ID, else with exactly this title, else with this part of a title or "
         "this class. Several matches are refused and listed with their IDs. The recording follows the window if its "
         "title changes. Minimising the window causes a gap, and after it closes the gap lasts until the recording "
         "ends. Windows in front of it, their titles, and its own menus and dialogs are not recorded. "
-        "Parts that the program has not painted yet appear as stripes.",
+        "Parts that the program has not painted yet appear as stripes. On GNOME and KDE Plasma, give "
+        "`--window` without a title and pick the window in the dialog.",
         "`--monitor` follows the selected connector, such as HDMI-1, even if the numbering or the primary monitor "
         "changes. `--sound` stays with the device that was the default at the start: "
         "to record a headset that you plug in later, start a new recording.",
@@ -352,7 +382,10 @@ def define_record(parser: CommandParser) -> None:
     )
     source = parser.add_mutually_exclusive_group()
     source.add_argument(
-        "--display", metavar=":N", action=SingleValue, help="the X display to record (default: $DISPLAY)"
+        "--display",
+        metavar=":N",
+        action=SingleValue,
+        help="the X or Wayland display to record (default: $DISPLAY, else $WAYLAND_DISPLAY)",
     )
     source.add_argument(
         "--input",
@@ -370,8 +403,10 @@ def define_record(parser: CommandParser) -> None:
     area.add_argument(
         "--window",
         metavar="TITLE",
+        nargs="?",
+        const=PICK_WINDOW,
         action=SingleValue,
-        help="record one window: its title, a part of its title, or its ID",
+        help="record one window: its title, a part of its title, or its ID; on Wayland, omit TITLE to pick it",
     )
     parser.add_argument(
         "--duration",
@@ -409,7 +444,17 @@ def define_record(parser: CommandParser) -> None:
         help="the minimum and maximum size of a chunk (default: 8000000:16000000)",
     )
     add_sound_option(parser)
+    add_portal_options(parser)
     parser.set_defaults(policy=None, live=False, baseline=False)
+
+
+def add_portal_options(parser: CommandParser) -> None:
+    """Add the options for desktops that are captured through the desktop portal."""
+    parser.add_argument(
+        "--choose-again",
+        action="store_true",
+        help="on GNOME and KDE Plasma, ignore your remembered consent and show the desktop's dialog again",
+    )
 
 
 def define_pause(parser: CommandParser) -> None:

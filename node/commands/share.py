@@ -21,7 +21,7 @@ from node.commands.init import BACK_UP_KEYS, open_or_create
 from node.commands.options import CommandParser, SingleValue
 from node.commands.policy import policy_from_options
 from node.commands.qr import render_qr
-from node.commands.record import add_sound_option, record_with, status_line
+from node.commands.record import add_portal_options, add_sound_option, record_with, status_line
 from node.commands.recover import run_guarded
 from node.commands.share_link import LinkSharing
 from node.commands.timestamps import ask_once
@@ -479,4 +479,5 @@ def define_share(parser: CommandParser) -> None:
         help="end all other sessions that this node shares (default: only those of the same display)",
     )
     add_sound_option(parser)
+    add_portal_options(parser)
     parser.set_defaults(input=None, window=None, encoder=None, audit=True, chunk_bytes=None, live=True, baseline=False)

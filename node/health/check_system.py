@@ -189,11 +189,12 @@ def encoder(_home: Home) -> Iterator[Finding]:
         yield Finding("encoder.missing", str(error))
 
 
-def screen(wanted: str | None, _home: Home) -> Iterator[Finding]:
+def screen(wanted: str | None, home: Home) -> Iterator[Finding]:
     """Check that the given display, or the environment's, can be captured."""
     import trio
 
-    from pipeline.sources.capture import CaptureUnavailableError, screen_size
+    from node.health.check_portal import check_portal
+    from pipeline.sources.capture import CaptureUnavailableError, PortalRequiredError, screen_size
     from pipeline.sources.desktop import NoDisplayError
 
     name = wanted or display()
@@ -203,5 +204,7 @@ def screen(wanted: str | None, _home: Home) -> Iterator[Finding]:
         return
     try:
         trio.run(screen_size, name)
+    except PortalRequiredError:
+        yield from check_portal(home)
     except NoDisplayError as error:
         yield Finding("display.unseen" if isinstance(error, CaptureUnavailableError) else "display.closed", str(error))

@@ -20,7 +20,7 @@ import os
 import stat
 import sys
 import uuid
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -44,8 +44,17 @@ from pipeline.sealing.chunk import Bounds
 from pipeline.session import RecordingParams, SessionStorage, Source, SourceLostError, cause, record
 from pipeline.sources import sound
 from pipeline.sources.audit import audit
-from pipeline.sources.audit_buffer import line
-from pipeline.sources.capture import CaptureControl, CaptureLostError, CaptureView, capture, probe, resolve
+from pipeline.sources.audit_buffer import WINDOW_MS, AuditBuffer, line
+from pipeline.sources.audit_wayland import audit_wayland
+from pipeline.sources.capture import (
+    CaptureControl,
+    CaptureLostError,
+    CaptureView,
+    PortalRequiredError,
+    capture,
+    probe,
+    resolve,
+)
 from pipeline.sources.display import NoDisplayError
 from pipeline.sources.encoders import BASELINE
 from pipeline.sources.portal.session import PortalSession
@@ -76,6 +85,10 @@ class DesktopOptions:
     """The maximum permissions of guests, and the parts of the screen to redact."""
     baseline: bool = False
     """Whether to encode H.264 Constrained Baseline, which every browser can decode. This overrides `encoder`."""
+    picks_window: bool = False
+    """Whether to record a window that the owner picks in the desktop portal's dialog."""
+    open_portal: Callable[[], Awaitable[PortalSession]] | None = None
+    """Asks for the owner's consent if the desktop needs it. The session must stay open until the recording ends."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,6 +158,7 @@ class Recorder:
         """Informational incidents for the manifest, which do not mark the session as damaged."""
         self._append_audit_line: Callable[[bytes], None] = lambda _line: None
         """The function that appends a line to the audit trail."""
+        self._guest_input = AuditBuffer(self.now, WINDOW_MS)
 
     # Control during the recording
 
@@ -192,6 +206,8 @@ class Recorder:
         self.figures.started = of.opening.started
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._breaks.watch)
+            if self.portal is not None:
+                nursery.start_soon(self._follow_portal, self.portal)
             manifest = await record(
                 of,
                 places,
@@ -211,6 +227,22 @@ class Recorder:
     def log_event(self, kind: str, **fields: object) -> None:
         """Append an event with the current time to the audit trail."""
         self._append_audit_line(line(kind, self.now(), **fields))
+
+    def count_input(self, kind: str, what: str, *, held: bool = False) -> None:
+        """Count a guest's press of a key class or button, for an audit trail that cannot observe it. Thread-safe."""
+        self._guest_input.count(kind, what, held=held)
+
+    async def _follow_portal(self, portal: PortalSession) -> None:
+        """Report each interruption at once, and end the session when the desktop ends the sharing for good."""
+        while not portal.ended.is_set():
+            changed = portal.changed
+            if portal.interruption:
+                self._missing(portal.interruption)
+            await changed.wait()
+        self._missing(portal.interruption)
+        if not self.stop.is_set():
+            self.notes.append(Incident(self.now(), False, portal.interruption))
+            self.stop.set()
 
     def breach(self, what: str) -> None:
         """End the session because of a policy violation, which the manifest records as an incident."""
@@ -245,7 +277,7 @@ class Recorder:
     async def screen(self, display: str, options: DesktopOptions) -> RecordingInput:
         """Return a desktop as a recording input. Raises NoDisplayError, NoEncoderError, UnavailableError."""
         view = CaptureView(options.monitor, options.window, _hidden(options.policy), self._on_capture, self._missing)
-        view = await resolve(display, replace(view, throttled=self._throttled, is_live=options.live))
+        view = await self._resolve(display, replace(view, throttled=self._throttled, is_live=options.live), options)
         self.monitor = view.identity if view.monitor else ""
         names = None if options.encoder == "auto" else [options.encoder]
         encoder = BASELINE if options.baseline else await probe(names)
@@ -262,6 +294,8 @@ class Recorder:
                 await seeing(fps=options.fps, since=self.figures.started, view=view, patient=resumed)
             except (CaptureLostError, NoDisplayError) as error:
                 raise SourceLostError(str(error)) from error
+            if self.portal is not None and self.portal.has_failed:
+                raise SourceLostError(self.portal.interruption)
             resumed = True
 
         sources: dict[Stream, Source | int] = {Stream.VIDEO: self._breaks.source(video, self._on_frame)}
@@ -273,6 +307,18 @@ class Recorder:
             sources[Stream.SOUND] = await self._sound(options.sound, live=options.live)
             codec += f"; AAC of the {options.sound}"
         return RecordingInput(codec, sources, can_pause=True, policy=options.policy)
+
+    async def _resolve(self, display: str, view: CaptureView, options: DesktopOptions) -> CaptureView:
+        """Check that a display can be captured, through the portal if there is no other way."""
+        if options.picks_window and view.hidden:
+            raise UsageError("nothing can be covered in a single window: remove [screen] from the policy")
+        if options.open_portal is None:
+            return await resolve(display, view)
+        if not options.picks_window:
+            with suppress(PortalRequiredError):
+                return await resolve(display, view)
+        self.portal = await options.open_portal()
+        return await resolve(display, replace(view, monitor="", portal=self.portal))
 
     async def _sound(self, wanted: str, *, live: bool) -> Source:
         try:
@@ -295,7 +341,7 @@ class Recorder:
     def _on_capture(self, at: Millis, changed: bool) -> None:
         figures = self.figures
         figures.pictures = figures.pictures + 1
-        figures.missing = ""
+        figures.missing = "" if self.portal is None else self.portal.interruption  # the frame may precede it
         if changed:
             figures.changed = at
         self.seen.set()
@@ -351,7 +397,12 @@ class Recorder:
             nonlocal resumed
             watching = partial(audit, out, display=display, now=self.now, stop=ending, titles=titles, patient=resumed)
             async with trio.open_nursery() as nursery:
-                await nursery.start(partial(watching, hidden=view.hidden, only=view.identity if view.window else ""))
+                if self.portal is not None or ":" not in display:
+                    await nursery.start(audit_wayland, out, self._guest_input, ending)
+                else:
+                    await nursery.start(
+                        partial(watching, hidden=view.hidden, only=view.identity if view.window else "")
+                    )
                 if resumed:
                     await say("resume")
             if not self.stop.is_set():

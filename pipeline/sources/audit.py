@@ -16,7 +16,8 @@ Each line is a UTF-8 object with sorted keys and no spaces. `t` is Unix ms (for 
 - `dropped`: `n` events exceeded the limit of a window;
 - `start`, `end`, `clock` and the `gap` of a `stream`: written by node.sessions.recorder.
 
-Native Wayland windows are not visible to this module.
+Xwayland reports only what concerns X windows, and `gap` lines say so. pipeline.sources.audit_wayland replaces this
+module in a Wayland session that is not recorded through an X display.
 """
 
 import contextlib
@@ -34,7 +35,9 @@ from Xlib.protocol import rq
 
 from consensus.ids import Millis
 from pipeline.sources.audit_buffer import WINDOW_MS, AuditBuffer, key_class
+from pipeline.sources.audit_wayland import note_unobserved
 from pipeline.sources.display import NoDisplayError, open_display
+from pipeline.sources.monitors import is_xwayland
 from pipeline.sources.ownership import RedactionRules
 from pipeline.sources.properties import title as title_of
 from pipeline.sources.selection import has_identity
@@ -337,6 +340,8 @@ def _watch_keys(control: Any, keys: Any, log: AuditBuffer, ready: Callable[[], N
 def _watch_windows(view: Any, hearing: _AuditSender, ready: Callable[[], None], *, titles: _TitleScope | None) -> None:
     """Log the active window and the clipboard's owner, at the start and after every change."""
     log = hearing.log
+    if is_xwayland(view):
+        note_unobserved(log, sees_x_windows=True)
     root = view.screen().root
     active = view.intern_atom("_NET_ACTIVE_WINDOW")
     root.change_attributes(event_mask=X.PropertyChangeMask)

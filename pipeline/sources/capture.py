@@ -24,7 +24,18 @@ from pipeline.child import GRACE_S, Child, child
 from pipeline.sources.display import NoDisplayError
 from pipeline.sources.encoders import ENCODERS, Encoder
 from pipeline.sources.encoders import encoder as named
-from pipeline.sources.messages import KEYFRAME, NO_SERVER, Flag, MessageKind, ScreenMessage, ScreenMessageParser
+from pipeline.sources.messages import (
+    KEYFRAME,
+    NEEDS_PORTAL,
+    NO_SERVER,
+    Flag,
+    MessageKind,
+    ScreenMessage,
+    ScreenMessageParser,
+)
+from pipeline.sources.portal.feed import feed
+from pipeline.sources.portal.link import FIRST_PICTURE_S
+from pipeline.sources.portal.session import PortalSession
 from pipeline.stream import Fragment, Gap, Piece
 from pipeline.video.boxes import STILL_MS, frame
 from pipeline.video.fmp4 import MalformedVideoError
@@ -45,6 +56,10 @@ class NoEncoderError(LucidError):
 
 class CaptureUnavailableError(NoDisplayError):
     """The display exists, but its content cannot be captured."""
+
+
+class PortalRequiredError(CaptureUnavailableError):
+    """The display can be captured only through the desktop portal."""
 
 
 class CaptureLostError(LucidError):
@@ -111,6 +126,8 @@ class CaptureView:
     """Called with the frame rate and the reason when the machine's state lowers it, and without a reason afterwards."""
     is_live: bool = False
     """Whether guests watch the frames as they are recorded."""
+    portal: PortalSession | None = None
+    """The portal session whose streams are recorded instead of a monitor or window of the display."""
 
 
 async def probe(names: Sequence[str] | None = None) -> Encoder:
@@ -152,11 +169,14 @@ async def resolve(display: str, view: CaptureView) -> CaptureView:
 
 async def _probe_display(display: str, view: CaptureView | None) -> tuple[int, int, str]:
     try:
-        status, output, stderr = await _run_check("--display", display, *_view_arguments(view))
+        async with feed(view and view.portal) as fds:
+            status, output, stderr = await _run_check("--display", display, *_view_arguments(view), portal_fds=fds)
     except NoEncoderError as error:
         raise NoDisplayError(str(error)) from error
     if status:
-        raise (NoDisplayError if status == NO_SERVER else CaptureUnavailableError)(stderr)
+        raise {NO_SERVER: NoDisplayError, NEEDS_PORTAL: PortalRequiredError}.get(status, CaptureUnavailableError)(
+            stderr
+        )
     width, height, *identity = json.loads(output)
     return width, height, identity[0] if identity else ""
 
@@ -174,11 +194,18 @@ def _view_arguments(view: CaptureView | None) -> list[str]:
     return [] if view is None else [f"--{name}={getattr(view, name)}" for name in names]
 
 
-async def _run_check(*words: str) -> tuple[int, bytes, str]:
+def _portal_arguments(fds: Sequence[int]) -> list[str]:
+    return [f"--portal={fd}" for fd in fds]
+
+
+async def _run_check(*words: str, portal_fds: Sequence[int] = ()) -> tuple[int, bytes, str]:
     """Run the screen process for a single check. Return its exit status, its stdout and the last line of its stderr."""
     result = None
+    command = _command(*words, *_portal_arguments(portal_fds))
     with trio.move_on_after(PROBE_S):
-        result = await trio.run_process(_command(*words), capture_stdout=True, capture_stderr=True, check=False)
+        result = await trio.run_process(
+            command, capture_stdout=True, capture_stderr=True, check=False, pass_fds=portal_fds
+        )
     if result is None:
         return 1, b"", f"no response within {PROBE_S:.0f} s"
     return result.returncode, result.stdout, _last_line(result.stderr)
@@ -224,7 +251,8 @@ async def capture(
     failing = trio.current_time()
     while True:
         sent = outlet.sent
-        reason = await _run(command, outlet, stop, steered, bounds, on_start)
+        async with feed(shown.portal) as fds:
+            reason = await _run(command, fds, outlet, stop, steered, bounds, on_start)
         outlet.start_gap(reason, away=outlet.away)
         outlet.set_rate(fps, "")
         if stop.is_set():
@@ -323,6 +351,7 @@ class _FrameSender:
 
 async def _run(
     command: list[str],
+    portal_fds: Sequence[int],
     outlet: _FrameSender,
     stop: trio.Event,
     steering: CaptureControl,
@@ -337,12 +366,12 @@ async def _run(
     os.set_blocking(wishing, False)
     stdout = trio.lowlevel.FdStream(reading)
     stderr = trio.lowlevel.FdStream(complaints)
-    program = [*command, "--wishes", str(wishes)]
+    program = [*command, *_portal_arguments(portal_fds), "--wishes", str(wishes)]
     async with (
         trio.lowlevel.FdStream(wishing) as asking,
         stdout,
         stderr,
-        child(program, stdout=writing, stderr=complaining, pass_fds=(wishes,)) as screen,
+        child(program, stdout=writing, stderr=complaining, pass_fds=(wishes, *portal_fds)) as screen,
     ):
         for fd in (writing, complaining, wishes):
             os.close(fd)
@@ -351,7 +380,7 @@ async def _run(
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_keep_tail, stderr, tail, silenced)
             nursery.start_soon(_end, stop, steering, asking, screen)
-            reason = await _read(stdout, inbox, outlet, bounds)
+            reason = await _read(stdout, inbox, outlet, bounds, FIRST_PICTURE_S if portal_fds else 0)
             if not reason:
                 reason = "the process that sees the screen closed its output and did not end"
                 with trio.move_on_after(GRACE_S):
@@ -364,12 +393,16 @@ async def _run(
 
 
 async def _read(
-    stdout: trio.abc.ReceiveStream, inbox: ScreenMessageParser, outlet: _FrameSender, bounds: Limits
+    stdout: trio.abc.ReceiveStream, inbox: ScreenMessageParser, outlet: _FrameSender, bounds: Limits, opening_s: float
 ) -> str:
-    """Forward messages until the output ends. Return the reason if reading is abandoned earlier."""
+    """Forward messages until the output ends. Return the reason if reading is abandoned earlier.
+
+    `opening_s` is the extra time for which the process may be silent while it opens the screen.
+    """
+    sent = outlet.sent
     while True:
         data = None
-        with trio.move_on_after(bounds.silent_s):
+        with trio.move_on_after(bounds.silent_s + (opening_s if outlet.away or outlet.sent == sent else 0)):
             data = await stdout.receive_some(READ_BYTES)
         if data is None:
             return f"neither the X server nor the encoder answered for {bounds.silent_s:g} s"

@@ -14,6 +14,8 @@ from pipeline.video.fmp4 import PIECE_BYTES_MAX, MalformedVideoError
 KEYFRAME: Final = 0
 NO_SERVER: Final = 3
 """Exit status of a single check if the display does not exist."""
+NEEDS_PORTAL: Final = 4
+"""Exit status of a single check if only the desktop portal can capture the display."""
 
 _HEAD: Final = struct.Struct(">BBQI")
 

@@ -27,12 +27,13 @@ from pipeline.sources.encoders import BASELINE, Encoder, encoder
 from pipeline.sources.ffmpeg import FfmpegEncoder, FfmpegError
 from pipeline.sources.grabbers import open_screen
 from pipeline.sources.library_encoder import LibraryEncoder
-from pipeline.sources.messages import KEYFRAME, NO_SERVER, Flag, MessageKind, ScreenMessage
+from pipeline.sources.messages import KEYFRAME, NEEDS_PORTAL, NO_SERVER, Flag, MessageKind, ScreenMessage
 from pipeline.sources.redaction import RedactionRules
 from pipeline.sources.segment import SegmentEncoder, SendMessage
 from pipeline.sources.source import GrabError, ScreenSource
 from pipeline.sources.throttle import Thermometer, Throttle
-from pipeline.sources.viewport import Area, CaptureTarget, NoXServerError
+from pipeline.sources.viewport import Area, CaptureTarget, NoXServerError, PortalTarget
+from pipeline.sources.wayland import ScreencopyUnavailableError
 from pipeline.video.boxes import STILL_MS, split_access_unit
 
 MISSING_MS: Final = 2 * STILL_MS
@@ -275,8 +276,10 @@ def main(arguments: Sequence[str] | None = None) -> None:
     parser.add_argument("--live", action="store_true")
     parser.add_argument("--fps", type=int, default=15)
     parser.add_argument("--wishes", type=int)
+    parser.add_argument("--portal", type=int)
     options = parser.parse_args(arguments)
-    part = CaptureTarget(options.monitor, options.window, options.identity)
+    portal = None if options.portal is None else PortalTarget(options.portal, options.fps)
+    part = CaptureTarget(options.monitor, options.window, options.identity, portal)
     chosen = BASELINE if options.baseline else encoder(options.encoder)
     hidden = RedactionRules.read(options.hidden)
     try:
@@ -287,9 +290,9 @@ def main(arguments: Sequence[str] | None = None) -> None:
         else:
             wishes = ParentRequests(options.wishes, options.fps)
             ScreenCapture(options.display, part, chosen, wishes, _write_message, hidden, is_live=options.live).run()
-    except NoXServerError as problem:
+    except (NoXServerError, ScreencopyUnavailableError) as problem:
         sys.stderr.write(f"{problem}\n")
-        sys.exit(NO_SERVER)
+        sys.exit(NO_SERVER if isinstance(problem, NoXServerError) else NEEDS_PORTAL)
     except (NoDisplayError, FfmpegError, av.FFmpegError, OSError) as problem:
         sys.exit(str(problem))
 

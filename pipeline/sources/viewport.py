@@ -29,10 +29,21 @@ X_SESSION: Final = (
     "log out and choose an X session at the login screen (GNOME: the gear, “GNOME on Xorg” or “Ubuntu on Xorg”; "
     "KDE: “Plasma (X11)”; Raspberry Pi OS: `sudo raspi-config`, Advanced Options, Wayland, X11)"
 )
+PICK_HINT: Final = "give --window without a title, and pick the window in the desktop's dialog"
 
 
 class NoXServerError(NoDisplayError):
     """The X server is currently unavailable. It may return."""
+
+
+@dataclass(frozen=True, slots=True)
+class PortalTarget:
+    """The streams of the recorder's portal session."""
+
+    fd: int
+    """The socket to the recorder."""
+    fps: int
+    """The most pictures that the desktop should send in a second."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +54,8 @@ class CaptureTarget:
     window: str = ""
     identity: str = ""
     """The resolved monitor or window, if known. Only this is recorded, even if the name later matches another."""
+    portal: PortalTarget | None = None
+    """If set, what the owner chose in the desktop's dialog is recorded instead."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,7 @@
 """Screen capture on Wayland with the wlroots screencopy protocol, as supported by Raspberry Pi OS, Sway and others.
 
 One copy request is always pending. The compositor fulfils it in shared memory as soon as something changes. Source:
-wayland.xml, wlr-screencopy-unstable-v1.xml (version 3).
+wayland.xml, wlr-screencopy-unstable-v1.xml (version 3), xdg-output-unstable-v1.xml.
 """
 
 import mmap
@@ -11,15 +11,18 @@ import socket
 import struct
 from collections import deque
 from collections.abc import Mapping
+from contextlib import closing, suppress
 from typing import Final, NamedTuple
 
 from pipeline.sources.display import NoDisplayError
-from pipeline.sources.viewport import X_SESSION, Area, CaptureTarget, NoXServerError
+from pipeline.sources.rectangles import Rect
+from pipeline.sources.viewport import Area, CaptureTarget, NoXServerError
 
 SHM = "wl_shm"
 OUTPUT = "wl_output"
 SCREENCOPY = "zwlr_screencopy_manager_v1"
-VERSIONS: Final = {SHM: 1, OUTPUT: 4, SCREENCOPY: 3}
+XDG_OUTPUTS = "zxdg_output_manager_v1"
+VERSIONS: Final = {SHM: 1, OUTPUT: 4, SCREENCOPY: 3, XDG_OUTPUTS: 1}
 FORMATS: Final = {0: False, 1: False, 0x34324258: True, 0x34324241: True}
 """The supported wl_shm pixel formats, and whether their first byte is red instead of blue."""
 TRANSFORM_MAX: Final = 4
@@ -36,7 +39,7 @@ _FDS_MAX: Final = 28
 
 
 class ScreencopyUnavailableError(NoDisplayError):
-    """The compositor does not support screencopy."""
+    """The compositor does not support screencopy, so only the desktop portal can capture it."""
 
 
 class SharedFrame(NamedTuple):
@@ -74,6 +77,10 @@ class WaylandSession:
         self._objects = _REGISTRY
         self._globals: dict[str, list[int]] = {name: [] for name in self.wanted}
         self._outputs: dict[int, tuple[str, int]] = {}
+        self._described = dict[int, int]()
+        """The output that each xdg_output describes."""
+        self._logical = dict[int, Rect]()
+        """Each output's place in the desktop's logical coordinates, if XDG_OUTPUTS is wanted and offered."""
         self._awaited = 0
         self._files = list[int]()
         """File descriptors received with events."""
@@ -84,6 +91,7 @@ class WaylandSession:
             self._bind()
             for number in self._globals.get(OUTPUT, ()):
                 self._outputs[self._bind_global(OUTPUT, number)] = ("", 0)
+            self._describe_outputs()
             self._round_trip()
             self._output = self._select_output(portion)
             self._begin()
@@ -112,6 +120,13 @@ class WaylandSession:
     def _begin(self) -> None:
         """Start work once the globals are bound and the monitor is selected. A hook for subclasses."""
 
+    def _describe_outputs(self) -> None:
+        for number in self._globals.get(XDG_OUTPUTS, [])[:1]:
+            manager = self._bind_global(XDG_OUTPUTS, number)
+            for output in self._outputs:
+                self._described[new := self._new()] = output
+                self._send(manager, 1, struct.pack("=II", new, output))
+
     def _bind_global(self, interface: str, number: int) -> int:
         new = self._new()
         wanted = pack_string(interface) + struct.pack("=II", self.wanted[interface], new)
@@ -119,8 +134,6 @@ class WaylandSession:
         return new
 
     def _select_output(self, portion: CaptureTarget) -> int:
-        if portion.window:
-            raise NoDisplayError("a single window cannot be recorded in a Wayland session: record a monitor")
         outputs = {name or str(number): new for number, (new, (name, _)) in enumerate(self._outputs.items(), 1)}
         wanted = portion.monitor
         if portion.identity:
@@ -179,6 +192,11 @@ class WaylandSession:
             self._globals[name].append(struct.unpack_from("=I", body)[0])
         elif thing == self._awaited:
             self._awaited = 0
+        elif thing in self._described and opcode in {0, 1}:  # its position and its size
+            output, pair = self._described[thing], struct.unpack("=ii", body)
+            place = self._logical.get(output, Rect(0, 0, 0, 0))
+            position, size = (pair, place.size) if opcode == 0 else (place[:2], pair)
+            self._logical[output] = Rect(0, 0, *size).moved(*position)
         elif thing in self._outputs:
             name, transform = self._outputs[thing]
             if opcode == 0:
@@ -188,6 +206,27 @@ class WaylandSession:
             elif opcode == 4:
                 name = unpack_string(body, 0)
             self._outputs[thing] = name, transform
+
+
+class _MonitorList(WaylandSession):
+    """A connection that only learns the names and positions of all monitors."""
+
+    wanted: Mapping[str, int] = {OUTPUT: 4, XDG_OUTPUTS: 1}
+
+    def names(self) -> dict[tuple[int, int], str]:
+        """Return the monitors' names by their logical positions."""
+        return {place[:2]: name for output, place in self._logical.items() if (name := self._outputs[output][0])}
+
+    def _select_output(self, portion: CaptureTarget) -> int:  # noqa: ARG002 - no monitor is selected
+        return 0
+
+
+def list_connectors(display: str) -> dict[tuple[int, int], str]:
+    """Return the names of a Wayland session's monitors by their logical positions, as far as it reveals them."""
+    if (path := find_socket(display)) is not None:
+        with suppress(NoDisplayError), closing(_MonitorList(path, CaptureTarget())) as monitors:
+            return monitors.names()
+    return {}
 
 
 class Compositor(WaylandSession):
@@ -235,7 +274,7 @@ class Compositor(WaylandSession):
     def _bind(self) -> None:
         if not self._globals[SCREENCOPY]:
             raise ScreencopyUnavailableError(
-                f"the compositor of {self._name} does not support screen capture: {X_SESSION}"
+                f"the compositor of {self._name} allows screen capture only through the desktop portal"
             )
         self._shm, self._manager = (self._bind_global(name, self._globals[name][0]) for name in (SHM, SCREENCOPY))
 

@@ -2,27 +2,28 @@
 
 import numpy as np
 
+from pipeline.sources.rectangles import Rect, paint
 from pipeline.sources.source import Picture
 from pipeline.sources.viewport import Area, CaptureTarget
 from pipeline.sources.wayland import Compositor, SharedFrame
+from pipeline.sources.zones import Zones, locate_zones
 from pipeline.video.tile_layer import Pixels
 
 
 class WaylandScreen(Compositor):
     """A monitor of a Wayland session. See ScreenSource."""
 
-    def __init__(self, path: str, part: CaptureTarget) -> None:
+    def __init__(self, path: str, part: CaptureTarget, zones: Zones = ()) -> None:
         super().__init__(path, part)
-        self._taken = _upright_copy(self.frame())
-        self.request_frame()
+        self._zones = zones
+        self._taken = self._take()
 
     def grab(self, area: Area, *, whole: bool) -> Picture:  # noqa: ARG002 - the compositor reports every change
         """Return the compositor's latest copy. After a change of size, wait for a new one, which comes immediately."""
         is_new = False
         while (self.changed() and not is_new) or self._taken.shape[1::-1] != (self.area().width, self.area().height):
             self.wait()
-            self._taken, is_new = _upright_copy(self.frame()), True
-            self.request_frame()
+            self._taken, is_new = self._take(), True
         return Picture(self._taken, None if is_new else ())
 
     def needs_polling(self) -> bool:
@@ -32,6 +33,13 @@ class WaylandScreen(Compositor):
     def is_dark(self, area: Area) -> bool:  # noqa: ARG002 - shared interface
         """Return False: a black frame from the compositor is the real content of the screen."""
         return False
+
+    def _take(self) -> Pixels:
+        """Copy the delivered frame with its zones covered, and request the next."""
+        pixels = _upright_copy(self.frame())
+        paint(pixels, locate_zones(self._zones, self._logical.get(self._output), Rect(0, 0, *pixels.shape[1::-1])))
+        self.request_frame()
+        return pixels
 
 
 def _upright_copy(frame: SharedFrame) -> Pixels:

@@ -258,5 +258,5 @@ def test_overload_lowers_the_frame_rate_and_is_reported(played):
 
 
 def test_wayland_is_refused_if_redaction_is_required() -> None:
-    with pytest.raises(NoDisplayError, match="nothing can be covered on wayland-0"):
+    with pytest.raises(NoDisplayError, match="the policy covers windows, but wayland-0 is a Wayland session"):
         screen.open_screen("wayland-0", CaptureTarget(), RedactionRules(windows=("x",)))

@@ -47,8 +47,50 @@ CODES: Final = {
         (
             "display.unseen",
             WARN,
-            "The desktop does not allow screen capture, as with GNOME and KDE Plasma on Wayland.",
-            "Log in to an X11 session.",
+            "The display exists, but cannot be captured.",
+            "Follow the message, which names the cause.",
+        ),
+        (
+            "pipewire.missing",
+            WARN,
+            "The desktop sends its pictures through PipeWire, whose library is not installed.",
+            "Install the package `pipewire`.",
+        ),
+        (
+            "pipewire.stopped",
+            WARN,
+            "The desktop sends its pictures through PipeWire, which is not running.",
+            "Run `systemctl --user restart pipewire wireplumber xdg-desktop-portal`.",
+        ),
+        (
+            "portal.bus",
+            WARN,
+            "The desktop needs the desktop portal, but its session bus cannot be reached.",
+            "Run the command in a terminal of the desktop, as the user who is logged in there.",
+        ),
+        (
+            "portal.missing",
+            WARN,
+            "The desktop portal is not installed or does not start.",
+            "Install the package `xdg-desktop-portal`, then log in again.",
+        ),
+        (
+            "portal.backend",
+            WARN,
+            "The desktop portal has no back end that captures the screen.",
+            "Install `xdg-desktop-portal-gnome` or `xdg-desktop-portal-kde`, then log in again.",
+        ),
+        (
+            "portal.input",
+            WARN,
+            "The desktop portal offers no remote control, so guests can only watch.",
+            "Use `lucid-node share --fresh` for guests who need to type.",
+        ),
+        (
+            "portal.consent",
+            WARN,
+            "No consent to screen capture is remembered, so the desktop will show its dialog.",
+            "Run `lucid-node record --duration 1s` at the desktop, and choose Share.",
         ),
     ),
     "Data directory and permissions": (

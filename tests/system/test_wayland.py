@@ -65,7 +65,7 @@ async def test_wayland_session_is_recorded_via_its_x_display_name(
         async with session(folder) as display:
             monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
             with pytest.raises(
-                NoDisplayError, match=r"belongs to a Wayland session, .*: log out and choose an X session"
+                NoDisplayError, match=r"belongs to a Wayland session, whose socket was not found: run this command"
             ):
                 await screen_size(display)
             monkeypatch.setenv("XDG_RUNTIME_DIR", str(folder))

@@ -97,13 +97,19 @@ class PortalSession:
         self._monitor = ""
         self._handle = self._closed_handle = ""
         self._trouble = ""
-        self._has_crashed = self._is_locked = self._has_pictures = False
+        self._has_crashed = self._is_locked = self._has_pictures = self._is_asking = False
+        self._previous_token = ""
+        """The consent that applies again if the owner cancels the dialog of `ask_again`."""
         self._changed = trio.Event()
 
     @property
     def interruption(self) -> str:
         """Why the desktop provides no pictures at the moment, or "" if it should."""
-        return LOCKED if self._is_locked and not self.ended.is_set() else self._trouble
+        if self.ended.is_set():
+            return self._trouble
+        if self._is_locked:
+            return LOCKED
+        return f"{self._trouble}; {ASKING}" if self._is_asking and self._trouble else self._trouble
 
     @property
     def is_live(self) -> bool:
@@ -138,9 +144,10 @@ class PortalSession:
             yield receive
 
     def ask_again(self) -> None:
-        """Forget the owner's consent, and show the dialog again. The recording has a gap until it is answered."""
-        self._keep_token("")
-        self.interrupt(ASKING)
+        """Show the dialog again, so that the owner can allow input. The recording has a gap until it is answered."""
+        if self._with_input and not self._trouble:
+            self._previous_token, self._token = self._token, ""
+            self.interrupt("remote interaction was not allowed")
 
     # Reports of the screen process (pipeline.sources.portal.feed)
 
@@ -216,21 +223,25 @@ class PortalSession:
     async def _ask(self) -> Grant:
         """Start a session of the desktop, with advice if its dialog appears, and keep its token."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._advise, RESTORE_S if self._token else 0)
-            await trio.lowlevel.checkpoint()
-            grant = await dialog.start_session(
-                self.bus, self.abilities, self._token, with_input=self._with_input, window=self.is_window
-            )
+            await nursery.start(self._advise)
+            try:
+                grant = await dialog.start_session(
+                    self.bus, self.abilities, self._token, with_input=self._with_input, window=self.is_window
+                )
+            finally:
+                self._is_asking = False
             nursery.cancel_scope.cancel()
+        self._previous_token = ""
         # A remembered refusal of input would be restored forever, without a dialog in which to change it.
         self._keep_token(grant.token, is_stored=bool(grant.devices) or not self._with_input)
         return grant
 
-    async def _advise(self, delay: float) -> None:
-        await trio.sleep(delay)
-        if self.generation:
-            self._trouble = ASKING
-            self._announce()
+    async def _advise(self, task_status: trio.TaskStatus[None]) -> None:
+        task_status.started()
+        if self._token:
+            await trio.sleep(RESTORE_S)
+        self._is_asking = True
+        self._announce()
         steps = "pick the window" if self.is_window else "select the monitors"
         steps += ", switch on “Allow Remote Interaction” if guests may type and click" if self._with_input else ""
         self._options.tell(f"waiting for the desktop's dialog: {steps}, then choose Share (Ctrl-C cancels)")
@@ -286,7 +297,9 @@ class PortalSession:
                 await consent.register(self.bus, None)  # a portal that was restarted has forgotten us
                 await self._start()
             except* DeclinedError:
-                self._end("the desktop's dialog was cancelled", has_failed=False)
+                self._token, self._previous_token = self._previous_token, ""
+                if not self._token:
+                    self._end("the desktop's dialog was cancelled", has_failed=False)
             except* PortalError as problems:
                 failures += not await self._ask_locked()
                 if failures == RESTARTS:
@@ -318,7 +331,8 @@ class PortalSession:
         if (signal.interface, signal.member) == (f"{PREFIX}Session", "Closed"):
             self._closed_handle = signal.path
             if signal.path == self._handle:
-                self.interrupt(LOCKED if self._is_locked else STOPPED)
+                self._trouble = CRASHED if self._has_crashed else LOCKED if self._is_locked else STOPPED
+                self.note_pictures(None)
         elif signal.interface in _SCREEN_SAVERS and signal.member == "ActiveChanged":
             self._set_locked(is_locked=bool(signal.body[0]))
         elif (signal.interface, signal.member) == (DAEMON, "NameOwnerChanged"):

@@ -1,0 +1,31 @@
+"""The zones of a policy on Wayland, where they are given in the desktop's logical coordinates."""
+
+from collections.abc import Sequence
+
+from pipeline.sources.display import NoDisplayError
+from pipeline.sources.rectangles import Rect
+
+Zones = Sequence[tuple[int, int, int, int]]
+"""Areas as x, y, width and height."""
+
+
+def locate_zones(zones: Zones, logical: Rect | None, place: Rect) -> list[Rect]:
+    """Return the pixels that zones cover of a monitor at `logical` on the desktop and at `place` in the picture.
+
+    Partly covered pixels are included. Raises NoDisplayError if there are zones but the monitor's position is unknown.
+    """
+    if not zones:
+        return []
+    if logical is None or logical.is_empty:
+        raise NoDisplayError(
+            "the policy has zones, but this desktop does not say where its monitors are: remove zones from the policy"
+        )
+    (width, height), (logical_width, logical_height) = place.size, logical.size
+    found = []
+    for x, y, *size in zones:
+        part = Rect(0, 0, *size).moved(x, y).within(logical).moved(-logical.left, -logical.top)
+        if not part.is_empty:
+            left, top = part.left * width // logical_width, part.top * height // logical_height
+            right, bottom = -(-part.right * width // logical_width), -(-part.bottom * height // logical_height)
+            found.append(Rect(left, top, right, bottom).moved(place.left, place.top))
+    return found
