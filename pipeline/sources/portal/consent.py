@@ -1,5 +1,6 @@
 """The remembered consent: the portal's restore token, and the application ID to which the desktop binds it."""
 
+import uuid
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -24,10 +25,9 @@ RETRY_S: Final = 0.25
 
 
 def load_token(file: Path) -> str:
-    """Return the stored token, or "" if there is no usable one."""
+    """Return the stored token, or "" if there is no usable one. The portal refuses anything but a UUID."""
     with suppress(OSError, ValueError):
-        token = file.read_text("ascii").strip()
-        return token if token.isprintable() else ""
+        return str(uuid.UUID(file.read_text("ascii").strip()))
     return ""
 
 
