@@ -186,7 +186,7 @@ if run == 0:
     out(bytes(16)); signal.pause()
 until_stopped()
 """)
-    nonsense = "the process that sees the screen told nonsense"
+    nonsense = "the process that sees the screen sent an invalid message"
     assert summarise(await record(2)) == [b"head0picture1", nonsense, b"head1picture1"]
 
 

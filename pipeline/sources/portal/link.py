@@ -75,7 +75,6 @@ class RecorderLink:
 
     def close(self) -> None:
         """End this use of the socket."""
-        self.send(places=None)
         self._socket.close()
 
 

@@ -143,7 +143,7 @@ class VideoStream:
 
 
 class PipeWire:
-    """A connection to PipeWire with its streams. Use it from one thread at a time."""
+    """A connection to PipeWire with its streams. Create, dispatch and close it in the same thread."""
 
     def __init__(self, fd: int, nodes: Sequence[int], fps: int) -> None:
         """Take over a descriptor from the portal, and connect to the nodes. Raises NoDisplayError."""
@@ -153,7 +153,9 @@ class PipeWire:
         self._context = self._loop and library.pw_context_new(self._loop, None, 0)
         if not self._context:
             raise NoPipeWireError("PipeWire's modules or its client.conf are missing: install the package pipewire")
-        self._control = self._loop[0].control[0]
+        control = self._loop[0].control[0]
+        self._methods, self._control = control.methods[0], control.data
+        self._methods.enter(self._control)  # while no thread has entered, callbacks run in PipeWire's own thread
         self.streams = list[VideoStream]()
         if not (core := library.pw_context_connect_fd(self._context, fd, None, 0)):
             self.close()
@@ -162,20 +164,18 @@ class PipeWire:
 
     def fileno(self) -> int:
         """Return the descriptor that becomes readable when `dispatch` has work."""
-        return int(self._control.methods[0].get_fd(self._control.data))
+        return int(self._methods.get_fd(self._control))
 
     def dispatch(self) -> None:
         """Process pending events without waiting."""
-        methods, loop = self._control.methods[0], self._control.data
-        methods.enter(loop)
-        methods.iterate(loop, 0)
-        methods.leave(loop)
+        self._methods.iterate(self._control, 0)
 
     def close(self) -> None:
         """Close the streams and the connection."""
         for stream in self.streams:
             stream.close()
         self._library.pw_context_destroy(self._context)
+        self._methods.leave(self._control)
         self._library.pw_loop_destroy(self._loop)
 
 

@@ -12,7 +12,7 @@ from pipeline.sources.display import NoDisplayError
 from pipeline.sources.pointer import PointerShape
 from pipeline.sources.portal.layout import arrange
 from pipeline.sources.portal.link import FIRST_PICTURE_S, RecorderLink
-from pipeline.sources.portal.pipewire import FROZEN, PipeWire
+from pipeline.sources.portal.pipewire import FROZEN, PipeWire, VideoStream
 from pipeline.sources.rectangles import Rect, paint
 from pipeline.sources.source import Picture
 from pipeline.sources.viewport import Area
@@ -40,6 +40,7 @@ class PortalScreen:
         self._lock = threading.Lock()
         self._started = threading.Event()
         self._failure = ""
+        self._streams = list[VideoStream]()
         self._places = list[Rect]()
         """Where the streams' newest pictures belong."""
         self._pointer: _Pointer | None = None
@@ -50,12 +51,10 @@ class PortalScreen:
         with ExitStack() as stack:
             self._link = stack.enter_context(closing(RecorderLink(link_fd)))
             self._offer = self._link.request()
-            nodes = [stream.node for stream in self._offer.streams]
-            self._pipewire = stack.enter_context(closing(PipeWire(self._offer.fd, nodes, fps)))
             self._news, self._quit = os.eventfd(0, os.EFD_NONBLOCK), os.eventfd(0)
             stack.callback(os.close, self._news)
             stack.callback(os.close, self._quit)
-            receiver = threading.Thread(target=self._receive, daemon=True)
+            receiver = threading.Thread(target=self._receive, args=(fps,), daemon=True)
             receiver.start()
             stack.callback(receiver.join)
             stack.callback(os.eventfd_write, self._quit, 1)
@@ -118,7 +117,7 @@ class PortalScreen:
             raise NoDisplayError(self._failure)
 
     def _take_pictures(self, area: Area) -> list[Rect]:
-        streams = self._pipewire.streams
+        streams = self._streams
         if self._places != self._drawn_places:
             self._drawn_places = self._places
             self._canvas = np.zeros((area.height, area.width, 4), np.uint8)
@@ -151,24 +150,32 @@ class PortalScreen:
 
     # The receiving thread
 
-    def _receive(self) -> None:
-        try:
-            while not self._failure:
-                ready = select.select([self._quit, self._link, self._pipewire], [], [])[0]
-                if self._quit in ready:
-                    return
+    def _receive(self, fps: int) -> None:
+        reason = "pictures are no longer received"
+        with ExitStack() as stack:
+            try:
+                nodes = [stream.node for stream in self._offer.streams]
+                self._dispatch(stack.enter_context(closing(PipeWire(self._offer.fd, nodes, fps))))
+            except NoDisplayError as problem:
+                reason = str(problem)
+            finally:
                 with self._lock:
-                    if self._link in ready:
-                        self._link.receive()
-                    self._pipewire.dispatch()
-                    self._review_streams()
-        except NoDisplayError as problem:
-            self._fail(str(problem), needs_new_session=False)
-        finally:
-            self._fail("pictures are no longer received", needs_new_session=False)
+                    self._fail(reason, needs_new_session=False)
+
+    def _dispatch(self, pipewire: PipeWire) -> None:
+        self._streams = pipewire.streams
+        while not self._failure:
+            ready = select.select([self._quit, self._link, pipewire], [], [])[0]
+            if self._quit in ready:
+                return
+            with self._lock:
+                if self._link in ready:
+                    self._link.receive()
+                pipewire.dispatch()
+                self._review_streams()
 
     def _review_streams(self) -> None:
-        streams, is_window = self._pipewire.streams, self._offer.is_window
+        streams, is_window = self._streams, self._offer.is_window
         sizes = [stream.size for stream in streams if stream.size is not None]
         if failure := next((stream.failure for stream in streams if stream.failure), ""):
             # A window's stream may pause to change its size, and a new session for it would need a dialog.
@@ -188,7 +195,7 @@ class PortalScreen:
     def _follow_pointer(self) -> bool:
         """Find the pointer, and return whether it has moved or changed its shape."""
         before, self._pointer = self._pointer, None
-        for stream, place in zip(self._pipewire.streams, self._places, strict=True):
+        for stream, place in zip(self._streams, self._places, strict=True):
             if stream.pointer is not None and stream.shape is not None:
                 self._pointer = stream.shape, place.left + stream.pointer[0], place.top + stream.pointer[1]
         now = self._pointer

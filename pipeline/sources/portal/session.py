@@ -195,7 +195,6 @@ class PortalSession:
         )
 
     async def _start(self) -> None:
-        self._has_crashed = False
         was_remembered = bool(self._token)
         grant = await self._ask()
         streams = await self._select(grant)
@@ -217,6 +216,7 @@ class PortalSession:
         self._handle, self.streams, self.pointer = grant.handle, streams, None
         self.devices, self.has_clipboard = grant.devices, grant.has_clipboard
         self.generation += 1
+        self._has_crashed = False
         self._trouble = STOPPED if self._closed_handle == grant.handle else ""
         self.note_pictures(None)
 

@@ -1,0 +1,329 @@
+"""Capture through the desktop portal: on the fake GNOME, and in the `long` tier on the real one."""
+
+import stat
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+from PIL import Image
+
+from node.config import Home
+from node.health.check_portal import check_portal
+from node.sessions.portal_access import open_desktop_portal, token_file
+from pipeline.sources.capture import CaptureView, screen_size
+from pipeline.sources.display import NoDisplayError
+from pipeline.sources.portal import libpipewire, session
+from pipeline.sources.portal.dialog import Device
+from pipeline.sources.portal.session import CRASHED, LOCKED, STOPPED, PortalSession
+from pipeline.sources.rectangles import Rect
+from pipeline.sources.redaction import RedactionRules
+from tests.desktops.desktop import WINDOW_COLOUR, WINDOW_SIZE, Colour, Desktop
+from tests.desktops.fake import fake_gnome
+from tests.system.test_screen import CapturedStream, _ready, capture_during, decoded, near
+from tests.system.waiting import awaited, within
+
+__all__ = ["_ready"]
+
+DISPLAY = "wayland-0"
+RED, GREEN, BLUE = (200, 30, 30), (30, 170, 60), (30, 60, 200)
+SMALL = (800, 600)
+Start = Callable[..., AbstractAsyncContextManager[Desktop]]
+
+
+def real_gnome(*arguments: Any) -> AbstractAsyncContextManager[Desktop]:
+    from tests.desktops.real.gnome import real_gnome as start
+
+    return start(*arguments)
+
+
+on_both = pytest.mark.parametrize(
+    "start",
+    [
+        pytest.param(fake_gnome, id="fake", marks=pytest.mark.system),
+        pytest.param(real_gnome, id="real", marks=pytest.mark.long),
+    ],
+)
+
+
+class User:
+    """Someone who runs Lucid on a desktop, with the messages that they got."""
+
+    def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.home = Home(folder)
+        self.told = list[str]()
+        self._monkeypatch = monkeypatch
+
+    @asynccontextmanager
+    async def at(self, starting: AbstractAsyncContextManager[Desktop]) -> AsyncIterator[Desktop]:
+        async with starting as desktop:
+            desktop.enter(self._monkeypatch)
+            yield desktop
+
+    def portal(self, **choices: Any) -> AbstractAsyncContextManager[PortalSession]:
+        defaults = {"is_shared": False, "window": False, "monitor": "", "choose_again": False}
+        return open_desktop_portal(self.home, DISPLAY, self.told.append, **defaults | choices)
+
+    async def refusal(self, **choices: Any) -> str:
+        """Return the error with which opening the portal fails."""
+        with pytest.RaisesGroup(NoDisplayError, flatten_subgroups=True, allow_unwrapped=True) as caught:
+            async with self.portal(**choices):
+                pass
+        error: BaseException = caught.value
+        while isinstance(error, BaseExceptionGroup):
+            error = error.exceptions[0]
+        return str(error)
+
+
+@pytest.fixture
+def user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> User:
+    return User(tmp_path, monkeypatch)
+
+
+async def until(portal: PortalSession, holds: Callable[[], object]) -> None:
+    with within(lambda: f"session {portal.generation} of the portal is at “{portal.interruption}”"):
+        while not holds():
+            await portal.changed.wait()
+
+
+def last_picture(film: CapturedStream) -> Image.Image:
+    width, height, pictures = decoded(film.epochs()[-1])
+    return Image.frombytes("RGB", (width, height), pictures[-1])
+
+
+async def wait_for_picture(film: CapturedStream, holds: Callable[[Image.Image], bool]) -> Image.Image:
+    with within(lambda: f"the expected picture has not been recorded; missing: {film.missing[-3:]}"):
+        while True:
+            await film.pictures(2)
+            if holds(picture := await trio.to_thread.run_sync(last_picture, film)):
+                return picture
+
+
+def shows(colour: Colour, x: int = 100, y: int = 300) -> Callable[[Image.Image], bool]:
+    return lambda picture: near(picture.getpixel((x, y)), colour)
+
+
+def is_plain(picture: Image.Image, place: Rect, colour: Colour) -> bool:
+    lowest, highest = zip(*picture.crop(place).getextrema(), strict=True)
+    return near(lowest, colour) and near(highest, colour)
+
+
+@on_both
+async def test_monitors_of_different_scales_form_one_picture_with_zones_and_pointer(start: Start, user: User) -> None:
+    async with user.at(start([(1280, 720), SMALL])) as desktop:
+        owner = desktop.owner
+        await owner.set_scale(1.25)  # 1024×576 logical pixels
+        hidden = RedactionRules(zones=((1000, 100, 100, 80),)).text()  # on both monitors
+        pointer = Rect(1280 + 290, 390, 1280 + 330, 430)
+
+        async def act(film: CapturedStream) -> None:
+            assert portal.is_live
+            assert [stream.place for stream in portal.streams] == [Rect(0, 0, 1280, 720), Rect(1280, 0, 2080, 600)]
+            await owner.show(RED, 0)
+            await owner.show(GREEN, 1)
+            await owner.move_pointer(1024 + 300, 400)
+            picture = await wait_for_picture(
+                film, lambda one: shows(RED)(one) and shows(GREEN, 1500)(one) and not is_plain(one, pointer, GREEN)
+            )
+            assert picture.size == (2080, 720)
+            covered = picture.crop((1250 + 2, 125 + 2, 1280 - 2, 225 - 2)), picture.crop((1282, 102, 1354, 178))
+            assert all(part.convert("HSV").getextrema()[1][1] < 60 for part in covered), "zones are grey"
+            assert all(shows(RED, *place)(picture) for place in ((1242, 170), (1265, 117), (1265, 233)))
+            assert all(shows(GREEN, *place)(picture) for place in ((1364, 140), (1320, 92), (1320, 188)))
+            await owner.move_pointer(1024 + 600, 200)  # arrives in buffers without a picture
+            await wait_for_picture(film, lambda one: is_plain(one, pointer, GREEN) and shows(RED)(one))
+
+        async with desktop.agreeing(), user.portal() as portal:
+            film = await capture_during(DISPLAY, act, portal=portal, hidden=hidden)
+            assert not portal.is_live
+    assert film.missing == [], "a still screen sends nothing, which is no gap"
+
+
+@on_both
+async def test_picked_window_is_cropped_and_has_neither_input_nor_token(start: Start, user: User) -> None:
+    async def act(film: CapturedStream) -> None:
+        picture = await wait_for_picture(film, shows(WINDOW_COLOUR))
+        assert picture.size == WINDOW_SIZE
+
+    async with user.at(start()) as desktop:
+        await desktop.owner.open_window()
+        async with desktop.agreeing(window=True), user.portal(is_shared=True, window=True) as portal:
+            await capture_during(DISPLAY, act, portal=portal)
+            assert (portal.devices, portal.has_clipboard) == (Device(0), False)
+    assert not user.home.portal.exists()
+
+
+@on_both
+async def test_rotation_and_lock_are_gaps_and_the_stop_button_is_final(start: Start, user: User) -> None:
+    async def act(film: CapturedStream) -> None:
+        await owner.rotate()
+        await until(portal, lambda: not portal.is_live)
+        assert portal.generation == 1, "input stops before the session is replaced"
+        await until(portal, lambda: portal.is_live)
+        await film.until(lambda: len(film.epochs()) == 2)
+        await owner.lock()
+        await film.until(lambda: film.missing[-2:] == [LOCKED, LOCKED])
+        assert not portal.is_live
+        await owner.unlock()
+        await film.until(lambda: len(film.epochs()) == 3)
+        await owner.show(BLUE)
+        assert (await wait_for_picture(film, shows(BLUE))).size == SMALL[::-1]
+        await owner.press_stop()
+        await until(portal, portal.ended.is_set)
+        await film.until(lambda: film.missing[-1] == STOPPED)
+
+    async with user.at(start([SMALL])) as desktop, desktop.agreeing() as dialogs:
+        owner = desktop.owner
+        async with user.portal(is_shared=True) as portal:
+            film = await capture_during(DISPLAY, act, portal=portal)
+    assert (len(dialogs), portal.generation, portal.has_failed, portal.is_live) == (1, 3, False, False)
+    rotation, lock, stop = (gap for gap in film.gaps if gap.first >= film.fragments[0].first)
+    assert rotation.reason.startswith("the desktop stopped sending pictures")
+    assert lock.reason.startswith(LOCKED)
+    assert stop.reason == STOPPED
+    upright, turned, unlocked = film.epochs()
+    assert (rotation.first, rotation.last) == (upright[-1].last, turned[0].first)
+    assert (lock.first, lock.last) == (turned[-1].last, unlocked[0].first)
+
+
+@on_both
+async def test_stop_is_final_even_if_the_frozen_stream_is_noticed_first(start: Start, user: User) -> None:
+    async with user.at(start([SMALL])) as desktop, desktop.agreeing(), user.portal() as portal:
+        portal.interrupt("frozen")
+        await desktop.owner.press_stop()
+        await until(portal, lambda: portal.ended.is_set() or portal.generation > 1)
+        assert (portal.generation, portal.interruption) == (1, STOPPED)
+
+
+@pytest.mark.system
+async def test_crashed_back_end_is_replaced_and_idling_is_inhibited(user: User) -> None:
+    async with user.at(fake_gnome([SMALL])) as desktop, desktop.agreeing() as dialogs:
+        owner: Any = desktop.owner
+        async with user.portal(is_shared=True) as portal:
+            assert await awaited("inhibitor", owner.inhibited) == [8]
+            portal.note_pictures([Rect(0, 0, *SMALL)])
+            await owner.crash_backend()
+            await until(portal, lambda: not portal.is_live)
+            assert portal.interruption == CRASHED
+            await until(portal, lambda: portal.generation == 2)
+            assert (len(dialogs), await owner.open_sessions()) == (1, 1)
+            await owner.press_stop()
+            await until(portal, portal.ended.is_set)
+
+
+@on_both
+async def test_consent_is_remembered_like_a_secret_until_a_monitor_is_off(start: Start, user: User) -> None:
+    async def count_streams(**choices: Any) -> int:
+        async with user.portal(is_shared=True, **choices) as portal:
+            return len(portal.streams)
+
+    async with user.at(start([SMALL, SMALL])) as desktop, desktop.agreeing() as dialogs:
+        assert (await count_streams(), await count_streams(), len(dialogs)) == (2, 2, 1)
+        assert "switch on “Allow Remote Interaction”" in user.told[0]
+        assert (Path(desktop.env["XDG_DATA_HOME"]) / "applications/org.lucid.Node.desktop").exists()
+        file = token_file(user.home, is_shared=True)
+        assert [stat.S_IMODE(path.stat().st_mode) for path in (file.parent, file)] == [0o700, 0o600]
+        assert (await count_streams(choose_again=True), len(dialogs)) == (2, 2)
+        await desktop.owner.switch(1, on=False)
+        assert (await count_streams(), len(dialogs)) == (1, 3)
+        assert any("no longer available" in message for message in user.told)
+        file.write_bytes(b"damaged\xff")
+        assert (await count_streams(), len(dialogs)) == (1, 4)
+
+
+@on_both
+async def test_token_is_bound_to_the_application_id(start: Start, user: User) -> None:
+    async with user.at(start([SMALL])) as desktop, desktop.agreeing() as dialogs:
+        user.home.portal.mkdir()
+        token_file(user.home, is_shared=True).write_text(await desktop.owner.remembered_token("org.lucid.Node"))
+        async with user.portal(is_shared=True) as portal:
+            assert (portal.devices, dialogs) == (Device.KEYBOARD | Device.POINTER, [])
+
+
+@on_both
+async def test_refused_interaction_is_not_remembered_and_can_be_asked_again(start: Start, user: User) -> None:
+    async with user.at(start([SMALL])) as desktop, trio.open_nursery() as nursery:
+        nursery.start_soon(lambda: desktop.owner.agree(interaction=False))
+        async with user.portal(is_shared=True) as portal:
+            assert not portal.devices
+            assert "guests can only watch" in user.told[-1]
+            assert not token_file(user.home, is_shared=True).exists()
+            portal.ask_again()
+            await desktop.owner.cancel()
+            await until(portal, lambda: portal.generation == 2 or portal.ended.is_set())
+            assert (portal.interruption, portal.devices) == ("", Device(0))
+            portal.ask_again()
+            await desktop.owner.agree()
+            await until(portal, lambda: portal.devices)
+            assert token_file(user.home, is_shared=True).exists()
+
+
+@on_both
+async def test_monitor_is_chosen_among_the_shared_ones(start: Start, user: User) -> None:
+    async with user.at(start([SMALL, SMALL])) as desktop, desktop.agreeing():
+        assert "“HDMI-7” is not one of the shared monitors (1 Meta-0, 2 Meta-1)" in await user.refusal(monitor="HDMI-7")
+        for wanted in ("meta-1", "2"):
+            async with user.portal(monitor=wanted) as portal:
+                assert [(stream.name, stream.position) for stream in portal.streams] == [("Meta-1", (800, 0))]
+
+
+@on_both
+async def test_cancelled_and_unanswered_dialogs_and_a_lock_are_errors(
+    start: Start, user: User, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def is_dialog_gone() -> bool:
+        return not await desktop.owner.is_asked()
+
+    async with user.at(start([SMALL])) as desktop:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(desktop.owner.cancel)
+            assert (await user.refusal()).startswith("the desktop's dialog was cancelled: ")
+        monkeypatch.setattr(session, "DIALOG_S", 0.3)
+        assert (await user.refusal()).startswith("the desktop's dialog was not answered within")
+        await awaited("end of the dialog", is_dialog_gone)
+        await desktop.owner.lock()
+        assert (await user.refusal()).startswith(f"{LOCKED}: unlock it")
+
+
+@pytest.mark.system
+async def test_stream_without_pictures_is_explained(user: User) -> None:
+    async with user.at(fake_gnome([SMALL], lacking=["pictures"])) as desktop, desktop.agreeing():
+        async with user.portal() as portal:
+            with pytest.raises(NoDisplayError, match=r"sends no picture \(none within 8 s\): .*DMA-BUF.*KDE Plasma"):
+                await screen_size(DISPLAY, CaptureView(portal=portal))
+            assert not portal.is_live
+
+
+async def findings(home: Home) -> list[str]:
+    return await trio.to_thread.run_sync(lambda: [finding.code for finding in check_portal(home)])
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(
+    ("lacking", "codes"),
+    [
+        ("portal", ["portal.missing"]),
+        ("ScreenCast", ["portal.backend"]),
+        ("pipewire", ["pipewire.stopped"]),
+        ("RemoteDesktop", ["portal.input", "portal.consent"]),
+    ],
+)
+async def test_doctor_names_the_missing_part(lacking: str, codes: list[str], user: User) -> None:
+    async with user.at(fake_gnome([SMALL], lacking=[lacking])):
+        assert await findings(user.home) == codes
+
+
+@on_both
+async def test_doctor_is_content_once_the_owner_has_agreed(
+    start: Start, user: User, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with user.at(start([SMALL])) as desktop:
+        assert await findings(user.home) == ["portal.consent"]
+        async with desktop.agreeing(), user.portal():
+            assert await findings(user.home) == []
+        monkeypatch.setenv("DBUS_SESSION_BUS_ADDRESS", f"unix:path={desktop.folder}/no-bus")
+        monkeypatch.setattr(libpipewire, "LIBRARY", "libpipewire-absent.so")
+        libpipewire.load_library.cache_clear()
+        assert await findings(user.home) == ["pipewire.missing", "portal.bus"]
