@@ -14,6 +14,7 @@ from typing import Final
 import trio
 
 from consensus.ids import Millis
+from pipeline.channels import send_promptly
 from pipeline.clock import POLL_S, ClockSet, SessionClock, Suspended
 from pipeline.session import Source, SourceLostError
 from pipeline.stream import Fragment, Gap, Piece
@@ -198,7 +199,7 @@ class _GapInserter:
                 case Fragment():
                     await self._send_gap(piece.first, None)
                     self._passed(piece)
-                    await self._send.send(piece)
+                    await send_promptly(self._send, piece)
                 case Gap():
                     # The first frame after a suspend may have been captured before it. The source then reports a gap
                     # that has already been sent.

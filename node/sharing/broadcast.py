@@ -11,6 +11,11 @@ from pipeline.stream import Fragment
 from pipeline.video.boxes import split_fragment
 
 FPS_MIN: Final = 2
+KEY_FRAMES: Final = 600
+KEY_REST_S: Final = 2.0
+"""On a screen that is never still, a keyframe is due after KEY_FRAMES. It would delay the echo of a key by a third of a
+second, so it waits until guests have sent no input for KEY_REST_S.
+"""
 
 
 class FrameControl(Protocol):
@@ -36,11 +41,17 @@ class Broadcast:
         self._epoch = b""
         self._number = 0
         self._slowed_at = 0.0
+        self._since_key = 0
+        self._input_at = -KEY_REST_S
 
     def join(self, guest: Guest) -> None:
         """Start the video for a new guest."""
         guest.expect(self._epoch)
         self._pacing.keyframe()
+
+    def note_input(self) -> None:
+        """Note that a guest is waiting for the effect of a key or the mouse."""
+        self._input_at = trio.current_time()
 
     def show(self, fragment: Fragment) -> bool:
         """Offer a recorded frame to all viewers, and return whether it starts a segment."""
@@ -50,6 +61,10 @@ class Broadcast:
             if epoch:
                 guest.new_segment()
             guest.offer(self._epoch, self._number, frame, is_key=is_key)
+        self._since_key = 1 if is_key else self._since_key + 1
+        if self._since_key >= KEY_FRAMES and trio.current_time() - self._input_at >= KEY_REST_S:
+            self._since_key = 0
+            self._pacing.keyframe()
         return bool(epoch)
 
     async def serve_owner(self, owner: NodeId, now: Millis, send: Callable[[bytes], Awaitable[None]]) -> None:

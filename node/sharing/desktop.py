@@ -550,6 +550,7 @@ class SharedDesktop:
                 pass
 
     async def _inject(self, guest: Guest, done: list[Any]) -> None:
+        self._broadcast.note_input()
         if self.grants.missing:
             done = [
                 action for action in done if isinstance(action, list) and action[:1] == ["m"]

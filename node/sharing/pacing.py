@@ -10,10 +10,15 @@ therefore sent only together with its keyframe, whose acknowledgement covers eve
 from collections import deque
 from typing import Final, NamedTuple
 
+from pipeline.video.boxes import picture_of
+from pipeline.video.tiles import payloads
+
 BEHIND_S: Final = 0.3
 """How much longer than the best round trip a frame may be in flight before the next ones wait."""
 LOST_S: Final = 1.5
-"""The age at which waiting frames are dropped."""
+"""The age at which waiting frames are dropped, unless they wait for tiles that are getting through."""
+TILES_BYTES: Final = 4_000
+"""The size from which a frame that consists mostly of tiles counts as part of a burst."""
 RETRY_S: Final = 15.0
 """After this long without an acknowledgement another keyframe is sent, in case the viewer lost a frame."""
 HEAVY_BYTES: Final = 40_000
@@ -33,6 +38,7 @@ class OutgoingFrame(NamedTuple):
 class _InFlight(NamedTuple):
     at: float
     size: int
+    is_tiles: bool
 
 
 class FramePacer:
@@ -44,6 +50,8 @@ class FramePacer:
         self._needs_key = self._needs_epoch = True
         self._sent_at = self._cleared_at = 0.0
         """When the last frame was sent, and when the last heavy frame was acknowledged."""
+        self._tiles_at = 0.0
+        """When the last frame of a burst of tiles was acknowledged."""
         self._best = 9.0
         self._mean = 0.0
         self._spread = 0.0
@@ -76,7 +84,7 @@ class FramePacer:
         if not self._waiting or self._is_blocked(now):
             return None
         _, frame = self._waiting.popleft()
-        self._in_flight[frame.number] = _InFlight(now, len(frame.data))
+        self._in_flight[frame.number] = _InFlight(now, len(frame.data), _is_mostly_tiles(frame.data))
         self._sent_at = now
         needs_epoch = self._needs_epoch
         self._needs_epoch = False
@@ -91,6 +99,8 @@ class FramePacer:
             self._spread += (abs(took - self._mean) - self._spread) / 4
             if sent.size > HEAVY_BYTES:
                 self._cleared_at = now
+        if any(sent.is_tiles for earlier, sent in self._in_flight.items() if earlier <= number):
+            self._tiles_at = now
         self._in_flight = {later: sent for later, sent in self._in_flight.items() if later > number}
 
     def wants_keyframe(self, now: float) -> bool:
@@ -111,6 +121,14 @@ class FramePacer:
         return self.is_behind(now) and now - self._sent_at < RETRY_S
 
     def _drop_late(self, now: float) -> None:
-        if self._waiting and now - self._waiting[0][0] > LOST_S:
+        if not self._waiting:
+            return
+        # Dropping a part of a burst would never end it: after the keyframe, all tiles are sent again.
+        offered_at = self._waiting[0][0]
+        if now - max(offered_at, self._tiles_at) > LOST_S or now - offered_at > RETRY_S:
             self._waiting.clear()
             self._needs_key = True
+
+
+def _is_mostly_tiles(frame: bytes) -> bool:
+    return len(frame) >= TILES_BYTES and 2 * sum(map(len, payloads(picture_of(frame)))) > len(frame)

@@ -20,6 +20,7 @@ import trio
 
 from consensus.errors import LucidError
 from consensus.ids import Millis
+from pipeline.channels import send_promptly
 from pipeline.child import GRACE_S, Child, child
 from pipeline.sources.display import NoDisplayError
 from pipeline.sources.encoders import ENCODERS, Encoder
@@ -331,7 +332,7 @@ class _FrameSender:
                 self._number += 1
                 lasts = LAST_MS if Flag.LAST in message.flags else STILL_MS
                 piece = frame(self._number, at - self._since, message.body, key=Flag.KEY in message.flags, lasts=lasts)
-                await self._send.send(Fragment(self._beginning + piece, at, at))
+                await send_promptly(self._send, Fragment(self._beginning + piece, at, at))
                 self._beginning = b""
                 self._last = at
                 self.sent, self.seen, self.away = self.sent + 1, trio.current_time(), False

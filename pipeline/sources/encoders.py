@@ -1,6 +1,7 @@
 """The supported H.264 encoders, by their FFmpeg names. FFmpeg also lists unusable ones, so each must be probed."""
 
 from dataclasses import dataclass, replace
+from enum import StrEnum
 from typing import Final
 
 
@@ -18,10 +19,18 @@ class Encoder:
     """Whether the output is limited to the Constrained Baseline profile."""
 
 
-WIDE_SEARCH: Final = "me=umh:merange=64"
-NARROW_SEARCH: Final = "me=dia:merange=4"
-"""The wide motion search covers scrolling by 120 pixels. The narrow one halves the time for a frame without detail."""
-_FOR_DESKTOPS: Final = f"{WIDE_SEARCH}:ipratio=0.7:scenecut=0:weightp=0"
+class Search(StrEnum):
+    """The settings of libx264's search for motion."""
+
+    NARROW = "me=dia:merange=4"
+    """Halves the time for a change without fine detail."""
+    WIDE = "me=umh:merange=64"
+    """Finds scrolling by up to about WIDE_PIXELS."""
+    FAR = "me=umh:merange=128"
+
+
+WIDE_PIXELS: Final = 100
+_FOR_DESKTOPS: Final = f"{Search.WIDE}:ipratio=0.7:scenecut=0:weightp=0"
 """Keyframes are slightly coarser so that they do not block a slow link for long; the next frame refines them."""
 
 ENCODERS: Final = (

@@ -11,6 +11,7 @@ from av.video.reformatter import VideoReformatter
 
 from pipeline.sources import cells
 from pipeline.sources.cells import CELL, Cells
+from pipeline.sources.encoders import WIDE_PIXELS, Search
 from pipeline.sources.motion import Difference
 from pipeline.sources.rectangles import Rect
 from pipeline.sources.source import Picture
@@ -30,8 +31,8 @@ class Changes(NamedTuple):
     cells: Cells
     places: Sequence[Rect]
     """Pixels that include those cells."""
-    is_smooth: bool
-    """Whether nearly all of it is without fine detail."""
+    search: Search
+    """How far the encoder should search for motion."""
 
 
 class FrameBuffer:
@@ -47,8 +48,8 @@ class FrameBuffer:
         self.frame = av.VideoFrame(*self.size, "yuv420p")
         self._planes = planes_of(self.frame)
         self._changed: Cells = np.ones(grid, np.bool_)
-        self._smooth = 0
-        """The number of changed cells whose difference has no fine detail."""
+        self._smooth = self._scrolled = 0
+        """The number of changed cells whose difference has no fine detail, and the longest scrolling distance."""
         self._is_empty = True
         self._reformatter = VideoReformatter()
 
@@ -75,9 +76,12 @@ class FrameBuffer:
     def take_changes(self) -> Changes:
         """Return what has changed since the last call."""
         changed, self._changed = self._changed, np.zeros(self._changed.shape, np.bool_)
-        smooth, self._smooth = self._smooth, 0
+        search = Search.FAR if self._scrolled > WIDE_PIXELS else Search.WIDE
+        if not self._scrolled and self._smooth > _MOSTLY * np.count_nonzero(changed):
+            search = Search.NARROW
+        self._smooth = self._scrolled = 0
         places = [self._in_video(band) for band in cells.bands(changed)]
-        return Changes(changed, places, smooth > _MOSTLY * np.count_nonzero(changed))
+        return Changes(changed, places, search)
 
     def _replace(self, block: Rect, new: Pixels) -> None:
         """Copy and convert a rectangle of cells."""
@@ -87,8 +91,10 @@ class FrameBuffer:
             difference = Difference(new[part], self.pixels[part])
             if difference.is_smooth:
                 self._smooth += int(np.count_nonzero(self._changed[block.slices]))
-            elif (shift := difference.scrolled_by()) and not shift % 2:  # two rows share their colour
-                left = self._scroll(block, new, shift)
+            elif shift := difference.scrolled_by():
+                self._scrolled = max(self._scrolled, abs(shift))
+                if not shift % 2:  # two rows share their colour
+                    left = self._scroll(block, new, shift)
         self.pixels[part] = new[part]
         for band in left:
             self._convert(band)

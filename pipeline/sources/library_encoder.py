@@ -7,7 +7,7 @@ from typing import Any, Final
 import av
 from av.video.frame import PictureType
 
-from pipeline.sources.encoders import Encoder
+from pipeline.sources.encoders import Encoder, Search
 from pipeline.sources.rectangles import Rect
 from pipeline.sources.still_frames import StillFrames
 from pipeline.sources.x264 import ChangeHint, MotionSearch
@@ -43,12 +43,11 @@ class LibraryEncoder:
         *,
         key: bool,
         changed: Sequence[Rect] | None = None,
-        is_smooth: bool = False,
+        search: Search = Search.WIDE,
     ) -> list[tuple[int, bytes]]:
         """Submit a frame, and return the time and byte stream of each frame that is ready.
 
-        `changed` lists the parts that differ from the previous frame, and `is_smooth` means that a wide search for
-        motion would save little. The caller may overwrite the frame afterwards.
+        `changed` lists the parts that differ from the previous frame. The caller may overwrite the frame afterwards.
         """
         if not self._is_x264:  # a hardware encoder may still be reading its input when the next frame arrives
             copy = av.VideoFrame.from_ndarray(picture.to_ndarray().copy(), "yuv420p")
@@ -59,7 +58,7 @@ class LibraryEncoder:
         if self._hint is None or self._hint.frame is not picture:
             self._hint = ChangeHint(picture)
         self._hint.set([Rect(0, 0, picture.width, picture.height)] if changed is None else changed)
-        self._search.set(is_wide=not is_smooth)
+        self._search.set(search)
         return [
             (packet.pts, self._stills.follow(bytes(packet), is_key=packet.is_keyframe, is_still=is_still))
             for packet in self._submit(picture, at, key=key)

@@ -16,10 +16,10 @@ from pipeline.video.tiles import TileUpdate, pack_update
 
 KEY_PICTURES: Final = 180
 """The number of frames between keyframes. This limits how much a player must decode to seek."""
-LIVE_KEY_PICTURES: Final = 600
+LIVE_KEY_PICTURES: Final = 1_800
 LIVE_KEY_REST_MS: Final = 2_000
 """A keyframe occupies a slow link for a third of a second. For guests it therefore waits until the screen has been
-still for this long, but not beyond LIVE_KEY_PICTURES.
+still for this long, but not beyond LIVE_KEY_PICTURES. The shared desktop asks for one sooner if guests are idle.
 """
 TILES_WAIT_MS: Final = 200
 """While the screen changes more often than this, tiles travel with those frames and cause none of their own."""
@@ -61,7 +61,7 @@ class SegmentEncoder:
 
     def encode(self, at: int, flags: Flag, send: SendMessage, *, only_with_tiles: bool = False) -> bool:
         """Encode and send the frame buffer as of time `at`. Return False if no frame was necessary."""
-        changed, places, is_smooth = self.buffer.take_changes()
+        changed, places, search = self.buffer.take_changes()
         self._changed_at = at if places else self._changed_at
         key = self.is_fresh or Flag.KEY in flags or (not only_with_tiles and self._is_keyframe_due(at))
         if key:
@@ -70,7 +70,7 @@ class SegmentEncoder:
             self._updates.append((at, update))
         elif only_with_tiles and not places:
             return False
-        ready = self._encoder.encode(self.buffer.frame, at - self._begun, key=key, changed=places, is_smooth=is_smooth)
+        ready = self._encoder.encode(self.buffer.frame, at - self._begun, key=key, changed=places, search=search)
         for ms, stream in ready:
             is_key = self._send_frame(self._begun + ms, stream, flags, send)
             if is_key and not (key and self._begun + ms == at):  # the encoder has its own interval, or a delay

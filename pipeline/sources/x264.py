@@ -8,7 +8,7 @@ from typing import Any, Final
 import av
 import av._core
 
-from pipeline.sources.encoders import NARROW_SEARCH, WIDE_SEARCH
+from pipeline.sources.encoders import Search
 from pipeline.sources.rectangles import Rect
 
 _HINT: Final = struct.Struct("NNNi")
@@ -51,18 +51,18 @@ class ChangeHint:
 
 
 class MotionSearch:
-    """Switches an open encoder between the two searches. With an unknown FFmpeg, it stays wide."""
+    """Switches an open encoder between the searches. With an unknown FFmpeg, it stays wide."""
 
     def __init__(self, context: Any) -> None:
         self._context = context
-        self._is_wide = True
+        self._search = Search.WIDE
         self._is_known = av.library_versions["libavcodec"][0] == _KNOWN_LIBAVCODEC
 
-    def set(self, *, is_wide: bool) -> None:
+    def set(self, search: Search) -> None:
         """Choose the search for the next frames. Source: libavcodec/libx264.c, reconfig_encoder."""
-        if is_wide != self._is_wide and self._is_known:
-            self._is_wide = is_wide
+        if search != self._search and self._is_known:
+            self._search = search
             parameters = ctypes.c_void_p(_libraries.av_opt_child_next(_wrapped(self._context), None) + _POINTER_BYTES)
             # FFmpeg passes all parameters to x264 again when it finds, and corrects, a buffer size that is not its own.
-            for setting in (*(WIDE_SEARCH if is_wide else NARROW_SEARCH).split(":"), "vbv-bufsize=1"):
+            for setting in (*search.split(":"), "vbv-bufsize=1"):
                 _libraries.x264_param_parse(parameters, *setting.encode().split(b"="))

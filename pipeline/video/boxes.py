@@ -78,6 +78,11 @@ def split_fragment(fragment: bytes) -> tuple[bytes, bytes, bool]:
     return fragment[:at], fragment[at:], flags == _INTRA
 
 
+def picture_of(frame: bytes) -> bytes:
+    """Return the length-prefixed NAL units in a frame's fragment."""
+    return frame[_BEFORE_DATA:]
+
+
 def time_of(frame: bytes) -> int:
     """Return a frame's capture time in ms since the start of the session."""
     return int.from_bytes(frame[60:68], "big")

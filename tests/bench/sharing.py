@@ -29,12 +29,12 @@ from node.testbed.devnet import devnet
 from pipeline.child import child
 from pipeline.proofs.manifest import consent
 from pipeline.sources.desktop import virtual_display
+from pipeline.video.boxes import picture_of
 from pipeline.video.fmp4 import PIECE_BYTES_MAX
 from tests.bench.desk import SIDE, SQUARES, band_top
 from tests.bench.remotes import Guest, Host, Remote, Seen, Size, add_reading
 from tests.system.homes import connected
 
-BEFORE_PICTURE = 108
 RELEASE_SOURCE = Path(__file__).parents[1] / "released" / "7bd35fb-source.tar.xz"
 
 
@@ -74,7 +74,7 @@ class DecodingGuest:
                     self._decoder.options = {"flags": "low_delay"}
                     self._decoder.thread_count = 1
                 case SharingMessageKind.FRAME:
-                    await trio.to_thread.run_sync(self._show, message.content[4 + BEFORE_PICTURE :])
+                    await trio.to_thread.run_sync(self._show, picture_of(message.content[4:]))
                     await self._send(SharingMessageKind.SHOWN, message.content[:4])
                 case SharingMessageKind.NO:
                     raise RuntimeError(f"the desktop reported: {json.loads(message.content)}")

@@ -6,8 +6,7 @@ import av
 import numpy as np
 import pytest
 
-from pipeline.sources import x264
-from pipeline.sources.encoders import BASELINE, ENCODERS
+from pipeline.sources.encoders import BASELINE, ENCODERS, Search
 from pipeline.sources.frame_buffer import FrameBuffer
 from pipeline.sources.library_encoder import LibraryEncoder
 from pipeline.sources.messages import Flag
@@ -71,18 +70,23 @@ def test_unknown_slice_header_is_passed_on_and_never_copied():
     assert stills.copy() is None
 
 
-def test_search_is_narrow_for_smooth_changes_and_wide_again_for_scrolling(monkeypatch):
-    long = page(WIDTH, 2 * HEIGHT)
+def test_search_for_motion_follows_the_kind_of_change():
+    long, buffer = page(WIDTH, 2 * HEIGHT), FrameBuffer(WIDTH, HEIGHT)
+    searches = []
+    for picture in (waves(0), waves(1), long[:HEIGHT], long[35 : 35 + HEIGHT], long[185 : 185 + HEIGHT]):
+        buffer.update(Picture(picture))
+        searches.append(buffer.take_changes().search)
+    assert searches == [Search.WIDE, Search.NARROW, Search.WIDE, Search.WIDE, Search.FAR]
 
-    def sizes():
-        recording = Recording(WIDTH, HEIGHT, ENCODERS[0])
-        for picture in (*map(waves, range(4)), long[:HEIGHT], long[36 : 36 + HEIGHT]):
-            recording.screen[:] = picture
-            recording.step()
-        return [len(frame.body) for frame in recording.frames]
 
-    *_, new_page, scrolled = sizes()
-    assert scrolled < new_page / 4
-    monkeypatch.setattr(x264, "WIDE_SEARCH", x264.NARROW_SEARCH)  # takes effect only if the search is switched
-    *_, new_page, scrolled = sizes()
-    assert scrolled > new_page / 2
+def test_encoder_changes_its_search_between_frames():
+    long, buffer, encoder = (
+        page(WIDTH, 2 * HEIGHT),
+        FrameBuffer(WIDTH, HEIGHT),
+        LibraryEncoder(ENCODERS[0], WIDTH, HEIGHT, 25),
+    )
+    sizes = []
+    for number, search in enumerate((Search.WIDE, Search.NARROW, Search.WIDE)):
+        buffer.update(Picture(long[36 * number :][:HEIGHT]))
+        sizes.append(len(encoder.encode(buffer.frame, 40 * number, key=not number, search=search)[0][1]))
+    assert sizes[2] < sizes[1] / 3

@@ -174,7 +174,8 @@ def test_what_gains_nothing_gets_no_tiles(content):
     assert recording.images() == []
 
 
-def test_periodic_keyframe_of_a_shared_desktop_waits_for_a_still_screen():
+def test_periodic_keyframe_of_a_shared_desktop_waits_for_a_still_screen(monkeypatch):
+    monkeypatch.setattr(segment, "LIVE_KEY_PICTURES", 300)
     recording = Recording(32, 32)
     for step in range(segment.LIVE_KEY_PICTURES + segment.KEY_PICTURES + 50):
         recording.screen[0, 0] = step % 2

@@ -1,11 +1,18 @@
 """The pacing state machine against a model of the connection, the encoder and a browser's decoder."""
 
 from collections import deque
+from types import SimpleNamespace
 
+import pytest
+import trio
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from node.sharing.broadcast import KEY_FRAMES, KEY_REST_S, Broadcast
 from node.sharing.pacing import RETRY_S, FramePacer
+from pipeline.stream import Fragment
+from pipeline.video import boxes
+from pipeline.video.tiles import Region, TileImage, TileUpdate, pack_update
 
 TICK_S = 0.02
 DECODE_S = 0.04
@@ -123,3 +130,39 @@ def test_unacknowledged_frames_do_not_stall_video_permanently():
         queue.clear()
     model.run(RETRY_S + 1)
     assert model.captured[model.shown][0] > model.now - 1
+
+
+@pytest.mark.parametrize("mbit", [0.5, 1, 2])
+@pytest.mark.parametrize("tile_frames", [12, 25, 40])
+def test_tiles_after_a_keyframe_cause_no_further_keyframes_on_a_slow_link(mbit, tile_frames):
+    tiles = pack_update(0, TileUpdate(images=(TileImage(Region(0, 0, 16, 16), b"t" * 16_000),)))
+    pacer, acknowledgements = FramePacer(), deque()
+    pacer.offer(0, b"", 0, b"", is_key=True)
+    pacer.take(0)
+    pacer.acknowledge(0.3, 0)
+    free_at, keyframes, since_key = 0.0, 0, 0
+    for tick in range(25, 1000):
+        now = tick * 0.04
+        while acknowledgements and acknowledgements[0][0] <= now:
+            pacer.acknowledge(now, acknowledgements.popleft()[1])
+        is_key = not keyframes or pacer.wants_keyframe(now)
+        keyframes, since_key = keyframes + is_key, 0 if is_key else since_key + 1
+        if since_key <= tile_frames or not tick % 12:
+            picture = bytes(150_000) if is_key else tiles if since_key <= tile_frames else b""
+            pacer.offer(now, b"", tick, boxes.frame(1, 0, picture, key=is_key), is_key=is_key)
+        while frame := pacer.take(now):
+            free_at = max(free_at, now) + len(frame.data) / (mbit * 125_000)
+            acknowledgements.append((free_at + 0.3, frame.number))
+    assert keyframes == 1
+
+
+async def test_periodic_keyframe_waits_while_a_guest_types(autojump_clock):
+    asked = []
+    broadcast = Broadcast([], SimpleNamespace(keyframe=lambda: asked.append(trio.current_time())), 25)
+    for number in range(2 * KEY_FRAMES):
+        if number < KEY_FRAMES + 100:
+            broadcast.note_input()
+            typed_at = trio.current_time()
+        broadcast.show(Fragment(boxes.frame(number, 0, b"", key=not number), 0, 0))
+        await trio.sleep(0.04)
+    assert [at - typed_at for at in asked] == [pytest.approx(KEY_REST_S, abs=0.05)]
