@@ -95,6 +95,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/sharing/input_queue.py",
         "node/sharing/key_readers.py",
         "node/sharing/keysyms.py",
+        "node/sharing/layouts.py",
         "node/sharing/owner_activity.py",
         "node/sharing/x11_keyboard.py",
         "node/sharing/xkb.py",

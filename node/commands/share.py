@@ -21,7 +21,7 @@ from node.commands.init import BACK_UP_KEYS, open_or_create
 from node.commands.options import CommandParser, SingleValue
 from node.commands.policy import policy_from_options
 from node.commands.qr import render_qr
-from node.commands.record import add_portal_options, add_sound_option, record_with, status_line
+from node.commands.record import PICK_WINDOW, add_portal_options, add_sound_option, record_with, status_line
 from node.commands.recover import run_guarded
 from node.commands.share_link import LinkSharing
 from node.commands.timestamps import ask_once
@@ -38,12 +38,14 @@ from node.overlay.kademlia.rendezvous import REPUBLISH_CHECK_MS
 from node.sessions.recorder import Recorder
 from node.sharing.calls import AGREE, MEET, AgreeArguments, MeetArguments
 from node.sharing.desktop import SharedDesktop
-from node.sharing.devices import Devices, open_devices
+from node.sharing.devices import WINDOW_ONLY, Devices, open_devices
+from node.sharing.grants import CONTROL
 from node.sharing.host_commands import HostCommandHandler, command_from_args
 from node.sharing.invitation import Invitation
 from node.sharing.owner_view import OwnerView
 from node.sharing.permissions import DOWNLOAD, RIGHTS, UPLOAD
 from node.sharing.policy import UNRESTRICTED, file_refusal
+from node.sharing.portal_consent import PortalConsent
 from node.sharing.protocol import AGAIN, GUESTS, GUESTS_MAX, OWNER, SharingMessageKind
 from node.sharing.rdp_host import RdpServer, rdp_server
 from node.sharing.reconnect import ReconnectEndpoint
@@ -104,7 +106,13 @@ async def _share(args: argparse.Namespace, home: Home, console: Console, secrets
         resizer = await _start_fresh(args, home, console, stack, rdp) if args.fresh is not None or rdp else None
 
         async def host(recorder: Recorder, opening: Opening, folder: Path) -> None:
-            async with open_devices(args.display, recorder.monitor) as devices:
+            async with open_devices(
+                args.display,
+                recorder.monitor,
+                is_window=bool(args.window),
+                portal=recorder.portal,
+                count=recorder.count_input,
+            ) as devices:
                 hosting = partial(_host, args, home, console, secrets.identity, tor, rdp)
                 await hosting(recorder, opening, folder, devices=devices, resizer=resizer)
 
@@ -124,6 +132,10 @@ def _check_options(args: argparse.Namespace) -> None:
         raise UsageError("an RDP client sees the whole desktop: leave --monitor out")
     if args.rdp and (policy.covered or policy.applications or policy.zones):
         raise UsageError("windows and zones cannot be hidden from an RDP client: remove [screen] from the policy")
+    if args.window and (args.rdp or args.fresh is not None):
+        raise UsageError("a new virtual desktop has no window to choose yet: leave --window out")
+    if args.window and CONTROL & {*(args.allow or ()), *policy.begin}:
+        raise UsageError(f"{WINDOW_ONLY}: allow neither keyboard nor mouse, or leave --window out")
     if args.files and not {UPLOAD, DOWNLOAD} & {*policy.rights}:
         raise UsageError("the policy allows no file transfers: leave --files out")
     if policy.ends and not args.audit:
@@ -167,7 +179,10 @@ def _create_desktop(
     signed = extract_policy(recorder.notes) or b""
     now = recorder.now
     under = policy, signed, recorder.breach
-    desktop = SharedDesktop(opening, recorder.steering, *devices, fps, now, report_event, recorder.participants, *under)
+    injector, clipboard, refusals = devices
+    desktop = SharedDesktop(
+        opening, recorder.steering, injector, clipboard, fps, now, report_event, recorder.participants, *under
+    )
     recorder.show_frames(desktop.show)
     recorder.hear = desktop.sound
     recorder.notice = desktop.process_audit
@@ -188,12 +203,15 @@ def _create_desktop(
         kept.absolute(),
         Permission(desktop.refusal, desktop.wait_until_refused, partial(file_refusal, policy), is_once),
         crossed,
-        devices.clipboard.offer,
+        clipboard.offer,
         offers_folders=not args.files,  # an owner who names a directory does not expect its subdirectories to be shared
     )
     desktop.streams |= {SharingMessageKind.OFFER: files.receive, SharingMessageKind.FETCH: files.send}
+    desktop.grants.refusals = refusals
+    desktop.allowed.difference_update(refusals)
     for right in args.allow or ():
-        desktop.allow(right)
+        if right not in refusals:
+            desktop.allow(right)
     return desktop, files
 
 
@@ -248,8 +266,16 @@ async def _host(
     door.reserve = desktop.invitations.reserve
     orders = HostCommandHandler(desktop, door, files, recorder, invite, console.say)
     desktop.used_up = lambda right: console.say(f"`{right}` was allowed once, and has ended.")
+    for right in dict.fromkeys((*(args.allow or ()), *desktop.policy.begin)):
+        if right in devices.refusals:
+            console.warn(f"`{right}` cannot be allowed, because {devices.refusals[right]}")
+    portal = recorder.portal
     try:
         async with trio.open_nursery() as nursery:
+            if portal:
+                consent = PortalConsent(portal, desktop, recorder.seen, console.say)
+                orders.on_allow = consent.ask_for_input
+                nursery.start_soon(consent.follow)
             await nursery.start(_listen, desktop.serve, folder / GUESTS)
             if links is None:
                 await nursery.start(_listen, door.serve, folder / AGAIN)
@@ -264,7 +290,8 @@ async def _host(
             for older in take_over_display(home, folder, args.display, alone=args.alone):
                 console.say(f"Ending session {older.hex()[:12]}, which you shared earlier. Its recording is kept.")
             if owners_display := display() if args.fresh is not None or rdp else args.display:
-                await nursery.start(OwnerView(orders, owners_display, console.say, console.warn).run)
+                view = OwnerView(orders, owners_display, console.say, console.warn, blocks_input=portal is not None)
+                await nursery.start(view.run)
             invite()
             if links:
                 nursery.start_soon(links.run, home, tor)
@@ -334,7 +361,9 @@ async def _publish_address(home: Home, opening: Opening) -> None:
 
 async def _close(desktop: SharedDesktop, recorder: Recorder) -> None:
     await recorder.stop.wait()
-    await (desktop.close(f"the session is over: {recorder.breached}") if recorder.breached else desktop.close())
+    portal = recorder.portal
+    reason = recorder.breached or (portal.interruption if portal and portal.ended.is_set() else "")
+    await (desktop.close(f"the session is over: {reason}") if reason else desktop.close())
 
 
 async def _listen(
@@ -396,6 +425,7 @@ def define_share(parser: CommandParser) -> None:
         examples=[
             "lucid-node share --link",
             "lucid-node share",
+            "lucid-node share --window Firefox",
             "lucid-node share --fresh 1920x1080 --duration 1h",
             "lucid-node share --policy office.policy --visit-lasts 30m",
         ],
@@ -417,11 +447,21 @@ def define_share(parser: CommandParser) -> None:
         "(default size: that of the guest's window)",
     )
     parser.add_argument("--rdp", action="store_true", help="share a new virtual desktop that also accepts RDP clients")
-    parser.add_argument(
+    area = parser.add_mutually_exclusive_group()
+    area.add_argument(
         "--monitor",
         metavar="NAME",
         action=SingleValue,
         help="share one monitor: its name, its number starting at 1, or `primary`",
+    )
+    area.add_argument(
+        "--window",
+        metavar="TITLE",
+        nargs="?",
+        const=PICK_WINDOW,
+        action=SingleValue,
+        help="share one window, view-only: its title, a part of its title, or its ID; on GNOME and KDE Plasma with "
+        "Wayland, leave TITLE out and pick the window in the desktop's dialog",
     )
     parser.add_argument(
         "--allow",
@@ -480,4 +520,4 @@ def define_share(parser: CommandParser) -> None:
     )
     add_sound_option(parser)
     add_portal_options(parser)
-    parser.set_defaults(input=None, window=None, encoder=None, audit=True, chunk_bytes=None, live=True, baseline=False)
+    parser.set_defaults(input=None, encoder=None, audit=True, chunk_bytes=None, live=True, baseline=False)

@@ -25,6 +25,8 @@ _PREFERRED: Final = ("text/plain;charset=utf-8", TEXT, "text/plain", PICTURE)
 
 PASTE_WAIT_S: Final = 2.0
 """How long later keys wait for a program to fetch what a guest has pasted."""
+PROGRAM_S: Final = 2.0
+"""Time allowed for a Wayland program to send or receive clipboard data."""
 
 
 def size_limit(kind: str) -> int:

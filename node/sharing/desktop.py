@@ -136,6 +136,11 @@ class SharedDesktop:
         """When the guests were last checked, and why their input was suspended then."""
         self._until_check = trio.CancelScope()
 
+    @property
+    def possible(self) -> list[str]:
+        """The rights that the owner can allow in this session."""
+        return [right for right in self.policy.rights if right not in self.grants.refusals]
+
     # ------------------------------------------------------------------ the owner's commands
 
     def invite(self, lasts_ms: int, *, watches: bool = False) -> tuple[bytes, Millis]:
@@ -159,10 +164,22 @@ class SharedDesktop:
         self.grants.is_confirming = is_confirming
         self._send_status()
 
+    def set_prompting(self, *, is_prompting: bool) -> None:
+        """Start or stop dropping guests' input while a request is shown on the shared screen."""
+        self.grants.is_prompting = is_prompting
+        self._send_status()
+
+    def set_withheld(self, reason: str) -> None:
+        """Note why the desktop accepts no input, or with an empty reason that it does."""
+        if reason != self.grants.withheld:
+            self.grants.withheld = reason
+            self._send_status()
+
     def set_recording_state(self, *, is_paused: bool, missing: str) -> None:
         """Update the recorder's state. Guests may use the desktop only while it is being recorded."""
         if (is_paused, missing) != (self.grants.is_paused, self.grants.missing):
-            if is_paused or self.grants.is_paused:  # input typed during a pause is never injected
+            # Input typed during a pause is never injected, nor is input for a picture that may have moved.
+            if is_paused or self.grants.is_paused or self._hands.needs_video:
                 self._gap_patience = trio.current_time()
             elif not self.grants.missing:
                 self._gap_patience = trio.current_time() + GAP_PATIENCE_S
@@ -262,6 +279,11 @@ class SharedDesktop:
             self._monitors = None
         if trio.current_time() - self._checked_at >= PACE_S:
             self._until_check.cancel()
+
+    def refresh_monitors(self) -> None:
+        """Send guests the list of monitors again, because it may have changed."""
+        self._monitors = None
+        self._until_check.cancel()
 
     async def serve_owner(self, send: Callable[[bytes], Awaitable[None]]) -> None:
         """Send the video to the owner's remote viewer until cancelled. `send` must block while the connection is
@@ -551,12 +573,13 @@ class SharedDesktop:
 
     async def _inject(self, guest: Guest, done: list[Any]) -> None:
         self._broadcast.note_input()
-        if self.grants.missing:
+        may = self.grants.may if self._hands.needs_video else self.grants.may_inject
+        if self.grants.missing and not self._hands.needs_video:
             done = [
                 action for action in done if isinstance(action, list) and action[:1] == ["m"]
             ]  # wakes a blanked screen
         await self._in_input_thread(
-            partial(self._hands.inject, done, lambda right: self.grants.may_inject(right) and guest in self.guests)
+            partial(self._hands.inject, done, lambda right: may(right) and guest in self.guests)
         )
 
     async def _keep_receipt(self, guest: Guest, fields: Any) -> None:
@@ -566,7 +589,7 @@ class SharedDesktop:
             await guest.countersign(receipt)
 
     def _request_right(self, guest: Guest, right: str) -> None:
-        if right in self.policy.rights and right not in self.allowed and not guest.watches and guest in self.guests:
+        if right in self.possible and right not in self.allowed and not guest.watches and guest in self.guests:
             self._note(guest, "ask", right=right)
             self.grants.asked.setdefault((guest.node, right), self._now())
             self._send_status()
@@ -600,7 +623,8 @@ class SharedDesktop:
         grants = self.grants
         return {
             "allowed": [] if guest.watches else grants.usable(),
-            "possible": self.policy.rights,
+            "possible": self.possible,
+            **({"refused": grants.refusals} if grants.refusals else {}),
             "asked": [right for node, right in grants.asked if node == guest.node],
             "guests": len(self.guests),
             "since": guest.since,

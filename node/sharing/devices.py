@@ -1,20 +1,33 @@
-"""Chooses how guests' input and the clipboard reach a desktop: through X11 or the protocols of wlroots."""
+"""Chooses how guests' input and the clipboard reach a desktop: through X11, wlroots' protocols or the portal."""
 
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager, closing
-from typing import NamedTuple
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
+from functools import partial
+from typing import Final, NamedTuple
 
 import trio
 
 from node.sharing.clipboard import Clipboard
 from node.sharing.input_queue import InputInjector
+from node.sharing.no_input import NoInputInjector
+from node.sharing.permissions import COPY, KEYBOARD, MOUSE, PASTE
+from node.sharing.portal_clipboard import PortalClipboard
+from node.sharing.portal_input import PortalInputInjector
 from node.sharing.wayland_clipboard import WaylandClipboard
 from node.sharing.wayland_input import WaylandInputInjector
+from node.sharing.wayland_keymap import KeymapWatcher
 from node.sharing.x11_clipboard import X11Clipboard
 from node.sharing.x11_input import X11InputInjector
 from pipeline.sources.display import NoDisplayError, open_display
 from pipeline.sources.monitors import is_xwayland
+from pipeline.sources.portal.bus import DAEMON, Bus
+from pipeline.sources.portal.session import PortalSession
 from pipeline.sources.wayland import find_socket
+
+WINDOW_ONLY: Final = "a single window is shared view-only, because keys would follow the focus into unrecorded windows"
+NO_REMOTE_CONTROL: Final = "this desktop's portal offers no remote control: share a separate desktop with --fresh"
+NO_CLIPBOARD: Final = "this desktop's portal gives no access to the clipboard here: use the chat, or transfer a file"
+GNOME: Final = "org.freedesktop.impl.portal.desktop.gnome"
 
 
 class Devices(NamedTuple):
@@ -22,26 +35,72 @@ class Devices(NamedTuple):
 
     injector: InputInjector
     clipboard: Clipboard
+    refusals: dict[str, str]
+    """The rights that these devices cannot provide, each with the reason."""
 
 
 @asynccontextmanager
-async def open_devices(display: str, monitor: str = "") -> AsyncIterator[Devices]:
-    """Open the input injector and the clipboard of a display. Raises NoDisplayError."""
-    in_thread = trio.to_thread.run_sync
-    injector: InputInjector
-    clipboard: Clipboard
+async def open_devices(
+    display: str,
+    monitor: str = "",
+    *,
+    is_window: bool = False,
+    portal: PortalSession | None = None,
+    count: Callable[..., None] = lambda *_args, **_options: None,
+) -> AsyncIterator[Devices]:
+    """Open the input injector and the clipboard for what is being recorded. Raises NoDisplayError.
+
+    `count` counts keys and buttons in the audit trail of a portal session.
+    """
     async with AsyncExitStack() as stack:
-        if (session := await in_thread(session_of, display)) is None:
-            clipboard = stack.enter_context(closing(await in_thread(X11Clipboard, display)))
-            injector = await in_thread(X11InputInjector, display, monitor)
+        if portal is None:
+            devices = await _open_direct(stack, display, monitor, is_window=is_window)
         else:
-            clipboard = stack.enter_context(closing(await in_thread(WaylandClipboard, session)))
-            injector = await in_thread(WaylandInputInjector, session, monitor, display if ":" in display else "")
+            devices = await _open_portal(stack, display, portal, count)
         try:
-            yield Devices(injector, clipboard)
+            yield devices
         finally:
             with trio.CancelScope(shield=True):
-                await in_thread(injector.close)
+                await trio.to_thread.run_sync(devices.injector.close)
+
+
+async def _open_direct(stack: AsyncExitStack, display: str, monitor: str, *, is_window: bool) -> Devices:
+    """Open the devices of an X display, or of a compositor with the protocols of wlroots."""
+    open_clipboard: Callable[[], Clipboard]
+    open_injector: Callable[[], InputInjector]
+    if (session := await trio.to_thread.run_sync(session_of, display)) is None:
+        open_clipboard = partial(X11Clipboard, display)
+        open_injector = partial(X11InputInjector, display, monitor)
+    else:
+        open_clipboard = partial(WaylandClipboard, session)
+        open_injector = partial(WaylandInputInjector, session, monitor, display if ":" in display else "")
+    clipboard = stack.enter_context(closing(await trio.to_thread.run_sync(open_clipboard)))
+    if is_window:
+        return Devices(NoInputInjector(), clipboard, dict.fromkeys((KEYBOARD, MOUSE), WINDOW_ONLY))
+    return Devices(await trio.to_thread.run_sync(open_injector), clipboard, {})
+
+
+async def _open_portal(
+    stack: AsyncExitStack, display: str, portal: PortalSession, count: Callable[..., None]
+) -> Devices:
+    clipboard: Clipboard = PortalClipboard(portal)
+    refusals = dict.fromkeys((PASTE, COPY), NO_CLIPBOARD)
+    if portal.is_window or not portal.abilities.remote_desktop:
+        refusals |= dict.fromkeys((KEYBOARD, MOUSE), WINDOW_ONLY if portal.is_window else NO_REMOTE_CONTROL)
+        return Devices(NoInputInjector(), clipboard, refusals)
+    session = _socket_of(display)
+    with suppress(NoDisplayError):
+        if not portal.abilities.clipboard:  # before version 6.4, Plasma has the protocol of wlroots instead
+            clipboard = await trio.to_thread.run_sync(WaylandClipboard, session)
+        refusals = {}
+    stack.callback(clipboard.close)
+    keymap = stack.enter_context(closing(await trio.to_thread.run_sync(KeymapWatcher, session)))
+    injector = PortalInputInjector(portal, keymap, count, is_gnome=await _is_gnome(portal.bus))
+    return Devices(injector, clipboard, refusals)
+
+
+async def _is_gnome(bus: Bus) -> bool:
+    return bool((await bus.call(DAEMON, "/org/freedesktop/DBus", f"{DAEMON}.NameHasOwner", "s", GNOME))[0])
 
 
 def session_of(display: str) -> str | None:
@@ -52,6 +111,10 @@ def session_of(display: str) -> str | None:
         connection.close()
         if not is_wayland:
             return None
+    return _socket_of(display)
+
+
+def _socket_of(display: str) -> str:
     if (session := find_socket(display)) is None:
         raise NoDisplayError(f"the display {display} does not exist: use an X display name such as :0 or :1")
     return session

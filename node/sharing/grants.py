@@ -24,6 +24,12 @@ class Grants:
         self.asked = dict[tuple[NodeId, str], Millis]()
         """Open requests, and when each was made."""
         self.is_paused = self.is_confirming = False
+        self.is_prompting = False
+        """Whether a request is shown with buttons that a guest could press."""
+        self.refusals = dict[str, str]()
+        """The rights that this session can never give, whatever its policy, each with the reason."""
+        self.withheld = ""
+        """Why the desktop accepts no input from guests, or an empty string if it does."""
         self.missing = ""
         """Why no video is being recorded, or an empty string while it is."""
         self.had_control = False
@@ -37,7 +43,9 @@ class Grants:
             return PAUSED
         if self.missing:
             return f"there is no video: {self.missing}"
-        return CONFIRMING if self.is_confirming else ""
+        if self.withheld and not CONTROL.isdisjoint(self.allowed):
+            return self.withheld
+        return CONFIRMING if self.is_confirming or self.is_prompting else ""
 
     def may(self, right: str) -> bool:
         """Return whether a right can be used at this moment."""
@@ -45,19 +53,25 @@ class Grants:
 
     def may_inject(self, right: str) -> bool:
         """Return whether input that was accepted may still be injected. Checked before each event."""
-        return right in self.allowed and not self.is_paused and not self.is_confirming
+        return right in self.allowed and not (self.is_paused or self.is_confirming or self.is_prompting)
 
     def usable(self) -> list[str]:
         """Return the rights that can be used at this moment."""
         return sorted(filter(self.may, RIGHTS))
+
+    def refusal(self, policy: Policy, right: str) -> str:
+        """Return why a right can never be allowed in this session, or an empty string if it can."""
+        if right not in policy.rights:
+            return f"the policy of this session never allows {right}"
+        return self.refusals.get(right, "")
 
     def change(self, policy: Policy, right: str, *, yes: bool, once: bool) -> bool:
         """Allow or deny a right, closing any requests for it, and return whether anything changed.
 
         Raises PolicyViolationError.
         """
-        if yes and right not in policy.rights:
-            raise PolicyViolationError(f"the policy of this session never allows {right}")
+        if yes and (refusal := self.refusal(policy, right)):
+            raise PolicyViolationError(refusal)
         before = right in self.allowed, right in self.once
         (self.once.add if yes and once else self.once.discard)(right)
         (self.allowed.add if yes else self.allowed.discard)(right)

@@ -96,6 +96,8 @@ class HostCommandHandler:
         self._recorder = recorder
         self._invite = invite
         self._say = say
+        self.on_allow: Callable[[], None] = lambda: None
+        """Called when the owner has allowed a right, even if it was allowed already."""
         self.confirmations = Confirmations[HostCommand](desktop)
 
     async def execute(self, order: HostCommand) -> dict[str, Any]:
@@ -147,9 +149,10 @@ class HostCommandHandler:
         if order.do == "again":
             return f"Let {self._reconnecting_guest(order).title} join later sessions for {order.days} days?"
         rights = order.rights or (KEYBOARD, MOUSE)
-        possible = [right for right in rights if right in self.desktop.policy.rights]
+        possible = [right for right in rights if right in self.desktop.possible]
         if not possible:
-            raise CheckFailedError(f"the policy of this session never allows {' or '.join(rights)}")
+            never = f"the policy of this session never allows {' or '.join(rights)}"
+            raise CheckFailedError(self.desktop.grants.refusals.get(rights[0], never))
         return f"Allow guests: {', '.join(possible)}{' (once)' if order.once else ''}?"
 
     def _reconnecting_guest(self, order: HostCommand) -> Guest:
@@ -174,7 +177,9 @@ class HostCommandHandler:
                 self.desktop.allow(right, yes=is_allowed, once=order.once)
             except PolicyViolationError as error:
                 refusal = str(error)
-        if not is_allowed:
+        if is_allowed:
+            self.on_allow()
+        else:
             self.confirmations.answer("")
         await self.desktop.release()
         self._say(self.describe_rights())

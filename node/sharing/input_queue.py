@@ -10,10 +10,10 @@ import time
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import islice
-from typing import Any, Final, NamedTuple
+from itertools import islice, takewhile
+from typing import Any, ClassVar, Final, NamedTuple
 
-from Xlib import error
+from Xlib import XK, error
 
 from node.sharing import keysyms
 from node.sharing.permissions import KEYBOARD, MOUSE
@@ -35,6 +35,7 @@ OWNER_MOVED_ON: Final = "the owner switched to another window while they were wa
 NOT_RESPONDING: Final = "the program is not responding, or the owner's keyboard layout has no spare key for them"
 TOO_MANY: Final = "too many were already waiting"
 NOT_ALLOWED: Final = "keyboard access was interrupted while they were waiting"
+NO_VIDEO: Final = "there was no live video of the desktop"
 
 
 class LostKeys(NamedTuple):
@@ -58,6 +59,9 @@ class _Event(NamedTuple):
 
 class InputInjector(ABC):
     """Injects input into one desktop. Its methods are thread-safe, and block briefly."""
+
+    needs_video: ClassVar[bool] = False
+    """Whether the video can freeze while input still arrives, so that not even a movement may pass during a gap."""
 
     def __init__(self) -> None:
         self._lock = threading.RLock()
@@ -91,9 +95,11 @@ class InputInjector(ABC):
         `allowed` is called immediately before each event is delivered, which may be after this method has returned.
         """
         with self._lock:
+            events = (_Event(kind, values, allowed) for kind, values in _parse(done))
             if not self._is_visible():
+                self._lose(events, NO_VIDEO)
                 return
-            for event in (_Event(kind, values, allowed) for kind, values in _parse(done)):
+            for event in events:
                 if self._worker and not allowed(event.right):  # must not be delivered if the right is granted later
                     continue
                 if event.kind == "m" and self._waiting and self._waiting[-1].kind == "m":
@@ -134,6 +140,9 @@ class InputInjector(ABC):
         """Inject queued events in order, stopping at the first that cannot be injected yet."""
         while self._waiting:
             event = self._waiting[0]
+            if self.needs_video and not self._is_visible():
+                self._lose_all(NO_VIDEO)
+                break
             if not event.allowed(event.right):
                 self._lose([event] if self._worker else [], NOT_ALLOWED)
             elif event.right == MOUSE:
@@ -215,6 +224,16 @@ class InputInjector(ABC):
         if count := sum(event.right == KEYBOARD for event in events):
             self.lost_keys = LostKeys(self.lost_keys.total + count, reason)
 
+    def _skip_key(self, reason: str) -> None:
+        """Drop the next key, and the queued input from the next Enter on, which would submit an incomplete line."""
+        lost = [self._waiting.popleft()]
+        kept = deque(takewhile(lambda event: event.kind != "k" or event.values[0] != XK.XK_Return, self._waiting))
+        lost += islice(self._waiting, len(kept), None)
+        self._waiting = kept
+        self._lose(lost, reason)
+        if len(lost) > 1:
+            self._release_buttons()
+
     def _lose_all(self, reason: str) -> None:
         self._lose(self._waiting, reason)
         self._waiting.clear()
@@ -222,23 +241,22 @@ class InputInjector(ABC):
 
     @abstractmethod
     def _is_visible(self) -> bool:
-        """Return whether the monitor that the guest sees is connected."""
+        """Return whether the guest sees the screen as it is."""
 
     @abstractmethod
     def _stroke(self, keysym: int, modifiers: str) -> bool:
-        """Press and release a key, or return False if the keymap has none for the keysym."""
+        """Press and release a key, or return False if that is not possible with the current keymap."""
 
     @abstractmethod
     def _borrow(self, keysym: int, modifiers: str, coming: Iterable[int]) -> bool:
-        """Map a keysym, and as many queued ones as fit, to unused keys. Return False if no key is free yet."""
+        """Provide keys for a keysym and as many queued ones as fit, or `_skip_key`. Return False to retry later."""
 
-    @abstractmethod
-    def _give_up(self) -> None:
+    def _give_up(self) -> None:  # noqa: B027 - optional
         """Stop waiting for busy programs that no longer have the focus."""
 
-    @abstractmethod
     def _focus(self) -> int:
-        """Return a number that identifies the window that receives keys."""
+        """Return a number that identifies the window that receives keys, or 0 if that is unknown."""
+        return 0
 
     @abstractmethod
     def _point(self, x: int, y: int) -> None:

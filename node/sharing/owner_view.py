@@ -6,22 +6,36 @@ from math import inf
 
 import trio
 
+from consensus.ids import NodeId
 from node.exits import CommandError
+from node.sharing.confirmations import ANSWER_S, DRAIN_S
 from node.sharing.grants import CONTROL
 from node.sharing.host_commands import HostCommand, HostCommandHandler
 from node.sharing.indicator import Decision, DesktopView, GuestView, OwnerDesktop, Question
 
 
 class OwnerView:
-    """The indicator, the notifications and the hotkey of one session."""
+    """The indicator, the notifications and the hotkey of one session.
+
+    With `blocks_input`, guests have no input while a request is shown, so that only the owner can press its buttons.
+    """
 
     def __init__(
-        self, orders: HostCommandHandler, display: str, say: Callable[[str], None], warn: Callable[[str], None]
+        self,
+        orders: HostCommandHandler,
+        display: str,
+        say: Callable[[str], None],
+        warn: Callable[[str], None],
+        *,
+        blocks_input: bool = False,
     ) -> None:
         self._orders = orders
         self._shared = orders.desktop
         self._say = say
         self._send, self._clicked = trio.open_memory_channel[HostCommand](inf)
+        self._blocks_input = blocks_input
+        self._unanswered = set[tuple[NodeId, str]]()
+        """The open requests that have blocked guests' input for too long, and are no longer shown."""
         self._chosen = ""
         self._chosen_at = 0
         """The requested right that a confirmation is about, and that confirmation's number."""
@@ -37,8 +51,26 @@ class OwnerView:
             nursery.start_soon(self._execute_clicks)
             task_status.started()
             while True:
+                if self._blocks_input and (request := self._request()):
+                    await self._prompt(request)
+                else:
+                    self._desktop.show(self.view())
+                    await self._shared.changed.wait()
+
+    async def _prompt(self, request: tuple[NodeId, str]) -> None:
+        """Show a request, with guests' input blocked, until it is answered or has waited too long."""
+        self._desktop.show(self.view()._replace(question=None))
+        self._shared.set_prompting(is_prompting=True)
+        await self._shared.release()
+        await trio.sleep(DRAIN_S)
+        with trio.move_on_after(ANSWER_S) as waiting:
+            while self._request() == request:
                 self._desktop.show(self.view())
                 await self._shared.changed.wait()
+        if waiting.cancelled_caught:
+            self._unanswered.add(request)
+        self._desktop.show(self.view()._replace(question=None))
+        self._shared.set_prompting(is_prompting=False)
 
     def view(self) -> DesktopView:
         """Return the session's current state, as the on-screen indicator shows it."""
@@ -49,7 +81,11 @@ class OwnerView:
             for guest in self._shared.guests
         )
         note = (
-            "paused" if grants.is_paused else "no video" if grants.missing else "input blocked" * grants.is_confirming
+            "paused"
+            if grants.is_paused
+            else "no video"
+            if grants.missing
+            else "input blocked" * bool(grants.suspension)
         )
         return DesktopView(guests, self._question()[0], note)
 
@@ -57,12 +93,20 @@ class OwnerView:
         """Return the open confirmation, or else the oldest request and the right that it is for."""
         if (pending := self._orders.confirmations.pending) is not None:
             return Question(pending.number, f"Confirm: {pending.text}", offers_once=False), ""
-        grants = self._shared.grants
-        if grants.is_confirming or not grants.asked:
+        if (request := self._request()) is None:
             return None, ""
-        (node, right), at = next(iter(grants.asked.items()))
+        node, right = request
         guest = next(guest for guest in self._shared.guests if guest.node == node)
-        return Question(-at, f"{guest.title} asks for: {right}. Allow it?", offers_once=True), right
+        text = f"{guest.title} asks for: {right}. Allow it?"
+        key = -self._shared.grants.asked[request]
+        return Question(key, text, offers_once=True, blocks_input=self._blocks_input), right
+
+    def _request(self) -> tuple[NodeId, str] | None:
+        """Return the oldest request to show. A confirmation hides all of them."""
+        grants = self._shared.grants
+        self._unanswered &= grants.asked.keys()
+        waiting = (request for request in grants.asked if request not in self._unanswered)
+        return None if grants.is_confirming else next(waiting, None)
 
     def _answer(self, key: int, decision: Decision) -> None:
         (question, right) = self._question()
@@ -77,7 +121,7 @@ class OwnerView:
         elif decision == "deny":
             order = HostCommand("deny", (right,))
         else:
-            could_be_a_guest = not CONTROL.isdisjoint(self._shared.allowed)
+            could_be_a_guest = not self._blocks_input and not CONTROL.isdisjoint(self._shared.allowed)
             order = HostCommand("allow", (right,), once=decision == "once", interactive=could_be_a_guest)
         self._send.send_nowait(order)
 

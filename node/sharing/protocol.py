@@ -50,6 +50,7 @@ class SharingMessageKind(IntEnum):
 
     These are the guest's current, grantable and requested rights, the number of guests, the time at which the guest
     connected, the latency, and the reason if there is no video. While input is dropped, also {suspended, paused}.
+    `refused` gives the reason for each right that the policy allows but this desktop cannot give.
     """
     MONITORS = ord("M")
     """Owner: the desktop's monitors, as [{name, x, y, width, height}]."""

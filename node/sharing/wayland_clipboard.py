@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
 
-from node.sharing.clipboard import BlockingClipboard, Copy, preferred_type, size_limit, with_aliases
+from node.sharing.clipboard import PROGRAM_S, BlockingClipboard, Copy, preferred_type, size_limit, with_aliases
 from node.sharing.wayland_input import SEAT
 from pipeline.sources.display import NoDisplayError
 from pipeline.sources.viewport import X_SESSION, CaptureTarget
@@ -21,8 +21,6 @@ CONTROL: Final = "zwlr_data_control_manager_v1"
 OURS: Final = "application/x-lucid-guest"
 """A MIME type that marks our own offers."""
 READ_BYTES: Final = 1 << 18
-PROGRAM_S: Final = 2.0
-"""Time allowed for a program to send or receive clipboard data."""
 
 
 class _Selection(WaylandSession):

@@ -201,9 +201,6 @@ class WaylandInputInjector(InputInjector):
     def _is_visible(self) -> bool:
         return True
 
-    def _focus(self) -> int:
-        return 0
-
     def _give_up(self) -> None:
         if self._x_readers:
             with suppress(error.ConnectionClosedError):

@@ -18,6 +18,8 @@ SERVER: Final = DBusAddress("/org/freedesktop/Notifications", SERVICE, SERVICE)
 TITLE: Final = "Lucid: screen sharing"
 CRITICAL: Final = 2
 """The urgency at which a notification stays open and is shown under Do Not Disturb."""
+DISMISSED: Final = 2
+"""The reason for which a notification closes when the user dismisses it."""
 REPLY_S: Final = 10.0
 CLEANUP_S: Final = 2.0
 
@@ -54,9 +56,12 @@ async def _ask(bus: Any, question: Question, capabilities: list[str]) -> Decisio
     (number,), server = reply.body, reply.header.fields[HeaderFields.sender]
     arms_at = trio.current_time() + rules.ARMING_S
     invoked = MatchRule(type="signal", sender=server, interface=SERVICE, member="ActionInvoked")
+    closed = MatchRule(type="signal", sender=server, interface=SERVICE, member="NotificationClosed")
     try:
         while True:
             message = await bus.receive()
+            if question.blocks_input and closed.matches(message) and message.body == (number, DISMISSED):
+                return "deny"
             for decision in question.decisions:
                 if invoked.matches(message) and message.body == (number, decision):
                     return decision if decision == "deny" or trio.current_time() >= arms_at else None

@@ -28,6 +28,8 @@ class Question(NamedTuple):
     key: int
     text: str
     offers_once: bool
+    blocks_input: bool = False
+    """Whether guests wait for the answer. Dismissing the notification then declines."""
 
     @property
     def decisions(self) -> tuple[Decision, ...]:

@@ -63,6 +63,7 @@ class FakeDevices:
     """A fake input injector, clipboard and capture that records its calls."""
 
     copies, owner_is_active, lost_keys = 0, False, LostKeys()
+    needs_video = False
 
     def __init__(self) -> None:
         self.done, self.released, self.keys, self.fps = list[Any](), 0, 0, list[int]()

@@ -1,0 +1,227 @@
+"""Guests' input and the clipboard through the desktop portal, on the fake GNOME and, in the long tier, the real one.
+
+No screen process runs here, so the tests say where the pictures are. tests/system/test_share_portal.py has the rest.
+"""
+# ruff: noqa: SIM118 - `Desktop.keys` is not a mapping's
+
+from collections import Counter
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+import trio
+
+from node.sharing.active_layout import layout_in_settings
+from node.sharing.clipboard import PICTURE, TEXT_BYTES_MAX
+from node.sharing.devices import Devices, open_devices
+from node.sharing.input_queue import NO_VIDEO
+from node.sharing.portal_input import NOT_IN_LAYOUT, REFUSED
+from pipeline.sources.portal.layout import arrange
+from pipeline.sources.portal.session import PortalOptions, PortalSession, open_portal
+from tests.desktops.desktop import Click, Desktop, Size
+from tests.desktops.fake import fake_gnome
+from tests.system.waiting import awaited
+
+CLICK = ["b", 1, True, ""], ["b", 1, False, ""]
+ASCII = "".join(map(chr, range(32, 127)))
+ONE = ((1280, 720),)
+GNOMES = [pytest.param(fake_gnome, id="fake", marks=pytest.mark.component)]
+
+
+@dataclass
+class Stage:
+    desktop: Desktop
+    portal: PortalSession
+    devices: Devices
+    counted: Counter[tuple[str, str]]
+
+    async def send(self, *events: Sequence[Any]) -> None:
+        await trio.to_thread.run_sync(self.devices.injector.inject, events, lambda _right: True)
+
+    async def check_typing(self, text: str, expected: str | None = None) -> None:
+        """Type a text and a tab, which every layout has, and compare what arrives before the tab."""
+        self.desktop.forget_input()
+        await self.send(["t", text])
+        await self.send(["t", "\t"])
+        await awaited("tab", lambda: self.desktop.typed().endswith("\t"))
+        assert self.desktop.typed() == (text if expected is None else expected) + "\t"
+
+    async def clicks(self, *events: Sequence[Any]) -> list[Click]:
+        self.desktop.forget_input()
+        await self.send(*events)
+        await awaited("release", lambda: [click for click in self.desktop.clicks() if not click.is_down])
+        return self.desktop.clicks()
+
+
+@asynccontextmanager
+async def sharing(
+    desktop: Desktop, monkeypatch: pytest.MonkeyPatch, monitors: Sequence[Size] = ONE
+) -> AsyncIterator[Stage]:
+    desktop.enter(monkeypatch)
+    counted = Counter[tuple[str, str]]()
+
+    def count(kind: str, what: str, *, held: bool = False) -> None:
+        counted[kind, what + "+" * held] += 1
+
+    options = PortalOptions(desktop.env["DBUS_SESSION_BUS_ADDRESS"], is_shared=True)
+    async with (
+        desktop.agreeing(),
+        open_portal(options) as portal,
+        open_devices(desktop.env["WAYLAND_DISPLAY"], portal=portal, count=count) as devices,
+    ):
+        portal.note_pictures(arrange(portal.streams, monitors))
+        yield Stage(desktop, portal, devices, counted)
+
+
+@pytest.mark.parametrize("gnome", GNOMES)
+async def test_characters_are_typed_in_the_active_layout_or_reported(
+    gnome: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with gnome() as desktop, sharing(desktop, monkeypatch) as stage:
+        injector = stage.devices.injector
+        await stage.check_typing(ASCII + "\n")
+        assert stage.counted == {("key", "char"): len(ASCII), ("key", "enter"): 1, ("key", "edit"): 1}
+        await stage.check_typing("Grüße", "Gre")
+        assert injector.lost_keys == (2, NOT_IN_LAYOUT)
+        await stage.check_typing("rm ä*\nls\n", "rm *")  # an incomplete command must not run
+        assert injector.lost_keys.total == 2 + 5
+
+        await desktop.owner.set_layout("de")
+        await stage.check_typing(ASCII + "Grüße, 5 € für crème brûlée à ¡É¿")  # dead keys, AltGr, Shift with AltGr
+        await desktop.owner.set_layout("us,ru", 1)
+        await stage.check_typing("Жук ёж")  # the keymap has legacy keysyms for these
+        assert injector.lost_keys.total == 7
+        await stage.check_typing("da да", " да")
+        assert injector.lost_keys == (9, NOT_IN_LAYOUT)
+        await desktop.owner.copy(b"pasted")
+        await stage.send(["k", "v", "c"])  # a shortcut keeps its key in a layout without Latin letters
+        await awaited("Ctrl+V", lambda: [key for key in desktop.keys() if key[1:] == (True, "ctrl")])
+        assert stage.counted["key", "char+"] == 1
+        await desktop.owner.set_layout("us,ru", 0)
+        await stage.check_typing("da да", "da ")
+
+        desktop.forget_input()
+        await stage.send(["k", "ArrowLeft", "cs"], ["k", "t", "cs"], ["t", "a"])
+        await awaited("keys", desktop.typed)
+        pressed = [(key.keysym, key.modifiers) for key in desktop.keys() if key.is_down and key.keysym < 0xFFE1]
+        assert pressed == [(0xFF51, "ctrl+shift"), (ord("T"), "ctrl+shift"), (ord("a"), "")]
+
+
+@pytest.mark.parametrize(
+    ("settings", "expected"),
+    [
+        ({}, None),
+        ({"sources": [], "per-window": True}, 0),
+        ({"sources": [("xkb", "us"), ("xkb", "ru")], "mru-sources": [("xkb", "de"), ("xkb", "ru")]}, 1),
+        ({"sources": [("xkb", "us"), ("xkb", "ru")], "mru-sources": [("xkb", "ru")], "per-window": True}, None),
+        ({"sources": [("ibus", "anthy"), ("xkb", "ru")], "mru-sources": [("xkb", "ru")]}, None),
+        ({"sources": [("xkb", name) for name in ("us", "ru", "de", "fr")], "mru-sources": [("xkb", "fr")]}, 0),
+    ],
+)
+def test_active_layout_follows_from_gnomes_settings(settings: dict[str, Any], expected: int | None) -> None:
+    assert layout_in_settings(settings) == expected
+
+
+@pytest.mark.parametrize("gnome", GNOMES)
+async def test_pointer_reaches_every_pixel_of_scaled_monitors(gnome: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monitors = (1280, 720), (1280, 720)
+    async with gnome(monitors) as desktop:
+        await desktop.owner.set_scale(1.25, 1)
+        async with sharing(desktop, monkeypatch, monitors) as stage:
+            listed = stage.devices.injector.monitors()
+            assert [monitor[1:5] for monitor in listed] == [(0, 0, 1280, 720), (1280, 0, 1280, 720)]
+            for (x, y), expected in {
+                (700, 300): (700, 300, 0),
+                (1280 + 501, 401): (400, 320, 1),
+                (1280 + 1251, 701): (1000, 560, 1),  # beyond the logical size, where the portal refuses a jump
+                (10**400, 301): (1023, 240, 1),
+            }.items():
+                assert (await stage.clicks(["m", x, y], *CLICK))[0] == (1, True, *expected)
+
+            await stage.send(["m", 1280 + 1201, 651])
+            await desktop.owner.move_pointer(200, 200)
+            drag = await stage.clicks(
+                ["m", 1280 + 1211, 651], ["b", 3, True, ""], ["m", 1280 + 1251, 601], ["b", 3, False, ""]
+            )
+            assert drag == [(3, True, 968, 520, 1), (3, False, 1000, 480, 1)]
+
+            await stage.send(["w", 3, 0], ["w", -1, 2])
+            await awaited("wheel", lambda: desktop.scrolled() == (2, 2))
+            assert stage.counted == {
+                ("button", name): n for name, n in {"1": 4, "3": 1, "4": 1, "5": 3, "7": 2}.items()
+            }
+
+
+@pytest.mark.parametrize("gnome", GNOMES)
+async def test_input_stops_with_the_picture_even_within_a_message(gnome: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with gnome() as desktop, sharing(desktop, monkeypatch) as stage:
+        portal, injector = stage.portal, stage.devices.injector
+
+        def allowed(_right: str) -> bool:
+            if stage.counted["key", "char"] == 2:
+                trio.from_thread.run_sync(portal.note_pictures, None)
+            return True
+
+        events = ["m", 300, 300], CLICK[0], ["t", "abcde"], ["m", 400, 400], ["w", 1, 0]
+        await trio.to_thread.run_sync(injector.inject, events, allowed)
+        await stage.send(["m", 500, 500], *CLICK, ["t", "f"])
+        assert injector.lost_keys == (4, NO_VIDEO)
+        portal.note_pictures(arrange(portal.streams, ONE))
+        await stage.send(["t", "."])
+        await awaited("full stop", lambda: desktop.typed().endswith("."))
+        assert (desktop.typed(), desktop.scrolled(), await desktop.owner.pointer()) == ("ab.", (0, 0), (300, 300))
+        assert desktop.clicks() == [(1, True, 300, 300, 0), (1, False, 300, 300, 0)]
+
+
+@pytest.mark.component
+async def test_refused_event_is_repeated_and_never_misplaces_a_click(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with fake_gnome() as desktop, sharing(desktop, monkeypatch) as stage:
+        owner: Any = desktop.owner
+        await owner.refuse_events(1)
+        await stage.send(["m", 100, 200])
+        assert await owner.pointer() == (100, 200)
+        await owner.refuse_events(4)
+        await stage.send(["m", 300, 300], *CLICK)
+        assert await stage.clicks(*CLICK) == [(1, True, 300, 300, 0), (1, False, 300, 300, 0)]
+        await owner.refuse_events(2)
+        await stage.check_typing("abc", "bc")
+        assert stage.devices.injector.lost_keys == (1, REFUSED)
+
+
+@pytest.mark.parametrize("gnome", GNOMES)
+async def test_clipboard_works_both_ways_and_never_reads_its_own_offer(
+    gnome: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    news, picture = list[object](), b"\x89PNG" + bytes(300_000)
+    may_leave = False
+    async with gnome() as desktop, sharing(desktop, monkeypatch) as stage, trio.open_nursery() as nursery:
+        owner, clipboard = desktop.owner, stage.devices.clipboard
+        nursery.start_soon(clipboard.watch, lambda: may_leave, news.append, news.append, news.append)
+        await owner.copy(b"secret")
+        await awaited("count of copies", lambda: clipboard.copies)
+        may_leave = True
+
+        await clipboard.put("mitgebracht: ✓")
+        await stage.send(["k", "v", "c"])
+        await clipboard.wait_until_pasted()
+        await awaited("pasted text", lambda: desktop.typed() == "mitgebracht: ✓")
+        await clipboard.offer({PICTURE: picture[::-1]})
+        assert await owner.paste(PICTURE) == picture[::-1]
+
+        copies = [("von hier: ✓".encode(),), (picture, PICTURE), (b"x" * (TEXT_BYTES_MAX + 1),)]
+        for number, copy in enumerate(copies, 1):
+            await owner.copy(*copy)
+            await awaited("copy", lambda: len(news) == number)  # noqa: B023
+        assert news == ["von hier: ✓", picture, TEXT_BYTES_MAX]
+
+        for _ in range(5):  # a copy is announced while a guest pastes
+            async with trio.open_nursery() as both:
+                both.start_soon(owner.copy, b"owner")
+                both.start_soon(clipboard.put, "guest")
+        await clipboard.put("last")
+        assert await owner.paste() == b"last"
+        assert (stage.portal.generation, stage.portal.is_live) == (1, True)  # the back end has not crashed
+        assert set(news[3:]) <= {"owner"}
+        nursery.cancel_scope.cancel()

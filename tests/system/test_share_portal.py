@@ -1,0 +1,228 @@
+"""`lucid-node share` on GNOME, fake and real, with a guest who connects to the session's socket as the daemon does."""
+
+import json
+import struct
+from collections import Counter
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from consensus.ids import Millis, Network, SessionId
+from consensus.signing import KeyPair
+from node.config import Home
+from node.control.client import short_socket_path
+from node.sharing.devices import WINDOW_ONLY
+from node.sharing.grants import CONFIRMING
+from node.sharing.indicator.view import ARMING_S
+from node.sharing.link import read_link
+from node.sharing.portal_consent import WITHHELD
+from node.sharing.portal_input import NOT_IN_LAYOUT
+from node.sharing.protocol import GUESTS, SharingMessage, SharingMessageReader
+from node.sharing.protocol import SharingMessageKind as Kind
+from pipeline.proofs.manifest import consent
+from pipeline.sources.desktop import virtual_display
+from pipeline.sources.display import open_display
+from pipeline.sources.portal.session import ASKING, LOCKED, STOPPED
+from tests.desktops.desktop import WINDOW_SIZE, Desktop
+from tests.node.sharing.test_portal_devices import CLICK, GNOMES
+from tests.node.tor.road import no_network
+from tests.system.homes import typed
+from tests.system.test_desk import Program, folder, program
+from tests.system.waiting import awaited, within
+
+__all__ = ["folder", "no_network"]
+
+SMALL = ((800, 600),)
+
+
+class SocketGuest:
+    """A guest who acknowledges every frame, and keeps the newest message of each kind."""
+
+    def __init__(self, stream: trio.SocketStream) -> None:
+        self._stream, self._sending = stream, trio.Lock()
+        self.newest = dict[Kind, bytes]()
+        self.video = bytearray()
+
+    async def send(self, kind: Kind, content: bytes) -> None:
+        async with self._sending:
+            await self._stream.send_all(SharingMessage(kind, content).pack())
+
+    async def play(self, *events: object) -> None:
+        """Send input, and wait until the desktop has handled it, which it does in order with the chat."""
+        await self.send(Kind.INPUT, json.dumps(events).encode())
+        self.newest.pop(Kind.CHAT, None)
+        await self.send(Kind.CHAT, b"done")
+        await self.expect(Kind.CHAT)
+
+    async def expect(self, kind: Kind, holds: Callable[[Any], object] = lambda _facts: True) -> Any:
+        with within(lambda: f"the newest {kind.name} is {self.newest.get(kind)!r}"):
+            while kind not in self.newest or not holds(facts := json.loads(self.newest[kind])):
+                await trio.sleep(0.02)
+        return facts
+
+    async def may_use(self, *rights: str) -> None:
+        await self.expect(Kind.RIGHTS, lambda facts: facts["allowed"] == sorted(rights))
+
+    async def is_blocked(self, reason: str) -> None:
+        await self.expect(Kind.RIGHTS, lambda facts: reason in facts.get("suspended", ""))
+
+    async def receive(self) -> None:
+        async for kind, content in SharingMessageReader(self._stream.receive_some, 1 << 24):
+            self.newest[kind] = content
+            if kind is Kind.EPOCH:
+                self.video = bytearray(content)
+            elif kind is Kind.FRAME:
+                self.video += content[4:]
+                with suppress(trio.BrokenResourceError):
+                    await self.send(Kind.SHOWN, content[:4])
+
+
+@asynccontextmanager
+async def visiting(home: Path, link: str, number: int = 1) -> AsyncIterator[SocketGuest]:
+    keys = KeyPair.from_seed(bytes([number]) * 32)
+    (journal,) = Home(home).journals.directories()
+    with short_socket_path(journal / GUESTS) as path:
+        stream = await trio.open_unix_socket(path)
+    async with stream, trio.open_nursery() as nursery:
+        guest = SocketGuest(stream)
+        nursery.start_soon(guest.receive)
+        await stream.send_all(keys.public)
+        await guest.send(Kind.HELLO, read_link(link).secret)
+        terms = await guest.expect(Kind.TERMS)
+        session, network, policy = (bytes.fromhex(terms[name]) for name in ("session", "network", "policy"))
+        notice = consent(SessionId(session), policy, Millis(terms["started"]))
+        await guest.send(Kind.CONSENT, keys.sign("consent", Network(network), notice))
+        await guest.send(Kind.OPTIONS, b'["chat"]')
+        await guest.expect(Kind.WELCOME)
+        yield guest
+        nursery.cancel_scope.cancel()
+
+
+def unlocking(home: Path) -> tuple[str, str]:
+    return "--passphrase-file", str(home.parent / "passphrase")
+
+
+@pytest.fixture
+def home(folder: Path, no_network: str) -> Path:
+    (home := folder / "home").mkdir(0o700)
+    (home / "torrc").write_text(no_network)
+    (folder / "passphrase").write_text("correct horse battery\n")
+    return home
+
+
+async def check_consent_without_input(desktop: Desktop, share: Program, guest: SocketGuest, home: Path) -> None:
+    """The owner has left remote interaction off, and is asked again."""
+    await guest.is_blocked(WITHHELD)
+    await share.type("allow")
+    await awaited("second dialog", desktop.owner.is_asked)
+    await share.type("invite watch")
+    async with visiting(home, await share.until("http://"), 2) as latecomer:
+        await latecomer.is_blocked(ASKING)
+    await desktop.owner.agree(remember=False)  # so that the next gap lasts until the owner answers again
+    await guest.may_use("keyboard", "mouse")
+
+
+async def check_prompt(desktop: Desktop, guest: SocketGuest) -> None:
+    """A guest cannot answer a request, but the owner can."""
+    await guest.send(Kind.ASK, b"paste")
+    x, y = await desktop.owner.find_button("Allow")
+    await guest.is_blocked(CONFIRMING)
+    await trio.sleep(ARMING_S)  # an earlier click would not count even if it arrived
+    await guest.play(["m", x, y], *CLICK, ["t", "no"])
+    assert await desktop.owner.pointer() != (x, y)
+    await desktop.owner.press_button("Allow")
+    await guest.may_use("keyboard", "mouse", "paste")
+    await guest.send(Kind.PASTE, " ü".encode())
+    await guest.play(["k", "v", "c"])
+    await awaited("pasted text", lambda: desktop.typed() == "Hello ü")
+
+    await guest.send(Kind.ASK, b"copy")
+    await desktop.owner.find_button("Deny")
+    await desktop.owner.dismiss_notifications()
+    await guest.expect(Kind.RIGHTS, lambda facts: not facts["asked"] and "suspended" not in facts)
+    await guest.may_use("keyboard", "mouse", "paste")
+
+
+@pytest.mark.parametrize("gnome", GNOMES)
+async def test_guest_works_only_while_the_owner_consents_and_the_picture_is_live(
+    gnome: Any, home: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with gnome(SMALL) as desktop, AsyncExitStack() as stack:
+        desktop.enter(monkeypatch)
+        owner = desktop.owner
+        words = "share", "--allow", "keyboard", "--allow", "mouse", *unlocking(home)
+        share = await stack.enter_async_context(program(home, *words))
+        await owner.agree(interaction=False)
+        guest = await stack.enter_async_context(visiting(home, await share.until("http://")))
+        await check_consent_without_input(desktop, share, guest, home)
+
+        await guest.play(["m", 300, 400], *CLICK, ["t", "Helloä"])
+        await guest.expect(Kind.RIGHTS, lambda facts: facts["lost_keys"] == {"total": 1, "reason": NOT_IN_LAYOUT})
+        await awaited("text", lambda: desktop.typed() == "Hello")
+        assert desktop.clicks() == [(1, True, 300, 400, 0), (1, False, 300, 400, 0)]
+        await check_prompt(desktop, guest)
+
+        gaps = (owner.rotate, "there is no video", owner.agree), (owner.lock, LOCKED, owner.unlock)
+        for interrupt, reason, resume in gaps:
+            desktop.forget_input()
+            await interrupt()
+            await guest.is_blocked(reason)
+            before = await owner.pointer()
+            await guest.play(["m", 111, 222], *CLICK, ["t", "blind"])
+            assert await owner.pointer() == before
+            await resume()
+            await guest.may_use("keyboard", "mouse", "paste")
+            await guest.play(["t", "seen"])
+            await awaited("whole text", lambda: desktop.typed() == "seen")
+            assert not desktop.clicks()
+
+        await owner.press_stop()
+        assert await guest.expect(Kind.NO) == f"the session is over: {STOPPED}"
+        assert await share.wait() == 0
+    trail = home.parent / "trail"
+    await typed(home, "extract", "last", "--stream", "audit", "--out", str(trail), *unlocking(home))
+    events = [json.loads(line) for line in trail.read_text().splitlines()]
+    counts = sum((Counter(event["n"]) for event in events if event["k"] in {"key", "button"}), Counter[str]())
+    assert counts == {"char": len("Hello" + "v" + "seen" * 2), "1": 1}
+
+
+async def check_view_only(home: Path, share: Program, size: tuple[int, int]) -> None:
+    async with visiting(home, await share.until("http://")) as guest:
+        rights = await guest.expect(Kind.RIGHTS)
+        assert rights["refused"]["keyboard"] == rights["refused"]["mouse"] == WINDOW_ONLY
+        assert not {"keyboard", "mouse"} & {*rights["possible"]}
+        await share.type("allow")
+        assert await share.until("Failed: ") == f"Failed: {WINDOW_ONLY}."
+        assert await guest.expect(Kind.MONITORS) == []
+        await awaited("frame", lambda: Kind.FRAME in guest.newest)
+        assert struct.unpack_from(">HH", guest.newest[Kind.EPOCH].rpartition(b"avc1")[2], 24) == size
+        assert (await guest.expect(Kind.RIGHTS))["allowed"] == []
+        assert await share.interrupt() == 0
+
+
+@pytest.mark.parametrize("gnome", GNOMES)
+async def test_picked_window_is_view_only(gnome: Any, home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with gnome() as desktop:
+        desktop.enter(monkeypatch)
+        await desktop.owner.open_window()
+        async with program(home, "share", "--window", *unlocking(home)) as share:
+            await desktop.owner.agree(window=True)
+            await check_view_only(home, share, WINDOW_SIZE)
+
+
+@pytest.mark.system
+async def test_x11_window_is_view_only(home: Path) -> None:
+    async with virtual_display(320, 240) as display:
+        with closing(open_display(display)) as connection:
+            window = connection.screen().root.create_window(10, 10, 200, 100, 0, 0, background_pixel=0x20A040)
+            window.set_wm_name("Report")
+            window.map()
+            connection.sync()
+            words = "share", "--display", display, "--window", "Report", *unlocking(home)
+            assert WINDOW_ONLY in str(await typed(home, *words, "--allow", "mouse", expected=2))
+            async with program(home, *words) as share:
+                await check_view_only(home, share, (200, 100))
