@@ -1,5 +1,6 @@
 """Recording a headless wlroots Wayland session through its compositor."""
 
+import json
 import os
 import shutil
 import signal
@@ -10,10 +11,14 @@ from pathlib import Path
 import pytest
 import trio
 
+from node.sessions.recorder import DesktopOptions
 from pipeline.child import child
 from pipeline.sources.capture import CaptureView, resolve, screen_size
 from pipeline.sources.display import NoDisplayError
+from pipeline.sources.redaction import RedactionRules
+from pipeline.stream import Stream
 from tests.system.test_screen import CapturedStream, capture_during, decoded, near, pixel
+from tests.system.test_selection import recording
 from tests.system.waiting import awaited
 
 pytestmark = pytest.mark.system
@@ -55,6 +60,15 @@ async def session(folder: Path) -> AsyncIterator[str]:
         yield (folder / "x").read_text().strip()
 
 
+async def unobserved_sources(display: str, extent: str) -> set[str]:
+    """Record a display briefly, and return the sources whose `gap` line in the audit trail ends with `extent`."""
+    async with recording(display, DesktopOptions(baseline=True)) as (_, films):
+        trail = films[Stream.AUDIT]
+        await trail.until(lambda: any(b'"source"' in fragment.data for fragment in trail.fragments))
+    lines = map(json.loads, b"".join(fragment.data for fragment in trail.fragments).splitlines())
+    return {line["source"] for line in lines if "source" in line and line["reason"].endswith(extent)}
+
+
 async def test_wayland_session_is_recorded_via_its_x_display_name(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
@@ -77,6 +91,10 @@ async def test_wayland_session_is_recorded_via_its_x_display_name(
             assert (await resolve(name, CaptureView(monitor="1"))).identity == "HEADLESS-1"
             with pytest.raises(NoDisplayError, match="the monitor HDMI-A-1 is disconnected"):
                 await screen_size(name, CaptureView(monitor="1", identity="HDMI-A-1"))
+            with pytest.raises(NoDisplayError, match="the policy covers windows, but :.* is a Wayland session"):
+                await screen_size(display, CaptureView(hidden=RedactionRules(applications=("foot",)).text()))
+            for how, extent in ((display, "are recorded only for X windows"), (name, "are not recorded")):
+                assert await unobserved_sources(how, extent) == {"keys", "focus", "clipboard"}
 
             async def act(film: CapturedStream) -> None:
                 await film.pictures(2)
@@ -95,7 +113,7 @@ async def test_wayland_session_is_recorded_via_its_x_display_name(
                     await film.until(lambda number=number: len(film.epochs()) == number)  # type: ignore[misc]
                     await film.pictures(3)
 
-            film = await capture_during(display, act)
+            film = await capture_during(display, act, hidden=RedactionRules(zones=((100, 200, 64, 64),)).text())
     finally:
         shutil.rmtree(folder)
     assert film.gaps == []
@@ -104,6 +122,9 @@ async def test_wayland_session_is_recorded_via_its_x_display_name(
     assert (width, height) == (1280, 720)
     shown = [pixel(picture, width, 900, 400) for picture in pictures]
     assert near(shown[0], BLUE)
+    for picture in pictures:
+        covered = pixel(picture, width, 130, 230)
+        assert near(covered, (0x58,) * 3) or near(covered, (0x70,) * 3) or near(covered, (0x64,) * 3)
     assert any(near(one, RED) for one in shown[-2:]), "a monitor may turn black while it changes its size"
     for reel, size in zip(others, ((802, 602), (602, 802)), strict=True):
         width, height, pictures = decoded(reel)

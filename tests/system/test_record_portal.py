@@ -1,0 +1,89 @@
+"""`lucid-node record` on a desktop that needs the portal: the fake GNOME, and in the `long` tier the real one."""
+
+import json
+import signal
+import sys
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import av
+import pytest
+import trio
+
+from pipeline.child import Child, child
+from pipeline.sources.portal.session import STOPPED
+from tests.desktops.desktop import BACKGROUND, WINDOW_SIZE
+from tests.desktops.fake import fake_gnome
+from tests.system.crash import answer, lucid
+from tests.system.test_portal import SMALL, Start, on_both
+from tests.system.test_record import home
+from tests.system.test_screen import near
+from tests.system.waiting import awaited, within
+
+__all__ = ["home"]
+
+
+@asynccontextmanager
+async def recording(home: Path, *words: str) -> AsyncIterator[Child]:
+    command = [sys.executable, "-m", "node", "--home", str(home), "--json", "record", "--encoder", "libx264", *words]
+    with (home.parent / "out").open("wb") as out, (home.parent / "err").open("wb") as err:
+        async with child(command, stdout=out.fileno(), stderr=err.fileno()) as recorder:
+            yield recorder
+
+
+async def outcome(home: Path, recorder: Child, expected: int) -> Any:
+    with within((home.parent / "err").read_text):
+        assert await recorder.wait() == expected, (home.parent / "err").read_text()
+    return json.loads(((home.parent / "out").read_text().splitlines() or ["null"])[-1])
+
+
+async def run(home: Path, *words: str) -> dict[str, object]:
+    return answer(await trio.to_thread.run_sync(lucid, home, *words))
+
+
+async def last_frame(home: Path) -> Any:
+    await run(home, "extract", "last", "--out", str(home.parent / "video.mp4"))
+    with av.open(str(home.parent / "video.mp4")) as video:
+        return list(video.decode(video=0))[-1].to_image()
+
+
+@on_both
+async def test_stop_button_seals_a_paused_recording_whose_trail_names_its_blind_spots(
+    start: Start, home: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def has_video() -> bool:
+        return any(file.stat().st_size > 1500 for file in home.glob("journals/*/video*"))
+
+    async with start([SMALL]) as desktop, desktop.agreeing() as dialogs:
+        desktop.enter(monkeypatch)
+        async with recording(home) as recorder:
+            await awaited("frame", has_video)
+            await run(home, "pause")
+            await desktop.owner.press_stop()
+            facts = await outcome(home, recorder, 0)
+    assert (facts["complete"], facts["incidents"], len(dialogs)) == (True, [STOPPED], 1)
+    assert "waiting for the desktop's dialog" in (home.parent / "err").read_text()
+    picture = await last_frame(home)
+    assert picture.size == SMALL
+    assert near(picture.getpixel((100, 300)), BACKGROUND)
+    await run(home, "extract", "last", "--stream", "audit", "--out", str(trail := home.parent / "trail.jsonl"))
+    lines = [json.loads(line) for line in trail.read_text().splitlines()]
+    assert {line["source"] for line in lines if "source" in line} == {"keys", "focus", "clipboard"}
+
+
+@pytest.mark.system
+async def test_dialog_can_be_interrupted_and_a_window_can_be_picked(
+    home: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with fake_gnome() as desktop:
+        desktop.enter(monkeypatch)
+        async with recording(home, "--window") as recorder:
+            await awaited("dialog", desktop.owner.is_asked)
+            recorder.signal(signal.SIGINT)
+            await outcome(home, recorder, 130)
+        assert "Traceback" not in (home.parent / "err").read_text()
+        async with desktop.agreeing(window=True), recording(home, "--window", "--duration", "1s") as recorder:
+            assert (await outcome(home, recorder, 0))["complete"]
+    assert (await last_frame(home)).size == WINDOW_SIZE
