@@ -3,6 +3,7 @@
 import stat
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -15,11 +16,12 @@ from node.health.check_portal import check_portal
 from node.sessions.portal_access import open_desktop_portal, token_file
 from pipeline.sources.capture import CaptureView, screen_size
 from pipeline.sources.display import NoDisplayError
-from pipeline.sources.portal import libpipewire, session
-from pipeline.sources.portal.dialog import Device
+from pipeline.sources.portal import dialog, libpipewire, session
+from pipeline.sources.portal.dialog import InputDevices
 from pipeline.sources.portal.session import CRASHED, LOCKED, STOPPED, PortalSession
 from pipeline.sources.rectangles import Rect
 from pipeline.sources.redaction import RedactionRules
+from tests.desktops.bus import BACKEND_NAME
 from tests.desktops.desktop import WINDOW_COLOUR, WINDOW_SIZE, Colour, Desktop
 from tests.desktops.fake import fake_gnome
 from tests.system.test_screen import CapturedStream, _ready, capture_during, decoded, near
@@ -132,13 +134,31 @@ async def test_monitors_of_different_scales_form_one_picture_with_zones_and_poin
             assert all(part.convert("HSV").getextrema()[1][1] < 60 for part in covered), "zones are grey"
             assert all(shows(RED, *place)(picture) for place in ((1242, 170), (1265, 117), (1265, 233)))
             assert all(shows(GREEN, *place)(picture) for place in ((1364, 140), (1320, 92), (1320, 188)))
-            await owner.move_pointer(1024 + 600, 200)  # arrives in buffers without a picture
-            await wait_for_picture(film, lambda one: is_plain(one, pointer, GREEN) and shows(RED)(one))
 
         async with desktop.agreeing(), user.portal() as portal:
             film = await capture_during(DISPLAY, act, portal=portal, hidden=hidden)
             assert not portal.is_live
     assert film.missing == [], "a still screen sends nothing, which is no gap"
+
+
+@on_both
+async def test_pointer_is_drawn_from_metadata_as_on_plasma(
+    start: Start, user: User, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def act(film: CapturedStream) -> None:
+        await desktop.owner.show(GREEN)
+        for here, there in (places, places[::-1]):
+            await desktop.owner.move_pointer(here.left + 10, here.top + 10)  # arrives in buffers without a picture
+            await wait_for_picture(film, partial(has_moved, here, there))
+
+    def has_moved(here: Rect, there: Rect, picture: Image.Image) -> bool:
+        return is_plain(picture, there, GREEN) and not is_plain(picture, here, GREEN)
+
+    places = Rect(200, 200, 240, 240), Rect(500, 400, 540, 440)
+    monkeypatch.setattr(dialog, "_PLASMA", BACKEND_NAME)
+    async with user.at(start([SMALL])) as desktop, desktop.agreeing(), user.portal() as portal:
+        assert portal.abilities.pointer_mode == 4
+        await capture_during(DISPLAY, act, portal=portal)
 
 
 @on_both
@@ -151,7 +171,7 @@ async def test_picked_window_is_cropped_and_has_neither_input_nor_token(start: S
         await desktop.owner.open_window()
         async with desktop.agreeing(window=True), user.portal(is_shared=True, window=True) as portal:
             await capture_during(DISPLAY, act, portal=portal)
-            assert (portal.devices, portal.has_clipboard) == (Device(0), False)
+            assert (portal.devices, portal.has_clipboard) == (InputDevices(0), False)
     assert not user.home.portal.exists()
 
 
@@ -239,7 +259,7 @@ async def test_token_is_bound_to_the_application_id(start: Start, user: User) ->
         user.home.portal.mkdir()
         token_file(user.home, is_shared=True).write_text(await desktop.owner.remembered_token("org.lucid.Node"))
         async with user.portal(is_shared=True) as portal:
-            assert (portal.devices, dialogs) == (Device.KEYBOARD | Device.POINTER, [])
+            assert (portal.devices, dialogs) == (InputDevices.KEYBOARD | InputDevices.POINTER, [])
 
 
 @on_both
@@ -253,7 +273,7 @@ async def test_refused_interaction_is_not_remembered_and_can_be_asked_again(star
             portal.ask_again()
             await desktop.owner.cancel()
             await until(portal, lambda: portal.generation == 2 or portal.ended.is_set())
-            assert (portal.interruption, portal.devices) == ("", Device(0))
+            assert (portal.interruption, portal.devices) == ("", InputDevices(0))
             portal.ask_again()
             await desktop.owner.agree()
             await until(portal, lambda: portal.devices)

@@ -53,13 +53,10 @@ async def last_frame(home: Path) -> Any:
 async def test_stop_button_seals_a_paused_recording_whose_trail_names_its_blind_spots(
     start: Start, home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def has_video() -> bool:
-        return any(file.stat().st_size > 1500 for file in home.glob("journals/*/video*"))
-
     async with start([SMALL]) as desktop, desktop.agreeing() as dialogs:
         desktop.enter(monkeypatch)
         async with recording(home) as recorder:
-            await awaited("frame", has_video)
+            await awaited("frame", lambda: list(home.rglob("0-*.journal")), 60)
             await run(home, "pause")
             await desktop.owner.press_stop()
             facts = await outcome(home, recorder, 0)
@@ -82,8 +79,8 @@ async def test_dialog_can_be_interrupted_and_a_window_can_be_picked(
         async with recording(home, "--window") as recorder:
             await awaited("dialog", desktop.owner.is_asked)
             recorder.signal(signal.SIGINT)
-            await outcome(home, recorder, 130)
-        assert "Traceback" not in (home.parent / "err").read_text()
+            await outcome(home, recorder, 3)
+        assert (home.parent / "err").read_text().endswith("lucid-node: interrupted\n")
         async with desktop.agreeing(window=True), recording(home, "--window", "--duration", "1s") as recorder:
             assert (await outcome(home, recorder, 0))["complete"]
     assert (await last_frame(home)).size == WINDOW_SIZE

@@ -11,15 +11,18 @@ from typing import Any, Final
 
 import trio
 
-from pipeline.sources.portal.bus import Bus, PortalError, Signal
+from pipeline.sources.portal.bus import DAEMON, Bus, PortalError, Signal
 from pipeline.sources.portal.layout import PortalStream
 
 SERVICE: Final = "org.freedesktop.portal.Desktop"
 PATH: Final = "/org/freedesktop/portal/desktop"
 PREFIX: Final = "org.freedesktop.portal."
+BACK_END: Final = "org.freedesktop.impl.portal.desktop"
+"""The start of the bus name of every back end."""
 CLOSE_S: Final = 2.0
 BACK_ENDS: Final = "xdg-desktop-portal-gnome for GNOME or xdg-desktop-portal-kde for KDE Plasma"
 
+_PLASMA: Final = f"{BACK_END}.kde"
 _MONITOR: Final = 1
 _WINDOW: Final = 2
 _POINTER_EMBEDDED: Final = 2
@@ -41,7 +44,7 @@ class DeclinedError(PortalError):
     """The owner cancelled the dialog."""
 
 
-class Device(IntFlag):
+class InputDevices(IntFlag):
     """The input devices that the owner can allow."""
 
     KEYBOARD = 1
@@ -54,7 +57,8 @@ class Abilities:
 
     screen_cast: int
     sources: int
-    pointer_modes: int
+    pointer_mode: int
+    """How to ask for the pointer, or 0 if it is not offered."""
     remote_desktop: int
     clipboard: int
 
@@ -69,12 +73,12 @@ class Abilities:
 
 
 @dataclass(frozen=True, slots=True)
-class Grant:
+class DesktopSession:
     """A running portal session, and what the owner allowed."""
 
     handle: str
     streams: tuple[PortalStream, ...]
-    devices: Device
+    devices: InputDevices
     has_clipboard: bool
     token: str
 
@@ -99,11 +103,18 @@ async def find_abilities(bus: Bus) -> Abilities:
         raise NoBackEndError(
             f"the desktop portal has no back end that captures the screen: install {BACK_ENDS}, then log in again"
         )
-    pointer_modes = await number("ScreenCast", "AvailableCursorModes")
-    return Abilities(version, sources, pointer_modes, await number("RemoteDesktop"), await number("Clipboard"))
+    # With two monitors and the pointer as metadata, GNOME 48 silently stops sending pictures. Plasma 5.27 can crash
+    # when it draws the pointer itself.
+    (is_plasma,) = await bus.call(DAEMON, "/org/freedesktop/DBus", f"{DAEMON}.NameHasOwner", "s", _PLASMA)
+    preferred = (_POINTER_METADATA, _POINTER_EMBEDDED) if is_plasma else (_POINTER_EMBEDDED, _POINTER_METADATA)
+    offered = await number("ScreenCast", "AvailableCursorModes")
+    pointer_mode = next((mode for mode in preferred if mode & offered), 0)
+    return Abilities(version, sources, pointer_mode, await number("RemoteDesktop"), await number("Clipboard"))
 
 
-async def start_session(bus: Bus, abilities: Abilities, token: str, *, with_input: bool, window: bool) -> Grant:
+async def start_session(
+    bus: Bus, abilities: Abilities, token: str, *, with_input: bool, window: bool
+) -> DesktopSession:
     """Start a session. This waits for the owner unless `token` restores an earlier consent. Raises PortalError."""
     kind = "RemoteDesktop" if with_input else "ScreenCast"
     created = await _request(bus, f"{kind}.CreateSession", "", session_handle_token=("s", _new_name()))
@@ -113,11 +124,11 @@ async def start_session(bus: Bus, abilities: Abilities, token: str, *, with_inpu
     if abilities.can_remember(with_input=with_input) and not window:
         persistence = {"persist_mode": ("u", _PERSISTENT)} | ({"restore_token": ("s", token)} if token else {})
     sources: dict[str, Any] = {"types": ("u", _WINDOW if window else _MONITOR), "multiple": ("b", not window)}
-    if mode := abilities.pointer_modes & _POINTER_METADATA or abilities.pointer_modes & _POINTER_EMBEDDED:
-        sources["cursor_mode"] = ("u", mode)
+    if abilities.pointer_mode:
+        sources["cursor_mode"] = ("u", abilities.pointer_mode)
     try:
         if with_input:
-            types = ("u", int(Device.KEYBOARD | Device.POINTER))
+            types = ("u", int(InputDevices.KEYBOARD | InputDevices.POINTER))
             await _request(bus, "RemoteDesktop.SelectDevices", "o", handle, types=types, **persistence)
         await _request(bus, "ScreenCast.SelectSources", "o", handle, **sources, **({} if with_input else persistence))
         if with_input and abilities.clipboard:
@@ -128,10 +139,10 @@ async def start_session(bus: Bus, abilities: Abilities, token: str, *, with_inpu
         await close_session(bus, handle)
         raise
     streams = [_stream(node, _plain(properties)) for node, properties in answer.get("streams", ())]
-    return Grant(
+    return DesktopSession(
         handle,
         tuple(sorted(streams, key=lambda stream: stream.position or (0, 0))),
-        Device(answer.get("devices", 0) & (Device.KEYBOARD | Device.POINTER)),
+        InputDevices(answer.get("devices", 0) & (InputDevices.KEYBOARD | InputDevices.POINTER)),
         bool(answer.get("clipboard_enabled")),
         answer.get("restore_token", ""),
     )

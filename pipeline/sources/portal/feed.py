@@ -36,8 +36,6 @@ class _Feed:
                     pass
                 case {"places": places}:
                     portal.note_pictures(places and [Rect(*place) for place in places])
-                case {"pointer": [x, y]}:
-                    portal.pointer = x, y
                 case {"frozen": reason}:
                     portal.interrupt(reason)
 
@@ -65,8 +63,7 @@ class _Feed:
                 return
             self._generation = generation
             streams = [(stream.node, stream.position, stream.size) for stream in portal.streams]
-            facts = {"streams": streams, "is_window": portal.is_window, "wants_pointer": bool(portal.devices)}
-            await self._send({"open": request, **facts}, remote.fileno())
+            await self._send({"open": request, "streams": streams, "is_window": portal.is_window}, remote.fileno())
 
     async def _send(self, packet: dict[str, Any], *fds: int) -> None:
         rights = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", fds).tobytes())] if fds else []

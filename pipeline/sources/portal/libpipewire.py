@@ -20,7 +20,7 @@ class NoPipeWireError(NoDisplayError):
     """PipeWire's client library is not installed."""
 
 
-class Chunk(Structure):
+class DataChunk(Structure):
     """struct spa_chunk: the valid part of a block of data."""
 
     _fields_ = (("offset", c_uint32), ("size", c_uint32), ("stride", c_int32), ("flags", c_int32))
@@ -36,7 +36,7 @@ class Data(Structure):
         ("mapoffset", c_uint32),
         ("maxsize", c_uint32),
         ("data", c_void_p),
-        ("chunk", POINTER(Chunk)),
+        ("chunk", POINTER(DataChunk)),
     )
 
 

@@ -4,9 +4,8 @@ Each packet is one JSON object:
 
     to the recorder   {"open": N}                      request the streams; N is a new number each time
                       {"places": [RECT] or null}       the streams are recorded at these places, or no longer
-                      {"pointer": [X, Y]}              the pointer has moved
                       {"frozen": REASON}               the desktop's session is useless and must be replaced
-    to the process    {"open": N, "streams": [...], "is_window": BOOL, "wants_pointer": BOOL}, with a descriptor
+    to the process    {"open": N, "streams": [...], "is_window": BOOL}, with a descriptor
                       {"open": N, "refused": REASON}   the streams are not available, or no longer
 """
 
@@ -25,14 +24,13 @@ FIRST_PICTURE_S: Final = 8.0
 """How long the desktop may take to send the first picture of every stream."""
 
 
-class Offer(NamedTuple):
+class StreamOffer(NamedTuple):
     """The streams of the desktop's current session."""
 
     fd: int
     """A new connection to PipeWire that can see only these streams."""
     streams: list[PortalStream]
     is_window: bool
-    wants_pointer: bool
 
 
 class RecorderLink:
@@ -46,14 +44,14 @@ class RecorderLink:
         """Return the descriptor that becomes readable when the recorder withdraws the streams."""
         return self._socket.fileno()
 
-    def request(self) -> Offer:
+    def request(self) -> StreamOffer:
         """Ask for the streams. Raises NoDisplayError with the reason why there are none."""
         self.send(open=self._number)
         while (answer := self.receive()) is None:
             pass
         return answer
 
-    def receive(self) -> Offer | None:
+    def receive(self) -> StreamOffer | None:
         """Read one packet, and ignore it if it concerns an earlier request. Raises NoDisplayError for a refusal."""
         data, fds = b"", list[int]()
         with suppress(ConnectionError):
@@ -66,7 +64,7 @@ class RecorderLink:
         if "refused" in packet:
             raise NoDisplayError(packet["refused"])
         streams = [PortalStream(node, _pair(position), _pair(size)) for node, position, size in packet["streams"]]
-        return Offer(fds[0], streams, packet["is_window"], packet["wants_pointer"])
+        return StreamOffer(fds[0], streams, packet["is_window"])
 
     def send(self, **packet: Any) -> None:
         """Send a packet. If the recorder has gone, `receive` says so."""

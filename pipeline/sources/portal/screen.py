@@ -200,12 +200,8 @@ class PortalScreen:
                 self._pointer = stream.shape, place.left + stream.pointer[0], place.top + stream.pointer[1]
         now = self._pointer
         if now is None or before is None:
-            has_changed = now is not before
-        else:
-            has_changed = now[0] is not before[0] or now[1:] != before[1:]
-        if has_changed and now is not None and self._offer.wants_pointer:
-            self._link.send(pointer=now[1:])
-        return has_changed
+            return now is not before
+        return now[0] is not before[0] or now[1:] != before[1:]
 
     def _fail(self, reason: str, *, needs_new_session: bool) -> None:
         if not self._failure:

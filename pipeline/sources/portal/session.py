@@ -21,7 +21,16 @@ import trio
 from pipeline.session import cause
 from pipeline.sources.portal import consent, dialog
 from pipeline.sources.portal.bus import DAEMON, Bus, PortalError, Signal, open_bus
-from pipeline.sources.portal.dialog import PATH, PREFIX, SERVICE, Abilities, DeclinedError, Device, Grant
+from pipeline.sources.portal.dialog import (
+    BACK_END,
+    PATH,
+    PREFIX,
+    SERVICE,
+    Abilities,
+    DeclinedError,
+    DesktopSession,
+    InputDevices,
+)
 from pipeline.sources.portal.layout import PortalStream
 from pipeline.sources.rectangles import Rect
 
@@ -39,7 +48,6 @@ STOPPED: Final = "screen sharing was stopped on the desktop"
 ASKING: Final = "the owner is being asked to allow screen sharing again"
 CRASHED: Final = "the desktop portal exited unexpectedly"
 
-_BACK_END: Final = "org.freedesktop.impl.portal.desktop"
 _SCREEN_SAVERS: Final = ("org.gnome.ScreenSaver", "org.freedesktop.ScreenSaver")
 
 Connectors = Mapping[tuple[int, int], str]
@@ -81,10 +89,8 @@ class PortalSession:
         self.is_window = options.window
         self.streams: tuple[PortalStream, ...] = ()
         """The recorded streams. While `is_live`, each has its place in the picture."""
-        self.devices = Device(0)
+        self.devices = InputDevices(0)
         self.has_clipboard = False
-        self.pointer: tuple[int, int] | None = None
-        """The pointer's last known position in the picture of a session with input."""
         self.generation = 0
         """The number of desktop sessions so far. Pressed keys and the clipboard's ownership end with each."""
         self.ended = trio.Event()
@@ -118,7 +124,7 @@ class PortalSession:
 
     @property
     def changed(self) -> trio.Event:
-        """An event that is set by the next change of any attribute except `pointer`. Read it again for each wait."""
+        """An event that is set by the next change of any attribute. Read it again for each wait."""
         return self._changed
 
     async def call(self, interface: str, method: str, signature: str = "", *args: Any) -> tuple[Any, ...]:
@@ -207,20 +213,21 @@ class PortalSession:
             streams = await self._select(grant)
         if not streams:
             await dialog.close_session(self.bus, grant.handle)
+            self._keep_token("")
             raise PortalError("the dialog did not share the screen: run the command again, and select a monitor")
         if self._with_input and not grant.devices:
             self._options.tell(
                 "“Allow Remote Interaction” was off, so guests can only watch: to let them type and click, type "
                 "`allow`, and switch it on when the desktop asks again"
             )
-        self._handle, self.streams, self.pointer = grant.handle, streams, None
+        self._handle, self.streams = grant.handle, streams
         self.devices, self.has_clipboard = grant.devices, grant.has_clipboard
         self.generation += 1
         self._has_crashed = False
         self._trouble = STOPPED if self._closed_handle == grant.handle else ""
         self.note_pictures(None)
 
-    async def _ask(self) -> Grant:
+    async def _ask(self) -> DesktopSession:
         """Start a session of the desktop, with advice if its dialog appears, and keep its token."""
         async with trio.open_nursery() as nursery:
             await nursery.start(self._advise)
@@ -254,7 +261,7 @@ class PortalSession:
             except OSError as problem:
                 self._options.tell(f"your consent cannot be remembered ({problem}): the desktop will ask again")
 
-    async def _select(self, grant: Grant) -> tuple[PortalStream, ...]:
+    async def _select(self, grant: DesktopSession) -> tuple[PortalStream, ...]:
         """Name the streams, and return those to record. The chosen monitor is never replaced by another."""
         names = {} if self.is_window else await self._options.connectors()
         streams = tuple(
@@ -338,7 +345,7 @@ class PortalSession:
         elif (signal.interface, signal.member) == (DAEMON, "NameOwnerChanged"):
             name, previous, _ = signal.body
             # The GTK back end runs beside the desktop's own, and has no part in screen sharing.
-            if previous and name != f"{_BACK_END}.gtk" and self._handle and self._closed_handle != self._handle:
+            if previous and name != f"{BACK_END}.gtk" and self._handle and self._closed_handle != self._handle:
                 self._has_crashed = True
                 self.interrupt(CRASHED)
 
@@ -368,7 +375,7 @@ async def open_portal(options: PortalOptions) -> AsyncIterator[PortalSession]:
         await consent.register(bus, options.applications)
         session = PortalSession(bus, await dialog.find_abilities(bus), options)
         await bus.subscribe(sender=SERVICE, path_namespace=PATH)
-        for name in (SERVICE, _BACK_END):
+        for name in (SERVICE, BACK_END):
             await bus.subscribe(sender=DAEMON, member="NameOwnerChanged", first_argument_under=name)
         for service in _SCREEN_SAVERS:
             await bus.subscribe(sender=service, interface=service, member="ActiveChanged")
