@@ -58,7 +58,10 @@ class Owner(Protocol):
         """Return whether the portal's consent dialog is open."""
 
     async def agree(self, *, interaction: bool = True, remember: bool = True, window: bool = False) -> None:
-        """Wait for the dialog, and share every monitor that may be chosen, or the window of `open_window`."""
+        """Wait for the dialog, and share every monitor that may be chosen, or the window of `open_window`.
+
+        Real GNOME's dialog is operated for up to two monitors, and for a window only if it offers nothing else.
+        """
 
     async def cancel(self) -> None:
         """Wait for the dialog, and press Cancel."""
@@ -93,6 +96,8 @@ class Owner(Protocol):
 
     async def copy(self, data: bytes, mime_type: str = TEXT) -> None: ...
 
+    async def clear_clipboard(self) -> None: ...
+
     async def paste(self, mime_type: str = TEXT) -> bytes | None:
         """Return the content of the clipboard, or None if it has none of this type."""
 
@@ -101,6 +106,8 @@ class Owner(Protocol):
 
     async def open_window(self) -> None:
         """Open a window of WINDOW_SIZE and WINDOW_COLOUR."""
+
+    async def close_window(self) -> None: ...
 
     async def screenshot(self) -> Image.Image: ...
 

@@ -73,7 +73,7 @@ class Consumer(pw.Stream):
 
 
 class Probe:
-    """One portal session. `code` and `results` are the answer to Start."""
+    """One portal session. `code` and `results` are the answer to Start, or to a CreateSession that failed."""
 
     def __init__(self, bus: Bus) -> None:
         self.bus, self.handle, self.code, self.results = bus, "", -1, dict[str, Any]()
@@ -82,7 +82,10 @@ class Probe:
         self, token: str = "", *, remote_desktop: bool = True, types: int = MONITOR, cursor: int = METADATA
     ) -> "Probe":
         interface = "RemoteDesktop" if remote_desktop else "ScreenCast"
-        _, created = await self._request(f"{interface}.CreateSession", "", session_handle_token=("s", next(_tokens)))
+        name = ("s", next(_tokens))
+        self.code, created = await self._request(f"{interface}.CreateSession", "", session_handle_token=name)
+        if self.code:
+            return self
         self.handle = created["session_handle"]
         persist = {"persist_mode": ("u", 2)} | ({"restore_token": ("s", token)} if token else {})
         sources = {"types": ("u", types), "multiple": ("b", True), "cursor_mode": ("u", cursor)}
@@ -147,7 +150,8 @@ class Probe:
                     await pipe.send_all(data)
                 await self.call("Clipboard.SelectionWriteDone", "ub", transfer.body[2], True)
 
-        async with self.bus.signals(member="SelectionTransfer") as transfers, trio.open_nursery() as nursery:
+        signals = self.bus.signals(interface=f"{PORTAL}Clipboard", member="SelectionTransfer")
+        async with signals as transfers, trio.open_nursery() as nursery:
             nursery.start_soon(answer)
             await self.call("Clipboard.SetSelection", "a{sv}", {"mime_types": ("as", [TEXT])})
             yield

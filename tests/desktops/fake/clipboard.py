@@ -1,4 +1,4 @@
-"""The fake portal's Clipboard interface. Source: xdg-desktop-portal 1.20 (src/clipboard.c), and GNOME 48's behaviour."""
+"""The fake portal's clipboard. Source: xdg-desktop-portal 1.20 (src/clipboard.c), and GNOME 48's behaviour."""
 
 import itertools
 import os
@@ -8,11 +8,11 @@ from typing import BinaryIO
 
 import trio
 
-from tests.desktops.bus import PORTAL, PORTAL_PATH
+from tests.desktops.bus import PORTAL_PATH
 from tests.desktops.fake.portal import PORTAL_FAILED, Portal, options_of
-from tests.desktops.fake.service import ACCESS_DENIED, FAILED, Call, CallError, Variants
 from tests.desktops.fake.session import Session
 from tests.desktops.fake.shell import Selection
+from tests.desktops.service import ACCESS_DENIED, FAILED, Call, CallError, Variants
 
 _TRANSFER_TIMEOUT_S = 15
 """How long Mutter waits for the answer to SelectionTransfer."""
@@ -63,9 +63,9 @@ class Clipboard:
         for session in self._portal.sessions.values():
             if _is_enabled(session) and not session.is_orphan:
                 about: Variants = {}
-                if selection:  # GNOME's spelling and types differ from the specification's
-                    about["mime-types"] = ("(as)", (list(selection.mime_types),))
-                    about["session-is-owner"] = ("b", selection.holder is session)
+                if selection:  # the specification has a plain list
+                    about["mime_types"] = ("(as)", (list(selection.mime_types),))
+                    about["session_is_owner"] = ("b", selection.holder is session)
                 self._emit(session, "SelectionOwnerChanged", "a{sv}", about)
 
     async def _transfer(self, session: Session, mime_type: str) -> bytes | None:
@@ -116,8 +116,7 @@ class Clipboard:
         return call.close_afterwards(open(reading, "rb", buffering=0))
 
     def _emit(self, session: Session, name: str, signature: str, *body: object) -> None:
-        member = f"{PORTAL}Clipboard.{name}"
-        self._portal.service.emit(PORTAL_PATH, member, "o" + signature, session.handle, *body, to=session.sender)
+        self._portal.relay(session, PORTAL_PATH, f"Clipboard.{name}", "o" + signature, session.handle, *body)
 
 
 def _is_enabled(session: Session) -> bool:

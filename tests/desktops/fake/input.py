@@ -1,12 +1,12 @@
-"""The fake portal's Notify methods. Source: xdg-desktop-portal 1.20 (src/remote-desktop.c), and GNOME 48's behaviour."""
+"""The fake portal's Notify methods. Source: xdg-desktop-portal 1.20 (src/remote-desktop.c), and GNOME 48."""
 
 from collections.abc import Callable
 from functools import partial
 from typing import Any
 
 from tests.desktops.fake.portal import Portal
-from tests.desktops.fake.service import FAILED, Call, CallError, Variants
 from tests.desktops.fake.session import KEYBOARD, POINTER, Session
+from tests.desktops.service import FAILED, Call, CallError, Variants
 
 _PIXELS_PER_STEP = 10
 _EVDEV_OFFSET = 8

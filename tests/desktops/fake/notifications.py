@@ -4,7 +4,7 @@ import itertools
 
 from tests.desktops.bus import path_of
 from tests.desktops.desktop import Notification
-from tests.desktops.fake.service import Call, Service, Variants
+from tests.desktops.service import Call, Service, Variants
 
 NAME = "org.freedesktop.Notifications"
 DISMISSED, CLOSED_BY_CALL = 2, 3

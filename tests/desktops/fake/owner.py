@@ -12,9 +12,9 @@ from tests.desktops.desktop import TEXT, Colour, Notification
 from tests.desktops.fake.input import Input
 from tests.desktops.fake.keyboard import Keyboard
 from tests.desktops.fake.portal import Dialog, Portal
-from tests.desktops.fake.service import Service
 from tests.desktops.fake.session import KEYBOARD, MONITOR, POINTER, WINDOW, Consent
 from tests.desktops.fake.shell import Selection, notify
+from tests.desktops.service import Service
 
 SCREEN_SAVER = "org.gnome.ScreenSaver"
 _INPUT_SOURCES = "org.gnome.desktop.input-sources"
@@ -38,17 +38,17 @@ class FakeOwner:
         return self._open_dialog() is not None
 
     async def agree(self, *, interaction: bool = True, remember: bool = True, window: bool = False) -> None:
-        dialog: Dialog = await _until(self._open_dialog)
+        dialog = await self._visible_dialog()
         session, sources = dialog.session, dialog.session.sources or {}
         assert sources.get("types", MONITOR) & (WINDOW if window else MONITOR), "the dialog does not offer this choice"
         monitors = tuple(monitor.number for monitor in self._shell.lit)[: None if sources.get("multiple") else 1]
         devices = (session.wanted_devices or 0) if interaction else 0
-        dialog.consent = Consent(devices, interaction and session.wants_clipboard, () if window else monitors, window)
+        dialog.consent = Consent(devices, session.wants_clipboard, () if window else monitors, window)
         dialog.remember = remember
         dialog.answered.set()
 
     async def cancel(self) -> None:
-        (await _until(self._open_dialog)).answered.set()
+        (await self._visible_dialog()).answered.set()
 
     async def remembered_token(self, app_id: str = "", *, remote_desktop: bool = True) -> str:
         token, monitors = str(uuid.uuid4()), tuple(monitor.number for monitor in self._shell.monitors)
@@ -99,6 +99,9 @@ class FakeOwner:
 
         self._shell.select(Selection([mime_type], read))
 
+    async def clear_clipboard(self) -> None:
+        self._shell.select(None)
+
     async def paste(self, mime_type: str = TEXT) -> bytes | None:
         return await self._shell.paste(mime_type)
 
@@ -108,6 +111,12 @@ class FakeOwner:
 
     async def open_window(self) -> None:
         """Do nothing: the window can always be chosen, and covers no monitor."""
+
+    async def close_window(self) -> None:
+        """Close the sessions that share the window, as Mutter does."""
+        for session in tuple(self._portal.sessions.values()):
+            if session.consent and session.consent.is_window:
+                self._portal.close(session, announce=True)
 
     async def screenshot(self) -> Image.Image:
         lit = self._shell.lit
@@ -147,6 +156,9 @@ class FakeOwner:
     async def inhibited(self) -> list[int]:
         """Return the flags of each Inhibit request that is open; 8 is idle."""
         return list(self._portal.inhibitors.values())
+
+    async def _visible_dialog(self) -> Dialog:
+        return await _until(lambda: not self._shell.is_locked and self._open_dialog())
 
     def _open_dialog(self) -> Dialog | None:
         return next((dialog for dialog in self._portal.dialogs if not dialog.answered.is_set()), None)

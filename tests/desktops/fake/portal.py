@@ -19,9 +19,9 @@ from PIL import Image
 from tests.desktops.bus import BACKEND_NAME, PORTAL, PORTAL_PATH
 from tests.desktops.desktop import WINDOW_COLOUR, WINDOW_SIZE
 from tests.desktops.fake.producer import Producer
-from tests.desktops.fake.service import ACCESS_DENIED, FAILED, UNKNOWN_METHOD, Call, CallError, Service, Variants
 from tests.desktops.fake.session import ALL_DEVICES, MONITOR, WINDOW, Cast, Consent, Session
 from tests.desktops.fake.shell import Monitor, Shell
+from tests.desktops.service import ACCESS_DENIED, FAILED, UNKNOWN_METHOD, Call, CallError, Service, Variants
 
 PORTAL_FAILED = "org.freedesktop.portal.Error.Failed"
 INVALID_ARGUMENT = "org.freedesktop.portal.Error.InvalidArgument"
@@ -91,11 +91,16 @@ class Portal:
             raise CallError(ACCESS_DENIED, "Invalid session")
         return session
 
+    def relay(self, session: Session, path: str, member: str, signature: str, *body: object) -> None:
+        """Emit a signal twice: the back end broadcasts it under its own interface, and the portal passes it on."""
+        self._backend.emit(path, f"org.freedesktop.impl.portal.{member}", signature, *body)
+        self.service.emit(path, PORTAL + member, signature, *body, to=session.sender)
+
     def close(self, session: Session, *, announce: bool) -> None:
         if self.sessions.pop(session.handle, None):
             self._end(session)
             if announce:
-                self.service.emit(session.handle, f"{PORTAL}Session.Closed", "a{sv}", {}, to=session.sender)
+                self.relay(session, session.handle, "Session.Closed", "a{sv}", {})
 
     def close_started(self) -> None:
         for session in tuple(self.sessions.values()):
@@ -191,6 +196,8 @@ class Portal:
 
         async def create(_handle: str) -> Response:
             await self._backend.own(BACKEND_NAME)  # the bus starts a back end that has crashed
+            if is_remote_desktop and self.shell.is_locked:
+                return OTHER, {"session_handle": ("s", session.handle)}
             self.sessions[session.handle] = session
             return SUCCESS, {"session_handle": ("s", session.handle)}
 
@@ -258,11 +265,11 @@ class Portal:
         self.close(session, announce=True)
 
     async def _negotiate(self, session: Session) -> Response:
-        if self.shell.is_locked or session.is_orphan:
+        if session.is_orphan or (self.shell.is_locked and session.is_remote_desktop):
             return OTHER, {}
         consent, remember = session.restored, True
         is_whole = consent is not None and all(self.shell.monitors[number].is_on for number in consent.monitors)
-        if consent is None or not (is_whole or session.is_remote_desktop):
+        if consent is None or self.shell.is_locked or not (is_whole or session.is_remote_desktop):
             dialog = await self._ask(session)
             consent, remember, is_whole = dialog.consent, dialog.remember, True
         if consent is None:
@@ -316,6 +323,7 @@ class Portal:
 
         size = (monitor or self.shell.lit[0]).pixels  # a window's buffer has the size of its monitor
         producer = Producer(self._connect_pipewire().detach(), size, session.cursor_mode, picture, pointer)
+        producer.is_starved = lambda: monitor is self.shell.lit[0] and len(self.shell.lit) > 1
         node = await self.service.nursery.start(producer.run)
         about: Variants = {"id": ("s", str(len(session.casts))), "source_type": ("u", MONITOR if monitor else WINDOW)}
         about |= {"position": ("(ii)", (monitor.x, 0))} if monitor else {}

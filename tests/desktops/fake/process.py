@@ -16,9 +16,9 @@ from tests.desktops.fake.clipboard import Clipboard
 from tests.desktops.fake.input import Input
 from tests.desktops.fake.owner import SCREEN_SAVER, FakeOwner
 from tests.desktops.fake.portal import Portal
-from tests.desktops.fake.service import FAILED, Call, CallError, Service
 from tests.desktops.fake.shell import Shell
 from tests.desktops.fake.wayland import serve_wayland
+from tests.desktops.service import FAILED, Call, CallError, Service
 
 
 async def serve(folder: str, monitors: Sequence[Size], lacking: Collection[str]) -> None:

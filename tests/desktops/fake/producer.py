@@ -36,6 +36,8 @@ class Producer(pw.Stream):
         self._memory = dict[int, mmap.mmap]()
         self._wake, self._is_stale, self._has_sent_shape, self._sequence = trio.Event(), True, False, 0
         self._is_frozen = False
+        self.is_starved: Callable[[], bool] = lambda: False
+        """Whether pointer metadata crowds out all pictures, as it does in Mutter 48 with several monitors."""
         self._scope = trio.CancelScope()
         offer = {
             pw.SIZE: pw.pod(pw.RECTANGLE, *size),
@@ -107,7 +109,7 @@ class Producer(pw.Stream):
         os.close(buffer.planes[0].fd)
 
     def _send(self) -> bool:
-        """Send the picture, or only the pointer. Return False if no buffer is free."""
+        """Send the picture, or only the pointer. Return False if there is more to send."""
         if (picture := self._picture()) is None:
             return True
         if not (handle := self.pw.pw_stream_dequeue_buffer(self.stream)):
@@ -116,8 +118,10 @@ class Producer(pw.Stream):
         plane, (width, height) = buffer.planes[0], self.size
         chunk = plane.chunk[0]
         chunk.offset, chunk.stride = 0, 4 * width
-        chunk.size, chunk.flags = (plane.maxsize, 0) if self._is_stale else (0, pw.CORRUPTED)
-        if self._is_stale:
+        is_starved = self._cursor_mode == METADATA and self.is_starved()
+        has_picture = self._is_stale and not is_starved
+        chunk.size, chunk.flags = (plane.maxsize, 0) if has_picture else (0, pw.CORRUPTED)
+        if has_picture:
             canvas = Image.new("RGB", self.size)
             canvas.paste(picture)
             if pointer and self._cursor_mode == EMBEDDED:
@@ -128,9 +132,9 @@ class Producer(pw.Stream):
         self._sequence += 1
         _write(buffer, pw.HEADER, struct.pack("=IIqqQ", 0, 0, time.monotonic_ns(), 0, self._sequence))
         _write(buffer, pw.CURSOR, self._cursor(pointer))
-        self._is_stale = False
+        self._is_stale &= is_starved
         self.pw.pw_stream_queue_buffer(self.stream, handle)
-        return True
+        return not is_starved
 
     def _cursor(self, pointer: tuple[int, int] | None) -> bytes:
         if pointer is None or self._cursor_mode != METADATA:

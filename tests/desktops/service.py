@@ -96,11 +96,7 @@ class Service:
     async def _answer(self, member: str, message: Message) -> None:
         call = Call(message)
         try:
-            if member not in self._methods:
-                raise CallError(UNKNOWN_METHOD, f"No such interface or method “{member}” on object at path {call.path}")
-            takes, gives, method, waits = self._methods[member]
-            if (given := message.header.fields.get(HeaderFields.signature, "")) != takes:
-                raise CallError(INVALID_ARGS, f"Type of message, “({given})”, does not match expected type “({takes})”")
+            gives, method, waits = self._find(member, call.path, message.header.fields.get(HeaderFields.signature, ""))
             result = await method(call, *message.body) if waits else method(call, *message.body)
             body = () if not gives else result if isinstance(result, list) and gives != "as" else (result,)
             reply = new_method_return(message, gives or None, tuple(body))
@@ -108,6 +104,14 @@ class Service:
             reply = new_error(message, error.args[0], "s", error.args[1:])
         for item in (reply, *call.afterwards):
             self._outbox.send_nowait(item)
+
+    def _find(self, member: str, path: str, given: str) -> tuple[str, Callable[..., Any], bool]:
+        if member not in self._methods:
+            raise CallError(UNKNOWN_METHOD, f"No such interface or method “{member}” on object at path {path}")
+        takes, gives, method, waits = self._methods[member]
+        if given != takes:
+            raise CallError(INVALID_ARGS, f"Type of message, “({given})”, does not match expected type “({takes})”")
+        return gives, method, waits
 
     def _get_all(self, _call: Call, interface: str) -> Variants:
         if interface not in self.properties:
