@@ -274,7 +274,7 @@ async def _host(
         async with trio.open_nursery() as nursery:
             if portal:
                 consent = PortalConsent(portal, desktop, recorder.seen, console.say)
-                orders.on_allow = consent.ask_for_input
+                orders.on_allow = consent.ask_if_needed
                 nursery.start_soon(consent.follow)
             await nursery.start(_listen, desktop.serve, folder / GUESTS)
             if links is None:

@@ -10,6 +10,7 @@ from pipeline.sources.portal.bus import Bus, PortalError
 from pipeline.sources.portal.dialog import PATH, PREFIX, SERVICE
 
 SETTINGS: Final = "org.gnome.desktop.input-sources"
+IBUS: Final = "org.freedesktop.IBus"
 LAYOUTS_PER_KEYMAP: Final = 3
 """GNOME loads this many of the owner's layouts at a time, followed by that of the locale."""
 
@@ -20,19 +21,21 @@ async def active_layout(bus: Bus, *, is_gnome: bool) -> int | None:
         if not is_gnome:
             return int((await bus.call("org.kde.keyboard", "/Layouts", "org.kde.KeyboardLayouts.getLayout"))[0])
         (schemas,) = await bus.call(SERVICE, PATH, f"{PREFIX}Settings.ReadAll", "as", [SETTINGS])
+        has_ibus = await bus.is_running(IBUS)
     except PortalError:
         return None
-    return layout_in_settings({name: value for name, (_, value) in schemas.get(SETTINGS, {}).items()})
+    settings = {name: value for name, (_, value) in schemas.get(SETTINGS, {}).items()}
+    return layout_in_settings(settings, has_ibus=has_ibus)
 
 
-def layout_in_settings(settings: Mapping[str, Any]) -> int | None:
+def layout_in_settings(settings: Mapping[str, Any], *, has_ibus: bool) -> int | None:
     """Return the active layout according to GNOME's settings, which list the input sources by their last use."""
     if "sources" not in settings:
         return None
     sources = list(dict.fromkeys(settings["sources"]))
     if len(sources) <= 1:
         return 0
-    if settings.get("per-window"):  # a switch that follows the focus is not stored
+    if settings.get("per-window") or not has_ibus:  # the shell does not store every switch then
         return None
     number = next((sources.index(source) for source in settings.get("mru-sources", ()) if source in sources), 0)
     if number and any(kind != "xkb" for kind, _ in sources[: number + 1]):  # an input method may share a layout

@@ -169,10 +169,10 @@ class SharedDesktop:
         self.grants.is_prompting = is_prompting
         self._send_status()
 
-    def set_withheld(self, reason: str) -> None:
-        """Note why the desktop accepts no input, or with an empty reason that it does."""
-        if reason != self.grants.withheld:
-            self.grants.withheld = reason
+    def set_withheld(self, reasons: dict[str, str]) -> None:
+        """Note which rights the owner's desktop blocks, and why."""
+        if reasons != self.grants.withheld:
+            self.grants.withheld = reasons
             self._send_status()
 
     def set_recording_state(self, *, is_paused: bool, missing: str) -> None:
@@ -212,7 +212,7 @@ class SharedDesktop:
             return "only a current guest of this desktop may do that, and not an observer"
         if right not in self.allowed:
             return f"the desktop's owner has not allowed this ({right})"
-        return "" if self.grants.may(right) else self.grants.suspension
+        return "" if self.grants.may(right) else self.grants.withheld.get(right) or self.grants.suspension
 
     async def wait_until_refused(self, node: NodeId, right: str) -> str:
         """Wait until a node may no longer use a right, and return the reason."""
@@ -621,10 +621,11 @@ class SharedDesktop:
 
     def _rights_of(self, guest: Guest) -> dict[str, Any]:
         grants = self.grants
+        refused = {right: why for right, why in grants.withheld.items() if right in grants.allowed} | grants.refusals
         return {
             "allowed": [] if guest.watches else grants.usable(),
             "possible": self.possible,
-            **({"refused": grants.refusals} if grants.refusals else {}),
+            **({"refused": refused} if refused else {}),
             "asked": [right for node, right in grants.asked if node == guest.node],
             "guests": len(self.guests),
             "since": guest.since,

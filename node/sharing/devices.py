@@ -20,7 +20,6 @@ from node.sharing.x11_clipboard import X11Clipboard
 from node.sharing.x11_input import X11InputInjector
 from pipeline.sources.display import NoDisplayError, open_display
 from pipeline.sources.monitors import is_xwayland
-from pipeline.sources.portal.bus import DAEMON, Bus
 from pipeline.sources.portal.session import PortalSession
 from pipeline.sources.wayland import find_socket
 
@@ -95,12 +94,8 @@ async def _open_portal(
         refusals = {}
     stack.callback(clipboard.close)
     keymap = stack.enter_context(closing(await trio.to_thread.run_sync(KeymapWatcher, session)))
-    injector = PortalInputInjector(portal, keymap, count, is_gnome=await _is_gnome(portal.bus))
+    injector = PortalInputInjector(portal, keymap, count, is_gnome=await portal.bus.is_running(GNOME))
     return Devices(injector, clipboard, refusals)
-
-
-async def _is_gnome(bus: Bus) -> bool:
-    return bool((await bus.call(DAEMON, "/org/freedesktop/DBus", f"{DAEMON}.NameHasOwner", "s", GNOME))[0])
 
 
 def session_of(display: str) -> str | None:

@@ -28,8 +28,8 @@ class Grants:
         """Whether a request is shown with buttons that a guest could press."""
         self.refusals = dict[str, str]()
         """The rights that this session can never give, whatever its policy, each with the reason."""
-        self.withheld = ""
-        """Why the desktop accepts no input from guests, or an empty string if it does."""
+        self.withheld = dict[str, str]()
+        """The rights that the owner's desktop blocks until the owner consents there too, each with the reason."""
         self.missing = ""
         """Why no video is being recorded, or an empty string while it is."""
         self.had_control = False
@@ -43,13 +43,14 @@ class Grants:
             return PAUSED
         if self.missing:
             return f"there is no video: {self.missing}"
-        if self.withheld and not CONTROL.isdisjoint(self.allowed):
-            return self.withheld
+        if (control := CONTROL & self.allowed) and control <= self.withheld.keys():
+            return self.withheld[min(control)]
         return CONFIRMING if self.is_confirming or self.is_prompting else ""
 
     def may(self, right: str) -> bool:
         """Return whether a right can be used at this moment."""
-        return right in self.allowed and not self.is_paused and not (right in INPUT and self.suspension)
+        is_blocked = self.is_paused or right in self.withheld or (right in INPUT and self.suspension)
+        return right in self.allowed and not is_blocked
 
     def may_inject(self, right: str) -> bool:
         """Return whether input that was accepted may still be injected. Checked before each event."""

@@ -4,7 +4,7 @@ terminal ── `parse_command` ────────────────
 web UI ─→ daemon ─→ journals/SESSION/owner ── `command_from_args` ┴─→ `execute` ─→ result shown in the terminal
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final, NamedTuple
 
 from node.exits import CheckFailedError, UsageError
@@ -96,8 +96,8 @@ class HostCommandHandler:
         self._recorder = recorder
         self._invite = invite
         self._say = say
-        self.on_allow: Callable[[], None] = lambda: None
-        """Called when the owner has allowed a right, even if it was allowed already."""
+        self.on_allow: Callable[[Collection[str]], None] = lambda _rights: None
+        """Called with the rights that the owner has allowed, even if they were allowed already."""
         self.confirmations = Confirmations[HostCommand](desktop)
 
     async def execute(self, order: HostCommand) -> dict[str, Any]:
@@ -172,13 +172,14 @@ class HostCommandHandler:
     async def _permit(self, order: HostCommand) -> None:
         is_allowed = order.do == "allow"
         refusal = ""
-        for right in order.rights or ((KEYBOARD, MOUSE) if is_allowed else RIGHTS):
+        rights = order.rights or ((KEYBOARD, MOUSE) if is_allowed else RIGHTS)
+        for right in rights:
             try:
                 self.desktop.allow(right, yes=is_allowed, once=order.once)
             except PolicyViolationError as error:
                 refusal = str(error)
         if is_allowed:
-            self.on_allow()
+            self.on_allow(rights)
         else:
             self.confirmations.answer("")
         await self.desktop.release()

@@ -60,7 +60,7 @@ class PortalClipboard(Clipboard):
     def _note_owner(self, options: Mapping[str, tuple[str, Any]]) -> list[str]:
         """Note a new owner of the selection, and return its types if a program has just copied."""
         self._owners += 1
-        facts = {name.replace("-", "_"): value for name, (_, value) in options.items()}  # GNOME uses hyphens
+        facts = {name.replace("-", "_"): value for name, (_, value) in options.items()}  # Mutter spells with hyphens
         if facts.get("session_is_owner"):
             self._is_ours.set()
             return []

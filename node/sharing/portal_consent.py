@@ -1,19 +1,20 @@
 """Keeps a shared desktop in step with what the owner has allowed in the portal's dialog.
 
-GNOME's switch for remote interaction is off by default. It covers the keyboard, the pointer and the clipboard.
+GNOME's switch for remote interaction is off by default. The clipboard has a switch of its own.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Final
 
 import trio
 
 from node.sharing.desktop import SharedDesktop
-from node.sharing.grants import INPUT
-from node.sharing.permissions import COPY, KEYBOARD
+from node.sharing.permissions import COPY, KEYBOARD, MOUSE, PASTE
+from pipeline.sources.portal.dialog import InputDevices
 from pipeline.sources.portal.session import PortalSession
 
 WITHHELD: Final = "the owner has not allowed remote interaction in the desktop's dialog"
+CLIPBOARD_WITHHELD: Final = "the owner has not allowed clipboard access in the desktop's dialog"
 
 
 class PortalConsent:
@@ -27,15 +28,15 @@ class PortalConsent:
         self._portal = portal
         self._desktop = desktop
         self._say = say
-        self._wants_input = False
+        self._wanted = set[str]()
 
-    def ask_for_input(self) -> None:
-        """Show the desktop's dialog again if guests have a right that the consent leaves out."""
-        self._wants_input = bool(self._desktop.allowed & {*INPUT, COPY})
+    def ask_if_needed(self, rights: Collection[str]) -> None:
+        """Show the desktop's dialog again if the consent leaves out one of these newly allowed rights."""
+        self._wanted.update(rights)
         self._update()
 
     async def follow(self) -> None:
-        """Tell guests which monitors are shared, and whether the consent leaves out input, until cancelled."""
+        """Tell guests which monitors are shared, and which rights the consent leaves out, until cancelled."""
         await self._seen.wait()
         while True:
             changed = self._portal.changed
@@ -45,10 +46,16 @@ class PortalConsent:
 
     def _update(self) -> None:
         portal, desktop = self._portal, self._desktop
-        is_withheld = not portal.devices and KEYBOARD not in desktop.grants.refusals
-        desktop.set_withheld(WITHHELD if is_withheld else "")
-        if self._wants_input and portal.is_live and self._seen.is_set():
-            self._wants_input = False
-            if is_withheld:
+        devices = {KEYBOARD: InputDevices.KEYBOARD, MOUSE: InputDevices.POINTER}
+        withheld = {right: WITHHELD for right, device in devices.items() if device not in portal.devices}
+        if portal.abilities.clipboard and not portal.has_clipboard:
+            withheld |= dict.fromkeys((PASTE, COPY), CLIPBOARD_WITHHELD)
+        withheld = {right: why for right, why in withheld.items() if right not in desktop.grants.refusals}
+        if PASTE in withheld and PASTE not in desktop.grants.withheld:
+            self._say("Your desktop withholds the clipboard: `allow paste` or `allow copy` shows its dialog again.")
+        desktop.set_withheld(withheld)
+        if portal.is_live and self._seen.is_set():
+            wanted, self._wanted = self._wanted, set()
+            if wanted & desktop.allowed & desktop.grants.withheld.keys():
                 self._say("Your desktop has to allow this too, and asks you again.")
                 portal.ask_again()

@@ -6,7 +6,7 @@ event that the portal refuses costs only that event. Source: org.freedesktop.por
 
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -32,6 +32,7 @@ REST_S: Final = 0.5
 
 NOT_IN_LAYOUT: Final = "the owner's keyboard layout has no key for them, so paste such text instead"
 NO_LAYOUT: Final = "the owner's keyboard layout cannot be read"
+UNKNOWN_LAYOUT: Final = "the owner's desktop does not reveal which layout is active, so paste such text instead"
 REFUSED: Final = "the owner's desktop refused them"
 
 
@@ -66,6 +67,8 @@ class PortalInputInjector(InputInjector):
         """The pixel of the picture at which the guest pointed last."""
         self._reached: _StreamPixel | None = None
         self._moved_at = 0.0
+        self._modifiers = dict[int, ExitStack]()
+        """Releases the modifiers of each button that is down."""
 
     def monitors(self) -> list[Monitor]:
         """List the shared monitors with their places in the picture, or none if there is only one."""
@@ -88,9 +91,8 @@ class PortalInputInjector(InputInjector):
     # ------------------------------------------------------------------ keyboard
 
     def _stroke(self, keysym: int, modifiers: str) -> bool:
-        strokes = self._find(keysym, modifiers)
+        strokes, self._key_problem = self._find(keysym, modifiers)
         if not strokes:
-            self._key_problem = NOT_IN_LAYOUT if self._layouts else NO_LAYOUT
             return False
         if not all(map(self._press, strokes)):
             self._key_problem = REFUSED
@@ -105,16 +107,18 @@ class PortalInputInjector(InputInjector):
         self._skip_key(self._key_problem)
         return True
 
-    def _find(self, keysym: int, modifiers: str) -> tuple[Stroke, ...]:
-        """Return the strokes for a keysym. If the active layout is unknown, they must be right in every layout."""
+    def _find(self, keysym: int, modifiers: str) -> tuple[tuple[Stroke, ...], str]:
+        """Return the strokes for a keysym, and the reason to report if there are none."""
         if (layouts := self._layouts or self._read_layouts()) is None:
-            return ()
+            return (), NO_LAYOUT
         choices = layouts.strokes(keysym, modifiers)
         if len(set(choices)) == 1:
-            return choices[0]
+            return choices[0], NOT_IN_LAYOUT
         if self._active is None:
             self._active = self._in_trio(partial(active_layout, self._portal.bus, is_gnome=self._is_gnome))
-        return choices[self._active] if self._active is not None and self._active < len(choices) else ()
+        if self._active is None or self._active >= len(choices):
+            return (), UNKNOWN_LAYOUT
+        return choices[self._active], NOT_IN_LAYOUT
 
     def _read_layouts(self) -> Layouts | None:
         with suppress(NoDisplayError, OSError):
@@ -188,15 +192,20 @@ class PortalInputInjector(InputInjector):
                     self._count("button", forth if steps > 0 else back)
 
     def _button(self, number: int, modifiers: str, *, down: bool) -> None:
-        if not down:  # without its modifiers: pressing them again would be a double tap, which programs act on
+        if not down:
             if number in BUTTONS:
                 self._notify("NotifyPointerButton", "iu", BUTTONS[number], 0, is_release=True)
-        elif self._is_on_target():
-            with self._holding(keysym for letter, keysym in MODIFIERS.items() if letter in modifiers) as is_held:
-                if is_held and number in WHEEL:
-                    self._roll(*WHEEL[number])
-                elif is_held and self._notify("NotifyPointerButton", "iu", BUTTONS[number], 1):
-                    self._count("button", str(number))
+            self._modifiers.pop(number, ExitStack()).close()
+        elif number not in self._modifiers and self._is_on_target():
+            # They stay down with the button, because programs also look at the modifiers of the release.
+            held = self._modifiers[number] = ExitStack()
+            keysyms = [keysym for letter, keysym in MODIFIERS.items() if letter in modifiers]
+            if not held.enter_context(self._holding(keysyms)):
+                return
+            if number in WHEEL:
+                self._roll(*WHEEL[number])
+            elif self._notify("NotifyPointerButton", "iu", BUTTONS[number], 1):
+                self._count("button", str(number))
 
     def _places(self) -> list[tuple[PortalStream, Rect]]:
         return [(stream, stream.place) for stream in self._portal.streams if stream.place is not None]

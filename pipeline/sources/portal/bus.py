@@ -68,6 +68,10 @@ class Bus:
             raise PortalError(f"{service} refused {method} ({reply.body[0] if reply.body else name})", name)
         return tuple(reply.body)
 
+    async def is_running(self, service: str) -> bool:
+        """Return whether a service is on the bus, without starting it."""
+        return bool((await self.call(DAEMON, "/org/freedesktop/DBus", f"{DAEMON}.NameHasOwner", "s", service))[0])
+
     async def subscribe(self, *, first_argument_under: str = "", **fields: str) -> None:
         """Ask the bus for the broadcast signals that match, until the connection ends."""
         rule = MatchRule(type="signal", **fields)

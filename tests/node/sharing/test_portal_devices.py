@@ -13,11 +13,12 @@ from typing import Any
 import pytest
 import trio
 
-from node.sharing.active_layout import layout_in_settings
+from node.sharing.active_layout import IBUS, layout_in_settings
 from node.sharing.clipboard import PICTURE, TEXT_BYTES_MAX
-from node.sharing.devices import Devices, open_devices
+from node.sharing.devices import NO_CLIPBOARD, Devices, open_devices
 from node.sharing.input_queue import NO_VIDEO
-from node.sharing.portal_input import NOT_IN_LAYOUT, REFUSED
+from node.sharing.portal_input import NOT_IN_LAYOUT, REFUSED, UNKNOWN_LAYOUT
+from pipeline.sources.portal.bus import DAEMON
 from pipeline.sources.portal.layout import arrange
 from pipeline.sources.portal.session import PortalOptions, PortalSession, open_portal
 from tests.desktops.desktop import Click, Desktop, Size
@@ -91,10 +92,12 @@ async def test_characters_are_typed_in_the_active_layout_or_reported(
         await desktop.owner.set_layout("de")
         await stage.check_typing(ASCII + "Grüße, 5 € für crème brûlée à ¡É¿")  # dead keys, AltGr, Shift with AltGr
         await desktop.owner.set_layout("us,ru", 1)
+        await stage.check_typing("Жук 1", " 1")  # without IBus, GNOME does not store which layout is active
+        assert injector.lost_keys == (10, UNKNOWN_LAYOUT)
+        await stage.portal.bus.call(DAEMON, "/", f"{DAEMON}.RequestName", "su", IBUS, 0)
         await stage.check_typing("Жук ёж")  # the keymap has legacy keysyms for these
-        assert injector.lost_keys.total == 7
         await stage.check_typing("da да", " да")
-        assert injector.lost_keys == (9, NOT_IN_LAYOUT)
+        assert injector.lost_keys == (12, NOT_IN_LAYOUT)
         await desktop.owner.copy(b"pasted")
         await stage.send(["k", "v", "c"])  # a shortcut keeps its key in a layout without Latin letters
         await awaited("Ctrl+V", lambda: [key for key in desktop.keys() if key[1:] == (True, "ctrl")])
@@ -121,7 +124,7 @@ async def test_characters_are_typed_in_the_active_layout_or_reported(
     ],
 )
 def test_active_layout_follows_from_gnomes_settings(settings: dict[str, Any], expected: int | None) -> None:
-    assert layout_in_settings(settings) == expected
+    assert layout_in_settings(settings, has_ibus=True) == expected
 
 
 @pytest.mark.parametrize("gnome", GNOMES)
@@ -147,11 +150,15 @@ async def test_pointer_reaches_every_pixel_of_scaled_monitors(gnome: Any, monkey
             )
             assert drag == [(3, True, 968, 520, 1), (3, False, 1000, 480, 1)]
 
+            desktop.forget_input()
+            await stage.send(["b", 2, True, "c"], ["k", "Home", ""], ["b", 2, False, "c"], ["k", "End", ""])
+            await awaited("keys", lambda: len(desktop.keys()) == 6)
+            assert [key.modifiers for key in desktop.keys() if key.is_down] == ["", "ctrl", ""]  # held with the button
+
             await stage.send(["w", 3, 0], ["w", -1, 2])
             await awaited("wheel", lambda: desktop.scrolled() == (2, 2))
-            assert stage.counted == {
-                ("button", name): n for name, n in {"1": 4, "3": 1, "4": 1, "5": 3, "7": 2}.items()
-            }
+            buttons = {name: count for (kind, name), count in stage.counted.items() if kind == "button"}
+            assert buttons == {"1": 4, "2": 1, "3": 1, "4": 1, "5": 3, "7": 2}
 
 
 @pytest.mark.parametrize("gnome", GNOMES)
@@ -225,3 +232,10 @@ async def test_clipboard_works_both_ways_and_never_reads_its_own_offer(
         assert (stage.portal.generation, stage.portal.is_live) == (1, True)  # the back end has not crashed
         assert set(news[3:]) <= {"owner"}
         nursery.cancel_scope.cancel()
+
+
+@pytest.mark.component
+async def test_portal_without_a_clipboard_refuses_its_rights(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with fake_gnome(lacking={"Clipboard"}) as desktop, sharing(desktop, monkeypatch) as stage:
+        assert stage.devices.refusals == {"paste": NO_CLIPBOARD, "copy": NO_CLIPBOARD}
+        await stage.check_typing("keys work")
