@@ -23,7 +23,7 @@ def check_portal(home: Home) -> Iterator[Finding]:
         abilities = trio.run(_find_abilities)
     except* PortalError as errors:
         error = cause(errors)
-        codes = {NoPortalError: "portal.missing", NoBackEndError: "portal.backend"}
+        codes: dict[type, str] = {NoPortalError: "portal.missing", NoBackEndError: "portal.backend"}
         problems.append(Finding(codes.get(type(error), "portal.bus"), str(error)))
     yield from problems
     if abilities is None or problems:

@@ -170,7 +170,7 @@ async def resolve(display: str, view: CaptureView) -> CaptureView:
 
 async def _probe_display(display: str, view: CaptureView | None) -> tuple[int, int, str]:
     try:
-        async with feed(view and view.portal) as fds:
+        async with feed(view.portal if view else None) as fds:
             status, output, stderr = await _run_check("--display", display, *_view_arguments(view), portal_fds=fds)
     except NoEncoderError as error:
         raise NoDisplayError(str(error)) from error

@@ -29,15 +29,15 @@ class _Feed:
         """Handle the packets of the process."""
         portal = self._portal
         while data := await self._connection.recv(PACKET_BYTES):
-            match json.loads(data):
-                case {"open": request}:
-                    await self._offer(request)
-                case _ if self._generation != portal.generation:
-                    pass
-                case {"places": places}:
-                    portal.note_pictures(places and [Rect(*place) for place in places])
-                case {"frozen": reason}:
-                    portal.interrupt(reason)
+            packet = json.loads(data)
+            if "open" in packet:
+                await self._offer(packet["open"])
+            elif self._generation != portal.generation:  # the report concerns streams that were withdrawn
+                continue
+            elif "frozen" in packet:
+                portal.interrupt(packet["frozen"])
+            else:
+                portal.note_pictures(packet["places"] and [Rect(*place) for place in packet["places"]])
 
     async def withdraw_when_interrupted(self) -> None:
         """Make the process stop recording as soon as the session is interrupted."""

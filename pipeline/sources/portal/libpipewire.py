@@ -3,6 +3,8 @@
 Source: the public headers pipewire/{loop,context,stream}.h, spa/buffer/buffer.h and spa/support/loop.h.
 """
 
+# mypy: disable-error-code="mutable-override"
+
 from ctypes import CDLL, CFUNCTYPE, POINTER, Structure, c_char_p, c_int, c_int32, c_int64, c_size_t, c_uint32, c_void_p
 from functools import cache
 from typing import Any, Final

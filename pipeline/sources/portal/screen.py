@@ -165,11 +165,11 @@ class PortalScreen:
     def _dispatch(self, pipewire: PipeWire) -> None:
         self._streams = pipewire.streams
         while not self._failure:
-            ready = select.select([self._quit, self._link, pipewire], [], [])[0]
+            ready = select.select([self._quit, self._link.fileno(), pipewire.fileno()], [], [])[0]
             if self._quit in ready:
                 return
             with self._lock:
-                if self._link in ready:
+                if self._link.fileno() in ready:
                     self._link.receive()
                 pipewire.dispatch()
                 self._review_streams()
