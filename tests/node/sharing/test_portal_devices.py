@@ -23,12 +23,16 @@ from pipeline.sources.portal.layout import arrange
 from pipeline.sources.portal.session import PortalOptions, PortalSession, open_portal
 from tests.desktops.desktop import Click, Desktop, Size
 from tests.desktops.fake import fake_gnome
+from tests.desktops.real.gnome import real_gnome
 from tests.system.waiting import awaited
 
 CLICK = ["b", 1, True, ""], ["b", 1, False, ""]
 ASCII = "".join(map(chr, range(32, 127)))
 ONE = ((1280, 720),)
-GNOMES = [pytest.param(fake_gnome, id="fake", marks=pytest.mark.component)]
+GNOMES = [
+    pytest.param(fake_gnome, id="fake", marks=pytest.mark.component),
+    pytest.param(real_gnome, id="real", marks=pytest.mark.long),
+]
 
 
 @dataclass
