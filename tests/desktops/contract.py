@@ -1,6 +1,6 @@
 """What GNOME 48 does at its portal. tests/desktops/test_contract.py runs each check on the real one and on the fake.
 
-The checks share one desktop with two monitors, and leave it as they found it.
+The checks share one desktop with two monitors, and leave it as they found it. Each of CRASHES needs its own.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -383,13 +383,18 @@ async def _crashes_on_reading(desktop: Desktop, probe: Probe) -> None:
         await becomes(lambda: probe.bus.has(BACKEND_NAME), False)
         await becomes(lambda: stream.state == "streaming", False)
         await probe.type("lost")
-        again = await Probe(probe.bus).start(probe.token)
+        again = Probe(probe.bus)
+
+        async def starts() -> bool:  # a back end that has just been restarted may answer 2
+            return (await again.start(probe.token)).code == 0
+
+        await awaited("new session", starts)
+        assert "clipboard_enabled" not in again.results, "the clipboard is gone until the portal itself restarts"
         await again.type("new")
         await becomes(desktop.typed, "new")
         assert closed() == 0
 
 
-@check
 async def pitfall_6_reading_the_own_selection_crashes_the_back_end(desktop: Desktop, bus: Bus) -> None:
     probe = await granted(desktop, bus, cursor=EMBEDDED)
     async with probe.offering(b"own"):
@@ -397,9 +402,14 @@ async def pitfall_6_reading_the_own_selection_crashes_the_back_end(desktop: Desk
         await _crashes_on_reading(desktop, probe)
 
 
-@check
 async def pitfall_6_reading_an_empty_clipboard_crashes_the_back_end(desktop: Desktop, bus: Bus) -> None:
     probe = await granted(desktop, bus, cursor=EMBEDDED)
     await desktop.owner.clear_clipboard()
     await becomes(desktop.owner.paste, None)
     await _crashes_on_reading(desktop, probe)
+
+
+CRASHES = (
+    pitfall_6_reading_the_own_selection_crashes_the_back_end,
+    pitfall_6_reading_an_empty_clipboard_crashes_the_back_end,
+)

@@ -6,10 +6,11 @@ import os
 import socket
 import struct
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 import trio
+from jeepney import DBusErrorResponse
 from PIL import Image
 
 from tests.desktops import pipewire as pw
@@ -91,7 +92,8 @@ class Probe:
         sources = {"types": ("u", types), "multiple": ("b", True), "cursor_mode": ("u", cursor)}
         if remote_desktop:
             await self._request("RemoteDesktop.SelectDevices", "o", self.handle, types=("u", 3), **persist)
-            await self.call("Clipboard.RequestClipboard", "a{sv}", {})
+            with suppress(DBusErrorResponse):  # the results then lack clipboard_enabled
+                await self.call("Clipboard.RequestClipboard", "a{sv}", {})
         await self._request(
             "ScreenCast.SelectSources", "o", self.handle, **sources, **({} if remote_desktop else persist)
         )

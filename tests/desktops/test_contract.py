@@ -1,24 +1,28 @@
-"""The fake desktop behaves as real GNOME does. Neither test uses Lucid's client."""
+"""The fake desktop behaves as real GNOME does. These tests do not use Lucid's client."""
+
+from collections.abc import Sequence
 
 import pytest
 
 from tests.desktops.bus import open_bus
-from tests.desktops.contract import CHECKS, MONITORS, Check
-from tests.desktops.desktop import Desktop
+from tests.desktops.contract import CHECKS, CRASHES, MONITORS, Check
 from tests.desktops.fake import fake_gnome
 from tests.desktops.real.gnome import real_gnome
 
-pytestmark = pytest.mark.system
+on_both = pytest.mark.parametrize(
+    "start",
+    [
+        pytest.param(fake_gnome, id="fake", marks=pytest.mark.system),
+        pytest.param(real_gnome, id="real", marks=pytest.mark.long),
+    ],
+)
 
 
-async def run(check: Check, desktop: Desktop) -> None:
-    async with open_bus(desktop.env["DBUS_SESSION_BUS_ADDRESS"]) as bus:  # its sessions end with it
-        await check(desktop, bus)
-
-
-@pytest.mark.parametrize("start", [fake_gnome, pytest.param(real_gnome, marks=pytest.mark.long)])
-async def test_desktop_keeps_the_contract(start) -> None:
-    """One desktop serves all checks, because a real one takes ten seconds to start."""
+@on_both
+@pytest.mark.parametrize("checks", [[*CHECKS, CRASHES[0]], CRASHES[1:]], ids=["all", "empty clipboard"])
+async def test_desktop_keeps_the_contract(start, checks: Sequence[Check]) -> None:
+    """The checks share a desktop as far as they can, because a real one takes ten seconds to start."""
     async with start(MONITORS) as desktop:
-        for check in CHECKS:
-            await run(check, desktop)
+        for check in checks:
+            async with open_bus(desktop.env["DBUS_SESSION_BUS_ADDRESS"]) as bus:  # its sessions end with it
+                await check(desktop, bus)

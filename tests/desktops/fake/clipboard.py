@@ -35,7 +35,7 @@ class Clipboard:
         session = self._portal.session_of(call, handle)
         if not session.is_remote_desktop:
             raise CallError(ACCESS_DENIED, "Invalid session type")
-        if session.wants_clipboard or session.consent:
+        if session.wants_clipboard or session.consent or self._portal.has_crashed:
             raise CallError(FAILED, "Invalid state")
         session.wants_clipboard = True
 

@@ -56,6 +56,7 @@ class Portal:
         self.inhibitors = dict[str, int]()
         self.on_start = list[Callable[[Session], None]]()
         self.on_end = list[Callable[[Session], None]]()
+        self.has_crashed = self._is_backend_down = False
         self._app_ids = dict[str, str]()
         self._requests = dict[str, tuple[str, trio.CancelScope]]()
         shell.on.monitors.append(self._freeze_moved_streams)
@@ -109,6 +110,7 @@ class Portal:
 
     async def crash_backend(self) -> None:
         """End all that the back end did. The portal itself notices nothing."""
+        self.has_crashed = self._is_backend_down = True
         for session in self.sessions.values():
             session.is_orphan = True
             self._end(session)
@@ -195,8 +197,10 @@ class Portal:
         session = Session(self._handle(call, "session", token), call.sender, is_remote_desktop)
 
         async def create(_handle: str) -> Response:
-            await self._backend.own(BACKEND_NAME)  # the bus starts a back end that has crashed
-            if is_remote_desktop and self.shell.is_locked:
+            is_restarting, self._is_backend_down = self._is_backend_down, False
+            if is_restarting:  # the bus starts the back end, which has not yet found Mutter
+                await self._backend.own(BACKEND_NAME)
+            if is_remote_desktop and (self.shell.is_locked or is_restarting):
                 return OTHER, {"session_handle": ("s", session.handle)}
             self.sessions[session.handle] = session
             return SUCCESS, {"session_handle": ("s", session.handle)}
@@ -285,8 +289,8 @@ class Portal:
             results["streams"] = ("a(ua{sv})", [await self._cast(session, monitor) for monitor in shown])
         if session.is_remote_desktop:
             results["devices"] = ("u", consent.devices)
-            if "Clipboard" not in self._lacking:
-                results["clipboard_enabled"] = ("b", consent.has_clipboard and session.wants_clipboard)
+            if session.wants_clipboard:
+                results["clipboard_enabled"] = ("b", consent.has_clipboard)
         if remember and session.persist_mode:
             token = session.token or str(uuid.uuid4())
             holder = self._app_ids[session.sender] if session.persist_mode == PERSISTENT else session.sender
