@@ -51,6 +51,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "pipeline/sources/frame_buffer.py",
         "pipeline/sources/library_encoder.py",
         "pipeline/sources/screen.py",
+        "pipeline/sources/x264.py",
         "pipeline/video/reencode.py",
         "pipeline/video/sharp_encoder.py",
         "pipeline/video/tile_canvas.py",

@@ -70,9 +70,10 @@ class Confirmations(Generic[T]):
     async def expire(self, say: Callable[[str], None]) -> None:
         """Decline confirmation prompts that the owner does not answer in time, until cancelled."""
         while True:
-            while self.pending is None:
+            if self.pending is None:
                 await self._desktop.changed.wait()
-            await trio.sleep(1)
-            if self.pending is not None and trio.current_time() >= self._deadline:
+            elif trio.current_time() < self._deadline:
+                await trio.sleep_until(self._deadline)
+            else:
                 self.answer("")
                 say(f"No answer within {ANSWER_S:.0f} seconds, so nothing was granted.")

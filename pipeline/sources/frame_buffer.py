@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 import av
 import numpy as np
-from av.video.reformatter import VideoReformatter
+from av.video.reformatter import Colorspace, VideoReformatter
 
 from pipeline.sources import cells
 from pipeline.sources.cells import CELL, Cells
@@ -63,10 +63,10 @@ class FrameBuffer:
         places = [self._whole] if picture.damage is None else picture.damage
         found = list[Rect]()
         for block in (cells.enclosing(part) for place in places if not (part := place.within(self._whole)).is_empty):
-            part = cells.in_pixels(block).within(self._whole).slices
-            if picture.damage is None and _is_identical(picture.pixels, self.pixels[part]):
+            index = cells.in_pixels(block).within(self._whole).slices
+            if picture.damage is None and _is_identical(picture.pixels, self.pixels[index]):
                 break
-            differing = cells.differing(picture.pixels[part], self.pixels[part])
+            differing = cells.differing(picture.pixels[index], self.pixels[index])
             self._changed[block.slices] |= differing
             for band in cells.bands(differing):
                 found.append(band.moved(block.left, block.top))
@@ -121,7 +121,7 @@ class FrameBuffer:
         converted = self._reformatter.reformat(
             av.VideoFrame.from_numpy_buffer(self.pixels[place.slices], "bgra"),
             format="yuv420p",
-            dst_colorspace="ITU709",
+            dst_colorspace=Colorspace.ITU709,
             dst_color_range="MPEG",
             interpolation="AREA",
             threads=1,

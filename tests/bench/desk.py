@@ -105,7 +105,7 @@ class Workload(Card):
         for top in range(0, height, rows):
             part = pixels[top : top + rows]
             picture.put_image(self._gc, 0, top, width, len(part), X.ZPixmap, self._depth, 0, part.tobytes())
-        self._connection.sync()
+            self._connection.sync()  # python-xlib takes quadratic time to send a long queue
         return picture
 
     def film(self) -> list[object]:
