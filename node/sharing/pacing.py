@@ -16,7 +16,7 @@ from pipeline.video.tiles import payloads
 BEHIND_S: Final = 0.3
 """How much longer than the best round trip a frame may be in flight before the next ones wait."""
 LOST_S: Final = 1.5
-"""The age at which waiting frames are dropped, unless they wait for tiles that are getting through."""
+"""The age at which waiting frames are dropped, unless that would gain nothing."""
 TILES_BYTES: Final = 4_000
 """The size from which a frame that consists mostly of tiles counts as part of a burst."""
 RETRY_S: Final = 15.0
@@ -35,6 +35,12 @@ class OutgoingFrame(NamedTuple):
     data: bytes
 
 
+class _Waiting(NamedTuple):
+    at: float
+    frame: OutgoingFrame
+    is_tiles: bool
+
+
 class _InFlight(NamedTuple):
     at: float
     size: int
@@ -45,13 +51,14 @@ class FramePacer:
     """The frame queue of one guest. Times are seconds on a monotonic clock."""
 
     def __init__(self) -> None:
-        self._waiting = deque[tuple[float, OutgoingFrame]]()
+        self._waiting = deque[_Waiting]()
         self._in_flight = dict[int, _InFlight]()
         self._needs_key = self._needs_epoch = True
         self._sent_at = self._cleared_at = 0.0
         """When the last frame was sent, and when the last heavy frame was acknowledged."""
         self._tiles_at = 0.0
         """When the last frame of a burst of tiles was acknowledged."""
+        self._key_bytes = 0
         self._best = 9.0
         self._mean = 0.0
         self._spread = 0.0
@@ -75,16 +82,17 @@ class FramePacer:
         """Queue a recorded frame, unless the guest is missing one that it depends on."""
         self._drop_late(now)
         self._needs_key &= not is_key
+        self._key_bytes = len(data) if is_key else self._key_bytes
         if not self._needs_key:
-            self._waiting.append((now, OutgoingFrame(epoch, number, data)))
+            self._waiting.append(_Waiting(now, OutgoingFrame(epoch, number, data), _is_mostly_tiles(data)))
 
     def take(self, now: float) -> OutgoingFrame | None:
         """Return the next frame if the connection has capacity for it."""
         self._drop_late(now)
         if not self._waiting or self._is_blocked(now):
             return None
-        _, frame = self._waiting.popleft()
-        self._in_flight[frame.number] = _InFlight(now, len(frame.data), _is_mostly_tiles(frame.data))
+        _, frame, is_tiles = self._waiting.popleft()
+        self._in_flight[frame.number] = _InFlight(now, len(frame.data), is_tiles)
         self._sent_at = now
         needs_epoch = self._needs_epoch
         self._needs_epoch = False
@@ -121,13 +129,19 @@ class FramePacer:
         return self.is_behind(now) and now - self._sent_at < RETRY_S
 
     def _drop_late(self, now: float) -> None:
-        if not self._waiting:
-            return
-        # Dropping a part of a burst would never end it: after the keyframe, all tiles are sent again.
-        offered_at = self._waiting[0][0]
-        if now - max(offered_at, self._tiles_at) > LOST_S or now - offered_at > RETRY_S:
+        age = now - self._waiting[0].at if self._waiting else 0
+        if age > RETRY_S or (age > LOST_S and not self._is_worth_waiting(now)):
             self._waiting.clear()
             self._needs_key = True
+
+    def _is_worth_waiting(self, now: float) -> bool:
+        """Return whether late frames wait for a keyframe or tiles that are getting through, and cost less than those.
+
+        Dropping them would never end: the next keyframe takes as long, and all tiles are sent again after it.
+        """
+        is_heavy = any(sent.size > HEAVY_BYTES for sent in self._in_flight.values())
+        is_moving = now - max(self._cleared_at, self._tiles_at) <= LOST_S or (is_heavy and not self.is_behind(now))
+        return is_moving and sum(len(late.frame.data) for late in self._waiting if not late.is_tiles) < self._key_bytes
 
 
 def _is_mostly_tiles(frame: bytes) -> bool:

@@ -20,6 +20,8 @@ STEER_TICKS = 12
 """The desktop checks for keyframe requests at this interval, and after each acknowledgement."""
 PROCESSING_S = 0.15
 """The allowance for capture, decoding and the model's tick granularity."""
+BUFFERED_BYTES = 500_000
+"""What a Tor circuit holds before the sender has to wait."""
 
 
 class Model:
@@ -132,9 +134,9 @@ def test_unacknowledged_frames_do_not_stall_video_permanently():
     assert model.captured[model.shown][0] > model.now - 1
 
 
-@pytest.mark.parametrize("mbit", [0.5, 1, 2])
-@pytest.mark.parametrize("tile_frames", [12, 25, 40])
-def test_tiles_after_a_keyframe_cause_no_further_keyframes_on_a_slow_link(mbit, tile_frames):
+@pytest.mark.parametrize(("mbit", "key_bytes"), [(0.5, 150_000), (1, 150_000), (1, 1_200_000), (4, 1_500_000)])
+@pytest.mark.parametrize("tile_frames", [0, 12, 25, 40])
+def test_keyframe_and_its_tiles_cause_no_further_keyframes_on_a_slow_link(mbit, key_bytes, tile_frames):
     tiles = pack_update(0, TileUpdate(images=(TileImage(Region(0, 0, 16, 16), b"t" * 16_000),)))
     pacer, acknowledgements = FramePacer(), deque()
     pacer.offer(0, b"", 0, b"", is_key=True)
@@ -148,9 +150,9 @@ def test_tiles_after_a_keyframe_cause_no_further_keyframes_on_a_slow_link(mbit, 
         is_key = not keyframes or pacer.wants_keyframe(now)
         keyframes, since_key = keyframes + is_key, 0 if is_key else since_key + 1
         if since_key <= tile_frames or not tick % 12:
-            picture = bytes(150_000) if is_key else tiles if since_key <= tile_frames else b""
+            picture = bytes(key_bytes) if is_key else tiles if since_key <= tile_frames else b""
             pacer.offer(now, b"", tick, boxes.frame(1, 0, picture, key=is_key), is_key=is_key)
-        while frame := pacer.take(now):
+        while (free_at - now) * mbit * 125_000 < BUFFERED_BYTES and (frame := pacer.take(now)):
             free_at = max(free_at, now) + len(frame.data) / (mbit * 125_000)
             acknowledgements.append((free_at + 0.3, frame.number))
     assert keyframes == 1
