@@ -106,12 +106,9 @@ async def _share(args: argparse.Namespace, home: Home, console: Console, secrets
         resizer = await _start_fresh(args, home, console, stack, rdp) if args.fresh is not None or rdp else None
 
         async def host(recorder: Recorder, opening: Opening, folder: Path) -> None:
+            is_window = bool(args.window)
             async with open_devices(
-                args.display,
-                recorder.monitor,
-                is_window=bool(args.window),
-                portal=recorder.portal,
-                count=recorder.count_input,
+                args.display, recorder.monitor, is_window=is_window, portal=recorder.portal
             ) as devices:
                 hosting = partial(_host, args, home, console, secrets.identity, tor, rdp)
                 await hosting(recorder, opening, folder, devices=devices, resizer=resizer)
@@ -180,6 +177,7 @@ def _create_desktop(
     now = recorder.now
     under = policy, signed, recorder.breach
     injector, clipboard, refusals = devices
+    injector.count = recorder.count_input
     desktop = SharedDesktop(
         opening, recorder.steering, injector, clipboard, fps, now, report_event, recorder.participants, *under
     )
@@ -435,7 +433,10 @@ def define_share(parser: CommandParser) -> None:
     )
     source = parser.add_mutually_exclusive_group()
     source.add_argument(
-        "--display", metavar=":N", action=SingleValue, help="the X display to share (default: $DISPLAY)"
+        "--display",
+        metavar=":N",
+        action=SingleValue,
+        help="the X or Wayland display to share (default: $DISPLAY, else $WAYLAND_DISPLAY)",
     )
     source.add_argument(
         "--fresh",

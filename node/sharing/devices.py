@@ -40,22 +40,14 @@ class Devices(NamedTuple):
 
 @asynccontextmanager
 async def open_devices(
-    display: str,
-    monitor: str = "",
-    *,
-    is_window: bool = False,
-    portal: PortalSession | None = None,
-    count: Callable[..., None] = lambda *_args, **_options: None,
+    display: str, monitor: str = "", *, is_window: bool = False, portal: PortalSession | None = None
 ) -> AsyncIterator[Devices]:
-    """Open the input injector and the clipboard for what is being recorded. Raises NoDisplayError.
-
-    `count` counts keys and buttons in the audit trail of a portal session.
-    """
+    """Open the input injector and the clipboard for what is being recorded. Raises NoDisplayError."""
     async with AsyncExitStack() as stack:
         if portal is None:
             devices = await _open_direct(stack, display, monitor, is_window=is_window)
         else:
-            devices = await _open_portal(stack, display, portal, count)
+            devices = await _open_portal(stack, display, portal)
         try:
             yield devices
         finally:
@@ -79,9 +71,7 @@ async def _open_direct(stack: AsyncExitStack, display: str, monitor: str, *, is_
     return Devices(await trio.to_thread.run_sync(open_injector), clipboard, {})
 
 
-async def _open_portal(
-    stack: AsyncExitStack, display: str, portal: PortalSession, count: Callable[..., None]
-) -> Devices:
+async def _open_portal(stack: AsyncExitStack, display: str, portal: PortalSession) -> Devices:
     clipboard: Clipboard = PortalClipboard(portal)
     refusals = dict.fromkeys((PASTE, COPY), NO_CLIPBOARD)
     if portal.is_window or not portal.abilities.remote_desktop:
@@ -94,7 +84,7 @@ async def _open_portal(
         refusals = {}
     stack.callback(clipboard.close)
     keymap = stack.enter_context(closing(await trio.to_thread.run_sync(KeymapWatcher, session)))
-    injector = PortalInputInjector(portal, keymap, count, is_gnome=await portal.bus.is_running(GNOME))
+    injector = PortalInputInjector(portal, keymap, is_gnome=await portal.bus.is_running(GNOME))
     return Devices(injector, clipboard, refusals)
 
 

@@ -17,6 +17,7 @@ from Xlib import XK, error
 
 from node.sharing import keysyms
 from node.sharing.permissions import KEYBOARD, MOUSE
+from pipeline.sources.audit_buffer import key_class
 from pipeline.sources.display import NoDisplayError
 from pipeline.sources.monitors import Monitor
 
@@ -72,6 +73,8 @@ class InputInjector(ABC):
         self._aimed_at: int | None = None
         """The window that had the focus when keys began to wait for the owner."""
         self.lost_keys = LostKeys()
+        self.count: Callable[..., None] = lambda *_args, **_options: None
+        """`AuditBuffer.count` of an audit trail that cannot observe keys and buttons itself, as on Wayland."""
 
     @property
     def owner_is_active(self) -> bool:
@@ -160,6 +163,9 @@ class InputInjector(ABC):
                 if not self._make_room(event):
                     return self._defer()
                 continue  # changing the keymap takes a while, so the right is checked again
+            else:
+                keysym, modifiers = event.values
+                self.count("key", key_class(keysym), held=bool(set(modifiers) - {"s"}))
             self._waiting.popleft()
             self._busy_since = None
         self._busy_since = self._aimed_at = None
@@ -206,10 +212,15 @@ class InputInjector(ABC):
         elif event.kind == "m":
             self._point(*event.values)
         elif event.kind == "w":
-            self._roll(*event.values)
+            down, right = event.values
+            self._roll(down, right)
+            for number in wheel_buttons(down, right):
+                self.count("button", str(number))
         else:
-            number, down, modifiers = event.values
-            self._click(number, modifiers, down=down)
+            number, is_down, modifiers = event.values
+            self._click(number, modifiers, down=is_down)
+            if is_down:
+                self.count("button", str(number))
 
     def _release_buttons(self) -> None:
         for number in tuple(self._pressed):
@@ -273,6 +284,11 @@ class InputInjector(ABC):
     @abstractmethod
     def _sync(self) -> None:
         """Wait until the window system has received everything."""
+
+
+def wheel_buttons(down: int, right: int) -> list[int]:
+    """Return X's button for each step of the wheel."""
+    return [5 if down > 0 else 4] * abs(down) + [7 if right > 0 else 6] * abs(right)
 
 
 def _parse(done: Sequence[Any]) -> Iterator[tuple[str, tuple[Any, ...]]]:

@@ -17,7 +17,6 @@ from node.sharing.input_queue import InputInjector
 from node.sharing.layouts import MODIFIERS, Layouts, Stroke
 from node.sharing.wayland_input import BUTTONS, WHEEL
 from node.sharing.wayland_keymap import KeymapWatcher
-from pipeline.sources.audit_buffer import key_class
 from pipeline.sources.display import NoDisplayError
 from pipeline.sources.monitors import Monitor
 from pipeline.sources.portal.bus import PortalError
@@ -49,14 +48,10 @@ class PortalInputInjector(InputInjector):
 
     needs_video = True
 
-    def __init__(
-        self, portal: PortalSession, keymap: KeymapWatcher, count: Callable[..., None], *, is_gnome: bool
-    ) -> None:
-        """`count` is `AuditBuffer.count` of the audit trail, which has no other way to see keys and buttons here."""
+    def __init__(self, portal: PortalSession, keymap: KeymapWatcher, *, is_gnome: bool) -> None:
         super().__init__()
         self._portal = portal
         self._keymap = keymap
-        self._count = count
         self._is_gnome = is_gnome
         self._trio = trio.lowlevel.current_trio_token()
         self._layouts: Layouts | None = None
@@ -97,7 +92,6 @@ class PortalInputInjector(InputInjector):
         if not all(map(self._press, strokes)):
             self._key_problem = REFUSED
             return False
-        self._count("key", key_class(keysym), held=bool(set(modifiers) - {"s"}))
         if modifiers:  # a shortcut can switch the layout
             self._sync()
         return True
@@ -186,10 +180,9 @@ class PortalInputInjector(InputInjector):
         return self._aim is None or bool(self._pressed) or self._go(*self._aim, None)
 
     def _roll(self, down: int, right: int) -> None:
-        for axis, (steps, back, forth) in enumerate(((down, "4", "5"), (right, "6", "7"))):
-            if steps and self._notify("NotifyPointerAxisDiscrete", "ui", axis, steps):
-                for _ in range(abs(steps)):
-                    self._count("button", forth if steps > 0 else back)
+        for axis, steps in enumerate((down, right)):
+            if steps:
+                self._notify("NotifyPointerAxisDiscrete", "ui", axis, steps)
 
     def _button(self, number: int, modifiers: str, *, down: bool) -> None:
         if not down:
@@ -204,8 +197,8 @@ class PortalInputInjector(InputInjector):
                 return
             if number in WHEEL:
                 self._roll(*WHEEL[number])
-            elif self._notify("NotifyPointerButton", "iu", BUTTONS[number], 1):
-                self._count("button", str(number))
+            else:
+                self._notify("NotifyPointerButton", "iu", BUTTONS[number], 1)
 
     def _places(self) -> list[tuple[PortalStream, Rect]]:
         return [(stream, stream.place) for stream in self._portal.streams if stream.place is not None]

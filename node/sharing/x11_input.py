@@ -12,7 +12,7 @@ from typing import Final
 from Xlib import X
 from Xlib.ext import xtest
 
-from node.sharing.input_queue import RETRY_S, InputInjector
+from node.sharing.input_queue import RETRY_S, InputInjector, wheel_buttons
 from node.sharing.key_readers import KeyReaders
 from node.sharing.owner_activity import OwnerActivity
 from node.sharing.x11_keyboard import XKeyboard
@@ -91,7 +91,7 @@ class X11InputInjector(InputInjector):
 
     def _roll(self, down: int, right: int) -> None:
         with self._keyboard.holding(""):
-            for number in [5 if down > 0 else 4] * abs(down) + [7 if right > 0 else 6] * abs(right):
+            for number in wheel_buttons(down, right):
                 for kind in (X.ButtonPress, X.ButtonRelease):
                     xtest.fake_input(self._display, kind, number)
 

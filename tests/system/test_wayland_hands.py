@@ -43,7 +43,7 @@ async def test_keyboard_mouse_and_clipboard_work_on_wayland(folder: Path, monkey
     async with test_wayland.session(folder) as display, AsyncExitStack() as stack:
         monkeypatch.setenv("WAYLAND_DISPLAY", next(folder.glob("wayland-?")).name)
         await awaited("terminal", received.exists)
-        injector, clipboard = await stack.enter_async_context(open_devices(display))
+        injector, clipboard, _ = await stack.enter_async_context(open_devices(display))
         nursery = await stack.enter_async_context(trio.open_nursery())
 
         async def check_input(*what: object, expected: bytes) -> None:
@@ -88,7 +88,7 @@ async def test_suspended_wayland_or_x_program_receives_every_character(
     async with test_wayland.session(folder) as display, AsyncExitStack() as stack:
         monkeypatch.setenv("WAYLAND_DISPLAY", next(folder.glob("wayland-?")).name)
         await awaited("terminal", received.exists)
-        injector, _ = await stack.enter_async_context(open_devices(display))
+        injector, *_ = await stack.enter_async_context(open_devices(display))
         await awaited("first key", lambda: injector.inject([["t", "."]], lambda _right: True) or received.read_bytes())
         with stopped(int((folder / "process").read_text())):
             await trio.to_thread.run_sync(injector.inject, [["t", RARE + "\n"]], lambda _right: True)
