@@ -187,7 +187,8 @@ async def _request(bus: Bus, member: str, signature: str, *body: Any, **options:
     if code:
         raise PortalError(
             f"the desktop refused to share the screen ({member} failed): unlock the screen, check that PipeWire runs "
-            "with `lucid-node doctor`, and choose Share in the dialog"
+            "with `lucid-node doctor`, and choose Share in the dialog; KDE Plasma needs OpenGL, which a virtual "
+            "machine may lack"
         )
     return _plain(results)
 

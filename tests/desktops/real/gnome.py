@@ -9,13 +9,13 @@ from typing import Any
 
 from PIL import Image
 
-from tests.desktops.bus import Bus, path_of
+from node.sharing.keysyms import of_character
+from tests.desktops.bus import path_of
 from tests.desktops.desktop import MONITORS, TEXT, WINDOW_COLOUR, WINDOW_SIZE, Colour, Desktop, Notification, Size
 from tests.desktops.real.login import login_services
 from tests.desktops.real.session import APPLICATION, RootSession, root_session
 from tests.system.waiting import awaited
 
-PERMISSIONS = "org.freedesktop.impl.portal.PermissionStore"
 _DISPLAYS = "org.gnome.Mutter.DisplayConfig"
 _SETTINGS = """[org/gnome/desktop/interface]
 enable-animations=false
@@ -53,6 +53,7 @@ _REFIT = """const windows = global.display.list_all_windows().filter(window => w
         .forEach(window => window.move_to_monitor(place(window)));
     windows.length == global.display.get_n_monitors() && windows.every(fits) && Boolean(global.display.focus_window)"""
 _NOTIFICATIONS = "Main.messageTray.getSources().flatMap(source => source.notifications)"
+_RETURN = 0xFF0D
 _ESCAPE, _KEY_R, _KEY_I, _KEY_S, _SHIFT, _ALT = 1, 19, 23, 31, 42, 56
 
 
@@ -76,6 +77,15 @@ class GnomeOwner:
         for state, codes in ((1, chord), (0, chord[::-1])):
             for code in codes:
                 await self.evaluate(f"global.keys.notify_key(GLib.get_monotonic_time(), {code}, {state})")
+
+    async def type_line(self, text: str) -> None:
+        for keysym in (*map(of_character, text), _RETURN):
+            for state in (1, 0):
+                await self.evaluate(f"global.keys.notify_keyval(GLib.get_monotonic_time(), {keysym}, {state})")
+
+    async def open_terminal(self) -> None:
+        await self.session.start("terminal", "foot", "--maximized", "--font=monospace:size=11", "bash")
+        await self.session.ready("terminal", lambda: self.evaluate("global.display.focus_window?.get_wm_class() == 'foot'"))
 
     async def click(self, x: float, y: float) -> None:
         await self.move_pointer(x, y)
@@ -127,7 +137,7 @@ class GnomeOwner:
         streams = [(number, 1, ("s", f"MetaVendor:MetaVirtualMonitor:0x{number:02x}")) for number in numbers]
         data = ("(xxuba(uuv))", (0, 0, 3, True, streams)) if remote_desktop else ("(xxa(uuv))", (0, 0, streams))
         table, token = "remote-desktop" if remote_desktop else "screencast", str(uuid.uuid4())
-        await permit(self._bus, table, token, app_id, ("(suv)", ("GNOME", 1, data)))
+        await self.session.permit(table, token, app_id, ("(suv)", ("GNOME", 1, data)))
         return token
 
     async def press_stop(self) -> None:
@@ -250,12 +260,6 @@ class GnomeOwner:
             await awaited("window on each monitor", lambda: self.evaluate(_REFIT))
 
 
-async def permit(bus: Bus, table: str, entry: str, app_id: str, data: tuple[str, Any]) -> None:
-    """Write an entry into the portal's permission store."""
-    body = table, True, entry, {app_id: ["yes"]}, data
-    await bus.call(PERMISSIONS, path_of(PERMISSIONS), f"{PERMISSIONS}.Set", "sbsa{sas}v", *body)
-
-
 @asynccontextmanager
 async def real_gnome(monitors: Sequence[Size] = MONITORS, *, application: bool = True) -> AsyncIterator[Desktop]:
     """Start GNOME Shell with its portal.
@@ -278,4 +282,6 @@ async def real_gnome(monitors: Sequence[Size] = MONITORS, *, application: bool =
         await session.start_portal("gnome")
         if application:
             await session.start_application()
+            await awaited("focused application", session.has_focus)
+            await awaited("window on each monitor", lambda: owner.evaluate(_REFIT))
         yield Desktop(session.folder, session.env, owner)

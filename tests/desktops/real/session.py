@@ -17,6 +17,7 @@ from tests.desktops.real.root import find_root
 from tests.system.waiting import awaited
 
 APPLICATION = "org.lucid.TestApplication"
+_PERMISSIONS = "org.freedesktop.impl.portal.PermissionStore"
 _SCRIPTS = "/run/tests"
 _VARIABLES = {
     "PATH": "/usr/sbin:/usr/bin",
@@ -98,12 +99,16 @@ class RootSession:
         for name in (f"org.freedesktop.impl.portal.desktop.{backend}", PORTAL_NAME):
             await self.bus.call(name, "/", "org.freedesktop.DBus.Peer.Ping")
 
+    async def permit(self, table: str, entry: str, app_id: str, data: tuple[str, Any]) -> None:
+        """Write an entry into the portal's permission store."""
+        body = table, True, entry, {app_id: ["yes"]}, data
+        await self.bus.call(_PERMISSIONS, path_of(_PERMISSIONS), f"{_PERMISSIONS}.Set", "sbsa{sas}v", *body)
+
     async def start_application(self) -> None:
         """Start the application that fills the monitors and logs its input."""
         script, colour = f"{_SCRIPTS}/application.py", f"#{bytes(BACKGROUND).hex()}"
         await self.start("application", "python3", "-I", script, str(self.folder / "input.log"), colour)
         await self.ready("application", lambda: self.bus.has(APPLICATION))
-        await awaited("focused application", self.has_focus)
 
     async def has_focus(self) -> bool:
         return (await self.tell_application("HasFocus"))[0]

@@ -1,0 +1,122 @@
+"""Lucid on real labwc, the compositor of Raspberry Pi OS, and on as much of KWin 6.3 as works without a GPU."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+from PIL import Image
+
+from node.sharing.devices import Devices, open_devices
+from pipeline.sources.portal import dialog, session
+from pipeline.sources.portal.layout import PortalStream
+from pipeline.sources.rectangles import Rect
+from tests.desktops.desktop import MONITORS, Click, Desktop
+from tests.desktops.real.others import real_kwin, real_labwc
+from tests.node.sharing.test_portal_devices import ASCII, CLICK
+from tests.system.homes import typed
+from tests.system.test_desk import folder
+from tests.system.test_screen import near
+from tests.system.test_share_portal import home, no_network, unlocking
+from tests.system.waiting import awaited
+
+__all__ = ["folder", "home", "no_network"]
+
+pytestmark = pytest.mark.long
+
+RED = (200, 30, 30)
+
+
+async def send(devices: Devices, *events: Sequence[Any]) -> None:
+    await trio.to_thread.run_sync(devices.injector.inject, events, lambda _right: True)
+
+
+async def check_typing(desktop: Desktop, devices: Devices, text: str, expected: str) -> None:
+    async def has_keyboard() -> str:
+        """A desktop without devices gets its keyboard with the first key, which the application may miss."""
+        await send(devices, ["t", "."])
+        return desktop.typed()
+
+    await awaited("first key", has_keyboard)
+    await send(devices, ["t", text + "\t"])
+    await awaited("last key", lambda: desktop.typed().endswith("\t"))
+    assert desktop.typed().lstrip(".") == expected + "\t"
+
+
+async def check_click_and_wheel(desktop: Desktop, devices: Devices, x: int, y: int) -> None:
+    await send(devices, *CLICK, ["b", 5, True, ""], ["b", 5, False, ""])
+    await awaited("wheel", lambda: desktop.scrolled() != (0, 0))
+    assert (desktop.clicks(), desktop.scrolled()) == ([Click(1, True, x, y, 0), Click(1, False, x, y, 0)], (0, 1))
+
+
+async def check_clipboard(desktop: Desktop, devices: Devices) -> None:
+    copied = list[str | bytes]()
+    desktop.forget_input()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(devices.clipboard.watch, lambda: True, copied.append, copied.append)
+        await devices.clipboard.put("from the guest ✓")
+        assert await awaited("guest's text", desktop.owner.paste) == "from the guest ✓".encode()
+        await send(devices, ["k", "v", "c"])
+        assert await awaited("pasted text", desktop.typed) == "from the guest ✓"
+        await desktop.owner.copy("from the owner ✓".encode())
+        assert await awaited("owner's text", lambda: copied) == ["from the owner ✓"]
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("xwayland", [False, True], ids=["wayland", "xwayland"])
+async def test_labwc_is_recorded_and_takes_input_and_clipboard(
+    xwayland: bool, home: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with real_labwc(xwayland=xwayland) as desktop:
+        desktop.enter(monkeypatch)
+        await desktop.owner.show(RED)
+        async with open_devices(desktop.env.get("DISPLAY", desktop.env["WAYLAND_DISPLAY"])) as devices:
+            await check_typing(desktop, devices, ASCII + "äж€", ASCII + "äж€")
+            await send(devices, ["m", 300, 400])
+            await check_click_and_wheel(desktop, devices, 300, 400)
+            await check_clipboard(desktop, devices)
+        await typed(home, "init", *unlocking(home))
+        await typed(home, "record", "--duration", "2s", *unlocking(home))
+    video, picture = home.parent / "video.mp4", home.parent / "last.png"
+    await typed(home, "play", "last", "--out", str(video), *unlocking(home))
+    await trio.run_process(["ffmpeg", "-v", "error", "-i", video, "-update", "1", picture])
+    with Image.open(picture) as last:
+        assert last.size == MONITORS[0]
+        assert near(last.getpixel((900, 200)), RED)
+
+
+async def test_kwin_without_pictures_is_a_clear_error(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with real_kwin("org.lucid.Node") as desktop:
+        desktop.enter(monkeypatch)
+        answer = await typed(home, "share", *unlocking(home), expected=3)
+    assert "KDE Plasma needs OpenGL" in str(answer)
+
+
+async def test_kwin_takes_input_and_clipboard(monkeypatch: pytest.MonkeyPatch) -> None:
+    """KWin refuses a session with streams, so this one asks for none, and Lucid is told that it has one.
+
+    Absolute positions refer to a stream and cannot be tested.
+    """
+    request, start_session = dialog._request, dialog.start_session
+
+    async def request_no_sources(bus: Any, member: str, *arguments: Any, **options: Any) -> dict[str, Any]:
+        return {} if member == "ScreenCast.SelectSources" else await request(bus, member, *arguments, **options)
+
+    async def start_with_stream(*arguments: Any, **options: Any) -> dialog.DesktopSession:
+        return replace(await start_session(*arguments, **options), streams=(PortalStream(0, (0, 0), MONITORS[0]),))
+
+    monkeypatch.setattr(dialog, "_request", request_no_sources)
+    monkeypatch.setattr(dialog, "start_session", start_with_stream)
+    async with real_kwin("org.lucid.Node") as desktop:
+        desktop.enter(monkeypatch)
+        applications = Path(desktop.env["XDG_DATA_HOME"], "applications")
+        options = session.PortalOptions(desktop.env["DBUS_SESSION_BUS_ADDRESS"], is_shared=True, applications=applications)
+        async with session.open_portal(options) as portal, open_devices("wayland-0", portal=portal) as devices:
+            portal.note_pictures([Rect(0, 0, *MONITORS[0])])
+            await check_typing(desktop, devices, ASCII + "ä", ASCII)
+            for step in ((-9999.0, -9999.0), (200.0, 300.0)):
+                await portal.call("RemoteDesktop", "NotifyPointerMotion", "a{sv}dd", {}, *step)
+            await check_click_and_wheel(desktop, devices, 200, 300)
+            await check_clipboard(desktop, devices)
