@@ -17,6 +17,7 @@ from node.sessions.portal_access import open_desktop_portal, token_file
 from pipeline.sources.capture import CaptureView, screen_size
 from pipeline.sources.display import NoDisplayError
 from pipeline.sources.portal import dialog, libpipewire, session
+from pipeline.sources.portal.bus import PortalError
 from pipeline.sources.portal.dialog import InputDevices
 from pipeline.sources.portal.session import CRASHED, LOCKED, STOPPED, PortalSession
 from pipeline.sources.rectangles import Rect
@@ -24,6 +25,7 @@ from pipeline.sources.redaction import RedactionRules
 from tests.desktops.bus import BACKEND_NAME
 from tests.desktops.desktop import WINDOW_COLOUR, WINDOW_SIZE, Colour, Desktop
 from tests.desktops.fake import fake_gnome
+from tests.desktops.real.gnome import real_gnome
 from tests.system.test_screen import CapturedStream, _ready, capture_during, decoded, near
 from tests.system.waiting import awaited, within
 
@@ -33,13 +35,6 @@ DISPLAY = "wayland-0"
 RED, GREEN, BLUE = (200, 30, 30), (30, 170, 60), (30, 60, 200)
 SMALL = (800, 600)
 Start = Callable[..., AbstractAsyncContextManager[Desktop]]
-
-
-def real_gnome(*arguments: Any) -> AbstractAsyncContextManager[Desktop]:
-    from tests.desktops.real.gnome import real_gnome as start
-
-    return start(*arguments)
-
 
 on_both = pytest.mark.parametrize(
     "start",
@@ -114,26 +109,26 @@ def is_plain(picture: Image.Image, place: Rect, colour: Colour) -> bool:
 
 @on_both
 async def test_monitors_of_different_scales_form_one_picture_with_zones_and_pointer(start: Start, user: User) -> None:
-    async with user.at(start([(1280, 720), SMALL])) as desktop:
+    async with user.at(start([SMALL, (1280, 720)])) as desktop:
         owner = desktop.owner
-        await owner.set_scale(1.25)  # 1024×576 logical pixels
-        hidden = RedactionRules(zones=((1000, 100, 100, 80),)).text()  # on both monitors
-        pointer = Rect(1280 + 290, 390, 1280 + 330, 430)
+        await owner.set_scale(1.25, monitor=1)  # 1024×576 logical pixels
+        hidden = RedactionRules(zones=((760, 100, 120, 80),)).text()  # on both monitors
+        pointer = Rect(1290, 390, 1330, 430)
 
         async def act(film: CapturedStream) -> None:
             assert portal.is_live
-            assert [stream.place for stream in portal.streams] == [Rect(0, 0, 1280, 720), Rect(1280, 0, 2080, 600)]
+            assert [stream.place for stream in portal.streams] == [Rect(0, 0, 800, 600), Rect(800, 0, 2080, 720)]
             await owner.show(RED, 0)
             await owner.show(GREEN, 1)
-            await owner.move_pointer(1024 + 300, 400)
+            await owner.move_pointer(800 + 400, 320)
             picture = await wait_for_picture(
                 film, lambda one: shows(RED)(one) and shows(GREEN, 1500)(one) and not is_plain(one, pointer, GREEN)
             )
             assert picture.size == (2080, 720)
-            covered = picture.crop((1250 + 2, 125 + 2, 1280 - 2, 225 - 2)), picture.crop((1282, 102, 1354, 178))
+            covered = picture.crop((762, 102, 798, 178)), picture.crop((802, 128, 898, 222))
             assert all(part.convert("HSV").getextrema()[1][1] < 60 for part in covered), "zones are grey"
-            assert all(shows(RED, *place)(picture) for place in ((1242, 170), (1265, 117), (1265, 233)))
-            assert all(shows(GREEN, *place)(picture) for place in ((1364, 140), (1320, 92), (1320, 188)))
+            assert all(shows(RED, *place)(picture) for place in ((752, 140), (780, 92), (780, 188)))
+            assert all(shows(GREEN, *place)(picture) for place in ((908, 170), (850, 117), (850, 233)))
 
         async with desktop.agreeing(), user.portal() as portal:
             film = await capture_during(DISPLAY, act, portal=portal, hidden=hidden)
@@ -166,6 +161,8 @@ async def test_picked_window_is_cropped_and_has_neither_input_nor_token(start: S
     async def act(film: CapturedStream) -> None:
         picture = await wait_for_picture(film, shows(WINDOW_COLOUR))
         assert picture.size == WINDOW_SIZE
+        await desktop.owner.close_window()
+        await until(portal, portal.ended.is_set)
 
     async with user.at(start()) as desktop:
         await desktop.owner.open_window()
@@ -231,6 +228,23 @@ async def test_crashed_back_end_is_replaced_and_idling_is_inhibited(user: User) 
             assert (len(dialogs), await owner.open_sessions()) == (1, 1)
             await owner.press_stop()
             await until(portal, portal.ended.is_set)
+
+
+@pytest.mark.system
+async def test_session_fails_after_three_refused_restarts(user: User, monkeypatch: pytest.MonkeyPatch) -> None:
+    attempts = list[None]()
+
+    async def refuse(*_arguments: object, **_options: object) -> None:
+        attempts.append(None)
+        raise PortalError("out of order")
+
+    monkeypatch.setattr(session, "SETTLE_S", 0)
+    async with user.at(fake_gnome([SMALL])) as desktop, desktop.agreeing(), user.portal() as portal:
+        monkeypatch.setattr(dialog, "start_session", refuse)
+        portal.interrupt("frozen")
+        await until(portal, portal.ended.is_set)
+    assert (len(attempts), portal.has_failed) == (3, True)
+    assert portal.interruption == "screen sharing could not be started again: out of order"
 
 
 @on_both
