@@ -91,6 +91,17 @@ class SeekableMovie:
             yield whole[max(0, first - begins) : after - begins]
             at += 1
 
+    def video_samples(self) -> tuple[Samples, int]:
+        """Return the sample table of the first track, and the time in ms at which the movie shows its first frame."""
+        begins = [track.ms(track.samples.begins) for track in self._tracks]
+        return self._tracks[0].samples, begins[0] - min(begins)
+
+    def video_frames(self, first: int, after: int) -> Iterator[bytes]:
+        """Yield the first track's samples from number `first` up to `after`."""
+        track = self._tracks[0]
+        source = track.source()
+        return (track.read_samples(number, number + 1, source) for number in range(first, after))
+
 
 def seekable(takes: Sequence[RecordedStream], chapters: Sequence[tuple[int, str]] = ()) -> SeekableMovie:
     """Build the same MP4 as `movie` for random access. Indexing reads each stream once. Raises MalformedVideoError."""
@@ -246,7 +257,7 @@ class _Track:
             return part[place - begins : place - begins + size]
 
         for first, after in self._bounds():
-            yield self._read_samples(first, after, piece)
+            yield self.read_samples(first, after, piece)
 
     def source(self) -> Callable[[int, int], memoryview]:
         """Return a random-access reader that caches its last part, so that each concurrent viewer has its own cache."""
@@ -268,9 +279,9 @@ class _Track:
         """Return the bytes of one MP4 chunk (a run of samples), using a reader from `source`."""
         chunks = self.samples.chunks
         after = chunks[number + 1] if number + 1 < len(chunks) else len(self.samples.sizes)
-        return self._read_samples(chunks[number], after, piece)
+        return self.read_samples(chunks[number], after, piece)
 
-    def _read_samples(self, first: int, after: int, piece: Callable[[int, int], bytes | memoryview]) -> bytes:
+    def read_samples(self, first: int, after: int, piece: Callable[[int, int], bytes | memoryview]) -> bytes:
         """Return a range of samples as stored in the MP4. `piece` reads the recording by offset and maximum size."""
         samples = self.samples
         pieces = list[bytes | memoryview]()

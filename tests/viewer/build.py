@@ -1,4 +1,7 @@
-"""Builds the viewer: one self-contained HTML file with the style sheet, the script and the decoder's worker."""
+"""Builds the viewer: one self-contained HTML file with the style sheet, the script and the decoder's worker.
+
+The web UI's script for tiles is built here too, because it shares their sources with the viewer.
+"""
 
 import json
 import re
@@ -15,6 +18,7 @@ from tests.page.build import NODE, ROOT, describe_record
 FOLDER: Final = ROOT / "node" / "sharing" / "page"
 SOURCES: Final = FOLDER / "src"
 VIEWER: Final = FOLDER / "viewer.html"
+WEB_TILES: Final = ROOT / "node" / "web" / "pages" / "static" / "tiles.js"
 LIBRARIES: Final = ROOT / ".venv" / "viewer" / "node_modules"
 RECORDS: Final = (Signed, Policy, Delivery)
 
@@ -33,6 +37,12 @@ def bundle_script(entry: str, *options: str) -> str:
     """Return a script that has the schemas of the records."""
     records = dict(described for kind in RECORDS for described in describe_record(kind))
     return bundle(entry, "--format=iife", "--target=es2022", f"--define:RECORDS={json.dumps(records)}", *options)
+
+
+def build_web_tiles() -> str:
+    """Return the script that draws tiles in the web UI's player and live view."""
+    banner = "--banner:js=// Built from node/sharing/page/src/web by `./lucid page`."
+    return bundle_script("web/main.ts", "--global-name=lucidTiles", banner)
 
 
 def build_viewer() -> str:

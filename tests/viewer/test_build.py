@@ -4,13 +4,18 @@ import re
 
 import pytest
 
-from tests.viewer.build import VIEWER, build_viewer
+from tests.viewer.build import VIEWER, WEB_TILES, build_viewer, build_web_tiles
 
 pytestmark = pytest.mark.component
 
 
 def test_committed_viewer_is_current() -> None:
     is_current = VIEWER.read_text() == build_viewer()
+    assert is_current, "run ./lucid page"
+
+
+def test_committed_script_of_the_web_ui_is_current() -> None:
+    is_current = WEB_TILES.read_text() == build_web_tiles()
     assert is_current, "run ./lucid page"
 
 

@@ -17,6 +17,7 @@ from node.sessions.read_home import open_for_reading, records_of, resolve_sessio
 from node.sessions.records import SessionRecords
 from node.sessions.repair_client import repair_session
 from node.sessions.tiers import chunks_of
+from node.web.playback.tile_feed import TileFeed
 from node.web.playback.trail import TrailPage, trail_page
 from pipeline.proofs.manifest import GapNote
 from pipeline.sealing.restore import DamagedChunkError
@@ -39,6 +40,7 @@ class PlayableRecording:
         self.zero = recording.zero(self.video)
         """The time of the first frame."""
         self._movie: SeekableMovie | None = None
+        self._tiles: TileFeed | None = None
         self._indexing = Lock()
 
     def movie(self) -> SeekableMovie:
@@ -52,6 +54,14 @@ class PlayableRecording:
                 except (DamagedChunkError, MalformedVideoError) as error:
                     raise CheckFailedError(f"this recording cannot be played: {error}") from error
             return self._movie
+
+    def tiles(self, at: int, resume: int | None) -> bytes:
+        """Return a batch of tile updates (see TileFeed.batch). Blocks; raises CheckFailedError."""
+        self._tiles = self._tiles or TileFeed(self.movie())
+        try:
+            return self._tiles.batch(at, resume)
+        except DamagedChunkError as error:
+            raise CheckFailedError(f"this recording cannot be played: {error}") from error
 
     def gaps(self) -> list[GapNote]:
         """Return the gaps in the video stream."""

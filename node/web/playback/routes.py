@@ -1,4 +1,4 @@
-"""The player: its page, and the video, which is served by byte range and decrypted on demand."""
+"""The player: its page, the video, which is served by byte range and decrypted on demand, and the video's tiles."""
 
 import re
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -59,6 +59,21 @@ async def video(request: Request, session: str, part: str = "") -> Response:
     headers["content-length"] = str(after - first)
     parts = stream_while_allowed(movie.read(first, after), lambda: still_has_scope(request, Scope.WATCH))
     return StreamingResponse(parts, status, headers, "video/mp4")
+
+
+@router.get("/{session}/tiles")
+async def tiles(
+    request: Request,
+    session: str,
+    at: Annotated[int, Query(ge=0)] = 0,
+    resume: Annotated[int | None, Query(ge=0)] = None,
+    part: str = "",
+) -> Response:
+    """Serve the next tile updates for a player that is `at` ms into the video (see node.web.playback.tile_feed)."""
+    watched = await _open_recording(request, session, part)
+    async with request.app.state.opening:
+        await trio.to_thread.run_sync(watched.movie)
+    return Response(await trio.to_thread.run_sync(watched.tiles, at, resume), media_type="application/octet-stream")
 
 
 async def stream_while_allowed(parts: Iterator[bytes], may: Callable[[], bool]) -> AsyncIterator[bytes]:

@@ -28,7 +28,7 @@ async def test_only_watch_opens_a_recording(tmp_path: Path) -> None:
         node.secret = made.terms.secret
         others = {"authorization": f"Bearer {accounts.issue_token('others', OTHERS)}"}
         watcher = bearer(accounts, Scope.WATCH)
-        for path in (f"/play/{session}", f"/play/{session}/video.mp4"):
+        for path in (f"/play/{session}", f"/play/{session}/video.mp4", f"/play/{session}/tiles"):
             assert (await client.get(path, headers=others)).status_code == 403
             assert (await client.get(path, headers=watcher)).status_code == 200
             for role, status in (("operator", 200), ("auditor", 403)):

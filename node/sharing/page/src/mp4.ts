@@ -8,6 +8,7 @@ const FLAGS_AT = 96
 const DATA_AT = 108
 const NOT_A_KEYFRAME = 0x10000
 const BASELINE_PROFILE = 66
+const SEI_HEADER = 6
 
 /** A video segment's header and the decoder settings in it. */
 export interface Segment {
@@ -56,11 +57,13 @@ export function parseSegment(header: Bytes): Segment {
 }
 
 /** Parse a frame message: a 32-bit number, then the fragment. */
-export function parseFrame(message: Bytes): Frame {
-  const fragment = message.subarray(4)
+export const parseFrame = (message: Bytes): Frame => parseFragment(viewOf(message).getUint32(0), message.subarray(4))
+
+/** Parse a frame's `moof` and `mdat` boxes. */
+export function parseFragment(number: number, fragment: Bytes): Frame {
   const view = viewOf(fragment)
   return {
-    number: viewOf(message).getUint32(0),
+    number,
     time: Number(view.getBigUint64(TIME_AT)),
     isKey: !(view.getUint32(FLAGS_AT) & NOT_A_KEYFRAME),
     fragment,
@@ -69,6 +72,18 @@ export function parseFrame(message: Bytes): Frame {
 
 /** Return a frame's NAL units, each preceded by its 32-bit length. */
 export const pictureOf = (frame: Frame): Bytes => frame.fragment.subarray(DATA_AT)
+
+/** Yield the NAL units of a picture without their lengths. */
+export function* unitsOf(picture: Bytes): Generator<Bytes> {
+  for (let start = 4; start < picture.length; ) {
+    const end = start + viewOf(picture).getUint32(start - 4)
+    yield picture.subarray(start, end)
+    start = end + 4
+  }
+}
+
+/** Return whether a NAL unit has supplemental information, such as tiles, which a video decoder does not need. */
+export const isSei = (unit: Bytes): boolean => unit[0] === SEI_HEADER
 
 /** Return a copy of a frame's fragment with another time and duration. */
 export function retimed(frame: Frame, time: number, duration: number): Bytes {

@@ -10,8 +10,10 @@
     await new Promise(done => source.addEventListener("sourceopen", done, { once: true }))
     const track = source.addSourceBuffer('video/mp4; codecs="avc1.64002a"')
     const settled = () => new Promise(done => track.addEventListener("updateend", done, { once: true }))
+    const findTiles = lucidTiles.showLive(film, film.closest("details").querySelector(".blurred"), signal)
     const reader = (await fetch(address, { signal })).body.getReader()
     for (let next = await reader.read(); !next.done; next = await reader.read()) {
+      findTiles(next.value)
       track.appendBuffer(next.value)
       await settled()
       if (!track.buffered.length) continue
@@ -31,6 +33,10 @@
     shown.get(film)?.stop.abort()
     const stop = new AbortController()
     shown.set(film, { address, stop })
-    if (event.target.open) show(film, address, stop.signal).catch(() => { if (!stop.signal.aborted) film.src = address })
+    if (event.target.open) show(film, address, stop.signal).catch(() => {
+      if (stop.signal.aborted) return
+      stop.abort()  // the tiles do not belong to the stream that the element now loads itself
+      film.src = address
+    })
   }, true)
 }

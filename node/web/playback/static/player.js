@@ -1,7 +1,12 @@
-// Adds seeking from events, audit trail search and speed controls. The video also plays without this script.
+// Adds sharp text, seeking from events, audit trail search and speed controls. The video also plays without this script.
 const video = document.getElementById("video")
 const events = [...document.querySelectorAll("#events li")]
 const moments = events.map((row) => Number(row.firstElementChild.dataset.second))
+
+lucidTiles.showRecorded(video, document.querySelector(".blurred"), video.dataset.tiles)
+document.getElementById("actual").addEventListener("click", ({ target }) => {
+  target.setAttribute("aria-pressed", document.querySelector(".player").classList.toggle("actual"))
+})
 
 for (const hidden of document.querySelectorAll(".speeds, .search")) hidden.hidden = false
 document.addEventListener("click", (event) => {

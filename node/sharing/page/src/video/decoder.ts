@@ -18,8 +18,8 @@ export interface DecoderOutput {
   decoded(number: number, picture: Picture): void
   /** Acknowledge a frame that a video element has accepted. */
   received(number: number): void
-  /** Draw what a video element shows now. */
-  playing(picture: Picture): void
+  /** Draw what a video element shows now, which is one of the frames with the numbers `first` to `last`. */
+  playing(picture: Picture, first: number, last: number): void
   failed(reason: string): void
 }
 

@@ -4,7 +4,7 @@
 // closer together than frames ever arrive, and the element is always waiting at the end of what it has.
 import { create, messageOf } from "../dom.ts"
 import { type Frame, retimed, type Segment } from "../mp4.ts"
-import { type Decoder, type DecoderKind, type DecoderOutput, PROBE_CODEC } from "./decoder.ts"
+import { type Decoder, type DecoderKind, type DecoderOutput, type Picture, PROBE_CODEC } from "./decoder.ts"
 
 const STEP_MS = 10
 const DURATION_S = 1e7
@@ -12,6 +12,8 @@ const DURATION_S = 1e7
 const HISTORY_S = 5
 const LAG_S = 1
 const OPEN_MS = 10_000
+/** The element's picture can follow its clock a little later. */
+const REDRAW_MS = 250
 
 const Source = window.MediaSource ?? window.ManagedMediaSource
 const typeOf = (codec: string): string => `video/mp4; codecs="${codec}"`
@@ -61,6 +63,9 @@ class MediaSourceDecoder implements Decoder {
   /** The frames that the element has not reached, and the keyframes in its buffer, with its own times in seconds. */
   private readonly ahead: { at: number; time: number }[] = []
   private readonly keyframes: number[] = []
+  /** The numbers of the newest frames in the buffer, and of the last one that the element has reported as shown. */
+  private readonly numbers: number[] = []
+  private presented = -1
   private clockMs = 0
   private shownTime: number | null = null
   private drawsUntil = 0
@@ -81,6 +86,7 @@ class MediaSourceDecoder implements Decoder {
       })
       .catch((error) => this.fail(messageOf(error)))
     this.animate()
+    this.watchFrames()
   }
 
   decode(frame: Frame): void {
@@ -112,6 +118,7 @@ class MediaSourceDecoder implements Decoder {
       if (!frame) return
       this.appending = frame
       this.ahead.push({ at: this.clockMs / 1000, time: frame.time })
+      if (this.numbers.push(frame.number) > (1000 * HISTORY_S) / STEP_MS) this.numbers.shift()
       if (frame.isKey) keyframes.push(this.clockMs / 1000)
       buffer.appendBuffer(retimed(frame, this.clockMs, STEP_MS))
       this.clockMs += STEP_MS
@@ -138,22 +145,34 @@ class MediaSourceDecoder implements Decoder {
     this.animation = requestAnimationFrame(() => this.animate())
   }
 
+  /** Follow the frames that the element shows. If the browser does not report them, no tiles are drawn. */
+  private watchFrames(): void {
+    this.video.requestVideoFrameCallback?.((_now, { mediaTime }) => {
+      if (this.isClosed) return
+      this.watchFrames()
+      const fromEnd = Math.round((this.clockMs - 1000 * mediaTime) / STEP_MS)
+      this.presented = this.numbers[this.numbers.length - fromEnd] ?? this.presented
+      this.drawsUntil = performance.now() + REDRAW_MS
+    })
+  }
+
   private draw(): void {
     const { video, ahead } = this
     if (video.readyState < video.HAVE_CURRENT_DATA || video.seeking) return
     while (ahead[0] && ahead[0].at <= video.currentTime + 0.001) {
       this.shownTime = ahead[0].time
-      this.drawsUntil = performance.now() + 250 // the element's picture can follow its clock a little later
+      this.drawsUntil = performance.now() + REDRAW_MS
       ahead.shift()
     }
     if (this.shownTime === null || performance.now() > this.drawsUntil) return
-    this.output.playing({
+    const picture: Picture = {
       width: video.videoWidth,
       height: video.videoHeight,
       time: this.shownTime,
       draw: (context, x, y) => context.drawImage(video, x, y),
       close: () => {},
-    })
+    }
+    this.output.playing(picture, this.presented, this.numbers.at(-1) ?? -1)
   }
 }
 

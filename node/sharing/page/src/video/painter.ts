@@ -1,6 +1,7 @@
-// Draws decoded pictures on the canvas, and reports for each whether the guest could see all of it.
+// Draws decoded pictures and their tiles on the canvas, and reports for each whether the guest could see all of it.
 import { canvas } from "../dom.ts"
 import { noteFrame } from "../input/staleness.ts"
+import type { TileLayer } from "../tiles/layer.ts"
 import { emit } from "../visit/state.ts"
 import type { Picture } from "./decoder.ts"
 import { fit, isFullyVisible, selectedMonitor } from "./view.ts"
@@ -13,16 +14,18 @@ const BACKLOG_MS = 50
 interface Queued {
   number: number
   picture: Picture
+  tiles: TileLayer
   at: number
 }
 
 const context = canvas.getContext("2d", { alpha: false }) as CanvasRenderingContext2D
 const queue: Queued[] = []
 let scheduled: { animation: number; timer: number } | null = null
+let drawCurrentTiles = (): void => {}
 
 /** Draw a picture in an animation frame of its own. One that is overdrawn within the same would never be visible. */
-export function queuePicture(number: number, picture: Picture): void {
-  queue.push({ number, picture, at: performance.now() })
+export function queuePicture(number: number, picture: Picture, tiles: TileLayer): void {
+  queue.push({ number, picture, tiles, at: performance.now() })
   if (document.hidden) paintUnseen()
   else schedule()
 }
@@ -32,8 +35,8 @@ export function forgetPictures(): void {
   for (const { picture } of queue.splice(0)) picture.close()
 }
 
-/** Draw a picture, or the selected monitor's part of it, at once. */
-export function drawPicture(picture: Picture): void {
+/** Draw a picture, or the selected monitor's part of it, at once. It is one of the frames `first` to `last`. */
+export function drawPicture(picture: Picture, tiles: TileLayer, first: number, last = first): void {
   const { x, y, width, height } = selectedMonitor() ?? { x: 0, y: 0, width: picture.width, height: picture.height }
   if (canvas.width !== width || canvas.height !== height) {
     canvas.width = width
@@ -41,7 +44,15 @@ export function drawPicture(picture: Picture): void {
     fit()
   }
   picture.draw(context, -x, -y)
+  tiles.advance(first)
+  drawCurrentTiles = () => tiles.draw(context, -x, -y, first, last)
+  drawCurrentTiles()
   noteFrame(picture.time)
+}
+
+/** Add the tiles that were not decoded in time to the picture on the canvas. */
+export function drawLateTiles(): void {
+  drawCurrentTiles()
 }
 
 function schedule(): void {
@@ -62,15 +73,15 @@ function paintNext(): void {
     for (const skipped of queue.splice(0, queue.length - 1)) acknowledge(skipped, false)
   const next = queue.shift()
   if (!next) return
-  drawPicture(next.picture)
-  acknowledge(next, isFullyVisible())
+  drawPicture(next.picture, next.tiles, next.number)
+  acknowledge(next, isFullyVisible() && next.tiles.isComplete(next.number))
   schedule()
 }
 
 function paintUnseen(): void {
   cancel()
   const newest = queue.at(-1)
-  if (newest) drawPicture(newest.picture)
+  if (newest) drawPicture(newest.picture, newest.tiles, newest.number)
   for (const one of queue.splice(0)) acknowledge(one, false)
 }
 

@@ -1,23 +1,27 @@
 // Chooses a decoder for each segment, and feeds it the desktop's frames.
 import { messageOf, setText } from "../dom.ts"
-import { type Frame, parseFrame, parseSegment, type Segment } from "../mp4.ts"
-import { setStatus } from "../notices.ts"
+import { type Frame, parseFrame, parseSegment, pictureOf, type Segment } from "../mp4.ts"
+import { notify, setStatus } from "../notices.ts"
+import { TileLayer } from "../tiles/layer.ts"
+import { payloadsOf } from "../tiles/update.ts"
 import { closeConnection, endVisit, onMessage } from "../visit/connection.ts"
 import { Kind } from "../visit/protocol.ts"
 import { emit, on, visit } from "../visit/state.ts"
 import type { Decoder, DecoderKind, DecoderOutput } from "./decoder.ts"
 import { probeMediaSource } from "./media-source.ts"
-import { drawPicture, forgetPictures, queuePicture } from "./painter.ts"
+import { drawLateTiles, drawPicture, forgetPictures, queuePicture } from "./painter.ts"
 import { probeWasm } from "./wasm.ts"
 import { probeWebCodecs } from "./webcodecs.ts"
 
 /** A decoder is given up after failing this often in a row without a picture. */
 const FAILURES_MAX = 3
+/** Tile updates do not wait longer for their frame, because a video element in a hidden tab reports none. */
+const TILES_LAG_FRAMES = 250
 
 /** The probes that have not run yet, best first. */
 const probes = [probeWebCodecs, probeWasm, probeMediaSource]
 let kind: DecoderKind | null = null
-let decoder: Decoder | null = null
+let current: { segment: Segment; decoder: Decoder; tiles: TileLayer } | null = null
 let failures = 0
 let isSwitching = false
 
@@ -45,43 +49,64 @@ async function switchDecoder(reason: string): Promise<void> {
   closeConnection()
 }
 
-const output: DecoderOutput = {
-  decoded(number, picture) {
-    failures = 0
-    queuePicture(number, picture)
-  },
-  received: (number) => emit("frameDone", number, "received"),
-  playing(picture) {
-    failures = 0
-    drawPicture(picture)
-  },
-  failed(reason) {
-    stopDecoder()
-    if (++failures >= FAILURES_MAX) void switchDecoder(reason)
-    else {
-      closeConnection() // a new connection starts with a keyframe
-      setStatus(`the video could not be decoded (${reason}); reconnecting`)
-    }
-  },
+function onFailure(reason: string): void {
+  stopDecoder()
+  if (++failures >= FAILURES_MAX) void switchDecoder(reason)
+  else {
+    closeConnection() // a new connection starts with a keyframe
+    setStatus(`the video could not be decoded (${reason}); reconnecting`)
+  }
+}
+
+function outputWith(tiles: TileLayer): DecoderOutput {
+  return {
+    decoded(number, picture) {
+      failures = 0
+      queuePicture(number, picture, tiles)
+    },
+    received: (number) => emit("frameDone", number, "received"),
+    playing(picture, first, last) {
+      failures = 0
+      drawPicture(picture, tiles, first, last)
+    },
+    failed: onFailure,
+  }
+}
+
+function createTileLayer(): TileLayer {
+  let isReported = false
+  return new TileLayer({
+    caughtUp: drawLateTiles,
+    failed(reason) {
+      if (!isReported) notify(`Small text may be blurred, because its lossless copy cannot be read (${reason}).`)
+      isReported = true
+    },
+  })
 }
 
 function stopDecoder(): void {
-  decoder?.close()
-  decoder = null
+  current?.decoder.close()
+  current = null
 }
 
 function startSegment(segment: Segment): void {
   stopDecoder()
   if (visit.isOver || isSwitching) return
-  if (kind?.supports(segment)) decoder = kind.open(segment, output)
-  else void switchDecoder(`it lacks ${segment.codec}`)
+  if (kind?.supports(segment)) {
+    const tiles = createTileLayer()
+    current = { segment, tiles, decoder: kind.open(segment, outputWith(tiles)) }
+  } else void switchDecoder(`it lacks ${segment.codec}`)
 }
 
 function decode(frame: Frame): void {
+  if (!current) return
+  const { segment, tiles, decoder } = current
   try {
-    decoder?.decode(frame)
+    decoder.decode(frame)
+    tiles.add({ position: frame.number, size: segment, isKey: frame.isKey, payloads: payloadsOf(pictureOf(frame)) })
+    tiles.advance(frame.number - TILES_LAG_FRAMES)
   } catch (error) {
-    output.failed(messageOf(error))
+    onFailure(messageOf(error))
   }
 }
 

@@ -1,6 +1,7 @@
 // The worker that decodes H.264 with tinyh264 and converts the pictures to RGBA. It is bundled separately.
 import load, { type TinyH264 } from "tinyh264/es/TinyH264.js"
 import { type Bytes, join, viewOf } from "../bytes.ts"
+import { isSei, unitsOf } from "../mp4.ts"
 import { toRgba } from "./colours.ts"
 
 const PICTURE_READY = 1
@@ -41,15 +42,9 @@ function parameterSets(description: Bytes): Bytes {
   return join(START_CODE, description.subarray(8, end), START_CODE, picture)
 }
 
-/** Replace the length before each NAL unit with a start code. */
-function toAnnexB(units: Bytes): Bytes {
-  const view = viewOf(units)
-  for (let at = 0; at < units.length; ) {
-    const size = view.getUint32(at)
-    units.set(START_CODE, at)
-    at += 4 + size
-  }
-  return units
+/** Put a start code before each NAL unit that the decoder needs. */
+function toAnnexB(picture: Bytes): Bytes {
+  return join(...[...unitsOf(picture)].flatMap((unit) => (isSei(unit) ? [] : [START_CODE, unit])))
 }
 
 /** Decodes the frames of one segment. */

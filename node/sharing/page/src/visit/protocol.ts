@@ -52,6 +52,8 @@ export interface Welcome {
 export interface Rights {
   allowed: Right[]
   possible?: Right[]
+  /** Why a right that the policy allows is not possible on this desktop. */
+  refused?: Partial<Record<Right, string>>
   asked?: Right[]
   guests: number
   since: number

@@ -15,6 +15,7 @@ const ASK_BUTTONS: Record<string, Right> = {
 }
 
 let asked: Right[] = []
+let refusals: NonNullable<Rights["refused"]> = {}
 let described = ""
 let lostKeys: number | null = null
 
@@ -26,12 +27,13 @@ function describeRights(isOwnerActive: boolean): string {
   return visit.possible.length ? "view only; you can ask for more rights" : "view only"
 }
 
-/** Ask the owner for a right, unless the policy rules it out. */
+/** Ask the owner for a right, unless the policy or the desktop rules it out. */
 export function requestRight(right: Right): void {
   if (visit.possible.includes(right)) {
     send(Kind.ask, right)
     setStatus(`asked the owner for: ${right}`)
-  } else setStatus(`the policy of this session never allows: ${right}`)
+  } else if (refusals[right]) setStatus(`${right} cannot be allowed, because ${refusals[right]}`)
+  else setStatus(`the policy of this session never allows: ${right}`)
 }
 
 function reportLostKeys({ total, reason }: NonNullable<Rights["lost_keys"]>): void {
@@ -54,6 +56,7 @@ function onRights(rights: Rights): void {
     suspended: rights.suspended ?? (rights.missing ? `there is no video: ${rights.missing}` : ""),
     isGap: Boolean(rights.missing) && !rights.paused,
   })
+  refusals = rights.refused ?? {}
   const description = describeRights(Boolean(rights.owner_active))
   if (description !== described) setStatus(description)
   described = description
