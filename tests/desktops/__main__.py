@@ -29,6 +29,12 @@ def size(text: str) -> Size:
     return width, height
 
 
+def minutes(text: str) -> float:
+    if not float(text) > 0:
+        raise argparse.ArgumentTypeError(f"{text} is not a positive number")
+    return float(text)
+
+
 def make_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog=PROGRAM, description=__doc__)
     commands = parser.add_subparsers(dest="action", required=True, metavar="COMMAND")
@@ -37,10 +43,13 @@ def make_parser() -> argparse.ArgumentParser:
         return commands.add_parser(name, help=purpose, description=purpose)
 
     start = command("gnome", "start GNOME with a terminal window, and wait (needs root)")
-    start.add_argument("--minutes", type=float, default=30, help="stop after this time (default: 30)")
+    start.add_argument("--minutes", type=minutes, default=30, help="stop after this time (default: 30)")
     start.add_argument("--monitor", type=size, action="append", metavar="WxH", help="add a monitor (default: 1280x720)")
+    command("build", "build the Debian 13 root if it is missing, and print its path (needs root)")
     command("env", "print the commands that place a shell in the desktop's session")
-    command("screenshot", "save the screen as a PNG file").add_argument("file", type=lambda name: str(Path(name).resolve()))
+    command("screenshot", "save the screen as a PNG file").add_argument(
+        "file", type=lambda name: str(Path(name).resolve())
+    )
     agree = command("agree", "wait for the portal's dialog, and choose Share")
     agree.add_argument("--view-only", action="store_true", help="leave Allow Remote Interaction off")
     agree.add_argument("--window", action="store_true", help="choose the first window in the list")
@@ -99,7 +108,7 @@ async def act(owner: GnomeOwner, args: argparse.Namespace) -> str | None:
     return None
 
 
-async def serve(monitors: list[Size], minutes: float) -> None:
+async def serve(monitors: list[Size], lifetime_minutes: float) -> None:
     async def answer(stream: trio.SocketStream) -> None:
         if not (request := b"".join([part async for part in stream])):
             return
@@ -108,7 +117,7 @@ async def serve(monitors: list[Size], minutes: float) -> None:
             with trio.fail_after(ACTION_S):
                 output = await act(owner, args)
         except trio.TooSlowError:
-            error = f"{args.action} did not finish within {ACTION_S} s: look at the screen with `{PROGRAM} screenshot FILE`"
+            error = f"{args.action} did not finish within {ACTION_S} s: look at `{PROGRAM} screenshot FILE`"
         except (AssertionError, DBusErrorResponse, OSError) as problem:
             error = f"{args.action} failed: {problem}"
         with suppress(trio.BrokenResourceError):
@@ -133,12 +142,12 @@ async def serve(monitors: list[Size], minutes: float) -> None:
                 CONTROL.symlink_to(desktop.folder / "control")  # the checkout's path may be too long for a socket
                 print(exports(owner), flush=True)
                 print(
-                    f"GNOME runs for {minutes:g} minutes, or until Ctrl-C; its logs are in {desktop.folder}\n"
+                    f"GNOME runs for {lifetime_minutes:g} minutes, or until Ctrl-C; its logs are in {desktop.folder}\n"
                     f'In another terminal, join its session with: eval "$({PROGRAM} env)"\n'
                     f"To act as its owner, see: {PROGRAM} --help",
                     file=sys.stderr,
                 )
-                nursery.cancel_scope.relative_deadline = 60 * minutes
+                nursery.cancel_scope.relative_deadline = 60 * lifetime_minutes
                 await trio.serve_listeners(answer, [trio.SocketListener(listener)])
 
 
@@ -159,20 +168,28 @@ def fail(message: str, code: int = UNAVAILABLE) -> int:
 
 
 def main() -> int:
-    args, connection = make_parser().parse_args(), connect()
-    if args.action == "gnome":
-        if connection:
-            connection.close()
-            return fail(f"a desktop is already running: stop it with `{PROGRAM} quit`")
-        try:
-            find_root()
-        except NoRootError as error:
-            return fail(str(error))
+    args = make_parser().parse_args()
+    if args.action not in {"build", "gnome"}:
+        return forward(args)
+    try:
+        root = find_root()
+    except NoRootError as error:
+        return fail(str(error))
+    if args.action == "build":
+        print(root)
+    elif connection := connect():
+        connection.close()
+        return fail(f"a desktop is already running: stop it with `{PROGRAM} quit`")
+    else:
         PLACE.mkdir(parents=True, exist_ok=True)
         print("starting GNOME Shell", file=sys.stderr)
         trio.run(serve, args.monitor or MONITORS, args.minutes)
-        return DONE
-    if connection is None:
+    return DONE
+
+
+def forward(args: argparse.Namespace) -> int:
+    """Have the running desktop perform a command."""
+    if (connection := connect()) is None:
         return fail(f"no desktop is running: start one with `{PROGRAM} gnome`, and wait until it prints its variables")
     with connection, connection.makefile("rb") as replies:
         connection.sendall(json.dumps(vars(args)).encode())

@@ -1,6 +1,7 @@
 """What GNOME 48 does at its portal. tests/desktops/test_contract.py runs each check on the real one and on the fake.
 
 The checks share one desktop with two monitors, and leave it as they found it. Each of CRASHES needs its own.
+A pitfall is a behaviour that a client written from the specification alone would get wrong.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -112,7 +112,9 @@ async def test_kwin_takes_input_and_clipboard(monkeypatch: pytest.MonkeyPatch) -
     async with real_kwin("org.lucid.Node") as desktop:
         desktop.enter(monkeypatch)
         applications = Path(desktop.env["XDG_DATA_HOME"], "applications")
-        options = session.PortalOptions(desktop.env["DBUS_SESSION_BUS_ADDRESS"], is_shared=True, applications=applications)
+        options = session.PortalOptions(
+            desktop.env["DBUS_SESSION_BUS_ADDRESS"], is_shared=True, applications=applications
+        )
         async with session.open_portal(options) as portal, open_devices("wayland-0", portal=portal) as devices:
             portal.note_pictures([Rect(0, 0, *MONITORS[0])])
             await check_typing(desktop, devices, ASCII + "ä", ASCII)

@@ -54,7 +54,6 @@ class Portal:
         self.tokens = dict[tuple[str, bool, str], Consent]()
         """By the application (or the connection, for a transient token), the kind of session, and the token."""
         self.inhibitors = dict[str, int]()
-        self.on_start = list[Callable[[Session], None]]()
         self.on_end = list[Callable[[Session], None]]()
         self.has_crashed = self._is_backend_down = False
         self._app_ids = dict[str, str]()
@@ -300,8 +299,6 @@ class Portal:
         if session.handle not in self.sessions:
             self._end(session)
             return OTHER, {}
-        for listener in self.on_start:
-            listener(session)
         return SUCCESS, results
 
     async def _ask(self, session: Session) -> Dialog:

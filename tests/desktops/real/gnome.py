@@ -85,7 +85,9 @@ class GnomeOwner:
 
     async def open_terminal(self) -> None:
         await self.session.start("terminal", "foot", "--maximized", "--font=monospace:size=11", "bash")
-        await self.session.ready("terminal", lambda: self.evaluate("global.display.focus_window?.get_wm_class() == 'foot'"))
+        await self.session.ready(
+            "terminal", lambda: self.evaluate("global.display.focus_window?.get_wm_class() == 'foot'")
+        )
 
     async def click(self, x: float, y: float) -> None:
         await self.move_pointer(x, y)
@@ -144,11 +146,15 @@ class GnomeOwner:
         await self.evaluate("Main.panel.statusArea.screenSharing._stopSharing()")  # the application covers the bar
 
     async def lock(self) -> None:
-        # A shell with a screen makes the second call itself. A headless one would go on sharing.
+        if await self.evaluate("Main.screenShield.active"):
+            return
         await self.evaluate("Main.screenShield.lock(false)")
+        # A shell with a screen makes this call itself. A headless one would go on sharing.
         await self.evaluate("global.backend.get_remote_access_controller().inhibit_remote_access()")
 
     async def unlock(self) -> None:
+        if not await self.evaluate("Main.screenShield.active"):
+            return
         await self.evaluate("global.backend.get_remote_access_controller().uninhibit_remote_access()")
         await self.evaluate("Main.screenShield.deactivate(false)")
         await awaited("unlocked screen", lambda: self.evaluate("!Main.screenShield.active"))
