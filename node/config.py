@@ -104,7 +104,7 @@ class Home:
     command_tor = _HomePath("tor-commands")
     """The data directory of the tor that a command starts when the daemon is not running (node/command_tor)."""
     portal = _HomePath("portal")
-    """Directory of the tokens with which the desktop remembers the owner's consent (node/sessions/portal_access)."""
+    """Directory of the tokens with which the desktop remembers the owner's consent (node/portal_access)."""
     torrc = _HomePath("torrc")
     """Optional extra configuration for the managed tor process."""
     backups = _HomePath("backups")

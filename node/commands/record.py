@@ -20,11 +20,11 @@ from node.commands.timestamps import finish_stamping, open_stamper, print_hint
 from node.config import Home, display
 from node.console import Console, clock, format_count, size
 from node.exits import DONE, UnavailableError, UsageError
+from node.portal_access import open_desktop_portal
 from node.sessions.library import close_interrupted, reclaim
 from node.sessions.local import LocalSessions
 from node.sessions.open_home import open_for_writing
 from node.sessions.pause_control import PAUSE, RESUME, request_state
-from node.sessions.portal_access import open_desktop_portal
 from node.sessions.record_to_home import Beside, record
 from node.sessions.recorder import DesktopOptions, Recorder, RecordingInput, RecordingStats
 from node.sessions.recorder_api import HomeLedger

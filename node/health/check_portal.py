@@ -7,7 +7,7 @@ import trio
 
 from node.alerts.findings import Finding
 from node.config import Home, pipewire_socket, session_bus
-from node.sessions.portal_access import token_file
+from node.portal_access import token_file
 from pipeline.session import cause
 from pipeline.sources.portal.bus import PortalError, open_bus
 from pipeline.sources.portal.consent import load_token

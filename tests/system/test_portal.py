@@ -13,7 +13,7 @@ from PIL import Image
 
 from node.config import Home
 from node.health.check_portal import check_portal
-from node.sessions.portal_access import open_desktop_portal, token_file
+from node.portal_access import open_desktop_portal, token_file
 from pipeline.sources.capture import CaptureView, screen_size
 from pipeline.sources.display import NoDisplayError
 from pipeline.sources.portal import dialog, libpipewire, session

@@ -91,7 +91,7 @@ async def test_wayland_session_is_recorded_via_its_x_display_name(
             assert (await resolve(name, CaptureView(monitor="1"))).identity == "HEADLESS-1"
             with pytest.raises(NoDisplayError, match="the monitor HDMI-A-1 is disconnected"):
                 await screen_size(name, CaptureView(monitor="1", identity="HDMI-A-1"))
-            with pytest.raises(NoDisplayError, match="the policy covers windows, but :.* is a Wayland session"):
+            with pytest.raises(NoDisplayError, match=r"the policy covers windows, but :.* is a Wayland session"):
                 await screen_size(display, CaptureView(hidden=RedactionRules(applications=("foot",)).text()))
             for how, extent in ((display, "are recorded only for X windows"), (name, "are not recorded")):
                 assert await unobserved_sources(how, extent) == {"keys", "focus", "clipboard"}
