@@ -31,17 +31,15 @@ from tests.system.waiting import awaited, within
 
 __all__ = ["_ready"]
 
+pytestmark = pytest.mark.system
+
 DISPLAY = "wayland-0"
 RED, GREEN, BLUE = (200, 30, 30), (30, 170, 60), (30, 60, 200)
 SMALL = (800, 600)
 Start = Callable[..., AbstractAsyncContextManager[Desktop]]
 
 on_both = pytest.mark.parametrize(
-    "start",
-    [
-        pytest.param(fake_gnome, id="fake", marks=pytest.mark.system),
-        pytest.param(real_gnome, id="real", marks=pytest.mark.long),
-    ],
+    "start", [pytest.param(fake_gnome, id="fake"), pytest.param(real_gnome, id="real", marks=pytest.mark.long)]
 )
 
 
@@ -214,7 +212,6 @@ async def test_stop_is_final_even_if_the_frozen_stream_is_noticed_first(start: S
         assert (portal.generation, portal.interruption) == (1, STOPPED)
 
 
-@pytest.mark.system
 async def test_crashed_back_end_is_replaced_and_idling_is_inhibited(user: User) -> None:
     async with user.at(fake_gnome([SMALL])) as desktop, desktop.agreeing() as dialogs:
         owner: Any = desktop.owner
@@ -230,7 +227,6 @@ async def test_crashed_back_end_is_replaced_and_idling_is_inhibited(user: User) 
             await until(portal, portal.ended.is_set)
 
 
-@pytest.mark.system
 async def test_session_fails_after_three_refused_restarts(user: User, monkeypatch: pytest.MonkeyPatch) -> None:
     attempts = list[None]()
 
@@ -321,7 +317,6 @@ async def test_cancelled_and_unanswered_dialogs_and_a_lock_are_errors(
         assert (await user.refusal()).startswith(f"{LOCKED}: unlock it")
 
 
-@pytest.mark.system
 async def test_stream_without_pictures_is_explained(user: User) -> None:
     async with user.at(fake_gnome([SMALL], lacking=["pictures"])) as desktop, desktop.agreeing():
         async with user.portal() as portal:
@@ -334,7 +329,6 @@ async def findings(home: Home) -> list[str]:
     return await trio.to_thread.run_sync(lambda: [finding.code for finding in check_portal(home)])
 
 
-@pytest.mark.system
 @pytest.mark.parametrize(
     ("lacking", "codes"),
     [

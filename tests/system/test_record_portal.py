@@ -16,13 +16,16 @@ from pipeline.child import Child, child
 from pipeline.sources.portal.session import STOPPED
 from tests.desktops.desktop import BACKGROUND, WINDOW_SIZE
 from tests.desktops.fake import fake_gnome
+from tests.desktops.real.gnome import real_gnome
 from tests.system.crash import answer, lucid
-from tests.system.test_portal import SMALL, Start, on_both
+from tests.system.test_portal import SMALL, Start
 from tests.system.test_record import home
 from tests.system.test_screen import near
 from tests.system.waiting import awaited, within
 
 __all__ = ["home"]
+
+pytestmark = pytest.mark.system
 
 
 @asynccontextmanager
@@ -49,7 +52,9 @@ async def last_frame(home: Path) -> Any:
         return list(video.decode(video=0))[-1].to_image()
 
 
-@on_both
+@pytest.mark.parametrize(
+    "start", [pytest.param(fake_gnome, id="fake"), pytest.param(real_gnome, id="real", marks=pytest.mark.long)]
+)
 async def test_stop_button_seals_a_paused_recording_whose_trail_names_its_blind_spots(
     start: Start, home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -70,7 +75,6 @@ async def test_stop_button_seals_a_paused_recording_whose_trail_names_its_blind_
     assert {line["source"] for line in lines if "source" in line} == {"keys", "focus", "clipboard"}
 
 
-@pytest.mark.system
 async def test_dialog_can_be_interrupted_and_a_window_can_be_picked(
     home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
