@@ -39,7 +39,9 @@ from node.sessions.recorder import Recorder
 from node.sharing.calls import AGREE, MEET, AgreeArguments, MeetArguments
 from node.sharing.desktop import SharedDesktop
 from node.sharing.devices import WINDOW_ONLY, Devices, open_devices
+from node.sharing.entrance import serve_guest
 from node.sharing.grants import CONTROL
+from node.sharing.guest_messages import handle_message
 from node.sharing.host_commands import HostCommandHandler, command_from_args
 from node.sharing.invitation import Invitation
 from node.sharing.owner_view import OwnerView
@@ -231,7 +233,7 @@ async def _host(
     report_event = partial(_report_event, recorder, console)
     desktop, files = _create_desktop(args, args.fps, recorder, opening, devices, report_event)
     if rdp:
-        desktop.by_rdp, rdp.hear = rdp.admit, desktop.handle_message
+        desktop.by_rdp, rdp.hear = rdp.admit, partial(handle_message, desktop)
     desktop.keep_participants = partial(save_participants, folder)
     desktop.identity = identity
     desktop.resize = resizer.request if resizer else None
@@ -274,7 +276,7 @@ async def _host(
                 consent = PortalConsent(portal, desktop, recorder.seen, console.say)
                 orders.on_allow = consent.ask_if_needed
                 nursery.start_soon(consent.follow)
-            await nursery.start(_listen, desktop.serve, folder / GUESTS)
+            await nursery.start(_listen, partial(serve_guest, desktop), folder / GUESTS)
             if links is None:
                 await nursery.start(_listen, door.serve, folder / AGAIN)
                 nursery.start_soon(_publish_address, home, opening)

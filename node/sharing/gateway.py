@@ -23,6 +23,7 @@ from node.net.http import HttpConnection, HttpRequest, NoHttp, PrefixedStream
 from node.net.nursery import bare_nursery
 from node.net.serving import ConnectionServer
 from node.sharing.desktop import SharedDesktop
+from node.sharing.entrance import serve_guest
 from node.sharing.gateway_limits import GUEST_CONNECTIONS_MAX, STRANGERS_MAX, GatewayConnection, GatewayConnections
 from node.sharing.guest_files import FILES, GuestFiles
 from node.sharing.guests import GuestRefusedError, LinkGuest
@@ -123,7 +124,7 @@ class Gateway:
         files = GuestFiles(partial(self._open_stream, guest.key), partial(_report_transfer, socket))
         self._files[challenge.token] = guest.key, files
         try:
-            await self._desktop.serve(guest.key, socket)
+            await serve_guest(self._desktop, guest.key, socket)
         finally:
             del self._files[challenge.token]
         if guest.in_browser and all(participant.key != guest.key for participant in self._desktop.participants):
@@ -134,7 +135,7 @@ class Gateway:
         """Open another stream to the desktop on behalf of an authenticated guest."""
         ours, theirs = map(trio.SocketStream, trio.socket.socketpair())
         async with bare_nursery() as nursery, ours:
-            nursery.start_soon(self._desktop.serve, guest, theirs)
+            nursery.start_soon(serve_guest, self._desktop, guest, theirs)
             yield ours
 
 

@@ -27,7 +27,7 @@ from consensus.records import pack, unpack
 from consensus.signing import KeyPair, verify
 from node.console import format_time
 from node.exits import CheckFailedError, UnavailableError
-from node.sharing.desktop import HELLO_S
+from node.sharing.entrance import HELLO_S
 from node.sharing.guests import GuestRefusedError
 from node.sharing.invitation import Invitation, read
 from node.sharing.protocol import (

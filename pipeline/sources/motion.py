@@ -27,7 +27,7 @@ class Difference:
     @property
     def is_smooth(self) -> bool:
         """Whether the difference has so few edges that it is cheap to encode, whatever may have moved."""
-        return int(np.count_nonzero(self._edges)) <= _SMOOTH_SHARE * self._edges.size
+        return bool(np.count_nonzero(self._edges) <= _SMOOTH_SHARE * self._edges.size)
 
     def scrolled_by(self) -> int:
         """Guess how many rows further down the new picture's content was in the old one. Return 0 if it was not."""
@@ -38,7 +38,7 @@ class Difference:
             top, strip = row * _ROW_STEP, slice(left, left + columns)
             piece = self._new[top : top + rows, strip]
             if (piece != piece[0, 0]).any():  # a blank piece would match anywhere
-                found, offset = divmod(self._old[:, strip].tobytes().find(piece.tobytes()), int(piece[0].size))
+                found, offset = divmod(self._old[:, strip].tobytes().find(piece.tobytes()), piece[0].size)
                 if found >= 0 and not offset:
-                    return found - top
+                    return int(found - top)
         return 0

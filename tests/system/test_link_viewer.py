@@ -320,7 +320,7 @@ def set_policy(desk, key):
     policy = parse_policy(b'[rights]\nmay = "keyboard, mouse"\n', "policy")
     desk.opening = replace(desk.opening, policy=digest("policy", desk.opening.network, pack(policy)))
     desk.policy = policy
-    desk._signed = sign_policy(policy, key, desk.opening.network)
+    desk.signed = sign_policy(policy, key, desk.opening.network)
 
 
 async def test_guest_is_told_when_the_owner_cannot_be_trusted(tmp_path):

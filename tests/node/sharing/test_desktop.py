@@ -15,6 +15,7 @@ from consensus.signing import KeyPair
 from node.sessions.recorder import Recorder
 from node.sharing.clipboard import Clipboard
 from node.sharing.desktop import SharedDesktop
+from node.sharing.entrance import serve_guest
 from node.sharing.guests import GONE_S, NOTES_BURST, SOUNDS_MAX, Guest
 from node.sharing.input_queue import InputInjector, LostKeys
 from node.sharing.permissions import RIGHTS
@@ -110,7 +111,7 @@ class DesktopHarness:
 
     def connect(self, keys: KeyPair) -> "FakeGuest":
         ours, theirs = memory_stream_pair()
-        self._nursery.start_soon(self.desk.serve, NodeId(keys.public), theirs)
+        self._nursery.start_soon(serve_guest, self.desk, NodeId(keys.public), theirs)
         return FakeGuest(keys, ours)
 
     def show_frame(self, number: int, *, key: bool = False, size: int = 0) -> bytes:

@@ -20,6 +20,7 @@ from node.net.http import HttpConnection
 from node.sharing import guest_files
 from node.sharing import shared_folder as hosting_files
 from node.sharing.clipboard import FILES, PICTURE, PICTURE_BYTES_MAX
+from node.sharing.entrance import serve_guest
 from node.sharing.file_transfer import SendWindow
 from node.sharing.guest_files import GuestFiles
 from node.sharing.permissions import COPY, DOWNLOAD, PASTE, UPLOAD
@@ -75,7 +76,7 @@ class TransferHarness:
             await send(data)
 
         ours.send_all = counted  # type: ignore[method-assign]
-        self._nursery.start_soon(self.stage.desk.serve, NodeId(KEYS[0].public), theirs)
+        self._nursery.start_soon(serve_guest, self.stage.desk, NodeId(KEYS[0].public), theirs)
         async with ours:
             yield cast(trio.SocketStream, ours)
 
