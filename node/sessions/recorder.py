@@ -180,6 +180,9 @@ class Recorder:
     async def wait_settled(self) -> None:
         """Wait until a pause has taken effect or is over, or the session ends."""
         await self._breaks.wait_settled()
+        if self.portal is not None:  # Ctrl-Z stops this process next
+            self.portal.set_paused(is_paused=self.is_quiet)
+            await self.portal.wait_released()
 
     async def wait_pause_changed(self) -> None:
         """Wait until `paused` or `is_quiet` may have changed."""
@@ -208,6 +211,7 @@ class Recorder:
             nursery.start_soon(self._breaks.watch)
             if self.portal is not None:
                 nursery.start_soon(self._follow_portal, self.portal)
+                nursery.start_soon(self._pause_portal, self.portal)
             manifest = await record(
                 of,
                 places,
@@ -243,6 +247,12 @@ class Recorder:
         if not self.stop.is_set():
             self.notes.append(Incident(self.now(), False, portal.interruption))
             self.stop.set()
+
+    async def _pause_portal(self, portal: PortalSession) -> None:
+        """Tell the portal session when a pause has taken effect, and when it is over."""
+        while True:
+            portal.set_paused(is_paused=self.is_quiet)
+            await self.wait_pause_changed()
 
     def breach(self, what: str) -> None:
         """End the session because of a policy violation, which the manifest records as an incident."""

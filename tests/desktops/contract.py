@@ -2,6 +2,9 @@
 
 The checks share one desktop with two monitors, and leave it as they found it. Each of CRASHES needs its own.
 A pitfall is a behaviour that a client written from the specification alone would get wrong.
+
+One pitfall has no check, because its effect depends on the heap: if the monitors change while a stream that had a
+consumer has none, Mutter 48.7 may crash after the session closes. Close the session first.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -156,6 +159,7 @@ async def pitfall_4_positions_are_pixels_but_limited_to_the_logical_size(desktop
             await probe.point(1100, 500)
         await probe.notify("PointerMotion", "dd", 200, 160)  # relative motion is in logical pixels
         await becomes(lambda: stream.pointer, (1250, 700))
+    await probe.close()  # see the module's docstring
     await desktop.owner.set_scale(1)
 
 
@@ -284,6 +288,7 @@ async def pitfall_10_nothing_comes_while_nothing_changes(desktop: Desktop, bus: 
             return (stream.pictures, stream.empty_buffers) == before
 
         await awaited("pause between buffers", is_quiet)
+    await probe.close()  # see the module's docstring
     await desktop.owner.switch(1, on=True)
     embedded = await granted(desktop, bus, cursor=EMBEDDED)
     async with embedded.watching() as stream:

@@ -72,6 +72,9 @@ class Owner(Protocol):
     async def press_stop(self) -> None:
         """Press the stop button in the top bar, which closes every session."""
 
+    async def open_sessions(self) -> int:
+        """Return a count of the sessions, which is 0 only if there is none."""
+
     async def lock(self) -> None: ...
 
     async def unlock(self) -> None: ...

@@ -9,16 +9,10 @@ from tests.desktops.contract import CHECKS, CRASHES, MONITORS, Check
 from tests.desktops.fake import fake_gnome
 from tests.desktops.real.gnome import real_gnome
 
-on_both = pytest.mark.parametrize(
-    "start",
-    [
-        pytest.param(fake_gnome, id="fake", marks=pytest.mark.system),
-        pytest.param(real_gnome, id="real", marks=pytest.mark.long),
-    ],
-)
+pytestmark = pytest.mark.system
 
 
-@on_both
+@pytest.mark.parametrize("start", [fake_gnome, pytest.param(real_gnome, marks=pytest.mark.long)])
 @pytest.mark.parametrize("checks", [[*CHECKS, CRASHES[0]], CRASHES[1:]], ids=["all", "empty clipboard"])
 async def test_desktop_keeps_the_contract(start, checks: Sequence[Check]) -> None:
     """The checks share a desktop as far as they can, because a real one takes ten seconds to start."""

@@ -46,6 +46,7 @@ RESTARTS: Final = 3
 LOCKED: Final = "the screen is locked"
 STOPPED: Final = "screen sharing was stopped on the desktop"
 ASKING: Final = "the owner is being asked to allow screen sharing again"
+RELEASED: Final = "screen sharing was suspended for a pause"
 CRASHED: Final = "the desktop portal exited unexpectedly"
 
 _SCREEN_SAVERS: Final = ("org.gnome.ScreenSaver", "org.freedesktop.ScreenSaver")
@@ -104,6 +105,7 @@ class PortalSession:
         self._handle = self._closed_handle = ""
         self._trouble = ""
         self._has_crashed = self._is_locked = self._has_pictures = self._is_asking = False
+        self._is_paused = self._is_released = False
         self._previous_token = ""
         """The consent that applies again if the owner cancels the dialog of `ask_again`."""
         self._changed = trio.Event()
@@ -154,6 +156,20 @@ class PortalSession:
         if self._with_input and not self._trouble:
             self._previous_token, self._token = self._token, ""
             self.interrupt("remote interaction was not allowed")
+
+    def set_paused(self, *, is_paused: bool) -> None:
+        """Close the desktop's session while nothing reads its streams, if a token can restore it without a dialog.
+
+        GNOME Shell 48 can crash if the monitors change while a stream has lost its reader.
+        """
+        self._is_paused = is_paused and bool(self._token)
+        if self._is_paused:
+            self.interrupt(RELEASED)
+        self._announce()
+
+    async def wait_released(self) -> None:
+        """Wait until a pause has closed the desktop's session, if it is going to."""
+        await self._wait_until(lambda: self._is_released or not self._is_paused or self.ended.is_set())
 
     # Reports of the screen process (pipeline.sources.portal.feed)
 
@@ -223,7 +239,7 @@ class PortalSession:
         self._handle, self.streams = grant.handle, streams
         self.devices, self.has_clipboard = grant.devices, grant.has_clipboard
         self.generation += 1
-        self._has_crashed = False
+        self._has_crashed = self._is_released = False
         self._trouble = STOPPED if self._closed_handle == grant.handle else ""
         self.note_pictures(None)
 
@@ -292,14 +308,16 @@ class PortalSession:
         """Find out why the desktop's session was interrupted, and start a new one unless the owner ended it."""
         # The stop button also stops the stream, and that can be noticed before the session is reported closed.
         with trio.move_on_after(SETTLE_S):
-            await self._wait_until(lambda: self._is_locked)
+            await self._wait_until(lambda: self._is_locked or self._trouble == RELEASED)
         is_closed = self._closed_handle == self._handle or not await dialog.close_session(self.bus, self._handle)
         if is_closed and not self._has_crashed and self._trouble != LOCKED and not await self._ask_locked():
             self._end(STOPPED, has_failed=False)
             return
+        self._is_released = True
+        self._announce()
         failures = 0
         while True:
-            await self._wait_until(lambda: not self._is_locked)
+            await self._wait_until(lambda: not self._is_locked and not self._is_paused)
             try:
                 await consent.register(self.bus, None)  # a portal that was restarted has forgotten us
                 await self._start()

@@ -58,6 +58,9 @@ class FakeOwner:
     async def press_stop(self) -> None:
         self._portal.close_started()
 
+    async def open_sessions(self) -> int:
+        return len(self._portal.sessions)
+
     async def lock(self) -> None:
         self._set_locked(True)
         self._portal.close_started()
@@ -149,9 +152,6 @@ class FakeOwner:
 
     async def dialogs_shown(self) -> int:
         return self._portal.dialogs_shown
-
-    async def open_sessions(self) -> int:
-        return len(self._portal.sessions)
 
     async def inhibited(self) -> list[int]:
         """Return the flags of each Inhibit request that is open; 8 is idle."""

@@ -145,6 +145,9 @@ class GnomeOwner:
     async def press_stop(self) -> None:
         await self.evaluate("Main.panel.statusArea.screenSharing._stopSharing()")  # the application covers the bar
 
+    async def open_sessions(self) -> int:
+        return await self.evaluate("Main.panel.statusArea.screenSharing._handles.size")
+
     async def lock(self) -> None:
         if await self.evaluate("Main.screenShield.active"):
             return

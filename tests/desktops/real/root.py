@@ -47,7 +47,7 @@ def _build(root: Path) -> None:
         raise NoRootError("mmdebstrap is not installed: run ./lucid setup test apt=mmdebstrap")
     partial, log = root.with_suffix(".partial"), root.with_suffix(".log")
     shutil.rmtree(partial, ignore_errors=True)
-    print(f"building a Debian 13 root in {root} (1.3 GB, a few minutes); progress is in {log}", file=sys.stderr)
+    print(f"building a Debian 13 root in {root} (1.1 GB, a few minutes); progress is in {log}", file=sys.stderr)
     command = [
         *("setpriv", "--pdeathsig", "TERM", "unshare", "--mount"),  # no mount outlives the build
         *("mmdebstrap", "--variant=apt", "--mode=root", "--dpkgopt=force-unsafe-io"),

@@ -1,0 +1,56 @@
+"""A paused recording holds no portal session, because a change of monitors could then crash GNOME Shell."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+from PIL import Image
+
+from tests.desktops.contract import becomes
+from tests.desktops.fake import fake_gnome
+from tests.desktops.real.gnome import real_gnome
+from tests.system.homes import typed
+from tests.system.test_desk import folder, program
+from tests.system.test_screen import near
+from tests.system.test_share_portal import home, no_network, unlocking
+from tests.system.waiting import awaited
+
+__all__ = ["folder", "home", "no_network"]
+
+pytestmark = pytest.mark.system
+
+RED = (200, 30, 30)
+
+
+@pytest.mark.parametrize("gnome", [fake_gnome, pytest.param(real_gnome, marks=pytest.mark.long)])
+async def test_pause_closes_the_session_and_resume_restores_it(
+    gnome: Any, home: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def journals() -> dict[Path, int]:
+        return {file: file.stat().st_size for file in home.rglob("0-*.journal")}
+
+    async def wait_for_frames() -> None:
+        await awaited("session", desktop.owner.open_sessions)
+        for _ in range(3):
+            before = journals()
+            await awaited("frame", lambda before=before: journals() != before)
+
+    await typed(home, "init", *unlocking(home))
+    async with gnome([(800, 600)]) as desktop, desktop.agreeing() as dialogs:
+        desktop.enter(monkeypatch)
+        async with program(home, "record", *unlocking(home)) as record:
+            await wait_for_frames()
+            await typed(home, "pause")
+            await becomes(desktop.owner.open_sessions, 0)
+            await desktop.owner.rotate()
+            await desktop.owner.show(RED)
+            await typed(home, "resume")
+            await wait_for_frames()
+            assert await record.interrupt() == 0
+        assert len(dialogs) == 1
+    video, picture = home.parent / "video.mp4", home.parent / "last.png"
+    await typed(home, "play", "last", "--out", str(video), *unlocking(home))
+    await trio.run_process(["ffmpeg", "-v", "error", "-i", video, "-update", "1", picture])
+    with Image.open(picture) as last:
+        assert near(last.getpixel((100, 300)), RED)
