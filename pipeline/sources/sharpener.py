@@ -164,7 +164,7 @@ class Sharpener:
                 continue
             self._pending &= ~chosen
             for band, image in tuple(images.items()):
-                if len(image.data) > NOISE_BYTES * max(2, np.count_nonzero(chosen[band.slices])):
+                if len(image.data) > NOISE_BYTES * max(2, int(chosen[band.slices].sum())):
                     chosen[band.slices] = False
                     del images[band]
             self._shown |= chosen

@@ -47,6 +47,8 @@ def decode_image(image: TileImage) -> Pixels:
     except (av.FFmpegError, ValueError) as problem:
         raise MalformedVideoError("a tile cannot be decoded") from problem
     pixels: Pixels = frame.to_ndarray(format="bgra")
+    if (pixels[..., 3] % 255).any():  # browsers would blend it, and so show something else than a sharp video
+        raise MalformedVideoError("a tile is partly transparent")
     return pixels
 
 

@@ -213,6 +213,7 @@ def test_format_is_stable():
         TileUpdate(copies=(TileCopy(Region(0, 0, 32, 32), 0, 0),) * 2),
         TileUpdate(images=(TileImage(Region(0, 0, 16, 16), b"RIFF"),)),
         TileUpdate(images=(TileImage(Region(0, 0, 16, 16), encode_image(np.zeros((32, 16, 4), np.uint8))),)),
+        TileUpdate(images=(TileImage(Region(0, 0, 16, 16), encode_image(np.full((16, 16, 4), 9, np.uint8))),)),
     ],
 )
 def test_update_that_does_not_fit_its_frame_is_refused(update):
