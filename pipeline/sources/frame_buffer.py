@@ -3,6 +3,7 @@
 import ctypes
 import math
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 import av
@@ -51,7 +52,6 @@ class FrameBuffer:
         self._smooth = self._scrolled = 0
         """The number of changed cells whose difference has no fine detail, and the longest scrolling distance."""
         self._is_empty = True
-        self._reformatter = VideoReformatter()
 
     def update(self, picture: Picture) -> list[Rect]:
         """Take over a picture, and return the parts that differ from the previous one, as rectangles of cells."""
@@ -100,7 +100,7 @@ class FrameBuffer:
             self._convert(band)
 
     def _scroll(self, block: Rect, new: Pixels, shift: int) -> list[Rect]:
-        """Move what is already converted, which is five times faster. Return the cells for which that was wrong."""
+        """Move what is already converted, which takes less time. Return the cells for which that was wrong."""
         bottom = (self._whole.bottom - max(0, shift)) // CELL
         moved = block.within(Rect(block.left, cells.count(max(0, -shift)), block.right, bottom))
         if moved.is_empty:
@@ -118,7 +118,7 @@ class FrameBuffer:
     def _convert(self, block: Rect) -> None:
         place = self._in_video(block)
         # Averaging each 2×2 block needs no neighbouring pixels, so a part converts as in a whole frame, to within 1.
-        converted = self._reformatter.reformat(
+        converted = _reformatter(place.size).reformat(
             av.VideoFrame.from_numpy_buffer(self.pixels[place.slices], "bgra"),
             format="yuv420p",
             dst_colorspace=Colorspace.ITU709,
@@ -136,6 +136,12 @@ class FrameBuffer:
         """Return a rectangle's part of each plane of the frame."""
         half = Rect(*(edge // 2 for edge in place)).slices
         return [self._planes[0][place.slices], self._planes[1][half], self._planes[2][half]]
+
+
+@lru_cache(32)
+def _reformatter(_size: tuple[int, int]) -> VideoReformatter:
+    """Return a converter for one size. Setting one up for another size takes longer than a small conversion."""
+    return VideoReformatter()
 
 
 def _is_identical(one: Pixels, other: Pixels) -> bool:

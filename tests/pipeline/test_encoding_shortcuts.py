@@ -6,6 +6,7 @@ import av
 import numpy as np
 import pytest
 
+from pipeline.sources import cells
 from pipeline.sources.encoders import BASELINE, ENCODERS, Search
 from pipeline.sources.frame_buffer import FrameBuffer
 from pipeline.sources.library_encoder import LibraryEncoder
@@ -25,6 +26,15 @@ def page(width, height):
 def waves(step):
     y, x = np.mgrid[:HEIGHT, :WIDTH]
     return (128 + 100 * np.sin((x + y + 9 * step) / 40)).astype(np.uint8)[..., None].repeat(4, 2)
+
+
+@pytest.mark.parametrize("width", [1, 16, 17, 35])
+def test_each_pixel_is_compared_in_its_own_cell(width):
+    old = np.zeros((18, width + 1, 4), np.uint8)[:, 1:]
+    for y, x in np.ndindex(old.shape[:2]):
+        new = old.copy()
+        new[y, x, x % 3] = 1
+        assert np.argwhere(cells.differing(new, old)).tolist() == [[y // 16, x // 16]]
 
 
 @pytest.mark.parametrize(("width", "height"), [(WIDTH, HEIGHT), (WIDTH + 3, HEIGHT + 7)])
