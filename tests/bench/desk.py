@@ -148,7 +148,8 @@ class Workload(Card):
         """Show each typed letter in the band immediately, until the deadline."""
         connection = self._connection
         while (left := until - time.monotonic()) > 0:
-            select.select([connection.fileno()], [], [], left)
+            if not connection.pending_events():  # a key that was read while drawing no longer shows on the socket
+                select.select([connection.fileno()], [], [], left)
             while connection.pending_events():
                 event = connection.next_event()
                 if event.type == X.KeyPress:
