@@ -283,8 +283,7 @@ class Writer:
         if opened.size and trio.current_time() >= opened.since + self.context.bounds.age_ms / 1000:
             await self._submit(last=False)
             return
-        # A sync that is due before the next write could be is done now, which saves a separate trip to a thread.
-        await self._write_journal(sync=trio.current_time() + FLUSH_SECONDS >= self._synced + SYNC_SECONDS)
+        await self._write_journal(sync=trio.current_time() >= self._synced + SYNC_SECONDS)
 
     async def _write_journal(self, *, sync: bool) -> None:
         try:
