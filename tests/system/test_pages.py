@@ -137,9 +137,13 @@ async def _sign_in(tab: Browser, where: str, home: Home) -> None:
 
 async def _check_player(tab: Browser, page: str) -> None:
     """Play a recording, seek to its last event, and search its audit trail."""
-    await tab.show(page)
-    await _until(tab, "return video.readyState > 1 && video.videoWidth === 640")
-    await tab.run("document.querySelector('#events li:last-child a').click()")
+    await tab.show(f"{page}#t=1.5")
+    await _until(tab, "return video.readyState > 1 && video.videoWidth === 640 && video.currentTime === 1.5")
+    middle = await tab.run(
+        "const time = document.querySelector('#events li:last-child time'); time.scrollIntoView({block: 'center'});"
+        "const box = time.getBoundingClientRect(); return [box.x + box.width / 2, box.y + box.height / 2]"
+    )
+    await tab.click(*map(round, middle))
     await _until(tab, "return !video.seeking && video.readyState > 1 && video.currentTime > 4")
     await tab.run("const s = document.getElementById('search'); s.value = 'start'; s.dispatchEvent(new Event('input'))")
     assert await tab.run("return events.filter(row => !row.hidden).length") == 1

@@ -10,12 +10,14 @@ document.getElementById("actual").addEventListener("click", ({ target }) => {
 
 for (const hidden of document.querySelectorAll(".speeds, .search")) hidden.hidden = false
 document.addEventListener("click", (event) => {
-  const { second, speed } = event.target.dataset
+  const { second, speed } = event.target.closest("[data-second], [data-speed]")?.dataset ?? {}
   if (speed) video.playbackRate = Number(speed)
   if (second === undefined) return
   event.preventDefault()
   video.currentTime = Number(second)
 })
+const linked = location.hash.match(/^#t=(\d+(?:\.\d+)?)$/)
+if (linked) video.currentTime = Number(linked[1])
 document.getElementById("search")?.addEventListener("input", (event) => {
   const wanted = event.target.value.toLowerCase()
   for (const row of events) row.hidden = !row.textContent.toLowerCase().includes(wanted)
