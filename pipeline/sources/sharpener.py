@@ -21,7 +21,7 @@ from pipeline.video.tiles import Region, TileCopy, TileImage, TileUpdate
 
 SETTLE_MS: Final = 250
 """How long a cell must be unchanged. Scrolling and video then get no tiles, which would be obsolete at once."""
-_ROUND_MS: Final = 100
+_ROUND_MS: Final = 200
 """Cells settle in rounds, because examining a few of them costs almost as much as examining many."""
 DETAIL_MIN: Final = 150
 """The mean squared step in colour between neighbouring pixels above which subsampling alone costs about 37 dB."""
