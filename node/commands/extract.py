@@ -333,3 +333,4 @@ def define_extract(parser: CommandParser) -> None:
     parser.add_argument(
         "--from-network", action="store_true", help="fetch missing chunks from storage nodes through the running node"
     )
+    parser.keep_abbreviations("--stream")

@@ -443,6 +443,7 @@ def define_record(parser: CommandParser) -> None:
         type=value_parsers.chunk_bytes,
         help="the minimum and maximum size of a chunk (default: 8000000:16000000)",
     )
+    parser.keep_abbreviations("--chunk-bytes")
     add_sound_option(parser)
     add_portal_options(parser)
     parser.set_defaults(policy=None, live=False, baseline=False)
