@@ -52,7 +52,7 @@ def make_parser() -> argparse.ArgumentParser:
     )
     agree = command("agree", "wait for the portal's dialog, and choose Share")
     agree.add_argument("--view-only", action="store_true", help="leave Allow Remote Interaction off")
-    agree.add_argument("--window", action="store_true", help="choose the first window in the list")
+    agree.add_argument("--window", action="store_true", help="choose the newest window")
     command("cancel", "wait for the portal's dialog, and choose Cancel")
     command("press", "press a button of a notification").add_argument("label")
     click = command("click", "click at a position")
@@ -109,13 +109,22 @@ async def act(owner: GnomeOwner, args: argparse.Namespace) -> str | None:
 
 
 async def serve(monitors: list[Size], lifetime_minutes: float) -> None:
+    answering = trio.CancelScope()
+
     async def answer(stream: trio.SocketStream) -> None:
+        nonlocal answering
         if not (request := b"".join([part async for part in stream])):
             return
         args, output, error = argparse.Namespace(**json.loads(request)), None, None
+        scope = trio.CancelScope()
+        if args.action in {"agree", "cancel"}:  # two that wait for the same dialog would undo each other's clicks
+            answering.cancel()
+            answering = scope
         try:
-            with trio.fail_after(ACTION_S):
+            with trio.fail_after(ACTION_S), scope:
                 output = await act(owner, args)
+            if scope.cancelled_caught:
+                error = f"{args.action} was replaced by a later answer to the dialog"
         except trio.TooSlowError:
             error = f"{args.action} did not finish within {ACTION_S} s: look at `{PROGRAM} screenshot FILE`"
         except (AssertionError, DBusErrorResponse, OSError) as problem:

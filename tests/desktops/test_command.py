@@ -46,6 +46,9 @@ async def test_person_records_a_desktop_and_acts_as_its_owner(folder: Path, monk
             assert b"offers these scales" in (await desktops("scale", "7")).stderr
             assert (await desktops("stop-sharing")).returncode == 0
             assert await record.wait() == 0
+        async with program(home, "record", "--window", "--duration", "1s", *unlocking, **session) as record:
+            assert (await desktops("agree", "--window")).returncode == 0
+            assert await record.wait() == 0
         assert (await desktops("quit")).returncode == 0
         with within(lambda: "the desktop still runs"):
             assert await desktop.wait() == 0

@@ -7,6 +7,8 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from typing import Any
 
+import numpy as np
+import trio
 from PIL import Image
 
 from node.sharing.keysyms import of_character
@@ -53,6 +55,10 @@ _REFIT = """const windows = global.display.list_all_windows().filter(window => w
         .forEach(window => window.move_to_monitor(place(window)));
     windows.length == global.display.get_n_monitors() && windows.every(fits) && Boolean(global.display.focus_window)"""
 _NOTIFICATIONS = "Main.messageTray.getSources().flatMap(source => source.notifications)"
+_WINDOWS = """global.display.list_all_windows().filter(window =>
+    !window.skip_taskbar && window.get_wm_class() != 'xdg-desktop-portal-gnome')"""
+_FIRST_ROW_Y, _ROW_HEIGHT, _ROWS = 144, 55, 6
+_CLICKS, _CLICK_S, _CLOSE_S = 3, 6, 20
 _RETURN = 0xFF0D
 _ESCAPE, _KEY_R, _KEY_I, _KEY_S, _SHIFT, _ALT = 1, 19, 23, 31, 42, 56
 
@@ -101,14 +107,36 @@ class GnomeOwner:
         async with self._dialog() as (title, left, top):
             lit = sum(monitor["on"] for monitor in self._monitors)
             assert lit <= 2, "the places of more than two monitors in the dialog are unknown: use remembered_token"
-            # A single monitor is chosen already. The newest window comes first in the list.
-            for x, y in [(100, 190)] if window else [(430, 345), (250, 345)] if lit == 2 else []:
-                await self.click(left + x, top + y)
+            if window:
+                rows = await self.evaluate(f"{_WINDOWS}.length")
+                assert 1 <= rows <= _ROWS, f"the dialog lists {rows} windows: open 1 to {_ROWS}"
+                await self._select("the newest window", left + 100, top + _FIRST_ROW_Y + _ROW_HEIGHT * (rows - 1))
+            elif lit == 2:  # a single monitor is selected already
+                await self._select("the right monitor", left + 430, top + 345)
+                await self._select("the left monitor", left + 250, top + 345)
             if interaction and title == "Remote Desktop":
                 await self.press(_ALT, _KEY_I)
             if not remember:
                 await self.press(_ALT, _KEY_R)
             await self.press(_ALT, _KEY_S)
+
+    async def _select(self, what: str, x: int, y: int) -> None:
+        """Click an item of the dialog until it is selected, which adds blue: a border, or the enabled Share button."""
+
+        async def count_blue() -> int:
+            pixels = np.asarray(await self.screenshot())
+            return int(((pixels >= (0, 100, 200)) & (pixels <= (70, 145, 255))).all(axis=2).sum())
+
+        await self.move_pointer(x + 1, y)  # the dialog must have the pointer before the button is pressed
+        before = await count_blue()
+        for _ in range(_CLICKS):
+            await self.click(x, y)
+            deadline, is_last = trio.current_time() + _CLICK_S, False
+            while not is_last:
+                is_last = trio.current_time() > deadline
+                if await count_blue() > before + 200:
+                    return
+        raise AssertionError(f"{_CLICKS} clicks at {x}, {y} did not select {what} in the dialog")
 
     async def cancel(self) -> None:
         async with self._dialog():
@@ -132,7 +160,7 @@ class GnomeOwner:
         pointer = await self.pointer()
         yield tuple(place)
         await self.move_pointer(*pointer)
-        await awaited("end of the dialog", lambda: self.evaluate(f"{_DIALOG}?.get_id() != {number}"))
+        await awaited("end of the dialog", lambda: self.evaluate(f"{_DIALOG}?.get_id() != {number}"), _CLOSE_S)
 
     async def remembered_token(self, app_id: str = "", *, remote_desktop: bool = True) -> str:
         numbers = range(len(self._monitors))
