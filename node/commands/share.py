@@ -397,7 +397,7 @@ async def _serve_owner(
     """Serve the control socket through which the daemon relays the owner's commands from the web UI."""
 
     async def describe(_request: Request) -> Mapping[str, Any]:
-        return orders.to_json() | {"display": args.display}
+        return orders.to_json() | {"display": args.display, "window": bool(args.window)}
 
     async def obey(request: Request) -> Mapping[str, Any]:
         return await orders.execute(command_from_args(request.args))

@@ -46,6 +46,7 @@ class DesktopRow(TypedDict):
     allowed: NotRequired[Annotated[list[str], "The rights that guests have."]]
     once: NotRequired[Annotated[list[str], "The rights that are granted for one use."]]
     possible: NotRequired[Annotated[list[str], "The rights that the policy permits."]]
+    refused: NotRequired[Annotated[dict[str, str], "The rights that this desktop cannot give, each with the reason."]]
     invitations: NotRequired[list[UnusedInvitation]]
     missing: NotRequired[Annotated[str, "Why no video is being recorded, or empty."]]
     paused: NotRequired[bool]
@@ -53,6 +54,7 @@ class DesktopRow(TypedDict):
     files: NotRequired[Annotated[str, "The directory for file transfers."]]
     policy: NotRequired[Annotated[list[str], "The policy in words."]]
     display: NotRequired[str | None]
+    window: NotRequired[Annotated[bool, "Whether a single window is shared."]]
 
 
 class DesktopList(TypedDict):

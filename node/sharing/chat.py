@@ -30,6 +30,8 @@ class Chat:
         self._now = now
         self._lines = deque[dict[str, Any]](maxlen=REPLAYED_LINES)
         self._count = 0
+        self.on_guest_line: Callable[[Guest, str], None] = lambda _guest, _text: None
+        """Called with each line that a guest writes."""
 
     def subscribe(self, guest: Guest) -> None:
         """Start sending lines to a guest who has asked for them, beginning with the recent ones."""
@@ -44,6 +46,8 @@ class Chat:
         author = {"from": "owner", "name": ""} if sender is None else {"from": sender.node.hex(), "name": sender.name}
         line = {"n": self._count, "at": self._now(), **author, "text": text}
         self._lines.append(line)
+        if sender is not None:
+            self.on_guest_line(sender, text)
         for guest in self._guests:
             if guest.has_chat:
                 guest.enqueue(SharingMessageKind.CHAT, line)

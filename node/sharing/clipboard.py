@@ -90,6 +90,8 @@ class Clipboard(ABC):
             for kind, data in news:
                 if data is None:
                     refused(size_limit(kind))
+                elif not data:  # the clipboard was emptied, as GNOME does when it locks the screen
+                    continue
                 elif kind != PICTURE:
                     copied(data.decode(errors="replace"))
                 elif pictured is not None:

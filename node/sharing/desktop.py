@@ -179,6 +179,7 @@ class SharedDesktop:
             "allowed": [right for right in RIGHTS if right in self.allowed],
             "once": [right for right in RIGHTS if right in self.grants.once],
             "possible": list(self.policy.rights),
+            "refused": self.grants.refusals,
             "invitations": self.invitations.unused(now),
             "missing": self.grants.missing,
             "paused": self.grants.is_paused,

@@ -41,6 +41,8 @@ async def handle_message(desktop: SharedDesktop, guest: Guest, message: SharingM
                 await desktop.inject(guest, done)
                 if ["k", "v", "c"] in done or ["k", "v", "cs"] in done:
                     await desktop.clipboard.wait_until_pasted()
+        case SharingMessageKind.PASTE if not message.content:  # it would only erase the owner's clipboard
+            pass
         case SharingMessageKind.PASTE if PASTE not in desktop.allowed:
             _request_right(desktop, guest, PASTE)
         case SharingMessageKind.PASTE if desktop.grants.may(PASTE) and not guest.watches and guest in desktop.guests:

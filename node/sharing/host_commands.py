@@ -171,22 +171,23 @@ class HostCommandHandler:
 
     async def _permit(self, order: HostCommand) -> None:
         is_allowed = order.do == "allow"
-        refusal = ""
+        refusals = list[str]()
         rights = order.rights or ((KEYBOARD, MOUSE) if is_allowed else RIGHTS)
         for right in rights:
             try:
                 self.desktop.allow(right, yes=is_allowed, once=order.once)
             except PolicyViolationError as error:
-                refusal = str(error)
+                refusals.append(str(error))
         if is_allowed:
             self.on_allow(rights)
         else:
             self.confirmations.answer("")
         await self.desktop.release()
-        self._say(self.describe_rights())
-        self.print_hints()
-        if refusal:
-            raise CheckFailedError(refusal)
+        if len(refusals) < len(rights):
+            self._say(self.describe_rights())
+            self.print_hints()
+        if refusals:
+            raise CheckFailedError(refusals[-1])
 
     def _find_guest(self, node: str) -> Guest:
         found = [guest for guest in self.desktop.guests if node and guest.node.hex().startswith(node.lower())]

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from functools import partial
 from math import inf
+from typing import Final
 
 import trio
 
@@ -10,8 +11,11 @@ from consensus.ids import NodeId
 from node.exits import CommandError
 from node.sharing.confirmations import ANSWER_S, DRAIN_S
 from node.sharing.grants import CONTROL
+from node.sharing.guests import Guest
 from node.sharing.host_commands import HostCommand, HostCommandHandler
 from node.sharing.indicator import Decision, DesktopView, GuestView, OwnerDesktop, Question
+
+NO_INDICATOR: Final = "This desktop shows no indicator, so notifications tell you when a guest joins, leaves or writes."
 
 
 class OwnerView:
@@ -48,6 +52,10 @@ class OwnerView:
             await nursery.start(self._desktop.run)
             if self._desktop.hotkey:
                 self._say(f"{self._desktop.hotkey} revokes all rights at once.")
+            if not self._desktop.has_indicator:
+                self._say(NO_INDICATOR)
+            self._shared.chat.on_guest_line = self._announce_chat
+            nursery.start_soon(self._announce_guests)
             nursery.start_soon(self._execute_clicks)
             task_status.started()
             while True:
@@ -56,6 +64,21 @@ class OwnerView:
                 else:
                     self._desktop.show(self.view())
                     await self._shared.changed.wait()
+
+    async def _announce_guests(self) -> None:
+        """Announce the guests who connect and disconnect, until cancelled."""
+        before = dict[NodeId, Guest]()
+        while True:
+            now = {guest.node: guest for guest in self._shared.guests}
+            news = [f"{guest.title} has connected." for node, guest in now.items() if node not in before]
+            news += [f"{guest.title} has disconnected." for node, guest in before.items() if node not in now]
+            if news:
+                self._desktop.announce("guests", " ".join(news))
+            before = now
+            await self._shared.changed.wait()
+
+    def _announce_chat(self, guest: Guest, text: str) -> None:
+        self._desktop.announce("chat", f"{guest.title} writes: {text}")
 
     async def _prompt(self, request: tuple[NodeId, str]) -> None:
         """Show a request, with guests' input blocked, until it is answered or has waited too long."""
@@ -102,11 +125,15 @@ class OwnerView:
         return Question(key, text, offers_once=True, blocks_input=self._blocks_input), right
 
     def _request(self) -> tuple[NodeId, str] | None:
-        """Return the oldest request to show. A confirmation hides all of them."""
+        """Return the oldest request to show. A confirmation hides all of them.
+
+        So does a gap or a pause if requests block input: a lock takes a notification off the screen without closing it.
+        """
         grants = self._shared.grants
+        is_hidden = grants.is_confirming or (self._blocks_input and (grants.missing or grants.is_paused))
         self._unanswered &= grants.asked.keys()
         waiting = (request for request in grants.asked if request not in self._unanswered)
-        return None if grants.is_confirming else next(waiting, None)
+        return None if is_hidden else next(waiting, None)
 
     def _answer(self, key: int, decision: Decision) -> None:
         (question, right) = self._question()

@@ -86,7 +86,10 @@ def _sentences(policy: Policy) -> Iterator[str]:
     yield f"Guests can be allowed: {', '.join(policy.rights) or 'nothing (view only)'}."
     if never:
         yield f"Never allowed: {', '.join(never)}."
-    yield f"Allowed from the start: {', '.join(policy.begin) or 'nothing'}."
+    yield (
+        f"Granted by the policy itself: {', '.join(policy.begin) or 'nothing'}. "
+        "The owner can change rights within its limits, even before a guest joins."
+    )
     if policy.files or policy.no_files or policy.file_bytes:
         rules = [f"only {_quote_all(policy.files)}"] * bool(policy.files)
         rules += [f"never {_quote_all(policy.no_files)}"] * bool(policy.no_files)

@@ -29,6 +29,8 @@ class PortalConsent:
         self._desktop = desktop
         self._say = say
         self._wanted = set[str]()
+        self._is_asking = False
+        """Whether the dialog was shown again, and its outcome has not been reported."""
 
     def ask_if_needed(self, rights: Collection[str]) -> None:
         """Show the desktop's dialog again if the consent leaves out one of these newly allowed rights."""
@@ -55,7 +57,24 @@ class PortalConsent:
             self._say("Your desktop withholds the clipboard: `allow paste` or `allow copy` shows its dialog again.")
         desktop.set_withheld(withheld)
         if portal.is_live and self._seen.is_set():
+            if self._is_asking:
+                self._conclude()
             wanted, self._wanted = self._wanted, set()
             if wanted & desktop.allowed & desktop.grants.withheld.keys():
                 self._say("Your desktop has to allow this too, and asks you again.")
+                self._is_asking = True
                 portal.ask_again()
+
+    def _conclude(self) -> None:
+        """Revoke the rights that the dialog has left out, so that guests can ask again, and report the outcome."""
+        self._is_asking = False
+        desktop = self._desktop
+        refused = sorted(desktop.allowed & desktop.grants.withheld.keys())
+        for right in refused:
+            desktop.allow(right, yes=False)
+        outcome = (
+            f"Revoked, because it was not allowed in your desktop's dialog: {', '.join(refused)}."
+            if refused
+            else "Your desktop has allowed it."
+        )
+        self._say(f"{outcome} Guests may use: {desktop.grants.describe()}.")

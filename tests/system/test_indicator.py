@@ -170,8 +170,7 @@ async def test_missing_display_or_library_causes_warning(monkeypatch: pytest.Mon
     async with owner_desktop("wayland-9") as (desktop, calls):
         desktop.show(asking(1))
         assert desktop.hotkey == ""
-        (warning,) = calls.warnings
-        assert "'wayland-9' is not an X display" in warning
+        assert (desktop.has_indicator, calls.warnings) == (False, [])
     monkeypatch.setattr(canvas, "LIBRARY", "libmissing.so.0")
     async with virtual_display(800, 600) as display, owner_desktop(display) as (desktop, calls):
         desktop.show(WATCHED)

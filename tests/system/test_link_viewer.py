@@ -15,6 +15,7 @@ from PIL import Image
 from consensus.ids import Millis
 from consensus.records import pack
 from consensus.signing import KeyPair, digest
+from node.sharing.input_queue import LostKeys
 from node.sharing.policy_file import parse_policy
 from node.sharing.protocol import SharingMessageKind
 from node.sharing.shared_folder import Permission, SharedFiles
@@ -212,12 +213,22 @@ async def check_latched_alt(guest):
 async def check_clipboard_panel(guest):
     guest.stage.desk.allow("paste")
     await guest.window.until("lucid.allowed.includes('paste')")
-    for control in ("#clipboard-open", "#clipboard-out"):
+    for control in ("#clipboard-open", "#clipboard-send"):
         await guest.window.click(control)
+    await guest.window.until("$('state').textContent.includes('nothing to send')")
+    await guest.window.click("#clipboard-out")
     await guest.window.xdotool("type", "some text")
     await guest.window.click("#clipboard-send")
     await awaited("the clipboard's text", lambda: "some text" in guest.stage.devices.done)
     await guest.window.click("#panel-close")
+
+
+async def check_lost_keys_add_up(guest):
+    for total in (1, 2, 5):
+        guest.stage.devices.lost_keys = LostKeys(total, "busy")
+        guest.stage.desk.send_status()
+        await guest.window.until(f"$('note-text').textContent.startsWith('{total} of the keys')")
+    await guest.window.click("#note")
 
 
 async def check_sound(guest):
@@ -258,6 +269,7 @@ async def test_guest_works_with_webassembly_survives_a_reload_and_saves_the_visi
         await check_chat(guest)
         await check_latched_alt(guest)
         await check_clipboard_panel(guest)
+        await check_lost_keys_add_up(guest)
         await check_sound(guest)
 
         assert await window.page.run(WARNS_BEFORE_CLOSING)

@@ -19,6 +19,7 @@ from node.sharing.devices import WINDOW_ONLY
 from node.sharing.grants import CONFIRMING
 from node.sharing.indicator.view import ARMING_S
 from node.sharing.link import read_link
+from node.sharing.owner_view import NO_INDICATOR
 from node.sharing.portal_consent import WITHHELD
 from node.sharing.portal_input import NOT_IN_LAYOUT
 from node.sharing.protocol import GUESTS, SharingMessage, SharingMessageReader
@@ -26,8 +27,9 @@ from node.sharing.protocol import SharingMessageKind as Kind
 from pipeline.proofs.manifest import consent
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import open_display
-from pipeline.sources.portal.session import ASKING, LOCKED, STOPPED
+from pipeline.sources.portal.session import ASKING, EXTENDING, LOCKED, STOPPED
 from tests.desktops.desktop import WINDOW_SIZE, Desktop
+from tests.desktops.fake import fake_gnome
 from tests.node.sharing.test_portal_devices import CLICK, GNOMES
 from tests.node.tor.road import no_network
 from tests.system.homes import typed
@@ -188,6 +190,68 @@ async def test_guest_works_only_while_the_owner_consents_and_the_picture_is_live
     events = [json.loads(line) for line in trail.read_text().splitlines()]
     counts = sum((Counter(event["n"]) for event in events if event["k"] in {"key", "button"}), Counter[str]())
     assert counts == {"char": len("Hello" + "v" + "seen" * 2), "1": 1}
+
+
+async def notified(desktop: Desktop, ending: str) -> None:
+    with within(lambda: f"no notification ends with {ending!r}"):
+        while not any(shown.body.endswith(ending) for shown in await desktop.owner.notifications()):
+            await trio.sleep(0.02)
+
+
+async def check_request_across_lock_and_dialog(desktop: Desktop, share: Program, guest: SocketGuest) -> None:
+    """A lock closes a request until it ends, and the desktop's dialog has the last word on the right."""
+    owner = desktop.owner
+    await guest.send(Kind.ASK, b"keyboard")
+    await owner.find_button("Allow")
+    await owner.lock()
+    with within(lambda: "the request is still shown"):
+        while await owner.notifications():
+            await trio.sleep(0.02)
+    await owner.unlock()
+    await owner.find_button("Allow")
+    await trio.sleep(2 * ARMING_S)
+    await owner.press_button("Allow")
+    await guest.is_blocked(EXTENDING)
+    await owner.cancel()
+    assert (await share.until("Revoked")).endswith("keyboard. Guests may use: nothing.")
+    await guest.expect(Kind.RIGHTS, lambda facts: not {"suspended", "refused"} & facts.keys())
+    await share.type("allow keyboard")
+    await owner.agree()
+    assert (await share.until("Your desktop has allowed it")).endswith("Guests may use: keyboard.")
+    await guest.may_use("keyboard")
+
+
+async def check_empty_clipboard(desktop: Desktop, share: Program, guest: SocketGuest) -> None:
+    """Empty content crosses in neither direction, and does not use up a right."""
+    await share.type("allow paste copy once")
+    await guest.may_use("copy", "keyboard", "paste")
+    await desktop.owner.copy(b"")
+    await guest.expect(Kind.RIGHTS, lambda facts: facts["copies"])
+    await guest.play()
+    await desktop.owner.copy(b"kept")
+    assert await guest.expect(Kind.COPIED) == "kept"
+    await guest.send(Kind.PASTE, b"")
+    await guest.play()
+    assert await desktop.owner.paste() == b"kept"
+    await guest.may_use("keyboard", "paste")
+
+
+@pytest.mark.component
+async def test_owner_and_guest_are_told_the_true_state(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with fake_gnome(SMALL) as desktop:
+        desktop.enter(monkeypatch)
+        async with program(home, "share", *unlocking(home)) as share:
+            await desktop.owner.agree(interaction=False)
+            await share.until(NO_INDICATOR)
+            async with visiting(home, await share.until("http://")) as guest:
+                await notified(desktop, "has connected.")
+                for text in (b"first", b"<b>second</b>\nline"):
+                    await guest.send(Kind.CHAT, text)
+                await notified(desktop, "writes: &lt;b&gt;second&lt;/b&gt; line")
+                assert [shown.buttons for shown in await desktop.owner.notifications()] == [(), ()]
+                await check_request_across_lock_and_dialog(desktop, share, guest)
+                await check_empty_clipboard(desktop, share, guest)
+            await notified(desktop, "has disconnected.")
 
 
 async def check_view_only(home: Path, share: Program, size: tuple[int, int]) -> None:

@@ -31,6 +31,8 @@ class DisplayCallbacks(NamedTuple):
     on_ready: Callable[[str], None]
     """Called with the hotkey's name after each attempt to connect."""
     warn: Callable[[str], None]
+    on_indicator: Callable[[bool], None]
+    """Called with whether the indicator can be shown. It cannot until the first call."""
 
 
 class DisplayLoop:
@@ -46,11 +48,7 @@ class DisplayLoop:
     def run(self) -> None:
         """Serve the display until stopped, and reconnect when the connection is killed."""
         with self._wakeups:
-            if ":" not in self._display:
-                self._warn_of_no_indicator(
-                    f"{self._display!r} is not an X display: enable Xwayland and share with --display set to its "
-                    "DISPLAY"
-                )
+            if ":" not in self._display:  # Wayland without Xwayland
                 self._callbacks.on_ready("")
                 return
             while not self._is_stopped:
@@ -76,6 +74,7 @@ class DisplayLoop:
                 )
             try:
                 window = stack.enter_context(closing(IndicatorWindow(connection, self._on_click)))
+                self._callbacks.on_indicator(True)
             except CannotDrawError as problem:
                 self._warn_of_no_indicator(problem)
             self._callbacks.on_ready(hotkey.name)
@@ -112,7 +111,8 @@ class DisplayLoop:
         else:
             self._callbacks.on_action(action, question)
 
-    def _warn_of_no_indicator(self, problem: Exception | str) -> None:
+    def _warn_of_no_indicator(self, problem: Exception) -> None:
+        self._callbacks.on_indicator(False)
         self._callbacks.warn(f"Your desktop cannot show who is connected, because {problem}")
 
 

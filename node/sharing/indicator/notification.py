@@ -1,4 +1,4 @@
-"""Shows a question as a desktop notification. Source: the Desktop Notifications Specification 1.2."""
+"""Shows questions and news as desktop notifications. Source: the Desktop Notifications Specification 1.2."""
 
 import html
 from collections.abc import Callable
@@ -16,6 +16,7 @@ from node.sharing.indicator.view import Decision, Question, plain_text
 SERVICE: Final = "org.freedesktop.Notifications"
 SERVER: Final = DBusAddress("/org/freedesktop/Notifications", SERVICE, SERVICE)
 TITLE: Final = "Lucid: screen sharing"
+NORMAL: Final = 1
 CRITICAL: Final = 2
 """The urgency at which a notification stays open and is shown under Do Not Disturb."""
 DISMISSED: Final = 2
@@ -31,12 +32,61 @@ class _BusCallError(LucidError):
 _FAILURES: Final = (_BusCallError, OSError, ValueError, trio.TooSlowError, trio.BrokenResourceError, trio.EndOfChannel)
 
 
-async def notify(question: Question, on_decision: Callable[[Decision], None]) -> None:
-    """Show a question until it is answered or the task is cancelled. Do nothing without a session bus or a server."""
+class Announcements:
+    """Notifications without buttons. Each topic has one, so that a guest cannot flood the desktop."""
+
+    def __init__(self) -> None:
+        self._waiting = dict[str, str]()
+        self._added = trio.Event()
+
+    def add(self, topic: str, text: str) -> None:
+        """Set the text of a topic, which `show` then displays."""
+        self._waiting[topic] = text
+        self._added.set()
+
+    async def show(self) -> None:
+        """Show the announcements until cancelled, and then close them. Without a server they are dropped."""
+        while True:
+            await self._wait()
+            if (bus := await _connect()) is not None:
+                async with bus:  # GNOME can remove notifications when their sender disconnects
+                    with suppress(*_FAILURES):
+                        await self._show_on(bus)
+            self._waiting.clear()
+
+    async def _show_on(self, bus: Any) -> None:
+        (capabilities,) = (await _call(bus, new_method_call(SERVER, "GetCapabilities"))).body
+        shown = dict[str, Any]()
+        try:
+            while True:
+                await self._wait()
+                topic = next(iter(self._waiting))
+                replaces = shown[topic].body[0] if topic in shown else 0
+                with trio.CancelScope(shield=True):
+                    shown[topic] = await _call(bus, _notification(self._waiting.pop(topic), capabilities, (), replaces))
+        finally:
+            for reply in shown.values():
+                await _close(bus, reply)
+
+    async def _wait(self) -> None:
+        while not self._waiting:
+            self._added = trio.Event()
+            await self._added.wait()
+        await trio.lowlevel.checkpoint()
+
+
+async def _connect() -> Any:
+    """Return a connection to the session bus, or None if there is none."""
     try:
         with trio.fail_after(REPLY_S):
-            bus = await open_dbus_connection("SESSION")
+            return await open_dbus_connection("SESSION")
     except (KeyError, RuntimeError, *_FAILURES):  # the first two: the address is unset, or is not a Unix socket
+        return None
+
+
+async def notify(question: Question, on_decision: Callable[[Decision], None]) -> None:
+    """Show a question until it is answered or the task is cancelled. Do nothing without a session bus or a server."""
+    if (bus := await _connect()) is None:
         return
     decision = None
     async with bus:
@@ -52,7 +102,7 @@ async def notify(question: Question, on_decision: Callable[[Decision], None]) ->
 async def _ask(bus: Any, question: Question, capabilities: list[str]) -> Decision | None:
     """Show one notification. Return None if the owner's approval came too early to count, which also closes it."""
     with trio.CancelScope(shield=True):  # a cancellation before the reply would leave the notification open
-        reply = await _call(bus, _notification(question, capabilities))
+        reply = await _call(bus, _notification(question.text, capabilities, question.decisions))
     (number,), server = reply.body, reply.header.fields[HeaderFields.sender]
     arms_at = trio.current_time() + rules.ARMING_S
     invoked = MatchRule(type="signal", sender=server, interface=SERVICE, member="ActionInvoked")
@@ -66,25 +116,30 @@ async def _ask(bus: Any, question: Question, capabilities: list[str]) -> Decisio
                 if invoked.matches(message) and message.body == (number, decision):
                     return decision if decision == "deny" or trio.current_time() >= arms_at else None
     finally:
-        # Address the server by its unique name: a replacement server would use the number for something else.
-        owner = DBusAddress(SERVER.object_path, server, SERVICE)
-        with trio.move_on_after(CLEANUP_S, shield=True), suppress(*_FAILURES):
-            await _call(bus, new_method_call(owner, "CloseNotification", "u", (number,)))
+        await _close(bus, reply)
 
 
-def _notification(question: Question, capabilities: list[str]) -> Any:
-    text = plain_text(question.text)
+async def _close(bus: Any, reply: Any) -> None:
+    """Close the notification that this reply to Notify names."""
+    # Address the server by its unique name: a replacement server would use the number for something else.
+    owner = DBusAddress(SERVER.object_path, reply.header.fields[HeaderFields.sender], SERVICE)
+    with trio.move_on_after(CLEANUP_S, shield=True), suppress(*_FAILURES):
+        await _call(bus, new_method_call(owner, "CloseNotification", "u", reply.body))
+
+
+def _notification(text: str, capabilities: list[str], decisions: tuple[Decision, ...], replaces: int = 0) -> Any:
+    text = plain_text(text)
     body = html.escape(text, quote=False) if "body-markup" in capabilities else text
-    actions = [word for decision in question.decisions for word in (decision, decision.capitalize())]
+    actions = [word for decision in decisions for word in (decision, decision.capitalize())]
     arguments = (
         "Lucid",
-        0,  # replaces no other notification
+        replaces,
         "video-display",
         TITLE if "body" in capabilities else text,
         body,
         actions if "actions" in capabilities else [],
-        {"urgency": ("y", CRITICAL)},
-        0,  # never expires
+        {"urgency": ("y", CRITICAL if decisions else NORMAL)},
+        0 if decisions else -1,  # a question never expires, and the server decides for the others
     )
     return new_method_call(SERVER, "Notify", "susssasa{sv}i", arguments)
 

@@ -10,7 +10,7 @@ from typing import Final
 import trio
 
 from node.sharing.indicator.display_loop import DisplayCallbacks, DisplayLoop
-from node.sharing.indicator.notification import notify
+from node.sharing.indicator.notification import Announcements, notify
 from node.sharing.indicator.panel import Action
 from node.sharing.indicator.view import Decision, DesktopView, Question
 
@@ -42,6 +42,14 @@ class OwnerDesktop:
         self._warnings = set[str]()
         self.hotkey = ""
         """The key combination that revokes all rights, or empty if there is none. Valid once `run` has started."""
+        self.has_indicator = False
+        """Whether the display can show the indicator. Valid once `run` has started."""
+        self._announcements = Announcements()
+
+    def announce(self, topic: str, text: str) -> None:
+        """Show text as a notification if there is no indicator. It replaces the previous one on the same topic."""
+        if not self.has_indicator:
+            self._announcements.add(topic, text)
 
     def show(self, view: DesktopView) -> None:
         """Set the content of the indicator and the notifications. This never blocks, and may be called before `run`."""
@@ -80,7 +88,8 @@ class OwnerDesktop:
 
         self._waker, wakeups = socket.socketpair()
         self._waker.setblocking(False)
-        handlers = (partial(in_trio, handler) for handler in (self._on_action, self._on_ready, self._warn_once))
+        callbacks = self._on_action, self._on_ready, self._warn_once, self._on_indicator
+        handlers = (partial(in_trio, callback) for callback in callbacks)
         loop = DisplayLoop(self._display, wakeups, DisplayCallbacks(lambda: self._view, *handlers))
         trio.lowlevel.start_thread_soon(loop.run, lambda outcome: on_exit(outcome.unwrap), name="indicator")
         try:
@@ -98,6 +107,8 @@ class OwnerDesktop:
             async with trio.open_nursery() as nursery:
                 if (question := self._view.question) is not None:
                     nursery.start_soon(notify, question, partial(self._on_action, question=question))
+                else:  # GNOME shows one notification at a time, so an announcement would hold a question back
+                    nursery.start_soon(self._announcements.show)
                 await self._question_changed.wait()
                 nursery.cancel_scope.cancel()
 
@@ -112,6 +123,9 @@ class OwnerDesktop:
     def _on_ready(self, hotkey: str) -> None:
         self.hotkey = hotkey
         self._ready.set()
+
+    def _on_indicator(self, is_shown: bool) -> None:
+        self.has_indicator = is_shown
 
     def _warn_once(self, message: str) -> None:
         kind = message.partition(", because")[0]  # the cause may vary between attempts

@@ -36,7 +36,7 @@ function* sentences(policy) {
   const others = RIGHTS.filter((right) => !rights.includes(right))
   yield `Guests can be allowed: ${rights.join(", ") || "nothing (view only)"}.`
   if (others.length) yield `Never allowed: ${others.join(", ")}.`
-  yield `Allowed from the start: ${begin.join(", ") || "nothing"}.`
+  yield `Granted by the policy itself: ${begin.join(", ") || "nothing"}. The owner can change rights within its limits, even before a guest joins.`
   const rules = []
   if (files.length) rules.push(`only ${quoteAll(files)}`)
   if (never.length) rules.push(`never ${quoteAll(never)}`)

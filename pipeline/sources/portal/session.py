@@ -46,6 +46,7 @@ RESTARTS: Final = 3
 LOCKED: Final = "the screen is locked"
 STOPPED: Final = "screen sharing was stopped on the desktop"
 ASKING: Final = "the owner is being asked to allow screen sharing again"
+EXTENDING: Final = "screen sharing was interrupted to add keyboard, mouse or clipboard access"
 RELEASED: Final = "screen sharing was suspended for a pause"
 CRASHED: Final = "the desktop portal exited unexpectedly"
 
@@ -155,7 +156,7 @@ class PortalSession:
         """Show the dialog again, so that the owner can allow input. The recording has a gap until it is answered."""
         if self._with_input and not self._trouble:
             self._previous_token, self._token = self._token, ""
-            self.interrupt("remote interaction was not allowed")
+            self.interrupt(EXTENDING)
 
     def set_paused(self, *, is_paused: bool) -> None:
         """Close the desktop's session while nothing reads its streams, if a token can restore it without a dialog.

@@ -116,3 +116,12 @@ async def test_impossible_commands_fail_with_specific_errors(tmp_path: Path) -> 
         assert not owner.recorder.stop.is_set()
         await owner.execute(do="stop")
         assert owner.recorder.stop.is_set()
+
+
+async def test_grant_that_is_refused_entirely_prints_only_the_failure(tmp_path: Path) -> None:
+    async with desktop_harness() as stage:
+        owner = Owner(stage, tmp_path)
+        stage.desk.grants.refusals = dict.fromkeys(("keyboard", "mouse"), "view-only")
+        with pytest.raises(CheckFailedError, match="view-only"):
+            await owner.execute(do="allow")
+        assert (owner.output, [*owner.orders.to_json()["refused"]]) == ([], ["keyboard", "mouse"])

@@ -134,7 +134,10 @@ def test_policy_without_settings_is_unrestricted(tmp_path: Path) -> None:
     assert read(tmp_path, "# nothing yet\n") == UNRESTRICTED
     assert [*describe_policy(UNRESTRICTED)] == [
         f"Guests can be allowed: {', '.join(RIGHTS)}.",
-        "Allowed from the start: nothing.",
+        (
+            "Granted by the policy itself: nothing. "
+            "The owner can change rights within its limits, even before a guest joins."
+        ),
     ]
 
 

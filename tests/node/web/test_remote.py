@@ -49,6 +49,11 @@ async def test_operator_controls_sharing_by_forms_and_observer_only_views(tmp_pa
         ):
             assert said in page
         assert page.count('aria-checked="true"') == 3
+        node.shared = [DESK | {"window": True, "refused": {"keyboard": "no <keys>"}}]
+        window = (await client.get("/remote")).text
+        assert window.count('role="switch"') == page.count('role="switch"') - 1
+        assert ("no &lt;keys&gt;" in window, "One window" in window, "Desktop :1" in window) == (True, True, False)
+        node.shared = [DESK, SILENT]
         desk = {"csrf": csrf, "session": DESK["session"]}
         done = await client.post("/remote", data=desk | {"do": "allow", "right": "keyboard", "once": "1"})
         assert (done.status_code, done.headers["location"]) == (303, "/remote")

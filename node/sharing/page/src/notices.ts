@@ -17,6 +17,9 @@ export function notify(message: string, stays = false): void {
   if (!stays) noteTimer = setTimeout(dismissNote, NOTE_MS)
 }
 
+export const isNoteShown = (message: string): boolean =>
+  !byId("note").hidden && byId("note-text").textContent === message
+
 export function dismissNote(): void {
   setVisible("note", false)
 }

@@ -54,13 +54,17 @@ async function writeOrOffer(write: () => Promise<void>): Promise<void> {
   else await attempt()
 }
 
-export function setUpCopy(): void {
-  onJson(Kind.copied, onText)
-  onJson(Kind.image, onImage)
-  onClick("clipboard-copy", () =>
+function copyFromPanel(): void {
+  if (!copiedText.value) setStatus("there is nothing to copy: no text has arrived from the desktop")
+  else
     writeText(copiedText.value).then(
       () => setStatus("copied the text to this computer's clipboard"),
       () => setStatus("the browser does not allow copying: select the text and copy it yourself"),
-    ),
-  )
+    )
+}
+
+export function setUpCopy(): void {
+  onJson(Kind.copied, onText)
+  onJson(Kind.image, onImage)
+  onClick("clipboard-copy", copyFromPanel)
 }

@@ -80,8 +80,10 @@ function pasteFiles(files: File[], pressPaste: () => void): void {
 }
 
 function sendFromPanel(): void {
-  if (!may("paste")) askToPaste("the text was not sent")
-  else if (sendText(element("clipboard-out", HTMLTextAreaElement).value)) {
+  const text = element("clipboard-out", HTMLTextAreaElement).value
+  if (!text) setStatus("there is nothing to send: type or paste text into the box first")
+  else if (!may("paste")) askToPaste("the text was not sent")
+  else if (sendText(text)) {
     preferDesktop(true)
     setStatus("sent the text to the desktop's clipboard: paste it there")
   }

@@ -7,7 +7,8 @@ import { setStatus } from "../notices.ts"
 import { recall, remember } from "../storage.ts"
 import { send } from "../visit/connection.ts"
 import { Kind } from "../visit/protocol.ts"
-import { may, on, visit } from "../visit/state.ts"
+import { describeRefusal } from "../visit/rights.ts"
+import { isPossible, may, on, visit } from "../visit/state.ts"
 
 /** A desktop that reports copies has done so by then, even over a stalled connection. */
 const CONFIRM_MS = 15_000
@@ -68,13 +69,14 @@ export function askToPaste(outcome = "your clipboard was not sent"): void {
   if (visit.possible.includes("paste")) {
     send(Kind.ask, "paste")
     setStatus(`${outcome}: the owner has to allow pasting first`)
-  } else setStatus(`${outcome}: the policy of this session never allows pasting`)
+  } else setStatus(`${outcome}: ${describeRefusal("paste")}`)
 }
 
 function showSource(): void {
   const source = pastesDesktop() ? "remote desktop" : "this computer"
   setText("clipboard", may("paste") ? `Paste from: ${source}` : "Ask to paste")
   setVisible("clipboard", may("keyboard"))
+  setVisible("clipboard-keys", isPossible("keyboard"))
 }
 
 function switchSource(): void {

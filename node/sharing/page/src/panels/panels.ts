@@ -1,12 +1,15 @@
 // Opens one panel at a time. It takes room from the picture instead of covering it, so frames stay fully visible.
 import { byId, setVisible } from "../dom.ts"
 import { releaseLatched } from "../input/modifiers.ts"
-import { may, offers, on, visit } from "../visit/state.ts"
+import { isPossible, may, offers, on, visit } from "../visit/state.ts"
 
 /** For each panel: its button in the toolbar, and whether it is of use now. */
 const PANELS = {
   "keys-panel": { button: "keys", isAvailable: () => may("keyboard") },
-  "clipboard-panel": { button: "clipboard-open", isAvailable: () => !visit.isObserver && !visit.isOver },
+  "clipboard-panel": {
+    button: "clipboard-open",
+    isAvailable: () => !visit.isObserver && !visit.isOver && (isPossible("paste") || isPossible("copy")),
+  },
   folder: { button: "files", isAvailable: () => !visit.isObserver && !visit.isOver },
   "chat-panel": { button: "chat", isAvailable: () => offers("chat") },
   "session-panel": { button: "session", isAvailable: () => true },

@@ -1,9 +1,9 @@
 // The guest's rights and the recording indicator in the toolbar.
 import { byId, canvas, onClick, setText, setVisible } from "../dom.ts"
-import { notify, setStatus } from "../notices.ts"
+import { isNoteShown, notify, setStatus } from "../notices.ts"
 import { onJson, send } from "./connection.ts"
 import { Kind, type Right, type Rights } from "./protocol.ts"
-import { emit, may, on, update, visit } from "./state.ts"
+import { emit, isPossible, may, on, update, visit } from "./state.ts"
 
 /** The buttons that ask for a right, by their ids. */
 const ASK_BUTTONS: Record<string, Right> = {
@@ -18,13 +18,20 @@ let asked: Right[] = []
 let refusals: NonNullable<Rights["refused"]> = {}
 let described = ""
 let lostKeys: number | null = null
+let lossNote = { count: 0, message: "" }
 
 function describeRights(isOwnerActive: boolean): string {
   if (visit.suspended) return visit.suspended
   if (visit.isObserver) return "view only: you are an observer"
   if (isOwnerActive) return "the owner is using the desktop: your keys wait, and your mouse is ignored"
   if (visit.allowed.length) return `you may use: ${visit.allowed.join(", ")}`
-  return visit.possible.length ? "view only; you can ask for more rights" : "view only"
+  return isPossible("keyboard") || isPossible("mouse") ? "view only; you can ask for more rights" : "view only"
+}
+
+/** Say why the owner cannot grant a right in this session. */
+export function describeRefusal(right: Right): string {
+  if (refusals[right]) return `${right} cannot be allowed, because ${refusals[right]}`
+  return `the policy of this session never allows${right === "paste" ? " pasting" : `: ${right}`}`
 }
 
 /** Ask the owner for a right, unless the policy or the desktop rules it out. */
@@ -32,17 +39,22 @@ export function requestRight(right: Right): void {
   if (visit.possible.includes(right)) {
     send(Kind.ask, right)
     setStatus(`asked the owner for: ${right}`)
-  } else if (refusals[right]) setStatus(`${right} cannot be allowed, because ${refusals[right]}`)
-  else setStatus(`the policy of this session never allows: ${right}`)
+  } else setStatus(describeRefusal(right))
 }
 
 function reportLostKeys({ total, reason }: NonNullable<Rights["lost_keys"]>): void {
   const lost = total - (lostKeys ?? total)
-  if (lost) notify(`${lost} of the keys that guests typed did not arrive: ${reason}.`)
   lostKeys = total
+  if (!lost) return
+  // A note replaces the one before it, so it includes that one's count.
+  const count = lost + (isNoteShown(lossNote.message) ? lossNote.count : 0)
+  lossNote = { count, message: `${count} of the keys that guests typed did not arrive: ${reason}.` }
+  notify(lossNote.message)
 }
 
-function reportRefusals(waiting: Right[]): void {
+function reportRefusals(unanswered: Right[]): void {
+  // A right that the owner has allowed may still wait for the dialog of their desktop.
+  const waiting = [...new Set([...unanswered, ...asked.filter((right) => refusals[right])])]
   const refused = asked.filter((right) => !waiting.includes(right) && !may(right))
   if (refused.length) setStatus(`the owner declined your request: ${refused.join(", ")}`)
   asked = waiting

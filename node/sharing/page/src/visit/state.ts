@@ -22,6 +22,7 @@ export const visit = {
 }
 
 export const may = (right: Right): boolean => visit.allowed.includes(right)
+export const isPossible = (right: Right): boolean => may(right) || visit.possible.includes(right)
 export const offers = (feature: Feature): boolean => visit.features.includes(feature)
 
 /** What the viewer can state about a frame. A video element does not report which frames it shows. */
