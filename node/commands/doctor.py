@@ -17,6 +17,8 @@ from node.sessions.key_restore_test import load_key_test
 
 def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print each finding with its fix. Exit with 1 if one prevents the node from running; warnings exit with 0."""
+    from node.health.check_portal import command_without_consent
+
     found = run_checks(home, _checks(args.display))
     for name, findings in found:
         for finding in findings:
@@ -25,6 +27,8 @@ def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
             continue
         if name == "backup" and _has_no_backup(home):
             console.say("  none  backup: none is configured; see `lucid-node backup --help`")
+        elif name == "display" and (command := command_without_consent(home)):
+            console.say(f"  ok    display: on Wayland, the desktop will ask for your consent when you run `{command}`")
         else:
             console.say(f"  ok    {name}")
     tried = load_key_test(home.drill)
@@ -66,4 +70,6 @@ def define_doctor(parser: CommandParser) -> None:
         "Exits with 1 if a problem prevents the node from running; warnings alone exit with 0.",
         examples=["lucid-node doctor"],
     )
-    parser.add_argument("--display", metavar=":N", help="the X display to check (default: $DISPLAY)")
+    parser.add_argument(
+        "--display", metavar=":N", help="the display to check (default: $DISPLAY, else $WAYLAND_DISPLAY)"
+    )

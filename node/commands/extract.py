@@ -128,13 +128,16 @@ def _extract(recording: Recording, args: argparse.Namespace, console: Console) -
         warn_if_misnamed(console, args.out, "an MP4 file" if written.is_mp4 else "JSON Lines text")
     if movie is not None and span is not None and args.until is not None:
         _warn_if_short(console, movie.duration_ms, span[1] - span[0])
+    reasons = [] if movie is None or span is None else recording.reasons_if_empty(stream, movie)
+    if reasons:
+        console.warn(f"the whole clip is in a gap, in which no {args.stream} was recorded: {'; '.join(reasons)}")
     lasted = 0 if recording.ended is None else recording.ended - recording.opening.started
     if stream is Stream.VIDEO and not is_indexed and not args.raw and lasted > LONG_MS:
         console.say(
             f"The video is {clock(lasted / 1000)} long and has no index: add --index so that players can seek quickly."
         )
     facts = {"session": session, "out": args.out, "stream": args.stream, "indexed": is_indexed}
-    return _finish(facts, written, sharp, console)
+    return _finish(facts, written, sharp, console, is_gap=bool(reasons))
 
 
 def _conversion(args: argparse.Namespace, console: Console) -> contextlib.AbstractContextManager[SharpExport | None]:
@@ -152,11 +155,13 @@ def _write(parts: Iterable[bytes], out: BinaryIO) -> _Written:
     return _Written(written, is_mp4, has_tiles)
 
 
-def _finish(facts: dict[str, object], written: _Written, sharp: SharpExport | None, console: Console) -> int:
+def _finish(
+    facts: dict[str, object], written: _Written, sharp: SharpExport | None, console: Console, *, is_gap: bool = False
+) -> int:
     """Report on the tiles, print the result and return the exit code."""
     facts = facts | {"bytes": written.size, "sharp": sharp is not None, "tiles": written.has_tiles}
     if sharp is not None:
-        facts |= report_tiles(sharp.report, console)
+        facts |= report_tiles(sharp.report, console, is_gap=is_gap)
     elif written.has_tiles:
         console.say(SHARP_HINT)
     console.result(facts)

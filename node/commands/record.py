@@ -24,7 +24,7 @@ from node.portal_access import open_desktop_portal
 from node.sessions.library import close_interrupted, reclaim
 from node.sessions.local import LocalSessions
 from node.sessions.open_home import open_for_writing
-from node.sessions.pause_control import PAUSE, RESUME, request_state
+from node.sessions.pause_control import PAUSE, RESUME, request_state, wait_for_video
 from node.sessions.record_to_home import Beside, record
 from node.sessions.recorder import DesktopOptions, Recorder, RecordingInput, RecordingStats
 from node.sessions.recorder_api import HomeLedger
@@ -346,6 +346,8 @@ def _request(what: str, args: argparse.Namespace, home: Home, console: Console) 
         console.say(
             f"Session {name} is {'' if changed else 'already '}paused: nothing is recorded until `lucid-node resume`."
         )
+    elif missing := wait_for_video(home.journals.of(session)):
+        console.say(f"Session {name} {'is resumed' if changed else 'was not paused'}, but has no video yet: {missing}.")
     else:
         console.say(f"Session {name} is being recorded{' again' if changed else ', and was not paused'}.")
     console.result({"session": session, "state": "paused" if what == PAUSE else "recording", "changed": changed})
@@ -368,8 +370,9 @@ def define_record(parser: CommandParser) -> None:
         "this class. Several matches are refused and listed with their IDs. The recording follows the window if its "
         "title changes. Minimising the window causes a gap, and after it closes the gap lasts until the recording "
         "ends. Windows in front of it, their titles, and its own menus and dialogs are not recorded. "
-        "Parts that the program has not painted yet appear as stripes. On GNOME and KDE Plasma, give "
-        "`--window` without a title and pick the window in the dialog.",
+        "Parts that the program has not painted yet appear as stripes.",
+        "On GNOME and KDE Plasma with Wayland, give `--window` without a title and pick the window in the dialog. "
+        "There, minimising causes no gap: the window is still recorded, and closing it ends the recording.",
         "`--monitor` follows the selected connector, such as HDMI-1, even if the numbering or the primary monitor "
         "changes. `--sound` stays with the device that was the default at the start: "
         "to record a headset that you plug in later, start a new recording.",

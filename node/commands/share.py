@@ -464,7 +464,7 @@ def define_share(parser: CommandParser) -> None:
         const=PICK_WINDOW,
         action=SingleValue,
         help="share one window, view-only: its title, a part of its title, or its ID; on GNOME and KDE Plasma with "
-        "Wayland, leave TITLE out and pick the window in the desktop's dialog",
+        "Wayland, leave TITLE out and pick the window in the desktop's dialog; it stays shared while minimised",
     )
     parser.add_argument(
         "--allow",

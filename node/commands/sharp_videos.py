@@ -40,7 +40,7 @@ def _temporary_directory() -> Path:
     return Path("/var/tmp" if usual == "/tmp" and os.access("/var/tmp", os.W_OK) else usual)  # noqa: S108
 
 
-def report_tiles(report: TileReport, console: Console) -> dict[str, object]:
+def report_tiles(report: TileReport, console: Console, *, is_gap: bool) -> dict[str, object]:
     """Print the result of comparing the tiles with the video, and return it as fields for --json."""
     if report.disagreements:
         console.warn("WARNING: THE TILES DISAGREE WITH THE VIDEO. Guests and --sharp show other content than players:")
@@ -51,7 +51,7 @@ def report_tiles(report: TileReport, console: Console) -> dict[str, object]:
         console.warn("The recorder was faulty or dishonest. Extract the video without --sharp too, and compare both.")
     elif report.frames_with_tiles:
         console.say(f"The tiles agree with the video under them, in {format_count(report.frames_with_tiles, 'frame')}.")
-    else:
+    elif not is_gap:
         console.say("This video has no tiles, so it is no sharper than without --sharp.")
     if report.coarse_frames:
         console.warn(

@@ -10,7 +10,7 @@ from node.config import Home, pipewire_socket, session_bus
 from node.portal_access import token_file
 from pipeline.session import cause
 from pipeline.sources.portal.bus import PortalError, open_bus
-from pipeline.sources.portal.consent import load_token
+from pipeline.sources.portal.consent import is_forgotten, load_token
 from pipeline.sources.portal.dialog import Abilities, NoBackEndError, NoPortalError, find_abilities
 from pipeline.sources.portal.libpipewire import NoPipeWireError, load_library
 
@@ -19,8 +19,9 @@ def check_portal(home: Home) -> Iterator[Finding]:
     """Check PipeWire, the portal and its back end, and then whether the owner's consent is remembered."""
     problems = list(_check_pipewire())
     abilities = None
+    is_remembered = False
     try:
-        abilities = trio.run(_find_abilities)
+        abilities, is_remembered = trio.run(_ask_desktop, home)
     except* PortalError as errors:
         error = cause(errors)
         codes: dict[type, str] = {NoPortalError: "portal.missing", NoBackEndError: "portal.backend"}
@@ -34,12 +35,18 @@ def check_portal(home: Home) -> Iterator[Finding]:
             "this desktop's portal offers no remote control, so guests can only watch: use `lucid-node share --fresh` "
             "to give them a desktop of their own",
         )
-    if not any(load_token(token_file(home, is_shared=is_shared)) for is_shared in (False, True)):
+    if not is_remembered:
         yield Finding(
             "portal.consent",
-            "the desktop has no remembered permission for Lucid to capture the screen: run `lucid-node record "
-            "--duration 1s` at the desktop, and choose Share in its dialog",
+            "the desktop has no remembered permission for Lucid to capture the screen, so it will ask: run "
+            "`lucid-node record --duration 1s` at the desktop, and choose Share in its dialog",
         )
+
+
+def command_without_consent(home: Home) -> str:
+    """Return "record" or "share" if only the other has a stored consent, or else an empty string."""
+    records, shares = (bool(load_token(token_file(home, is_shared=is_shared))) for is_shared in (False, True))
+    return "" if records == shares else "share" if records else "record"
 
 
 def _check_pipewire() -> Iterator[Finding]:
@@ -60,6 +67,10 @@ def _check_pipewire() -> Iterator[Finding]:
         )
 
 
-async def _find_abilities() -> Abilities:
+async def _ask_desktop(home: Home) -> tuple[Abilities, bool]:
+    """Return what the portal can do, and whether it remembers a consent."""
+    tokens = [load_token(token_file(home, is_shared=is_shared)) for is_shared in (False, True)]
     async with open_bus(session_bus()) as bus:
-        return await find_abilities(bus)
+        abilities = await find_abilities(bus)
+        remembered = [token for token in tokens if token and not await is_forgotten(bus, token)]
+        return abilities, bool(remembered)

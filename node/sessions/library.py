@@ -22,7 +22,7 @@ from pipeline.sealing import recovery
 from pipeline.sealing.participants import remove_session_files
 from pipeline.session import SessionStorage
 
-_LEFT = (LOCK_FILE, "wanted", "doing", "display")
+_LEFT = (LOCK_FILE, "wanted", "doing", "missing", "display")
 """The files that a recorder keeps beside its journals (node/sessions/pause_control, node/sharing/takeover)."""
 
 

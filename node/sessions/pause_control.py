@@ -1,10 +1,12 @@
-"""Pausing, resuming or ending a recorder from another process, through two files in its journal directory.
+"""Pausing, resuming or ending a recorder from another process, through files in its journal directory.
 
 wanted   written by the requester: the last request, `pause`, `resume` or `end`
 doing    written by the recorder: its state, `recording` or `paused`; absent if it cannot be paused
+missing  written by the recorder: why it has no video; absent while it has
 """
 
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -24,17 +26,21 @@ RECORDING = "recording"
 PAUSED = "paused"
 POLL_S: Final = 0.2
 TIMEOUT_S: Final = 15.0
+VIDEO_S: Final = 3.0
+"""How long `wait_for_video` lets the capture start again."""
 
 
 async def serve_pause_requests(recorder: Recorder, folder: Path) -> None:
     """Apply the requests in a journal directory to its recorder and publish its state, until cancelled."""
     wanted = folder / "wanted"
     doing = folder / "doing"
+    missing = folder / "missing"
     wanted.unlink(missing_ok=True)
     try:
         with watch_writes(folder, POLL_S) as written:
             async with bare_nursery() as nursery:
-                nursery.start_soon(_publish_state, recorder, doing)
+                nursery.start_soon(_publish_state, recorder, doing, missing)
+                nursery.start_soon(_publish_missing, recorder, missing)
                 while True:
                     if asked := read_word(wanted):
                         wanted.unlink(missing_ok=True)
@@ -43,6 +49,7 @@ async def serve_pause_requests(recorder: Recorder, folder: Path) -> None:
     finally:
         wanted.unlink(missing_ok=True)
         doing.unlink(missing_ok=True)
+        missing.unlink(missing_ok=True)
 
 
 def _apply(recorder: Recorder, asked: str) -> None:
@@ -54,14 +61,38 @@ def _apply(recorder: Recorder, asked: str) -> None:
         recorder.stop.set()
 
 
-async def _publish_state(recorder: Recorder, doing: Path) -> None:
+async def _publish_state(recorder: Recorder, doing: Path, missing: Path) -> None:
     reported = ""
     while True:
         does = PAUSED if recorder.is_quiet else RECORDING
         if does != reported and bool(recorder.paused) == recorder.is_quiet:
+            _write_missing(recorder, missing)  # the requester reads it as soon as the state has changed
             doing.write_text(does)
             reported = does
         await recorder.wait_pause_changed()
+
+
+async def _publish_missing(recorder: Recorder, missing: Path) -> None:
+    while True:
+        _write_missing(recorder, missing)
+        await recorder.wait_missing_changed()
+
+
+def _write_missing(recorder: Recorder, missing: Path) -> None:
+    with suppress(OSError):  # a full disk is handled where the recording is written
+        if recorder.figures.missing:
+            missing.write_text(recorder.figures.missing, errors="replace")
+        else:
+            missing.unlink(missing_ok=True)
+
+
+def wait_for_video(folder: Path) -> str:
+    """Wait briefly until the recorder of a journal directory has video. Return why it has none, or an empty string."""
+    missing = folder / "missing"
+    given_up = time.monotonic() + VIDEO_S
+    while missing.exists() and time.monotonic() < given_up:
+        time.sleep(POLL_S)
+    return read_word(missing)
 
 
 def recorder_state(folder: Path) -> str:

@@ -69,6 +69,20 @@ class Recording:
             marks += [(gap.first - zero, lost), (gap.last - zero, "recording")]
         return marks if len(marks) > 1 else []
 
+    def reasons_if_empty(self, stream: Stream, clip: Movie) -> list[str]:
+        """Return the reasons of a stream's gaps if they cover a whole clip, or else an empty list."""
+        gaps = sorted((gap for gap in self.gaps if gap.stream is stream), key=lambda gap: gap.first)
+        if not any(chunk.stream is stream for chunk in self.chunks):
+            return []
+        covered = self.zero(stream) + clip.begins_ms
+        end = covered + clip.duration_ms
+        reasons = list[str]()
+        for gap in gaps:
+            if gap.first <= covered < min(gap.last, end):
+                covered = gap.last
+                reasons.append(gap.reason)
+        return list(dict.fromkeys(reasons)) if covered >= end else []
+
     def take(self, stream: Stream) -> RecordedStream:
         """Return a stream as input for the MP4 writer."""
         mine = [chunk for chunk in self.chunks if chunk.stream is stream]

@@ -147,6 +147,7 @@ class Recorder:
         """Called with each audit trail entry about the display."""
         self.on_state: Callable[[], None] = lambda: None
         """Called at once when `paused` or `figures.missing` may have changed."""
+        self._missing_changed = trio.Event()
         self.breached = ""
         """The policy violation that ended the session, if any."""
         self.hear: Callable[[Fragment], None] = lambda _sound: None
@@ -188,10 +189,14 @@ class Recorder:
         """Wait until `paused` or `is_quiet` may have changed."""
         await self._breaks.wait_changed()
 
+    async def wait_missing_changed(self) -> None:
+        """Wait until `figures.missing` has changed."""
+        await self._missing_changed.wait()
+
     def resume(self) -> None:
         """Resume capturing after a pause."""
         if self.paused and self.seen.is_set():
-            self.figures.missing = "the recording is starting again"
+            self._set_missing("the recording is starting again")
         self._breaks.resume()
         self.on_state()
 
@@ -351,7 +356,7 @@ class Recorder:
     def _on_capture(self, at: Millis, changed: bool) -> None:
         figures = self.figures
         figures.pictures = figures.pictures + 1
-        figures.missing = "" if self.portal is None else self.portal.interruption  # the frame may precede it
+        self._set_missing("" if self.portal is None else self.portal.interruption)  # the frame may precede it
         if changed:
             figures.changed = at
         self.seen.set()
@@ -361,8 +366,14 @@ class Recorder:
         self.log_event("rate", fps=fps, reason=reason)
 
     def _missing(self, reason: str) -> None:
-        self.figures.missing = reason
+        self._set_missing(reason)
         self.on_state()
+
+    def _set_missing(self, reason: str) -> None:
+        if reason != self.figures.missing:
+            self.figures.missing = reason
+            self._missing_changed.set()
+            self._missing_changed = trio.Event()
 
     def _counted(self, capturing: RestartableSource) -> Source:
         return self._breaks.source(capturing, self._count_bytes)
@@ -408,7 +419,8 @@ class Recorder:
             watching = partial(audit, out, display=display, now=self.now, stop=ending, titles=titles, patient=resumed)
             async with trio.open_nursery() as nursery:
                 if self.portal is not None or ":" not in display:
-                    await nursery.start(audit_wayland, out, self._guest_input, ending)
+                    is_window = self.portal is not None and self.portal.is_window
+                    await nursery.start(partial(audit_wayland, is_window=is_window), out, self._guest_input, ending)
                 else:
                     await nursery.start(
                         partial(watching, hidden=view.hidden, only=view.identity if view.window else "")

@@ -21,7 +21,7 @@ from node.sharing.x11_input import X11InputInjector
 from pipeline.sources.display import NoDisplayError, open_display
 from pipeline.sources.monitors import is_xwayland
 from pipeline.sources.portal.session import PortalSession
-from pipeline.sources.wayland import find_socket
+from pipeline.sources.wayland import describe_absent, find_socket
 
 WINDOW_ONLY: Final = "a single window is shared view-only, because keys would follow the focus into unrecorded windows"
 NO_REMOTE_CONTROL: Final = "this desktop's portal offers no remote control: share a separate desktop with --fresh"
@@ -101,5 +101,5 @@ def session_of(display: str) -> str | None:
 
 def _socket_of(display: str) -> str:
     if (session := find_socket(display)) is None:
-        raise NoDisplayError(f"the display {display} does not exist: use an X display name such as :0 or :1")
+        raise NoDisplayError(describe_absent(display))
     return session

@@ -13,6 +13,9 @@ UNOBSERVED: Final = {
     "clipboard": "the clipboard's owners",
 }
 """The sources of the audit trail that Wayland hides, and what is missing without each."""
+UNOBSERVED_IN_WINDOW: Final = (
+    "the desktop does not report whether the picked window is visible: it is also recorded while it is minimised"
+)
 
 
 def note_unobserved(log: AuditBuffer, *, sees_x_windows: bool) -> None:
@@ -27,9 +30,13 @@ async def audit_wayland(
     log: AuditBuffer,
     stop: trio.Event,
     task_status: "trio.TaskStatus[None]" = trio.TASK_STATUS_IGNORED,
+    *,
+    is_window: bool = False,
 ) -> None:
     """State what cannot be recorded, and then send the guests' input that is counted in `log` until `stop` is set."""
     note_unobserved(log, sees_x_windows=False)
+    if is_window:
+        log.add("gap", source="visibility", reason=UNOBSERVED_IN_WINDOW)
     task_status.started()
     while True:
         is_last = stop.is_set()

@@ -4,7 +4,7 @@ from pipeline.sources.display import NoDisplayError
 from pipeline.sources.redaction import RedactionRules
 from pipeline.sources.source import GrabError, ScreenSource
 from pipeline.sources.viewport import PICK_HINT, X_SESSION, CaptureTarget, NoXServerError
-from pipeline.sources.wayland import find_socket
+from pipeline.sources.wayland import describe_absent, find_socket
 from pipeline.sources.wayland_screen import WaylandScreen
 from pipeline.sources.x11_screen import XScreen
 
@@ -28,7 +28,7 @@ def open_screen(display: str, part: CaptureTarget, hidden: RedactionRules) -> Sc
     if session is not None:
         return WaylandScreen(session, part, hidden.zones)
     if ":" not in display:
-        raise NoXServerError(f"there is no display {display}: X displays are called :0, :1 and so on")
+        raise NoXServerError(describe_absent(display))
     raise NoDisplayError(
         f"{display} belongs to a Wayland session, whose socket was not found: run this command in a terminal of that "
         "session, or set XDG_RUNTIME_DIR and WAYLAND_DISPLAY"
@@ -59,5 +59,6 @@ def _refuse_covered_windows(display: str, hidden: RedactionRules) -> None:
     if hidden.windows or hidden.applications:
         raise NoDisplayError(
             f"the policy covers windows, but {display} is a Wayland session, which does not reveal where they are: use "
-            f"only zones under [screen], share a single window with --window, or {X_SESSION}"
+            "only zones under [screen], or remove [screen] and pick a single window with --window and no title, or "
+            f"{X_SESSION}"
         )

@@ -63,6 +63,16 @@ def find_socket(display: str) -> str | None:
     return found if os.path.exists(found) else None
 
 
+def describe_absent(display: str) -> str:
+    """Return the error for a display that `find_socket` did not find."""
+    if display.isdecimal():
+        return f"there is no display {display}: X displays have a colon, as in :{display}"
+    return (
+        f"there is no display {display}: if its Wayland session has ended, log in again; run this command in a "
+        "terminal of the desktop, or set XDG_RUNTIME_DIR and WAYLAND_DISPLAY as they are there"
+    )
+
+
 class WaylandSession:
     """A connection to a Wayland compositor, bound to one monitor. All methods may raise NoDisplayError."""
 

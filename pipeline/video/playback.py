@@ -57,6 +57,8 @@ class Movie:
     size: int
     duration_ms: int
     parts: Iterator[bytes]
+    begins_ms: int
+    """The time of its start, counted like the streams' timestamps."""
 
 
 class SeekableMovie:
@@ -132,7 +134,8 @@ def _stream_movie(head: bytes, tracks: "Sequence[_Track]", order: Sequence[int],
         for number in order:
             yield next(chunks[number])
 
-    return Movie(len(head) + sum(sum(track.lengths) for track in tracks), lasts, parts())
+    begins = min(track.ms(track.samples.begins) for track in tracks)
+    return Movie(len(head) + sum(sum(track.lengths) for track in tracks), lasts, parts(), begins)
 
 
 def _tracks(takes: Sequence[RecordedStream], span: tuple[int, int] | None, sharp: SharpExport | None) -> "list[_Track]":

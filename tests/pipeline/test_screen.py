@@ -257,6 +257,12 @@ def test_overload_lowers_the_frame_rate_and_is_reported(played):
     assert losses(simulation) == []
 
 
+@pytest.mark.parametrize(("name", "advice"), [("wayland-77", "Wayland session has ended"), ("77", "as in :77")])
+def test_advice_for_an_absent_display_fits_its_kind(name: str, advice: str) -> None:
+    with pytest.raises(NoDisplayError, match=advice):
+        screen.open_screen(name, CaptureTarget(), RedactionRules())
+
+
 def test_wayland_is_refused_if_redaction_is_required() -> None:
-    with pytest.raises(NoDisplayError, match="the policy covers windows, but wayland-0 is a Wayland session"):
+    with pytest.raises(NoDisplayError, match=r"covers windows, but wayland-0 is a Wayland .* remove \[screen\] and"):
         screen.open_screen("wayland-0", CaptureTarget(), RedactionRules(windows=("x",)))

@@ -1,6 +1,7 @@
 """Capture through the desktop portal: on the fake GNOME, and in the `long` tier on the real one."""
 
 import stat
+import uuid
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
@@ -18,6 +19,7 @@ from pipeline.sources.capture import CaptureView, screen_size
 from pipeline.sources.display import NoDisplayError
 from pipeline.sources.portal import dialog, libpipewire, session
 from pipeline.sources.portal.bus import PortalError
+from pipeline.sources.portal.consent import store_token
 from pipeline.sources.portal.dialog import InputDevices
 from pipeline.sources.portal.session import CRASHED, LOCKED, STOPPED, PortalSession
 from pipeline.sources.rectangles import Rect
@@ -355,3 +357,10 @@ async def test_doctor_is_content_once_the_owner_has_agreed(
         monkeypatch.setattr(libpipewire, "LIBRARY", "libpipewire-absent.so")
         libpipewire.load_library.cache_clear()
         assert await findings(user.home) == ["pipewire.missing", "portal.bus"]
+
+
+@pytest.mark.long
+async def test_doctor_notices_a_consent_that_the_desktop_has_forgotten(user: User) -> None:
+    async with user.at(real_gnome([SMALL])):
+        store_token(token_file(user.home, is_shared=False), str(uuid.UUID(int=1)))
+        assert await findings(user.home) == ["portal.consent"]

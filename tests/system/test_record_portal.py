@@ -2,6 +2,7 @@
 
 import json
 import signal
+import subprocess
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -13,7 +14,7 @@ import pytest
 import trio
 
 from pipeline.child import Child, child
-from pipeline.sources.portal.session import STOPPED
+from pipeline.sources.portal.session import LOCKED, STOPPED
 from tests.desktops.desktop import BACKGROUND, WINDOW_SIZE
 from tests.desktops.fake import fake_gnome
 from tests.desktops.real.gnome import real_gnome
@@ -52,6 +53,12 @@ async def last_frame(home: Path) -> Any:
         return list(video.decode(video=0))[-1].to_image()
 
 
+async def blind_spots(home: Path) -> set[str]:
+    await run(home, "extract", "last", "--stream", "audit", "--out", str(trail := home.parent / "trail.jsonl"))
+    lines = [json.loads(line) for line in trail.read_text().splitlines()]
+    return {line["source"] for line in lines if "source" in line}
+
+
 @pytest.mark.parametrize(
     "start", [pytest.param(fake_gnome, id="fake"), pytest.param(real_gnome, id="real", marks=pytest.mark.long)]
 )
@@ -70,9 +77,7 @@ async def test_stop_button_seals_a_paused_recording_whose_trail_names_its_blind_
     picture = await last_frame(home)
     assert picture.size == SMALL
     assert near(picture.getpixel((100, 300)), BACKGROUND)
-    await run(home, "extract", "last", "--stream", "audit", "--out", str(trail := home.parent / "trail.jsonl"))
-    lines = [json.loads(line) for line in trail.read_text().splitlines()]
-    assert {line["source"] for line in lines if "source" in line} == {"keys", "focus", "clipboard"}
+    assert await blind_spots(home) == {"keys", "focus", "clipboard"}
 
 
 async def test_dialog_can_be_interrupted_and_a_window_can_be_picked(
@@ -88,3 +93,36 @@ async def test_dialog_can_be_interrupted_and_a_window_can_be_picked(
         async with desktop.agreeing(window=True), recording(home, "--window", "--duration", "1s") as recorder:
             assert (await outcome(home, recorder, 0))["complete"]
     assert (await last_frame(home)).size == WINDOW_SIZE
+    assert await blind_spots(home) == {"keys", "focus", "clipboard", "visibility"}
+
+
+async def test_messages_name_the_lock_and_the_missing_consent(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def printed(*words: str) -> str:
+        command = [sys.executable, "-m", "node", "--home", str(home), *words]
+        done = await trio.run_process(command, capture_stdout=True, stderr=subprocess.STDOUT, check=False)
+        return done.stdout.decode()
+
+    def journals() -> int:
+        return sum(file.stat().st_size for file in home.rglob("0-*.journal"))
+
+    async with fake_gnome([SMALL]) as desktop, desktop.agreeing():
+        desktop.enter(monkeypatch)
+        async with recording(home) as recorder:
+            await awaited("frame", lambda: journals() > 1000, 60)
+            await run(home, "pause")
+            await desktop.owner.lock()
+            assert f"is resumed, but has no video yet: {LOCKED}" in await printed("resume")
+            await desktop.owner.unlock()
+            await awaited("video", lambda: not list(home.rglob("missing")))
+            assert "is being recorded, and was not paused" in await printed("resume")
+            recorder.signal(signal.SIGINT)
+            facts = await outcome(home, recorder, 0)
+        assert "will ask for your consent when you run `share`" in await printed("doctor")
+    gap = max(facts["gap_notes"], key=lambda gap: gap["last"] - gap["first"])
+    middle = ((gap["first"] + gap["last"]) / 2 - facts["started"]) / 1000
+    for number, options in enumerate(([], ["--sharp"])):
+        span = "--from", f"{middle - 1:.1f}s", "--to", f"{middle:.1f}s"
+        text = await printed("play", "last", *span, *options, "--out", str(home.parent / f"{number}.mp4"))
+        assert f"the whole clip is in a gap, in which no video was recorded: {gap['reason']}" in text
+        assert "no tiles" not in text
+    assert "gap" not in await printed("play", "last", "--to", "1h", "--out", str(home.parent / "all.mp4"))

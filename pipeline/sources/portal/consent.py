@@ -22,6 +22,7 @@ NoDisplay=true
 NOTICE_S: Final = 6.0
 """How long the portal may take to notice a new desktop entry. GLib looks for a new directory every 4 s."""
 RETRY_S: Final = 0.25
+_STORE: Final = "org.freedesktop.impl.portal.PermissionStore"
 
 
 def load_token(file: Path) -> str:
@@ -38,6 +39,18 @@ def store_token(file: Path, token: str) -> None:
         durable.replace(file, token.encode(), 0o600)
     else:
         file.unlink(missing_ok=True)
+
+
+async def is_forgotten(bus: Bus, token: str) -> bool:
+    """Return whether the portal's permission store says that it does not know a token."""
+    for table in ("screencast", "remote-desktop"):
+        try:
+            await bus.call(_STORE, "/" + _STORE.replace(".", "/"), f"{_STORE}.Lookup", "ss", table, token)
+        except PortalError as problem:
+            if problem.name == "org.freedesktop.portal.Error.NotFound":
+                continue
+        return False
+    return True
 
 
 async def register(bus: Bus, applications: Path | None) -> None:
