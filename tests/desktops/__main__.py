@@ -52,7 +52,7 @@ def make_parser() -> argparse.ArgumentParser:
     )
     agree = command("agree", "wait for the portal's dialog, and choose Share")
     agree.add_argument("--view-only", action="store_true", help="leave Allow Remote Interaction off")
-    agree.add_argument("--window", action="store_true", help="choose the newest window")
+    agree.add_argument("--window", action="store_true", help="choose the first window in the list")
     command("cancel", "wait for the portal's dialog, and choose Cancel")
     command("press", "press a button of a notification").add_argument("label")
     click = command("click", "click at a position")

@@ -55,10 +55,7 @@ _REFIT = """const windows = global.display.list_all_windows().filter(window => w
         .forEach(window => window.move_to_monitor(place(window)));
     windows.length == global.display.get_n_monitors() && windows.every(fits) && Boolean(global.display.focus_window)"""
 _NOTIFICATIONS = "Main.messageTray.getSources().flatMap(source => source.notifications)"
-_WINDOWS = """global.display.list_all_windows().filter(window =>
-    !window.skip_taskbar && window.get_wm_class() != 'xdg-desktop-portal-gnome')"""
-_FIRST_ROW_Y, _ROW_HEIGHT, _ROWS = 144, 55, 6
-_CLICKS, _CLICK_S, _CLOSE_S = 3, 6, 20
+_CLICKS, _CLICK_S, _DIALOG_S = 3, 6, 20
 _RETURN = 0xFF0D
 _ESCAPE, _KEY_R, _KEY_I, _KEY_S, _SHIFT, _ALT = 1, 19, 23, 31, 42, 56
 
@@ -108,9 +105,7 @@ class GnomeOwner:
             lit = sum(monitor["on"] for monitor in self._monitors)
             assert lit <= 2, "the places of more than two monitors in the dialog are unknown: use remembered_token"
             if window:
-                rows = await self.evaluate(f"{_WINDOWS}.length")
-                assert 1 <= rows <= _ROWS, f"the dialog lists {rows} windows: open 1 to {_ROWS}"
-                await self._select("the newest window", left + 100, top + _FIRST_ROW_Y + _ROW_HEIGHT * (rows - 1))
+                await self._select("the first window", left + 100, await self._first_row(left, top))
             elif lit == 2:  # a single monitor is selected already
                 await self._select("the right monitor", left + 430, top + 345)
                 await self._select("the left monitor", left + 250, top + 345)
@@ -119,6 +114,18 @@ class GnomeOwner:
             if not remember:
                 await self.press(_ALT, _KEY_R)
             await self.press(_ALT, _KEY_S)
+
+    async def _first_row(self, left: int, top: int) -> int:
+        """Return the y of the first and newest window in the list, which is lower if the choice can be remembered."""
+
+        async def find_edge() -> int:
+            picture = (await self.screenshot()).resize(size, Image.Resampling.NEAREST)
+            column = np.asarray(picture)[top + 100 : top + 300, left + 600].astype(int)  # right of all text
+            return int((abs(column - column[0]).max(axis=1) > 3).argmax())
+
+        size = tuple(await self.evaluate("[global.stage.width, global.stage.height]"))
+        await self.move_pointer(left + 100, top + 60)
+        return top + 100 + await awaited("list of windows", find_edge, _DIALOG_S) + 27
 
     async def _select(self, what: str, x: int, y: int) -> None:
         """Click an item of the dialog until it is selected, which adds blue: a border, or the enabled Share button."""
@@ -160,7 +167,7 @@ class GnomeOwner:
         pointer = await self.pointer()
         yield tuple(place)
         await self.move_pointer(*pointer)
-        await awaited("end of the dialog", lambda: self.evaluate(f"{_DIALOG}?.get_id() != {number}"), _CLOSE_S)
+        await awaited("end of the dialog", lambda: self.evaluate(f"{_DIALOG}?.get_id() != {number}"), _DIALOG_S)
 
     async def remembered_token(self, app_id: str = "", *, remote_desktop: bool = True) -> str:
         numbers = range(len(self._monitors))
