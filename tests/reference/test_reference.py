@@ -16,6 +16,7 @@ NOT_DOCTOR: Final = ("node/health/monitor.py", "node/web/")
 COMPUTED: Final = {
     "setpriv.missing": True,
     "ffmpeg.missing": False,
+    **dict.fromkeys(("portal.bus", "portal.missing", "portal.backend"), False),
     "tor.control": True,
     "tor.socks": True,
     **{f"tor.{state.value}": False for state in TorState if state is not TorState.UP},

@@ -65,7 +65,8 @@ async def blind_spots(home: Path) -> set[str]:
 async def test_stop_button_seals_a_paused_recording_whose_trail_names_its_blind_spots(
     start: Start, home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with start([SMALL]) as desktop, desktop.agreeing() as dialogs:
+    # With a remembered consent, a pause would end the screen sharing and remove its stop button.
+    async with start([SMALL]) as desktop, desktop.agreeing(remember=False) as dialogs:
         desktop.enter(monkeypatch)
         async with recording(home) as recorder:
             await awaited("frame", lambda: list(home.rglob("0-*.journal")), 60)
