@@ -55,6 +55,12 @@ _REFIT = """const windows = global.display.list_all_windows().filter(window => w
         .forEach(window => window.move_to_monitor(place(window)));
     windows.length == global.display.get_n_monitors() && windows.every(fits) && Boolean(global.display.focus_window)"""
 _NOTIFICATIONS = "Main.messageTray.getSources().flatMap(source => source.notifications)"
+_WINDOW_IDS = """Object.keys(Object.fromEntries(Shell.AppSystem.get_default().get_running()
+    .flatMap(app => app.get_windows())
+    .filter(window => window.get_wm_class() != 'xdg-desktop-portal-gnome')
+    .map(window => [window.get_id(), 0]))).map(Number)"""
+"""In the order of the dialog. The shell keeps them as keys of an object, whose order depends on their random range."""
+_ROW_HEIGHT = 55
 _CLICKS, _CLICK_S, _DIALOG_S = 3, 6, 20
 _RETURN = 0xFF0D
 _ESCAPE, _KEY_R, _KEY_I, _KEY_S, _SHIFT, _ALT = 1, 19, 23, 31, 42, 56
@@ -105,7 +111,9 @@ class GnomeOwner:
             lit = sum(monitor["on"] for monitor in self._monitors)
             assert lit <= 2, "the places of more than two monitors in the dialog are unknown: use remembered_token"
             if window:
-                await self._select("the first window", left + 100, await self._first_row(left, top))
+                listed = await self.evaluate(_WINDOW_IDS)
+                y = await self._first_row(left, top) + _ROW_HEIGHT * listed.index(max(listed))
+                await self._select("the newest window", left + 100, y)
             elif lit == 2:  # a single monitor is selected already
                 await self._select("the right monitor", left + 430, top + 345)
                 await self._select("the left monitor", left + 250, top + 345)
@@ -116,7 +124,7 @@ class GnomeOwner:
             await self.press(_ALT, _KEY_S)
 
     async def _first_row(self, left: int, top: int) -> int:
-        """Return the y of the first and newest window in the list, which is lower if the choice can be remembered."""
+        """Return the y of the first window in the list, which is lower if the choice can be remembered."""
 
         async def find_edge() -> int:
             picture = (await self.screenshot()).resize(size, Image.Resampling.NEAREST)
