@@ -44,6 +44,12 @@ global.keys = seat.create_virtual_device(Clutter.InputDeviceType.KEYBOARD_DEVICE
 Main.overview.hide();
 Main.messageTray.getSources().forEach(source => source.destroy());
 """
+# The order of the dialog's list of windows varies, so the application's backgrounds are left out of it.
+_UNLIST_BACKGROUNDS = """
+const isEligible = Main.introspectService._isEligibleWindow.bind(Main.introspectService);
+Main.introspectService._isEligibleWindow = window => isEligible(window) && !window.title?.startsWith('Meta-');
+true
+"""
 _DIALOG = """global.display.list_all_windows().find(window =>
     window.get_wm_class() == 'xdg-desktop-portal-gnome' && window.get_compositor_private())"""
 # Mutter moves windows when monitors change. Each of the application's has the name of its monitor as its title.
@@ -55,12 +61,6 @@ _REFIT = """const windows = global.display.list_all_windows().filter(window => w
         .forEach(window => window.move_to_monitor(place(window)));
     windows.length == global.display.get_n_monitors() && windows.every(fits) && Boolean(global.display.focus_window)"""
 _NOTIFICATIONS = "Main.messageTray.getSources().flatMap(source => source.notifications)"
-_WINDOW_IDS = """Object.keys(Object.fromEntries(Shell.AppSystem.get_default().get_running()
-    .flatMap(app => app.get_windows())
-    .filter(window => window.get_wm_class() != 'xdg-desktop-portal-gnome')
-    .map(window => [window.get_id(), 0]))).map(Number)"""
-"""In the order of the dialog. The shell keeps them as keys of an object, whose order depends on their random range."""
-_ROW_HEIGHT = 55
 _CLICKS, _CLICK_S, _DIALOG_S = 3, 6, 20
 _RETURN = 0xFF0D
 _ESCAPE, _KEY_R, _KEY_I, _KEY_S, _SHIFT, _ALT = 1, 19, 23, 31, 42, 56
@@ -111,9 +111,7 @@ class GnomeOwner:
             lit = sum(monitor["on"] for monitor in self._monitors)
             assert lit <= 2, "the places of more than two monitors in the dialog are unknown: use remembered_token"
             if window:
-                listed = await self.evaluate(_WINDOW_IDS)
-                y = await self._first_row(left, top) + _ROW_HEIGHT * listed.index(max(listed))
-                await self._select("the newest window", left + 100, y)
+                await self._select("the first window", left + 100, await self._first_row(left, top))
             elif lit == 2:  # a single monitor is selected already
                 await self._select("the right monitor", left + 430, top + 345)
                 await self._select("the left monitor", left + 250, top + 345)
@@ -329,6 +327,7 @@ async def real_gnome(monitors: Sequence[Size] = MONITORS, *, application: bool =
         await session.ready("shell", lambda: b"GNOME Shell started" in (session.folder / "shell.log").read_bytes())
         owner = GnomeOwner(session, len(monitors))
         await owner.evaluate(_PLUG_IN)
+        await owner.evaluate(_UNLIST_BACKGROUNDS)
         await owner.press(_SHIFT)
         await owner.move_pointer(monitors[0][0] // 2, monitors[0][1] // 2)
         await session.start_portal("gnome")
