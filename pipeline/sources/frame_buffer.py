@@ -15,7 +15,7 @@ from pipeline.sources.cells import CELL, Cells
 from pipeline.sources.encoders import WIDE_PIXELS, Search
 from pipeline.sources.motion import Difference
 from pipeline.sources.rectangles import Rect
-from pipeline.sources.source import Picture
+from pipeline.sources.source import GrabError, Picture
 from pipeline.video.tile_layer import Pixels, planes_of
 
 _LARGE_CELLS: Final = 256
@@ -54,7 +54,12 @@ class FrameBuffer:
         self._is_empty = True
 
     def update(self, picture: Picture) -> list[Rect]:
-        """Take over a picture, and return the parts that differ from the previous one, as rectangles of cells."""
+        """Take over a picture, and return the parts that differ from the previous one, as rectangles of cells.
+
+        Raises GrabError for a picture of another size.
+        """
+        if picture.pixels.shape[1::-1] != self._whole.size:
+            raise GrabError("the screen changed its size while it was being copied")
         if self._is_empty:
             self._is_empty = False
             self.pixels[self._whole.slices] = picture.pixels

@@ -39,6 +39,7 @@ class Simulation:
     honest: bool = True
     """Whether the X server reports changes."""
     grabbing_ms: int = 0
+    resized_in_grab: Area | None = None
     away: str = ""
     fps: int = 1000 // INTERVAL
     key: bool = False
@@ -95,7 +96,8 @@ class Screen:
     def needs_polling(self) -> bool:
         return False
 
-    def grab(self, area: Area, *, whole: bool) -> Picture:
+    def grab(self, _area: Area, *, whole: bool) -> Picture:
+        area = self.simulation.area = self.simulation.resized_in_grab or self.simulation.area
         self.simulation.grabbed += whole
         self.simulation.now += self.simulation.grabbing_ms
         self.simulation.grabbing_ms = 0
@@ -194,6 +196,12 @@ def test_resize_starts_new_segment_without_gap(played: Callable[..., Simulation]
     first = next(one for one in simulation.messages if one.kind is MessageKind.PICTURE and one.at >= BOOTED + 2_000)
     assert Flag.KEY in first.flags
     assert first.at - BOOTED <= 2_000 + INTERVAL
+
+
+@pytest.mark.parametrize("area", [Area(0, 0, 33, 17), Area(0, 0, 101, 99)])
+def test_resize_during_a_grab_starts_new_segment_without_gap(played, area):
+    simulation = played(4_000, {2_000: lambda simulation: setattr(simulation, "resized_in_grab", area)})
+    assert kinds(simulation) == "EPEP"
 
 
 def test_cause_of_gap_is_reported_before_new_segment(played: Callable[..., Simulation]) -> None:
