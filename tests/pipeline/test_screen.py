@@ -200,8 +200,10 @@ def test_resize_starts_new_segment_without_gap(played: Callable[..., Simulation]
 
 @pytest.mark.parametrize("area", [Area(0, 0, 33, 17), Area(0, 0, 101, 99)])
 def test_resize_during_a_grab_starts_new_segment_without_gap(played, area):
-    simulation = played(4_000, {2_000: lambda simulation: setattr(simulation, "resized_in_grab", area)})
-    assert kinds(simulation) == "EPEP"
+    def resize(simulation):
+        simulation.resized_in_grab, simulation.shade = area, 99
+
+    assert kinds(played(4_000, {2_000: resize})) == "EPEP"
 
 
 def test_cause_of_gap_is_reported_before_new_segment(played: Callable[..., Simulation]) -> None:

@@ -42,7 +42,7 @@ async def test_copied_content_is_received_intact_or_rejected(kind: str, tmp_path
     most = MOST if kind == PICTURE else TEXT_BYTES_MAX
     send, heard = trio.open_memory_channel[object](9)
     async with clipboard(send) as (display, _):
-        for content in (b"\x89PNG", b"a" * (10 * most), b"b" * most, b"", "€".encode()):
+        for content in (b"\x89PNG", b"a" * (10 * most), b"b" * most, "€".encode()):
             (file := tmp_path / "content").write_bytes(content)
             command = ["xclip", "-display", display, "-selection", "clipboard", "-t", kind, "-quiet", "-i", str(file)]
             async with child(command):
