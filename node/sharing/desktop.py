@@ -390,7 +390,7 @@ class SharedDesktop:
         return await trio.to_thread.run_sync(act, limiter=self._one_at_a_time)
 
     def send_status(self) -> None:
-        """Tell the guests, and whoever waits for `changed`, about the current state."""
+        """Send the current state to the guests, and wake the tasks that wait for `changed`."""
         self.changed.set()
         self.changed = trio.Event()
         if self.grants.suspension != self._suspension:

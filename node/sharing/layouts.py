@@ -1,6 +1,6 @@
 """Finds the keystrokes that produce a keysym in a keymap that cannot be changed, as on GNOME and KDE Plasma.
 
-These compositors accept keysyms, but drop without an error those that the active layout lacks. They take the first key
+These compositors accept keysyms, but silently drop those that are not in the active layout. They take the first key
 that has the keysym, and press Shift for its second level and AltGr for its third. Source: libxkbcommon's documentation;
 Mutter's meta-virtual-input-device-native.c.
 """
