@@ -23,6 +23,8 @@ from pipeline.sources.sound import NoSoundError
 from pipeline.sources.viewport import XErrorTranslator
 
 START_S: Final = 15.0
+_DISPLAYS: Final = range(1_000, 5_000)
+"""Far above the numbers of login sessions and of servers that choose for themselves."""
 _PIXELS_PER_MM: Final = 100 / 25.4
 """Xvfb's resolution of 100 dots per inch. Programs derive their font sizes from it, so a resize must keep it."""
 _UNROTATED: Final = 1
@@ -100,7 +102,20 @@ async def x_server(command: Sequence[str], package: str, *settings: str) -> Asyn
         with open(complaints, "wb") as log:
             # Use SIGTERM, also on parent death, so that the server removes its socket. SIGKILL would leave it behind.
             running = child(
-                ["env", *settings, *command, "-nolisten", "tcp", "-auth", door, "-noreset", "-displayfd", str(writing)],
+                [
+                    "env",
+                    *settings,
+                    command[0],
+                    _unused_display(),
+                    *command[1:],
+                    "-nolisten",
+                    "tcp",
+                    "-auth",
+                    door,
+                    "-noreset",
+                    "-displayfd",
+                    str(writing),
+                ],
                 stderr=log.fileno(),
                 pass_fds=(writing,),
                 ending=signal.SIGTERM,
@@ -110,6 +125,18 @@ async def x_server(command: Sequence[str], package: str, *settings: str) -> Asyn
                 number = await _number(os.path.basename(command[0]), numbers, complaints)
                 with _use_cookie(os.path.join(place, "keys"), number, cookie):
                     yield f":{number.decode()}"
+
+
+def _unused_display() -> str:
+    """Return a display name whose socket file does not exist.
+
+    An X server that chooses for itself takes the lowest number that is free in its network namespace, and replaces the
+    socket file of that name even if it belongs to a server in another namespace, such as the user's `:0`.
+    """
+    while True:
+        number = secrets.choice(_DISPLAYS)
+        if not os.path.lexists(f"/tmp/.X11-unix/X{number}"):  # noqa: S108 - the path that X prescribes
+            return f":{number}"
 
 
 async def _number(server: str, numbers: trio.lowlevel.FdStream, complaints: str) -> bytes:
