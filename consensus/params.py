@@ -8,10 +8,18 @@ from dataclasses import dataclass, fields
 from enum import IntEnum
 from typing import Annotated, Final, NamedTuple, get_type_hints
 
+RULES_1: Final = 1
+"""The first version of the consensus rules. Small networks depend on their first founder (§7)."""
+RULES_2: Final = 2
+"""The version in which voters admit each other and no node is indispensable (§7)."""
+
 RANKS: Final = 6
 """The number of leaders per slot, which may publish in turn (§5). The fallback proposer follows them at rank 6."""
 
 SERVER_RANK: Final = RANKS
+
+FALLBACKS: Final = 3
+"""The number of nodes that may publish in turn at the last rank under rules 2 (§6)."""
 
 WITNESSES: Final = 9
 """The maximum number of witnesses, the nodes that check another node's work, per node and epoch (§4)."""
@@ -29,13 +37,16 @@ LATE_MS: Final = 20_000
 """A block that arrives more than this many ms after its rank's time ranks last (§7)."""
 
 ERA_LOT: Final = 512
-"""The maximum number of voters in an era (§7)."""
+"""The maximum number of voters in an era under rules 1 (§7)."""
 
 SMALL: Final = 7
-"""The smallest number of voters at which a quorum does not need the fallback proposer (§6, §7)."""
+"""The smallest number of voters at which a quorum under rules 1 does not need the fallback proposer (§6, §7)."""
 
 ACTIVE_HOURS: Final = 24
 """A voter is inactive if none of its votes was included for this many epochs (§7)."""
+
+ABSENT_HOURS: Final = 72
+"""Under rules 2, a voter is removed once the others have finalised this many epochs without it (§7)."""
 
 USUAL_HOURS: Final = 24
 """A node's usual work is the median of this many epochs. At most 1.5 times that is credited (§4)."""
@@ -155,6 +166,16 @@ def validate_params(params: Params) -> list[str]:
 def settled_hours(params: Params) -> int:
     """Return the number of epochs from an epoch's start until it is settled and accepts no more reports."""
     return 1 + -(-params.report_slots // params.hour_slots)
+
+
+def absent_hours(params: Params) -> int:
+    """Return after how many missed epochs a voter is removed under rules 2: 72, or four eras if that is shorter."""
+    return min(ABSENT_HOURS, 4 * params.era_hours)
+
+
+def turn_ms(params: Params, rank: int, fallback: int = 0) -> int:
+    """Return the time within a slot from which a rank may publish. `fallback` counts the earlier fallback proposers."""
+    return rank * params.rank_ms + fallback * (params.slot_ms - RANKS * params.rank_ms) // (FALLBACKS + 1)
 
 
 def usual_hours(params: Params) -> int:

@@ -44,6 +44,14 @@ class Reason(StrEnum):
     REGISTRATION_UNSIGNED = "registration has an invalid signature"
     NO_WORK = "registration's proof of work is below the current difficulty"
     LITTLE_WORK = "registration's proof of work is below the minimum difficulty"
+    NO_ENDORSEMENTS = "this network's rules have no endorsements"
+    ENDORSER_NO_VOTER = "endorsement from a node that is not a voter"
+    STALE_ENDORSEMENT = "endorsement is too old or from a future epoch"
+    DECIDED = "endorsement asks for what the voters have already decided"
+    SECOND_ENDORSEMENT = "duplicate endorsement"
+    MANY_ENDORSEMENTS = "voter has too many undecided endorsements"
+    ROSTER_FULL = "the voters have decided on the maximum number of nodes"
+    ENDORSEMENT_UNSIGNED = "endorsement has an invalid signature"
     NO_CONTRADICTION = "evidence contains no conflicting messages"
     KNOWN_FAULT = "evidence against a node that is already expelled"
     EVIDENCE_UNSIGNED = "evidence is not signed by the accused"
@@ -52,7 +60,15 @@ class Reason(StrEnum):
     UNCLE_INVALID = "uncle has an invalid header"
 
 
-BLAMED: Final = frozenset({Reason.VOTE_UNSIGNED, Reason.NO_VRF_KEY, Reason.REGISTRATION_UNSIGNED, Reason.LITTLE_WORK})
+BLAMED: Final = frozenset(
+    {
+        Reason.VOTE_UNSIGNED,
+        Reason.NO_VRF_KEY,
+        Reason.REGISTRATION_UNSIGNED,
+        Reason.LITTLE_WORK,
+        Reason.ENDORSEMENT_UNSIGNED,
+    }
+)
 """The reasons for which the sender is penalised, because they hold on every branch and at any time.
 
 Report keys and an era's difficulty depend on the branch.

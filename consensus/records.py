@@ -4,6 +4,9 @@ A record is encoded as a map from field name to value, plus its version under "v
 Limits are declared in the type: `Annotated[bytes, Size(32)]`, `Annotated[str, Most(200)]`, `Annotated[int, Between(0,
 9)]`. A plain int is 0 ≤ n < 2⁶⁴. `unpack` enforces all limits, so callers need not check them again.
 
+A field marked `Added()` is left out of the map while it has its default value. Records that do not use it keep their
+bytes, and so their hashes and signatures.
+
 The auditor's page (pipeline/proofs/page/records.mjs) reports the same decoding errors in the same words.
 """
 
@@ -43,6 +46,11 @@ class Between:
     high: int
 
 
+@dataclass(frozen=True, slots=True)
+class Added:
+    """Field marker: the field was added to a released record, and is encoded only if it differs from its default."""
+
+
 def pack(record: Any) -> bytes:
     """Return the canonical encoding of a record. Raise MalformedError if a field violates its limits."""
     return encode(to_value(record))
@@ -71,20 +79,29 @@ def _codec(kind: Any) -> tuple[_Reader, _Writer]:
     hints = get_type_hints(kind, include_extras=True)
     version = kind.VERSION
     plan = [(field.name, *_field(hints[field.name], f"{kind.__name__}.{field.name}")) for field in fields(kind)]
+    added = {field.name: field.default for field in fields(kind) if Added() in get_args(hints[field.name])}
     names = {"v", *(name for name, _, _ in plan)}
+    required = names - added.keys()
 
     def read(value: Value) -> Any:
-        if not isinstance(value, dict) or value.keys() != names:
+        if not isinstance(value, dict) or not required <= value.keys() <= names:
             raise MalformedError(f"not the fields of a {kind.__name__}")
         spoken = value["v"]
         if type(spoken) is not int:
             raise MalformedError(f"the version of a {kind.__name__} is not int")
         if spoken != version:
             raise MalformedError(f"{kind.__name__} of version {spoken}; this program reads version {version}")
-        return kind(**{name: reader(value[name]) for name, reader, _ in plan})
+        found = {name: reader(value[name]) for name, reader, _ in plan if name in value}
+        for name, default in added.items():
+            if name in found and found[name] == default:
+                raise MalformedError(f"{kind.__name__}.{name} must be left out when it has its default value")
+        return kind(**found)
 
     def write(record: Any) -> Value:
         value: dict[int | str, Value] = {name: writer(getattr(record, name)) for name, _, writer in plan}
+        for name, default in added.items():
+            if getattr(record, name) == default:
+                del value[name]
         value["v"] = version
         return value
 
@@ -96,7 +113,7 @@ def _field(hint: Any, where: str) -> tuple[_Reader, _Writer]:
     while True:
         if get_origin(hint) is Annotated:
             hint, *more = get_args(hint)
-            limits += tuple(more)
+            limits += tuple(limit for limit in more if limit != Added())
         elif hasattr(hint, "__supertype__"):
             hint = hint.__supertype__
         else:

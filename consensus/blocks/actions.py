@@ -18,6 +18,7 @@ class Topic(StrEnum):
     REPORTS = "beacons"
     ADMISSIONS = "admissions"
     POOLS = "pools"
+    ENDORSEMENTS = "endorsements"
 
 
 class Spread(NamedTuple):

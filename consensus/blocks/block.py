@@ -19,9 +19,10 @@ from consensus.blocks.finality import DoubleVote, SignedVote
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, Network
 from consensus.members.admission import SignatureList, SignedPool, SignedRegistration, check_pool_shape
+from consensus.members.endorsement import SignedEndorsement
 from consensus.members.report import SignedReport, check_shape
 from consensus.params import SERVER_RANK
-from consensus.records import Between, Most, Size, pack, unpack
+from consensus.records import Added, Between, Most, Size, pack, unpack
 from consensus.replicas.session_events import is_busy, split
 from consensus.signing import KeyPair, digest, domain
 
@@ -38,6 +39,7 @@ VOTES_MAX: Final = 128
 REPORTS_MAX: Final = 333
 EVIDENCE_MAX: Final = 16
 UNCLES_MAX: Final = 12
+ENDORSEMENTS_MAX: Final = 8
 REGISTRATIONS_MAX: Final = 4
 """Verifying one registration takes 60 ms and 64 MiB."""
 
@@ -91,6 +93,7 @@ class BlockBody:
     registrations: Annotated[tuple[SignedRegistration, ...], Most(REGISTRATIONS_MAX)] = ()
     pools: Annotated[tuple[SignedPool, ...], Most(REGISTRATIONS_MAX)] = ()
     payload: Annotated[bytes, Most(PAYLOAD_BYTES_MAX)] = b""
+    endorsements: Annotated[tuple[SignedEndorsement, ...], Most(ENDORSEMENTS_MAX), Added()] = ()
 
     @property
     def is_busy(self) -> bool:
@@ -98,7 +101,8 @@ class BlockBody:
         it.
         """
         evidence = self.double_votes or self.double_proposals
-        return any((self.votes, self.reports, evidence, self.registrations, self.pools, is_busy(self.payload)))
+        membership = self.registrations or self.pools or self.endorsements
+        return any((self.votes, self.reports, evidence, membership, is_busy(self.payload)))
 
 
 @dataclass(frozen=True, slots=True)

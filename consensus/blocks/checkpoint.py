@@ -6,7 +6,7 @@ The validity of a block in epoch h depends on the weights of checkpoint h − 2 
 A registry contains the nodes that had registered two epochs before the era began. The next voters are chosen from the
 last final checkpoint of the branch, and take over once the current voters have finalised a checkpoint that lists them.
 Two branches therefore cannot each finalise with their own voters, and anyone who knows the voters of one era can verify
-those of the next.
+those of the next. Under rules 2 a handover can start in any epoch, and an admitted node joins the registry at once.
 
 Source: docs/protocol.md §2, §3, §4, §7.
 """
@@ -15,11 +15,23 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
-from consensus.blocks.finality import Candidate, Point, Voter, eligible_voters, next_electors, select_era_voters
+from consensus.blocks.finality import (
+    Candidate,
+    Point,
+    Voter,
+    eligible_voters,
+    next_electors,
+    quorum_size,
+    select_era_voters,
+    voters_root,
+)
+from consensus.blocks.voter_changes import VOTERS_KEPT, VOTERS_MAX, next_voters
 from consensus.encoding import Value, encode
 from consensus.ids import Address, Digest, Network, NodeId
 from consensus.members.admission import FRESH_HOURS, PoolRegistration, Registration, retarget
-from consensus.members.registry import Registry, next_registry
+from consensus.members.endorsement import Ballot
+from consensus.members.registry import Registry, enrol_early, next_registry
+from consensus.members.roster import AWAKE_HOURS, Roster, count_ballots, first_roster, record_presence, roster_value
 from consensus.members.tally import (
     Credit,
     EpochCredits,
@@ -34,7 +46,17 @@ from consensus.members.tally import (
     usual_work,
     weights,
 )
-from consensus.params import ACTIVE_HOURS, PER_MILLE, STATE_HOURS, Params, settled_hours, usual_hours
+from consensus.params import (
+    ACTIVE_HOURS,
+    PER_MILLE,
+    RULES_1,
+    RULES_2,
+    STATE_HOURS,
+    Params,
+    absent_hours,
+    settled_hours,
+    usual_hours,
+)
 from consensus.records import to_value
 from consensus.rewards.electorate import Electorate, add_uptimes, electorate_value, encode_uptimes, update_voters
 from consensus.signing import digest
@@ -107,6 +129,27 @@ class Checkpoint:
     electorate: Electorate = field(default_factory=Electorate)
     weights: Mapping[bytes, int] = field(default_factory=dict)
     """The weights that leader election uses two epochs later."""
+    roster: Roster | None = None
+    """The admitted nodes. None as long as the network follows rules 1."""
+
+    @property
+    def rules(self) -> int:
+        """The version of the rules for this epoch's blocks."""
+        return RULES_1 if self.roster is None else RULES_2
+
+    @property
+    def voters_rules(self) -> int:
+        """The version of the quorum rule for this epoch's votes. It follows `rules` with the next handover."""
+        return RULES_1 if self.roster is None else self.roster.voters_rules
+
+    @property
+    def successors_rules(self) -> int:
+        """The version of the quorum rule for the successors."""
+        return RULES_1 if self.roster is None else self.roster.successors_rules
+
+    def successors_root(self, network: Network) -> Digest:
+        """Return the digest of the successors that a vote for this checkpoint must contain."""
+        return voters_root(self.successors, network, self.successors_rules)
 
     @property
     def point(self) -> Point:
@@ -140,6 +183,9 @@ class EpochChanges:
     led: Mapping[bytes, int] = field(default_factory=dict)
     expelled: tuple[bytes, ...] = ()
     paid: frozenset[Address] = frozenset()
+    ballots: Mapping[Ballot, int] = field(default_factory=dict)
+    """The included endorsements, each with the epoch in which it was signed."""
+    proposers: frozenset[bytes] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,10 +200,12 @@ class ConsensusConfig:
     """The minimum admission difficulty, in expected hashes."""
     newcomers_wanted: int = 448
     """The number of new nodes per era at which the difficulty stays constant (64 per day)."""
+    rules_2_era: int | None = None
+    """The first era under rules 2: 0 from the genesis on, or None if the network has not adopted them."""
 
     @property
     def server(self) -> NodeId:
-        """The fallback proposer, which is the first founder."""
+        """The first founder, which is the fallback proposer under rules 1."""
         return self.founders[0]
 
 
@@ -179,6 +227,7 @@ def genesis_checkpoint(law: ConsensusConfig, registry: Registry) -> Checkpoint:
         difficulty=law.difficulty,
         points=(root,),
         weights=dict.fromkeys(registry.entities.values(), 1),
+        roster=first_roster(registry.members, 0, RULES_2) if law.rules_2_era == 0 else None,
     )
 
 
@@ -231,10 +280,34 @@ def next_checkpoint(
         electorate=_update_electorate(before, happened, credits_of, params),
     )
     if made.final.hour >= made.named:
-        made = replace(made, voters=made.successors)
+        made = _hand_over(made)
+    made = replace(made, roster=_next_roster(law, before, made, happened))
     if hour % params.era_hours == 0:
         made = _new_era(law, made, recent, at_final)
+    if made.roster is not None:
+        made = _follow_roster(law, made, made.roster, at_final)
     return replace(made, weights=compute_weights(made))
+
+
+def _hand_over(made: Checkpoint) -> Checkpoint:
+    roster = made.roster and replace(made.roster, voters_rules=made.successors_rules)
+    return replace(made, voters=made.successors, roster=roster)
+
+
+def _next_roster(law: ConsensusConfig, before: Checkpoint, made: Checkpoint, happened: EpochChanges) -> Roster | None:
+    """Apply an epoch's endorsements and signs of life to the roster, or create it when rules 2 take effect."""
+    if made.roster is None and (law.rules_2_era is None or made.hour < law.rules_2_era * law.params.era_hours):
+        return None
+    voters = {voter.node for voter in made.voters}
+    roster = made.roster or first_roster(voters, made.hour, RULES_1)
+    roster = count_ballots(roster, happened.ballots, voters - made.expelled.keys(), quorum_size(len(voters)), made.hour)
+    return record_presence(
+        roster,
+        voters | {successor.node for successor in made.successors},
+        [*happened.votes, *((before.hour, proposer) for proposer in happened.proposers)],
+        [*happened.reports, *((before.hour, node) for node in happened.registrations)],
+        has_finalised=made.final.hour > before.final.hour,
+    )
 
 
 def _update_electorate(
@@ -320,7 +393,7 @@ def compute_weights(made: Checkpoint) -> dict[bytes, int]:
 def _new_era(law: ConsensusConfig, made: Checkpoint, recent: Sequence[Checkpoint], at_final: Checkpoint) -> Checkpoint:
     """Set the registry and the voters for a new era. If no node registered in time, the previous ones remain."""
     past = recent[-STATE_HOURS]  # still in the era that is ending, since an era has at least three epochs
-    registry = next_registry(made.registry, past.joining, past.joining_pools, made.hour, law.server)
+    registry = next_registry(made.registry, past.joining, past.joining_pools, made.hour, *_staying(law, made))
     keys = {node: member.era_key for node, member in registry.members.items()}
     settled_to = made.hour - settled_hours(law.params)
     made = replace(
@@ -332,17 +405,79 @@ def _new_era(law: ConsensusConfig, made: Checkpoint, recent: Sequence[Checkpoint
         newcomers=0,
         difficulty=retarget(made.difficulty, made.newcomers, law.newcomers_wanted, law.difficulty),
     )
-    if made.voters != made.successors:  # the previous handover is not final yet
+    if made.voters != made.successors or made.voters_rules == RULES_2:  # pending, or left to `_follow_roster`
         return made
+    if made.roster is not None and (renewed := _renew_keys(made, made.key_of)) != made.voters:
+        # The quorum rule changes on its own, so that old and new quorums overlap, and only if the new one can be met.
+        recent_voters = sum(bool(made.duties.get(voter.node, Duty(0, 0)).voted) for voter in made.voters)
+        if recent_voters >= quorum_size(len(renewed)):
+            return _name(replace(made, roster=replace(made.roster, successors_rules=RULES_2)), renewed, renewed)
     able = eligible_voters(candidates(at_final, made.hour), law.founders, law.params)
     electors = next_electors(made.electors, able, keys, made.expelled)
+    return _name(made, electors, select_era_voters(electors, law.network, made.seed))
+
+
+def _staying(law: ConsensusConfig, made: Checkpoint) -> list[NodeId]:
+    """Return the nodes that stay registered without registering again, so that some node can always propose."""
+    roster = made.roster
+    if roster is None:
+        return [law.server]
+    present = [node for node in roster.admitted if roster.presence_of(node).missed < absent_hours(law.params)]
+    return [*(voter.node for voter in (*made.voters, *made.successors)), *present]
+
+
+def _renew_keys(made: Checkpoint, nodes: Iterable[NodeId]) -> tuple[Voter, ...]:
+    """Return the nodes as voters with their registered keys. A voter that is not registered keeps its key."""
+    members = made.registry.members
+    known = made.key_of
+    return tuple(Voter(node, members[node].era_key if node in members else known[node]) for node in sorted(nodes))
+
+
+def _name(made: Checkpoint, electors: tuple[Voter, ...], successors: tuple[Voter, ...]) -> Checkpoint:
+    """Start a handover to `successors`."""
     nodes = {voter.node for voter in (*electors, *made.voters)}
-    return replace(
-        made,
-        electors=electors,
-        successors=select_era_voters(electors, law.network, made.seed),
-        named=made.hour,
-        duties={node: duty for node, duty in made.duties.items() if node in nodes},
+    duties = {node: duty for node, duty in made.duties.items() if node in nodes}
+    return replace(made, electors=electors, successors=successors, named=made.hour, duties=duties)
+
+
+def _follow_roster(law: ConsensusConfig, made: Checkpoint, roster: Roster, at_final: Checkpoint) -> Checkpoint:
+    """Register the admitted nodes that have asked for it, and start a handover if voters or their keys must change."""
+    asking = (made.joining[node] for node in roster.admitted if node in made.joining)
+    made = replace(made, registry=enrol_early(made.registry, asking, made.hour))
+    if made.voters != made.successors or made.voters_rules == RULES_1:
+        return made
+    # Without recent finality the branch may be one side of a partition, which cannot judge who is absent.
+    is_current = made.final.hour >= made.hour - AWAKE_HOURS
+    successors = _renew_keys(made, _choose_voters(law, made, roster, at_final) if is_current else made.key_of)
+    return made if successors == made.voters else _name(made, successors, successors)
+
+
+def _choose_voters(law: ConsensusConfig, made: Checkpoint, roster: Roster, at_final: Checkpoint) -> set[NodeId]:
+    """Return the next voters. Admitted nodes come and go in any epoch, and those that qualify by work once per era."""
+    voters = {*made.key_of}
+    admitted = roster.admitted
+    is_new_era = made.hour % law.params.era_hours == 0
+    able = eligible_voters(candidates(at_final, made.hour), (), law.params) if is_new_era else []
+
+    def is_barred(node: NodeId) -> bool:
+        return node in made.expelled or roster.is_dismissed(node)
+
+    def can_join(node: NodeId) -> bool:
+        return node in made.registry.members and node not in voters and not is_barred(node)
+
+    lapsed = [node for node in sorted(voters) if roster.presence_of(node).missed >= absent_hours(law.params)]
+    if is_new_era:
+        lapsed += sorted(voters - {*admitted, *able}) + sorted(voters)[VOTERS_MAX:]
+    invited = [node for node in admitted if can_join(node) and roster.is_awake(node, made.hour)]
+    qualified = [node for node in able if can_join(node) and node not in roster.decisions]
+    if len(voters) + len(invited) + len(qualified) <= VOTERS_KEPT:
+        qualified = []  # a second voter halts finality if it leaves, so only the first voter may choose that risk
+    return next_voters(
+        voters,
+        [*filter(is_barred, sorted(voters))],
+        lapsed,
+        invited + qualified,
+        lambda node: node in qualified or (roster.is_awake(node, made.hour) and node not in made.expelled),
     )
 
 
@@ -420,9 +555,15 @@ def part_digests(law: ConsensusConfig, at: Checkpoint) -> tuple[Digest, ...]:
             [[node, at.expelled[node]] for node in sorted(at.expelled)],
             list(at.points),
             *electorate,
+            *rules_2_value(at),
         ],
     )
     return tuple(part_digest(law.network, place, part) for place, part in enumerate(parts))
+
+
+def rules_2_value(at: Checkpoint) -> list[Value]:
+    """Return the state that rules 2 add, as one map, or nothing under rules 1, whose digests must not change."""
+    return [] if at.roster is None else [{"roster": roster_value(at.roster)}]
 
 
 _LATEST: Final[dict[int, tuple[Network, Value, Digest]]] = {}

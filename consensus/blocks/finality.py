@@ -7,8 +7,8 @@
     s is final        s is justified, and s→t is justified with h(t) = h(s) + 1
 
 Two conflicting checkpoints can both become final only if a third of the voters sign pairs of votes that prove their
-misbehaviour (Buterin & Griffith, "Casper the Friendly Finality Gadget", 2017). With fewer than seven voters, the
-fallback proposer must have signed such a pair.
+misbehaviour (Buterin & Griffith, "Casper the Friendly Finality Gadget", 2017). Under rules 1 with fewer than seven
+voters, the fallback proposer must have signed such a pair.
 
 Source: docs/protocol.md §7.
 """
@@ -22,7 +22,7 @@ from blake3 import blake3
 
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, Network, NodeId
-from consensus.params import ERA_LOT, SMALL, Params
+from consensus.params import ERA_LOT, RULES_1, SMALL, Params
 from consensus.records import Size, pack, unpack
 from consensus.signing import KeyPair, digest, domain
 
@@ -80,9 +80,13 @@ class Voter(NamedTuple):
     """The voter's era key."""
 
 
-def voters_root(voters: Sequence[Voter], network: Network) -> Digest:
-    """Return the digest that identifies a voter set in votes: node IDs and era keys, ordered by ID."""
-    return digest("voters", network, b"".join(node + key for node, key in sorted(voters)))
+def voters_root(voters: Sequence[Voter], network: Network, rules: int = RULES_1) -> Digest:
+    """Return the digest that identifies a voter set in votes: node IDs and era keys, ordered by ID.
+
+    It also commits to the version of the quorum rule for that set, so a proof shows where the rule changed.
+    """
+    name = "voters" if rules == RULES_1 else f"voters {rules}"
+    return digest(name, network, b"".join(node + key for node, key in sorted(voters)))
 
 
 class Candidate(NamedTuple):
@@ -140,14 +144,29 @@ def votes_conflict(one: Vote, other: Vote) -> bool:
     return outer.source_hour < inner.source_hour
 
 
-def is_quorum(voters: Sequence[Voter], server: NodeId, voted: Collection[NodeId], active: Collection[NodeId]) -> bool:
+def quorum_size(voters: int) -> int:
+    """Return the number of votes that make a quorum under rules 2: two thirds of all voters, rounded up."""
+    return -(-2 * voters // 3)
+
+
+def quorum_overlap(voters: int) -> int:
+    """Return how many voters any two quorums share under rules 2. All of them must lie to finalise two histories."""
+    return 2 * quorum_size(voters) - voters
+
+
+def is_quorum(
+    voters: Sequence[Voter], server: NodeId, voted: Collection[NodeId], active: Collection[NodeId], rules: int = RULES_1
+) -> bool:
     """Return whether the voters in `voted` are enough to justify their target.
 
-    With fewer than seven voters, a quorum is the fallback proposer plus half of the others. Otherwise it is more than
-    two thirds of the active voters and more than half of all voters.
+    Under rules 2, a quorum is two thirds of all voters, whether or not they are active. Under rules 1 with fewer than
+    seven voters, it is the fallback proposer plus half of the others. Otherwise it is more than two thirds of the
+    active voters and more than half of all voters.
     """
     agreed = {voter.node for voter in voters if voter.node in voted}
     count = len(agreed)
+    if rules != RULES_1:
+        return count >= quorum_size(len(voters))
     if len(voters) < SMALL:
         return server in agreed and count - 1 >= (len(voters) - 1) // 2
     awake = sum(voter.node in active or voter.node in voted for voter in voters)

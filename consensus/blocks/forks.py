@@ -1,6 +1,6 @@
 """Fork choice: start at the highest justified checkpoint and follow the weight of the latest votes.
 
-    latest votes, one per voter  →  length  →  lower rank (a late block ranks last)  →  lower hash
+    has the justifying votes → latest votes, one per voter → length → lower rank (a late block ranks last) → lower hash
 
 The tree holds the blocks after the last final checkpoint. It is one node's local view and has no effect on validity.
 
@@ -81,14 +81,19 @@ class BlockTree:
             if block in weight and voter not in expelled:
                 weight[block] += 1
         length = dict.fromkeys(self._leaves, 0)
+        # A voter that has used the justified checkpoint as a source cannot vote on a branch without its votes.
+        knows = {block: leaf.state.justified.hour >= self.justified.hour for block, leaf in self._leaves.items()}
         for block in reversed(list(self._leaves)):  # children were added after their parents
             parent = self._leaves[block].parent
             if parent != block:
                 weight[parent] += weight[block]
                 length[parent] = max(length[parent], 1 + length[block])
+                knows[parent] |= knows[block]
         at = self.justified.block if self.justified.block in self._leaves else self.root
         while children := self._leaves[at].children:
-            at = min(children, key=lambda child: (-weight[child], -length[child], self._rank(child), child))
+            at = min(
+                children, key=lambda child: (not knows[child], -weight[child], -length[child], self._rank(child), child)
+            )
         return self._leaves[at].state
 
     def _rank(self, block: Digest) -> int:

@@ -13,11 +13,12 @@ from typing import Any
 from consensus import vrf
 from consensus.blocks.block import DoubleProposal, SignedHeader, header_signable, headers_conflict, vrf_input
 from consensus.blocks.checkpoint import ConsensusConfig, IncludedReport
-from consensus.blocks.finality import DoubleVote, Point, SignedVote, vote_signable, voters_root, votes_conflict
+from consensus.blocks.finality import DoubleVote, Point, SignedVote, vote_signable, votes_conflict
 from consensus.blocks.state import State, checkpoint_at_epoch, proposer
 from consensus.errors import LucidError
 from consensus.ids import Digest, NodeId
 from consensus.members.admission import (
+    FRESH_HOURS,
     Registration,
     SignedPool,
     SignedRegistration,
@@ -28,7 +29,9 @@ from consensus.members.admission import (
     registration_signable,
     work_of,
 )
+from consensus.members.endorsement import SignedEndorsement, endorsement_signable
 from consensus.members.report import SignedReport, report_signable, verify_report, witnesses
+from consensus.members.roster import BALLOTS_MAX, DECISIONS_MAX
 from consensus.params import SERVER_RANK, UNCLE_SLOTS
 from consensus.reasons import Reason
 
@@ -80,7 +83,7 @@ def check_vote(rules: Rules, state: State, signed: SignedVote) -> Reason | None:
         return Reason.OTHER_CHECKPOINT
     if at.justified.get(vote.source_hour) != vote.source:
         return Reason.NOT_JUSTIFIED
-    if vote.successors != voters_root(at.successors, rules.law.network):
+    if vote.successors != at.successors_root(rules.law.network):
         return Reason.OTHER_SUCCESSORS
     if (vote.target_hour, vote.voter) in state.happened.votes:
         return Reason.SECOND_VOTE
@@ -169,6 +172,30 @@ def check_pool(rules: Rules, state: State, signed: SignedPool) -> Reason | None:
     if not are_signed(signed.signatures, pool.keys, pool.threshold, pool_signable(pool, network), rules.verify):
         return Reason.REGISTRATION_UNSIGNED
     return None
+
+
+def check_endorsement(rules: Rules, state: State, signed: SignedEndorsement) -> Reason | None:
+    """Return why an endorsement cannot be included now, or None if it can. Costs one signature check."""
+    one = signed.endorsement
+    at = state.checkpoint
+    roster = at.roster
+    if roster is None:
+        return Reason.NO_ENDORSEMENTS
+    if one.voter not in at.key_of or one.voter in at.expelled:
+        return Reason.ENDORSER_NO_VOTER
+    decided = roster.decisions.get(one.node)
+    if decided is not None and decided.admitted == one.admit:
+        return Reason.DECIDED
+    if not max(at.hour - FRESH_HOURS, 0 if decided is None else decided.hour) <= one.hour <= at.hour:
+        return Reason.STALE_ENDORSEMENT
+    if one.ballot in roster.ballots or one.ballot in state.happened.ballots:
+        return Reason.SECOND_ENDORSEMENT
+    if sum(ballot.voter == one.voter for ballot in roster.ballots) >= BALLOTS_MAX:
+        return Reason.MANY_ENDORSEMENTS
+    if decided is None and len(roster.decisions) >= DECISIONS_MAX:
+        return Reason.ROSTER_FULL
+    is_signed = rules.verify(one.voter, signed.signature, endorsement_signable(one, rules.law.network))
+    return None if is_signed else Reason.ENDORSEMENT_UNSIGNED
 
 
 def check_double_vote(rules: Rules, state: State, found: DoubleVote) -> NodeId | Reason:

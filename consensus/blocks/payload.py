@@ -135,11 +135,11 @@ def recipient_of(state: State, entity: bytes) -> Address:
 
 
 def payout_of(
-    state: State, slot: int, entity: bytes, server: NodeId, sessions: Sequence[ClosedSession]
+    state: State, slot: int, entity: bytes, server: NodeId | None, sessions: Sequence[ClosedSession]
 ) -> BlockReward | None:
     """Return the reward of a proposer (node or pool) for a block that pays for `sessions`, or None without an address.
 
-    `state` is the state at the start of the slot.
+    `state` is the state at the start of the slot. `server` is the permanent fallback proposer, if there is one.
     """
     payee = recipient_of(state, entity)
     if payee == NOBODY:

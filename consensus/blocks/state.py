@@ -26,7 +26,7 @@ from consensus.encoding import Value
 from consensus.ids import Address, Digest, NodeId
 from consensus.members.registry import Registry
 from consensus.members.schedule import cooldown, ranks
-from consensus.params import SERVER_RANK, STATE_HOURS, settled_hours
+from consensus.params import FALLBACKS, SERVER_RANK, STATE_HOURS, settled_hours
 from consensus.replicas.storage import NOTHING, Storage, apply_seed, storage_value
 from consensus.rewards.facts import BlockReward
 from consensus.signing import digest
@@ -228,6 +228,18 @@ def leaders(law: ConsensusConfig, state: State, slot: int) -> tuple[bytes, ...]:
     return ranks(law.params.leader_rule, law.network, state.seed, slot, weights, resting)
 
 
+def fallback_proposers(law: ConsensusConfig, at: Checkpoint, slot: int) -> tuple[NodeId, ...]:
+    """Return the nodes that publish in turn if no leader does, given the checkpoint of the slot's epoch.
+
+    Under rules 2 the duty rotates among the voters and the admitted nodes, so any one of them keeps the chain going.
+    """
+    if at.roster is None:
+        return (law.server,)
+    nodes = sorted(({*at.key_of, *at.roster.admitted} & at.registry.members.keys()) - at.expelled.keys())
+    first = int.from_bytes(at.seed[:8], "big") + slot
+    return tuple(nodes[(first + turn) % len(nodes)] for turn in range(min(FALLBACKS, len(nodes))))
+
+
 def weights_checkpoint(state: State) -> Checkpoint:
     """Return the checkpoint whose weights leader election uses (docs/protocol.md §2).
 
@@ -255,7 +267,7 @@ def proposer(law: ConsensusConfig, state: State, header: BlockHeader) -> Propose
     at = checkpoint_at_epoch(state, header.slot // law.params.hour_slots)
     if at is None or header.entity in state.checkpoint.expelled:
         return None
-    if header.rank == SERVER_RANK and header.entity != law.server:
+    if header.rank == SERVER_RANK and header.entity not in fallback_proposers(law, at, header.slot):
         return None
     pool = at.registry.pools.get(header.entity)
     if pool is not None:

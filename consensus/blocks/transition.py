@@ -16,6 +16,7 @@ from consensus.blocks.inclusion import (
     Rules,
     check_double_proposal,
     check_double_vote,
+    check_endorsement,
     check_header,
     check_pool,
     check_registration,
@@ -26,7 +27,7 @@ from consensus.blocks.inclusion import (
 from consensus.blocks.payload import payout_of
 from consensus.blocks.state import Links, PublishedSlot, State, at_slot, leaders
 from consensus.members.admission import pool_id
-from consensus.params import UNCLE_SLOTS
+from consensus.params import RULES_1, UNCLE_SLOTS
 from consensus.reasons import Reason
 from consensus.replicas.session_events import split
 from consensus.replicas.storage import apply_events, apply_seed, payable_sessions, settle_sessions
@@ -49,13 +50,17 @@ def extend(rules: Rules, parent: State, block: Block) -> State:
     happened, links = _apply_votes(rules, state, block.body)
     happened = _apply_reports(rules, state, block, happened)
     happened = _apply_registrations(rules, state, block.body, happened)
+    happened = _apply_endorsements(rules, state, block.body, happened)
     happened = _apply_evidence(rules, state, block.body, happened)
+    if header.entity not in happened.proposers:
+        happened = replace(happened, proposers=happened.proposers | {header.entity})
     published = _apply_uncles(rules, state, block.body)
     happened, published = _charge(happened, published, header.slot)
     busy = block.body.is_busy
     at_final = next((checkpoint for checkpoint in state.recent if checkpoint.point == happened.final), state.at_final)
     sessions = payable_sessions(state.storage, header.slot, law.params.hour_slots)
-    payout = payout_of(state, header.slot, header.entity, law.server, sessions)
+    server = law.server if state.checkpoint.rules == RULES_1 else None
+    payout = payout_of(state, header.slot, header.entity, server, sessions)
     if payout is not None:
         happened = replace(happened, paid=happened.paid | {payout.payee})
     seed = next_seed(law.network, state.seed, output)
@@ -105,7 +110,7 @@ def _apply_votes(rules: Rules, state: State, body: BlockBody) -> tuple[EpochChan
         happened = replace(happened, votes={**happened.votes, (target.hour, vote.voter): source})
     for (source, target), who in links.items():
         at = next(checkpoint for checkpoint in state.recent[-2:] if checkpoint.hour == target.hour)
-        if finality.is_quorum(at.voters, rules.law.server, who, active_voters(at.duties, at.voters)):
+        if finality.is_quorum(at.voters, rules.law.server, who, active_voters(at.duties, at.voters), at.voters_rules):
             happened = _apply_quorum(happened, source, target)
     return happened, links
 
@@ -146,6 +151,15 @@ def _apply_registrations(rules: Rules, state: State, body: BlockBody, happened: 
             raise InvalidBlockError(reason)
         name = pool_id(signed_pool.pool, rules.law.network)
         happened = replace(happened, pools={**happened.pools, name: signed_pool.pool})
+    return happened
+
+
+def _apply_endorsements(rules: Rules, state: State, body: BlockBody, happened: EpochChanges) -> EpochChanges:
+    for signed in body.endorsements:
+        if reason := check_endorsement(rules, replace(state, happened=happened), signed):
+            raise InvalidBlockError(reason)
+        one = signed.endorsement
+        happened = replace(happened, ballots={**happened.ballots, one.ballot: one.hour})
     return happened
 
 

@@ -41,8 +41,8 @@ from consensus.blocks.finality import Point, Vote, Voter, is_quorum, vote_signab
 from consensus.encoding import MalformedError, Value, decode
 from consensus.errors import LucidError
 from consensus.ids import Digest, Network, NodeId
-from consensus.params import ERA_LOT, SMALL
-from consensus.records import Between, Most, Size, unpack
+from consensus.params import ERA_LOT, RULES_1, RULES_2, SMALL
+from consensus.records import Added, Between, Most, Size, unpack
 from consensus.signing import digest
 
 Verify: TypeAlias = Callable[[bytes, bytes, bytes], bool]
@@ -124,6 +124,8 @@ class HandOver:
     finality: Finality
     successors: Annotated[bytes, Most(ERA_LOT * VOTER_BYTES)]
     """The node ID and era key of each new voter (64 bytes), concatenated in order of node ID."""
+    rules: Annotated[int, Between(RULES_1, RULES_2), Added()] = RULES_1
+    """The version of the quorum rule for the new voters. The votes commit to it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,6 +142,8 @@ class TrustPoint:
     hour: int
     block: Annotated[Digest, Size(32)]
     voters: Annotated[bytes, Most(ERA_LOT * VOTER_BYTES)]
+    rules: Annotated[int, Between(RULES_1, RULES_2), Added()] = RULES_1
+    """The version of the quorum rule for these voters."""
 
     @property
     def point(self) -> Point:
@@ -177,6 +181,7 @@ class ChainVerdict:
 class _Count(NamedTuple):
     votes: int
     of: int
+    rules: int
 
 
 class _Verified(NamedTuple):
@@ -184,6 +189,7 @@ class _Verified(NamedTuple):
 
     voters: tuple[Voter, ...]
     points: tuple[Point, ...]
+    rules: int
 
 
 # Trust points
@@ -204,6 +210,7 @@ def genesis_trust(law: ConsensusConfig) -> TrustPoint:
         0,
         Digest(law.network),
         spell_voters(Voter(founder, founder) for founder in law.founders),
+        RULES_2 if law.rules_2_era == 0 else RULES_1,
     )
 
 
@@ -213,7 +220,7 @@ def checkpoint_trust(law: ConsensusConfig, at: Checkpoint) -> TrustPoint | None:
     """
     if at.voters != at.successors:
         return None
-    return TrustPoint(law.network, law.server, at.hour, at.block, spell_voters(at.voters))
+    return TrustPoint(law.network, law.server, at.hour, at.block, spell_voters(at.voters), at.voters_rules)
 
 
 # Verification
@@ -238,13 +245,13 @@ def check(proof: ChainProof, trust: TrustPoint, verify: Verify) -> ChainVerdict:
         raise InvalidProofError("the hand-overs lead to no final checkpoint")
     final = trust.point if proof.finality is None else proof.finality.point
     block = _check_headers(proof.headers, final, trust.network)
-    shown = _Verified(read_voters(trust.voters), (trust.point,))
+    shown = _Verified(read_voters(trust.voters), (trust.point,), trust.rules)
     counts: list[_Count] = []
     for number, hand_over in enumerate(proof.hand_overs, 1):
         where = f"hand-over {number}"
         successors = _check_successors(hand_over, shown, trust, where)
         counts += _check_finality(hand_over.finality, shown, trust, verify, where)
-        shown = _Verified(successors, (hand_over.finality.point, hand_over.finality.finalises.point))
+        shown = _Verified(successors, (hand_over.finality.point, hand_over.finality.finalises.point), hand_over.rules)
     if proof.finality is not None:
         counts += _check_finality(proof.finality, shown, trust, verify, "the final checkpoint")
     return _verdict(proof, trust, counts, final, block)
@@ -268,7 +275,9 @@ def read_voters(data: bytes) -> tuple[Voter, ...]:
 def _check_successors(one: HandOver, shown: _Verified, trust: TrustPoint, where: str) -> tuple[Voter, ...]:
     """Return the new voters of a handover, after checking that both certificates commit to them."""
     successors = read_voters(one.successors)
-    root = voters_root(successors, trust.network)
+    if one.rules < shown.rules:
+        raise InvalidProofError(f"{where}: it returns to an earlier version of the rules")
+    root = voters_root(successors, trust.network, one.rules)
     if {one.finality.justifies.successors, one.finality.finalises.successors} != {root}:
         raise InvalidProofError(f"{where}: its list of successors does not match the votes")
     if successors == shown.voters:
@@ -297,14 +306,13 @@ def _check_finality(
         raise InvalidProofError(f"{where}: its votes surround those for the previous final checkpoint")
     if any(first.source_hour == hour and first.source != block for hour, block in shown.points):
         raise InvalidProofError(f"{where}: its votes do not start at the justified checkpoint")
-    return _check_votes(first, shown.voters, trust, verify, where), _check_votes(
-        second, shown.voters, trust, verify, where
-    )
+    return _check_votes(first, shown, trust, verify, where), _check_votes(second, shown, trust, verify, where)
 
 
-def _check_votes(one: Certificate, voters: Sequence[Voter], trust: TrustPoint, verify: Verify, where: str) -> _Count:
+def _check_votes(one: Certificate, shown: _Verified, trust: TrustPoint, verify: Verify, where: str) -> _Count:
     """Return a certificate's vote count. Raise InvalidProofError unless it is a quorum with valid signatures."""
     where = f"{where}, the votes for epoch {one.target_hour}"
+    voters = shown.voters
     mask = int.from_bytes(one.voted, "little")
     if len(one.voted) != mask_bytes(len(voters)) or mask >> len(voters):
         raise InvalidProofError(f"{where}: the bitmap does not match the number of voters")
@@ -313,7 +321,7 @@ def _check_votes(one: Certificate, voters: Sequence[Voter], trust: TrustPoint, v
         raise InvalidProofError(f"{where}: the numbers of heads, signatures and votes differ")
     if [*dict.fromkeys(one.head_of)] != [*range(len(one.heads))] or len({*one.heads}) != len(one.heads):
         raise InvalidProofError(f"{where}: the heads are not listed once each and in order")
-    if not is_quorum(voters, trust.server, {voter.node for voter in agreed}, ()):
+    if not is_quorum(voters, trust.server, {voter.node for voter in agreed}, (), shown.rules):
         raise InvalidProofError(f"{where}: {len(agreed)} of {len(voters)} are not a quorum")
     for at, voter in enumerate(agreed):
         head = one.heads[one.head_of[at]]
@@ -321,7 +329,7 @@ def _check_votes(one: Certificate, voters: Sequence[Voter], trust: TrustPoint, v
         signature = one.signatures[at * SIGNATURE_BYTES :][:SIGNATURE_BYTES]
         if not verify(voter.key, signature, vote_signable(vote, trust.network)):
             raise InvalidProofError(f"{where}: the vote of {voter.node.hex()[:8]} is not signed with its key")
-    return _Count(len(agreed), len(voters))
+    return _Count(len(agreed), len(voters), shown.rules)
 
 
 def _check_headers(headers: Sequence[BlockHeader], final: Point, network: Network) -> Digest:
@@ -351,16 +359,17 @@ def _verdict(
         proven = [f"a history in which {voters} were honest contains this anchor"]
     not_proven = [HEADER_ALONE]
     if counts:
-        (first, of), (second, _) = counts[-2:]
+        (first, of, _), (second, _, _) = counts[-2:]
         proven += [
             f"hand-overs from the voters of the trust point to those who voted: {len(proof.hand_overs)}",
             f"the checkpoint of HOUR {final.hour} is final: {first} and {second} of {of} voters agreed",
         ]
         not_proven.append("that era keys were erased: who holds those of a past quorum can make another history")
     proven.append(f"headers from the block of slot {header.slot} to that checkpoint: {len(proof.headers)}")
+    counts = [count for count in counts if count.rules == RULES_1]
     large = [count for count in counts if count.of >= SMALL]
     if large:
-        votes, of = min(large, key=lambda one: one.votes * ERA_LOT * ERA_LOT // one.of)
+        votes, of, _ = min(large, key=lambda one: one.votes * ERA_LOT * ERA_LOT // one.of)
         not_proven.append(f"who of the voters was active, or expelled: at the least {votes} of all {of} agreed")
         if all(3 * count.votes > 2 * count.of for count in counts):
             proven.append("over two thirds of all voters agreed each time, and so of the active, whoever they were")

@@ -25,7 +25,7 @@ from consensus.history.proof import (
     spell_voters,
 )
 from consensus.ids import Digest, NodeId
-from consensus.params import SMALL
+from consensus.params import RULES_1, SMALL
 
 
 def certify(votes: Iterable[SignedVote], voters: Sequence[Voter]) -> Certificate:
@@ -77,6 +77,8 @@ class _ProofInputs:
     """The voters and their successors, by epoch."""
     votes: dict[int, dict[tuple[Point, Point, Digest], dict[NodeId, SignedVote]]] = field(default_factory=dict)
     """The votes, by target epoch and then by their pair of source and target checkpoints."""
+    rules: dict[int, tuple[int, int]] = field(default_factory=dict)
+    """The versions of the quorum rule for the voters and for their successors, by epoch."""
     headers: list[BlockHeader] = field(default_factory=list)
     names: list[Digest] = field(default_factory=list)
     least: int | None = None
@@ -86,6 +88,7 @@ class _ProofInputs:
     def add(self, block: Block, state: State, wanted: Digest | None) -> None:
         for at in state.recent[-2:]:
             self.sets[at.hour] = at.voters, at.successors
+            self.rules[at.hour] = at.voters_rules, at.successors_rules
         self.count(block)
         if state.id == wanted:
             self.least = state.checkpoint.hour + 1
@@ -103,8 +106,9 @@ class _ProofInputs:
     def certificate(self, hour: int, server: NodeId) -> Certificate | None:
         """Return the quorum of votes for an epoch's checkpoint, or None. At most one source can have a quorum."""
         voters, _ = self.sets.get(hour, ((), ()))
+        rules, _ = self.rules.get(hour, (RULES_1, RULES_1))
         for votes in self.votes.get(hour, {}).values():
-            if is_quorum(voters, server, votes, ()):
+            if is_quorum(voters, server, votes, (), rules):
                 return certify(votes.values(), voters)
         return None
 
@@ -169,6 +173,7 @@ def prove_old(trust: TrustPoint, chain: Iterable[Block], last: Digest, known: Se
         for at in (hour, hour + 1):
             steps = steps_to(at, known)
             found.sets[at] = read_voters(steps[-1].successors if steps else trust.voters), ()
+            found.rules[at] = (steps[-1].rules if steps else trust.rules,) * 2
         finality = found.finality(hour, trust.server)
         if finality is None or wanted is None or finality.point.block not in found.names[wanted - 1 :]:
             continue
@@ -211,5 +216,5 @@ def _walk(
             return tuple(steps), finality
         voters = successors
         least = hour + 2
-        steps.append(HandOver(finality, spell_voters(voters)))
+        steps.append(HandOver(finality, spell_voters(voters), found.rules[hour][1]))
     return tuple(steps), None

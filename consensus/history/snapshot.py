@@ -24,6 +24,7 @@ from consensus.blocks.checkpoint import (
     IncludedReport,
     checkpoint_digest,
     compute_weights,
+    rules_2_value,
 )
 from consensus.blocks.finality import Point, Voter
 from consensus.blocks.state import PublishedSlot, State, pending_state_value, state_digest
@@ -32,6 +33,7 @@ from consensus.history.ancestry import RowReader
 from consensus.ids import Digest
 from consensus.members.admission import PoolRegistration, Registration
 from consensus.members.registry import Member, Pool, Registry, registry_of
+from consensus.members.roster import read_roster
 from consensus.members.tally import EpochCredits, Tally, Work, advance, decode_credits, encode_credits, recompute
 from consensus.records import from_value, to_value
 from consensus.replicas.storage import read_storage
@@ -116,10 +118,11 @@ def _read(law: ConsensusConfig, snapshot: bytes, credits_of: Callable[[Digest], 
     kept = [_registry(registry) for registry in registries]
     sums = [decode_uptimes(month) for month in months]
     made: list[Checkpoint] = []
-    for *one, (numbers, others) in checkpoints:
+    for *one, (numbers, others, *rules_2) in checkpoints:
         read_before = _checkpoint(law, one, kept, made, credits_of)
         electorate = read_electorate([sums[number] for number in numbers], others)
-        made.append(replace(read_before, electorate=electorate))
+        roster = read_roster(rules_2[0]["roster"]) if rules_2 else None
+        made.append(replace(read_before, electorate=electorate, roster=roster))
     at = made[recent - 1]
     found = State(
         id=at.block,
@@ -270,6 +273,7 @@ def _registry(value: Any) -> Registry:
 
 
 def _of_checkpoint(at: Checkpoint, registry: int, months: Sequence[bytes]) -> Value:
+    numbers: Value = [months.index(encode_uptimes(month)) for month in at.electorate.months]
     return [
         [at.hour, at.block, at.seed, registry, at.named, at.difficulty, at.newcomers, list(at.final)],
         [[list(voter) for voter in voters] for voters in (at.electors, at.voters, at.successors)],
@@ -282,7 +286,7 @@ def _of_checkpoint(at: Checkpoint, registry: int, months: Sequence[bytes]) -> Va
         [[[entity, list(hours)] for entity, hours in sorted(of.items())] for of in (at.misses, at.led)],
         [list(one) for one in sorted(at.expelled.items())],
         list(at.points),
-        [[months.index(encode_uptimes(month)) for month in at.electorate.months], electorate_value(at.electorate)],
+        [numbers, electorate_value(at.electorate), *rules_2_value(at)],
     ]
 
 

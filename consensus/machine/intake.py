@@ -1,4 +1,4 @@
-"""Validation of incoming reports and of node and pool registrations.
+"""Validation of incoming reports, endorsements, and node and pool registrations.
 
 A record is accepted and forwarded once, provided that the next block could include it. A record that is invalid on
 every branch is rejected and its sender is penalised.
@@ -10,10 +10,11 @@ from collections.abc import Callable
 from typing import Final
 
 from consensus.blocks.actions import Topic
-from consensus.blocks.inclusion import Rules, check_pool, check_registration, check_report
+from consensus.blocks.inclusion import Rules, check_endorsement, check_pool, check_registration, check_report
 from consensus.blocks.state import State
 from consensus.machine.pools import RecordPools
 from consensus.members.admission import pool_id, read_pool, read_registration
+from consensus.members.endorsement import read_endorsement
 from consensus.members.report import read_report
 from consensus.reasons import BLAMED, Acceptance, Reason
 
@@ -24,7 +25,7 @@ WAITING_MAX: Final = 4_096
 def validate_record(
     rules: Rules, pools: RecordPools, coming: Callable[[], tuple[State, int]], slot: int, topic: Topic, data: bytes
 ) -> Acceptance | Reason:
-    """Validate a gossiped report or registration, and queue it in `pools` for inclusion in a block.
+    """Validate a gossiped record other than a block or vote, and queue it in `pools` for inclusion in a block.
 
     Return a Reason if the sender is at fault, or raise MalformedError. `coming` returns the state and slot of the next
     block, and `slot` is the current slot. Runs at most one inclusion check.
@@ -46,6 +47,12 @@ def validate_record(
             if wrong := check_pool(rules, coming()[0], pool):
                 return _reject_or_ignore(wrong)
             pools.add_pool(pool, name)
+        case Topic.ENDORSEMENTS:
+            endorsement = read_endorsement(data)
+            if wrong := check_endorsement(rules, coming()[0], endorsement):
+                return _reject_or_ignore(wrong)
+            if not pools.add_endorsement(endorsement):
+                return Acceptance.IGNORE
         case _:
             node = read_registration(data)
             known = (node.registration.era, node.registration.node) in pools.registrations

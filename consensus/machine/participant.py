@@ -30,9 +30,9 @@ from consensus.blocks.actions import (
 from consensus.blocks.block import REPORTS_MAX, Block, BlockHeader, block_id, read_block
 from consensus.blocks.finality import Point, SignedVote, Vote, read_vote, vote_signable
 from consensus.blocks.forks import BlockTree
-from consensus.blocks.inclusion import InvalidBlockError, Rules, era_keys
+from consensus.blocks.inclusion import InvalidBlockError, Rules, check_endorsement, era_keys
 from consensus.blocks.payload import payload_attributes
-from consensus.blocks.state import State, checkpoint_at_epoch
+from consensus.blocks.state import State, checkpoint_at_epoch, fallback_proposers
 from consensus.blocks.transition import extend
 from consensus.encoding import MalformedError
 from consensus.history import catchup
@@ -44,8 +44,9 @@ from consensus.machine.orphans import EarlyBlocks, Orphans, insert_bounded
 from consensus.machine.pools import RecordPools
 from consensus.machine.signatory import LocalKeys, Signatory
 from consensus.machine.state_cache import EMPTY_PAUSE_MS, StateCache
+from consensus.members.endorsement import Endorsement, sign_endorsement
 from consensus.members.report import SignedReport
-from consensus.params import EARLY_MS, LATE_MS, SERVER_RANK
+from consensus.params import EARLY_MS, LATE_MS, SERVER_RANK, turn_ms
 from consensus.reasons import Acceptance, Reason
 from consensus.records import pack, unpack
 
@@ -212,6 +213,12 @@ class ConsensusParticipant:
         """Return the leaders of a slot, rank 0 first, given the state at the start of that slot."""
         return self._known.leaders(state, slot)
 
+    def _entitled(self, state: State, slot: int, rank: int) -> tuple[bytes, ...]:
+        """Return the entities that may publish at a rank, in the order of their turns."""
+        if rank == SERVER_RANK:
+            return fallback_proposers(self.law, state.checkpoint, slot)
+        return self.leaders(state, slot)[rank : rank + 1]
+
     def _on_propose(self, slot: int, rank: int) -> list[ConsensusAction]:
         """When this node's turn in a slot comes, request transactions for a block.
 
@@ -224,7 +231,7 @@ class ConsensusParticipant:
         if 0 < rank < SERVER_RANK and not self._was_pending:
             # leave later arrivals to the next slot: earlier ranks had nothing to publish and must not be charged
             return []
-        if rank < SERVER_RANK and self.leaders(state, slot)[rank : rank + 1] != (self.signatory.own.node,):
+        if self.signatory.own.node not in self._entitled(state, slot, rank):
             return []
         self._call += 1
         self._building[self._call] = state, slot, rank
@@ -281,6 +288,18 @@ class ConsensusParticipant:
         """Queue this node's own epoch report for inclusion in a block, and broadcast it."""
         self.pools.add_report(signed, self._slot)
         return [Spread(Topic.REPORTS, pack(signed))]
+
+    def endorse(self, node: NodeId, *, admit: bool) -> Reason | list[ConsensusAction]:
+        """Broadcast this voter's request to admit or dismiss a node, or return why a block could not include it."""
+        if self.own is None:
+            return Reason.ENDORSER_NO_VOTER
+        state = self.next()[0]
+        one = Endorsement(self.own.node, node, admit, state.checkpoint.hour)
+        signed = sign_endorsement(one, self.own.identity, self.law.network)
+        if reason := check_endorsement(self.rules, state, signed):
+            return reason
+        self.pools.add_endorsement(signed)
+        return [Spread(Topic.ENDORSEMENTS, pack(signed))]
 
     @property
     def is_doubled(self) -> bool:
@@ -402,7 +421,8 @@ class ConsensusParticipant:
         state = self._known.after(parent, block, name)
         if isinstance(state, InvalidBlockError):
             return self._refuse(Topic.BLOCKS, str(state))
-        due = Millis(self.start_of(header.slot) + header.rank * self.params.rank_ms)
+        turn = self._entitled(state, header.slot, header.rank).index(header.entity) if header.rank == SERVER_RANK else 0
+        due = Millis(self.start_of(header.slot) + turn_ms(self.params, header.rank, turn))
         if due > now + EARLY_MS:
             again = self._early.add(block, data, due)
             return Acceptance.IGNORE, [] if again is None else [Wake(("early",), again)]

@@ -1,4 +1,4 @@
-"""The pools of records that await inclusion: votes, reports, registrations, evidence and potential uncles.
+"""The records that await inclusion: votes, reports, registrations, endorsements, evidence and potential uncles.
 
 Every pool is bounded and keyed, so duplicates cost nothing. Records that a branch has included or can no longer include
 are skipped when a body is built, and dropped when they expire.
@@ -9,6 +9,7 @@ from itertools import chain, islice
 from typing import Final, NamedTuple, TypeVar
 
 from consensus.blocks.block import (
+    ENDORSEMENTS_MAX,
     EVIDENCE_MAX,
     REGISTRATIONS_MAX,
     REPORTS_MAX,
@@ -25,6 +26,7 @@ from consensus.blocks.inclusion import (
     Rules,
     check_double_proposal,
     check_double_vote,
+    check_endorsement,
     check_pool,
     check_registration,
     check_report,
@@ -33,8 +35,10 @@ from consensus.blocks.inclusion import (
 )
 from consensus.blocks.state import State
 from consensus.ids import NodeId
-from consensus.members.admission import Registration, SignedPool, SignedRegistration
+from consensus.members.admission import FRESH_HOURS, Registration, SignedPool, SignedRegistration
+from consensus.members.endorsement import Ballot, SignedEndorsement
 from consensus.members.report import SignedReport
+from consensus.members.roster import BALLOTS_MAX
 from consensus.params import OMISSION_SLOTS, UNCLE_SLOTS
 
 VOTES_KEPT: Final = 4
@@ -54,6 +58,7 @@ class RecordPools:
         """The slot in which each report was received."""
         self.registrations: dict[tuple[int, NodeId], SignedRegistration] = {}
         self.pools: dict[tuple[int, bytes], SignedPool] = {}
+        self.endorsements: dict[Ballot, SignedEndorsement] = {}
         self.double_votes: dict[NodeId, DoubleVote] = {}
         self.double_proposals: dict[bytes, DoubleProposal] = {}
         self.headers: dict[tuple[int, int, bytes], SignedHeader] = {}
@@ -102,6 +107,17 @@ class RecordPools:
         """Add the validated registration of a pool (nodes that act as one proposer) and return whether it is new."""
         return _insert_new(self.pools, (signed.pool.era, name), signed)
 
+    def add_endorsement(self, signed: SignedEndorsement) -> bool:
+        """Add a validated endorsement and return whether it is new. Only a voter's latest ones are retained."""
+        one = signed.endorsement
+        known = self.endorsements.get(one.ballot)
+        if known is not None and known.endorsement.hour >= one.hour:
+            return False
+        self.endorsements[one.ballot] = signed
+        for ballot in [ballot for ballot in self.endorsements if ballot.voter == one.voter][:-BALLOTS_MAX]:
+            del self.endorsements[ballot]
+        return True
+
     def body(self, rules: Rules, state: State, slot: int, payload: bytes) -> BlockBody:
         """Build a block body for a slot from the records that are valid on the given branch, oldest first."""
         able = self._includable(rules, state, slot)
@@ -118,6 +134,7 @@ class RecordPools:
             registrations=tuple(islice(able.registrations, REGISTRATIONS_MAX)),
             pools=tuple(islice(able.pools, REGISTRATIONS_MAX)),
             payload=payload,
+            endorsements=tuple(islice(able.endorsements, ENDORSEMENTS_MAX)),
         )
 
     def is_pending(self, rules: Rules, state: State, slot: int) -> bool:
@@ -145,6 +162,7 @@ class RecordPools:
                 if check_registration(rules, state, registration) is None
             ),
             (pool for pool in self.pools.values() if check_pool(rules, state, pool) is None),
+            (one for one in self.endorsements.values() if check_endorsement(rules, state, one) is None),
         )
 
     def forget(self, state: State, slot: int) -> None:
@@ -169,6 +187,9 @@ class RecordPools:
             if key[0] > era and _is_fresh(state, registration.registration)
         }
         self.pools = {key: pool for key, pool in self.pools.items() if key[0] > era}
+        self.endorsements = {
+            ballot: one for ballot, one in self.endorsements.items() if one.endorsement.hour >= hour - FRESH_HOURS
+        }
         gone = state.checkpoint.expelled
         self.double_votes = {node: evidence for node, evidence in self.double_votes.items() if node not in gone}
         self.double_proposals = {node: evidence for node, evidence in self.double_proposals.items() if node not in gone}
@@ -196,3 +217,4 @@ class _Includable(NamedTuple):
     double_proposals: Iterator[DoubleProposal]
     registrations: Iterator[SignedRegistration]
     pools: Iterator[SignedPool]
+    endorsements: Iterator[SignedEndorsement]

@@ -5,6 +5,9 @@ presumed lost may still be running. A node therefore only listens for one whole 
 an unknown signature by its own key. One epoch is enough because a voter votes in every epoch, and two processes with
 the same key vote in the same slot. The suspension is stored as a separate journal so that it survives a restart.
 
+A restored voter has also forgotten which checkpoints it helped to finalise. Under rules 2 it therefore votes again only
+on a branch that enough other voters have since signed: one of them was in each quorum that it has forgotten.
+
 Source: docs/protocol.md §3, §6, §7.
 """
 
@@ -16,14 +19,15 @@ from consensus import vrf
 from consensus.blocks.actions import ConsensusAction, DoubleHeard, DutyDone, Keep, Notify, Prove, Silent, Wake
 from consensus.blocks.block import Block, BlockHeader, SignedHeader, body_digest, vrf_input
 from consensus.blocks.checkpoint import ConsensusConfig
-from consensus.blocks.finality import SignedVote, Vote, vote_slot, voters_root
+from consensus.blocks.finality import SignedVote, Vote, quorum_overlap, quorum_size, vote_slot
 from consensus.blocks.inclusion import Rules
-from consensus.blocks.state import State
+from consensus.blocks.state import State, fallback_proposers
+from consensus.blocks.voter_changes import SHARED_WANTED
 from consensus.ids import Address, Digest, Millis, NodeId
 from consensus.machine.pools import RecordPools
 from consensus.machine.signing_journal import FRESH, Signer, SigningJournal, journal_key
 from consensus.members.admission import Registration, SignedRegistration, registration_signable
-from consensus.params import SERVER_RANK, STATE_HOURS
+from consensus.params import RULES_1, SERVER_RANK, STATE_HOURS, turn_ms
 from consensus.records import pack, unpack
 from consensus.signing import KeyPair
 
@@ -83,6 +87,8 @@ class Signatory:
         self._tried = -1
         """The epoch of the last registration attempt."""
         self._is_silence_reported = False
+        self.trusts_branch = False
+        """Set by the operator to vote after a restore although `unconfirmed` voters remain."""
 
     def start(self) -> list[ConsensusAction]:
         """Return the rows to persist at startup. They suspend signing if the keys have signed before but have no
@@ -111,6 +117,19 @@ class Signatory:
         hour = self._journals.get(("journal", SILENCE), FRESH).target_hour
         return Silent(hour + 1) if hour >= max(1, state.checkpoint.hour) else None
 
+    def unconfirmed(self, state: State) -> int:
+        """Return how many more voters must sign a vote or block on a branch before this node, if restored, votes."""
+        at = state.checkpoint
+        suspension = self._journals.get(("journal", SILENCE))
+        if at.roster is None or at.voters_rules == RULES_1 or suspension is None or self.trusts_branch:
+            return 0
+        if any(kept.target_hour > suspension.target_hour for kept in self._journals.values()):
+            return 0  # it has voted since, so its journal protects it again
+        count = len(at.voters)
+        needed = min(count - 1, count - quorum_size(count) + min(SHARED_WANTED, quorum_overlap(count)))
+        others = (at.roster.presence_of(node) for node, _ in at.voters if node != self.own.node)
+        return max(0, needed - sum(presence.signed_by > suspension.target_hour for presence in others))
+
     def _abstain(self, hour: int) -> Keep:
         """Suspend votes and proposals until the end of an epoch, even across restarts, to detect a duplicate
         process.
@@ -133,13 +152,12 @@ class Signatory:
             return [] if was_reported else [Notify(silence)]
         params = self.law.params
         me = self.own.node
-        ranks = [rank for rank, entity in enumerate(drawn) if entity == me]
-        if me == self.law.server:
-            ranks.append(SERVER_RANK)
-        out: list[ConsensusAction] = [
-            Wake(("propose", slot, rank), Millis(start + rank * params.rank_ms)) for rank in ranks
-        ]
         at = state.checkpoint
+        turns = [(rank, 0) for rank, entity in enumerate(drawn) if entity == me]
+        turns += [(SERVER_RANK, turn) for turn, node in enumerate(fallback_proposers(self.law, at, slot)) if node == me]
+        out: list[ConsensusAction] = [
+            Wake(("propose", slot, rank), Millis(start + turn_ms(params, rank, turn))) for rank, turn in turns
+        ]
         signer = self._signer(at.key_of.get(me))
         owes = signer is not None and signer.journal.target_hour < at.hour
         if owes and slot >= vote_slot(params, at.seed, at.hour, me):
@@ -162,7 +180,7 @@ class Signatory:
     def propose(
         self, rules: Rules, pools: RecordPools, state: State, slot: int, rank: int, name: Digest, payload: bytes
     ) -> tuple[Block | None, list[ConsensusAction]]:
-        """Build and sign a block for a slot and rank. Only the fallback proposer builds a block without content."""
+        """Build and sign a block for a slot and rank. Only a fallback proposer builds a block without content."""
         member = state.checkpoint.registry.members.get(self.own.node)
         signer = self._signer(None if member is None else member.era_key)
         keys = None if member is None else self.own.keys_of(member.era_key)
@@ -185,12 +203,12 @@ class Signatory:
         """
         at = state.checkpoint
         signer = self._signer(at.key_of.get(self.own.node))
-        if signer is None:
+        if signer is None or self.unconfirmed(state):
             return None, []
         hour = max(at.justified)
         if any(kept.target_hour >= at.hour or kept.source_hour > hour for kept in self._journals.values()):
             return None, []
-        successors = voters_root(at.successors, self.law.network)
+        successors = at.successors_root(self.law.network)
         vote = signer.vote(Vote(self.own.node, hour, at.justified[hour], at.hour, at.block, successors, head))
         return vote, [] if vote is None else [self._journal(signer), Notify(DutyDone("vote", at.hour))]
 

@@ -68,19 +68,19 @@ def next_registry(
     joining: Mapping[NodeId, Registration],
     pools: Mapping[bytes, PoolRegistration],
     hour: int,
-    server: NodeId,
+    *staying: NodeId,
 ) -> Registry:
     """Build the registry of the era that starts at epoch `hour` from its registrations.
 
-    A node works for a pool if each names the other, and otherwise for itself. The fallback proposer stays registered,
-    because it is the proposer of last resort. If no node registered, all members stay.
+    A node works for a pool if each names the other, and otherwise for itself. The nodes in `staying` remain without
+    registering, because they are the proposers of last resort. If no node registered, all members stay.
     """
     if not joining:
         return before._replace(era=before.era + 1)
     members = []
-    if server in before.members and server not in joining:
-        kept = before.members[server]
-        members.append(kept._replace(entity=_entity(server, kept.entity, pools)))
+    for node in (before.members.keys() & staying) - joining.keys():
+        kept = before.members[node]
+        members.append(kept._replace(entity=_entity(node, kept.entity, pools)))
     for node, one in joining.items():
         known = before.members.get(node)
         since = hour if known is None else known.since
@@ -88,6 +88,16 @@ def next_registry(
         members.append(Member(node, entity, one.era_key, one.vrf_key, one.address, one.capacity, since))
     made = {name: Pool(pool.keys, pool.threshold, pool.vrf_key, pool.address) for name, pool in pools.items()}
     return registry_of(before.era + 1, members, made)
+
+
+def enrol_early(registry: Registry, registrations: Iterable[Registration], hour: int) -> Registry:
+    """Add nodes that registered for the next era to the current registry. Return the same object if none is new."""
+    new = [
+        Member(one.node, one.node, one.era_key, one.vrf_key, one.address, one.capacity, hour)
+        for one in registrations
+        if one.node not in registry.members
+    ]
+    return registry_of(registry.era, [*registry.members.values(), *new], registry.pools) if new else registry
 
 
 def _entity(node: NodeId, wanted: bytes | None, pools: Mapping[bytes, PoolRegistration]) -> bytes:

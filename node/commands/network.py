@@ -10,7 +10,7 @@ from typing import Final
 
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
-from consensus.params import LeaderRule
+from consensus.params import RULES_1, RULES_2, LeaderRule
 from consensus.records import pack
 from node import value_parsers
 from node.commands.options import CommandParser
@@ -65,6 +65,7 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
         founders=tuple(NodeId(bytes.fromhex(key)) for key in args.founder or [author.hex()]),
         admission_bits=ADMISSION_BITS[mode] if args.admission_bits is None else args.admission_bits,
         carrier=Carrier[args.transport.upper()],
+        rules=args.rules,
     )
     # imported here because they load the network stack, which the other commands do not need
     from node.transport_setup import own_address
@@ -325,6 +326,13 @@ def _define_create(parser: CommandParser) -> None:
         choices=("sortition", "rank", "bands"),
         default="sortition",
         help="how leaders are elected (default: sortition)",
+    )
+    parser.add_argument(
+        "--rules",
+        type=int,
+        choices=(RULES_1, RULES_2),
+        default=RULES_2,
+        help="the version of the consensus rules; 1 depends on the founder, but earlier releases can join (default: 2)",
     )
     parser.add_argument(
         "--admission-bits",

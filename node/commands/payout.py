@@ -89,7 +89,9 @@ def setup(args: argparse.Namespace, home: Home, console: Console) -> int:
     progress.end()
     payouts = unpack(Payouts, bytes.fromhex(made["payouts"]))
     now = Millis(time.time_ns() // 1_000_000)
-    later = PayingTerms(terms.genesis, terms.sequence + 1, now, terms.bootstrap, payouts)
+    later = PayingTerms(
+        terms.genesis, terms.sequence + 1, now, terms.bootstrap, payouts, adoption_era=terms.adoption_era
+    )
     console.say(f"The treasury is {format_address(payouts.treasury)}. USDT sent to it is this network's income.")
     return write_terms(later, args, home, console)
 

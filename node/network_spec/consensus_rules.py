@@ -46,7 +46,9 @@ def law_of(terms: NetworkTerms) -> ConsensusConfig:
     """Return a network's consensus configuration: its ID, parameters, founders and initial admission difficulty."""
     genesis = terms.genesis
     difficulty = 1 << genesis.admission_bits
-    return ConsensusConfig(terms.network, params_of(genesis), genesis.founders, difficulty)
+    return ConsensusConfig(
+        terms.network, params_of(genesis), genesis.founders, difficulty, rules_2_era=terms.rules_2_era
+    )
 
 
 def chain_law_of(terms: NetworkTerms) -> ChainLaw:

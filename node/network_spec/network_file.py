@@ -6,7 +6,7 @@
 The ID covers only the genesis, so the author can sign new bootstrap addresses under a higher sequence number without
 creating a different network. The file is text, so that it can be read, emailed and shown as a QR code:
 
-    lucid-network 1
+    lucid-network 1                    (2 if the network has or adopts rules 2, which earlier releases do not know)
     # comments, regenerated whenever the file is written and ignored when it is read
     base32 (RFC 4648, upper case, no padding) of Signed { body, signature }, 64 characters per line
 
@@ -18,19 +18,20 @@ import hashlib
 import re
 from base64 import b32decode, b32encode
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Annotated, ClassVar, Final
 
 from consensus.encoding import MalformedError, decode
 from consensus.ids import NO_NETWORK, Millis, Network, NodeId
-from consensus.params import LeaderRule
-from consensus.records import Between, Most, Size, from_value, pack, unpack
+from consensus.params import RULES_1, RULES_2, LeaderRule
+from consensus.records import Added, Between, Most, Size, from_value, pack, unpack
 from consensus.signing import KeyPair, digest, verify
 from node.network_spec.payout_config import Payouts, check_payouts
 from pipeline.proofs.manifest import Signed
 
 HEADER: Final = "lucid-network 1"
+HEADER_2: Final = "lucid-network 2"
 _LETTERS: Final = re.compile("[A-Z2-7]+")
 QR_PREFIX: Final = "LUCID-NETWORK:1:"
 """The prefix of the base32 text in a QR code, whose alphanumeric mode has capitals, digits, colon and hyphen."""
@@ -99,6 +100,8 @@ class Genesis:
     adjusted (docs/protocol.md §3).
     """
     carrier: Carrier
+    rules: Annotated[int, Between(RULES_1, RULES_2), Added()] = RULES_1
+    """The version of the consensus rules with which the network starts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,6 +123,13 @@ class NetworkTerms:
     """The version number: of two files for one network, the one with the higher sequence is newer."""
     issued: Millis
     bootstrap: Annotated[tuple[BootstrapNode, ...], Most(32)]
+    adoption_era: Annotated[int, Between(0, 1 << 32), Added()] = field(default=0, kw_only=True)
+    """The era from which a network that started with rules 1 follows rules 2, or 0 if it has not adopted them."""
+
+    @property
+    def rules_2_era(self) -> int | None:
+        """The first era under rules 2: 0 from the genesis on, or None if the network has not adopted them."""
+        return 0 if self.genesis.rules == RULES_2 else self.adoption_era or None
 
     @property
     def network(self) -> Network:
@@ -194,6 +204,8 @@ def check_terms(terms: NetworkTerms) -> None:
     """Raise MalformedError with the first rule that a network specification violates."""
     genesis = terms.genesis
     check_genesis(genesis)
+    if terms.adoption_era and genesis.rules != RULES_1:
+        raise MalformedError("a network that started with rules 2 cannot adopt them")
     nodes = [bootstrap.node for bootstrap in terms.bootstrap]
     if len(set(nodes)) != len(nodes):
         raise MalformedError("a bootstrap node is listed twice")
@@ -261,7 +273,8 @@ def write_file(signed: Signed, comments: Sequence[str]) -> str:
     """Return the text of a network file, with the given comment lines."""
     body = b32encode(pack(signed)).decode().rstrip("=")
     lines = [body[at : at + 64] for at in range(0, len(body), 64)]
-    return "\n".join([HEADER, *(f"# {line}" for line in comments), *lines, ""])
+    header = HEADER if _read(signed.body).rules_2_era is None else HEADER_2
+    return "\n".join([header, *(f"# {line}" for line in comments), *lines, ""])
 
 
 def read_file(text: str) -> Signed:
@@ -272,10 +285,11 @@ def read_file(text: str) -> Signed:
         return unpack(Signed, _from_base32("".join(text.upper().split()).removeprefix(QR_PREFIX)))
     # Accept text copied from an email: quoted, surrounded by other text, and with comments wrapped over two lines.
     rows = [row.strip("> \t\u00a0") for row in text.splitlines()]
-    if HEADER not in rows:
-        raise MalformedError(f"its first line is not “{HEADER}”")
+    start = next((at for at, row in enumerate(rows) if row in {HEADER, HEADER_2}), None)
+    if start is None:
+        raise MalformedError(f"its first line is not “{HEADER}” or “{HEADER_2}”")
     runs = [""]
-    for row in filter(None, rows[rows.index(HEADER) + 1 :]):
+    for row in filter(None, rows[start + 1 :]):
         if _LETTERS.fullmatch(row):
             runs[-1] += row
         else:

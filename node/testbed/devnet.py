@@ -20,7 +20,7 @@ from random import SystemRandom
 from typing import Any, Final
 
 from consensus.ids import Millis, NodeId
-from consensus.params import LeaderRule
+from consensus.params import RULES_2, LeaderRule
 from consensus.signing import KeyPair
 from node.config import Home
 from node.control.client import NoDaemonError
@@ -210,7 +210,16 @@ def _network(folder: Path, founders: Sequence[KeyPair], carrier: Carrier, timing
         listen = f'listen = "127.0.0.1:{_free_port()}"'
         settings.write_text(settings.read_text().replace('# listen = "127.0.0.1:0"', listen))
     genesis = Genesis(
-        "devnet", Mode.DEVNET, me, Millis(now + 1_000 * lead_s), timing, LeaderRule.SORTITION, (me,), 0, carrier
+        "devnet",
+        Mode.DEVNET,
+        me,
+        Millis(now + 1_000 * lead_s),
+        timing,
+        LeaderRule.SORTITION,
+        (me,),
+        0,
+        carrier,
+        RULES_2,
     )
     terms = NetworkTerms(genesis, 1, now, (BootstrapNode(me, (own_address(server, carrier),)),))
     text = write_file(seal_terms(terms, founders[0]), ["a devnet on one machine"])

@@ -26,8 +26,9 @@ from consensus.blocks.finality import Candidate, Point, Voter
 from consensus.ids import Address, Digest, NodeId
 from consensus.members.admission import PoolRegistration, Registration
 from consensus.members.registry import Pool, genesis_registry
+from consensus.members.roster import first_roster
 from consensus.members.tally import Credit, EpochCredits, Work, recompute
-from consensus.params import DEVNET, PPM, settled_hours
+from consensus.params import DEVNET, PPM, RULES_2, settled_hours
 from consensus.rewards.electorate import Electorate
 from tests.consensus.worlds import NETWORK, key, named
 
@@ -428,6 +429,7 @@ CHANGES: dict[str, Any] = {
     "expelled": {D: 4},
     "points": FULL_CHECKPOINT.points[1:],
     "electorate": Electorate(({A: 5},)),
+    "roster": first_roster([A], 0, RULES_2),
 }
 DEEPER: list[tuple[str, Any]] = [
     ("registry", FULL_CHECKPOINT.registry._replace(members={A: GENESIS.registry.members[A]._replace(since=1)})),

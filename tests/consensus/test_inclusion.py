@@ -64,7 +64,8 @@ def test_vote_is_checked_against_its_target_checkpoint() -> None:
 
 
 def test_only_branch_independent_failures_are_blamed() -> None:
-    assert {*BLAMED} == {Reason.VOTE_UNSIGNED, Reason.NO_VRF_KEY, Reason.REGISTRATION_UNSIGNED, Reason.LITTLE_WORK}
+    unsigned = {Reason.VOTE_UNSIGNED, Reason.REGISTRATION_UNSIGNED, Reason.ENDORSEMENT_UNSIGNED}
+    assert {*BLAMED} == {*unsigned, Reason.NO_VRF_KEY, Reason.LITTLE_WORK}
     assert len({*map(str, Reason)}) == len([*Reason])
 
 

@@ -101,19 +101,28 @@ class Dweller:
 class Town:
     """A network of founders, initially all running and connected. With `work`, each submits a report every epoch."""
 
-    def __init__(self, founders: int, params: Params = LASTING, work: Work | None = None, difficulty: int = 1) -> None:
-        self.village = Village(founders, params, difficulty)
+    def __init__(
+        self,
+        founders: int,
+        params: Params = LASTING,
+        work: Work | None = None,
+        difficulty: int = 1,
+        *,
+        rules_2_era: int | None = None,
+        guests: int = 0,
+    ) -> None:
+        self.village = Village(founders, params, difficulty, rules_2_era, guests)
         self.law, self.params, self.work = self.village.law, params, work
         self.keys = {one: EraKeys(pair, pair.secret[:32]) for one, pair in self.village.keys.items()}
         self.rules = Rules(self.law, verify, verify_proof, {})
         self.now = BEGAN
-        self.sides = dict.fromkeys(range(founders), 0)
+        self.sides = dict.fromkeys(range(founders + guests), 0)
         self.up: dict[int, Dweller] = {}
         self.down: dict[int, Rows] = {}
         self.dying: set[NodeId] = set()
         """Nodes that crash while building a payload."""
         self._queue: deque[Callable[[], Any]] = deque()
-        for number in range(founders):
+        for number in range(founders + guests):
             self.start(number)
 
     def own(self, number: int) -> LocalKeys:
@@ -124,7 +133,7 @@ class Town:
             made = key(1_000 * era + number)
             return self.keys.setdefault(made.public, EraKeys(made, made.secret[:32]))
 
-        ours = {key(1_000 * era + number).public for era in range(9)}
+        ours = {key(1_000 * era + number).public for era in range(40)}
         return LocalKeys(
             NodeId(me.public),
             me,

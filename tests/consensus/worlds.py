@@ -8,7 +8,7 @@ from typing import Final
 from consensus import vrf
 from consensus.blocks.block import Block, BlockBody, BlockHeader, body_digest, sign_header, vrf_input
 from consensus.blocks.checkpoint import ConsensusConfig
-from consensus.blocks.finality import SignedVote, Vote, sign_vote, voters_root
+from consensus.blocks.finality import SignedVote, Vote, sign_vote
 from consensus.blocks.inclusion import Rules
 from consensus.blocks.state import State, at_slot, checkpoint_at_epoch, genesis_state, leaders
 from consensus.blocks.transition import extend
@@ -39,15 +39,22 @@ def named(number: int) -> Digest:
 class Village:
     """A genesis and builders for its founders' records; `nodes` is in founder order.
 
-    The founders remain the members until a node registers.
+    The founders remain the members until a node registers. `guests` further nodes follow them in `nodes`.
     """
 
-    def __init__(self, founders: int, params: Params = DEVNET, difficulty: int = 1) -> None:
-        self.nodes = tuple(NodeId(key(number).public) for number in range(founders))
-        self.keys: Mapping[bytes, KeyPair] = {key(number).public: key(number) for number in range(founders)}
-        self.law = ConsensusConfig(NETWORK, params, self.nodes, difficulty)
+    def __init__(
+        self,
+        founders: int,
+        params: Params = DEVNET,
+        difficulty: int = 1,
+        rules_2_era: int | None = None,
+        guests: int = 0,
+    ) -> None:
+        self.nodes = tuple(NodeId(key(number).public) for number in range(founders + guests))
+        self.keys: Mapping[bytes, KeyPair] = {node: key(number) for number, node in enumerate(self.nodes)}
+        self.law = ConsensusConfig(NETWORK, params, self.nodes[:founders], difficulty, rules_2_era=rules_2_era)
         self.rules = Rules(self.law, verify_as_is)
-        self.genesis = genesis_state(self.law, genesis_registry(self.nodes, {}))
+        self.genesis = genesis_state(self.law, genesis_registry(self.law.founders, {}))
 
     def at(self, state: State, slot: int) -> State:
         """Return the state at the start of a slot."""
@@ -74,7 +81,7 @@ class Village:
         """Return a founder's vote in the state's epoch, from epoch `source` or the highest justified checkpoint."""
         at, node = state.checkpoint, self.nodes[voter]
         hour = max(at.justified) if source is None else source
-        successors = voters_root(at.successors, NETWORK)
+        successors = at.successors_root(NETWORK)
         vote = Vote(node, hour, at.justified[hour], at.hour, at.block, successors, state.id if head is None else head)
         return sign_vote(vote, key(voter), NETWORK)
 

@@ -92,6 +92,7 @@ def test_every_genesis_field_affects_the_id(name: str) -> None:
         "founders": (ME, NodeId(STRANGER.public)),
         "admission_bits": 11,
         "carrier": Carrier.LOOPBACK,
+        "rules": 2,
     }
     assert network_id(replace(GENESIS, **{name: other[name]})) != network_id(GENESIS)  # type: ignore[arg-type]
 

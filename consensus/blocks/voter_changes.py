@@ -1,0 +1,59 @@
+"""The choice of the next voters under rules 2, in steps small enough that old and new quorums always overlap.
+
+The new voters take over on a branch once it contains the votes that finalise the handover. A branch without those votes
+continues with the old voters, so two consecutive sets can be voting at the same time. They cannot finalise different
+histories as long as every quorum of one shares an honest voter with every quorum of the other.
+
+Source: docs/protocol.md §7.
+"""
+
+from collections.abc import Callable, Sequence
+from collections.abc import Set as AbstractSet
+from typing import Final
+
+from consensus.blocks.finality import NEW_VOTERS_SHARE, quorum_overlap, quorum_size
+from consensus.ids import NodeId
+
+VOTERS_MAX: Final = 128
+"""The most voters. Every handover is part of every later proof, so this bounds the size of proofs."""
+VOTERS_KEPT: Final = 2
+"""Voters are not removed for absence below this number, because one voter alone could rewrite the history."""
+SHARED_WANTED: Final = 2
+"""Quorums that share this many voters share an honest one even if a voter lies."""
+
+
+def is_safe_change(old: AbstractSet[NodeId], new: AbstractSet[NodeId]) -> bool:
+    """Return whether quorums of the two sets share two voters, or one if a set's own quorums share only one."""
+    shared = quorum_size(len(old)) + quorum_size(len(new)) - len(old | new)
+    return bool(new) and shared >= min(SHARED_WANTED, quorum_overlap(len(old)), quorum_overlap(len(new)))
+
+
+def next_voters(
+    voters: AbstractSet[NodeId],
+    barred: Sequence[NodeId],
+    lapsed: Sequence[NodeId],
+    joining: Sequence[NodeId],
+    is_awake: Callable[[NodeId], bool],
+) -> set[NodeId]:
+    """Return the voters after one handover. Changes that do not fit into it are left for the next one.
+
+    `barred` voters were expelled or dismissed, and `lapsed` ones are absent or not eligible. Each sequence is in order
+    of priority. A change is made only if a quorum of the resulting set is online, so a handover never halts finality.
+    """
+    most = max(1, len(voters) // NEW_VOTERS_SHARE)
+    chosen = {*voters}
+
+    def adopt(wanted: set[NodeId]) -> None:
+        nonlocal chosen
+        if is_safe_change(voters, wanted) and sum(map(is_awake, wanted)) >= quorum_size(len(wanted)):
+            chosen = wanted
+
+    for node in barred:
+        adopt(chosen - {node})
+    for node in lapsed:
+        if len(voters - chosen) < most and len(chosen) > VOTERS_KEPT:
+            adopt(chosen - {node})
+    for node in joining:
+        if len(chosen - voters) < most and len(chosen) < VOTERS_MAX:
+            adopt(chosen | {node})
+    return chosen
