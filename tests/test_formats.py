@@ -13,7 +13,7 @@ from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
 import pytest
 
 from consensus.ids import Millis
-from consensus.records import Between, Most, Size
+from consensus.records import Added, Between, Most, Size
 from node.net.host import TABLES
 from node.store.redo import LOGGED
 
@@ -35,7 +35,7 @@ def spelled(hint: Any) -> str:
     while hint is not Millis:
         if get_origin(hint) is Annotated:
             hint, *more = get_args(hint)
-            limits += tuple(more)
+            limits += tuple(limit for limit in more if limit != Added())
         elif hasattr(hint, "__supertype__"):
             hint = hint.__supertype__
         else:
@@ -85,7 +85,8 @@ def versioned() -> Iterator[type]:
 def record(kind: Any) -> str:
     """Format a record as the page does, without remarks: `Vote 1 {voter: 32 B, …}`."""
     hints = get_type_hints(kind, include_extras=True)
-    whole = ", ".join(f"{field.name}: {spelled(hints[field.name])}" for field in fields(kind))
+    marks = {name: "?" if Added() in get_args(hint) else "" for name, hint in hints.items()}
+    whole = ", ".join(f"{field.name}{marks[field.name]}: {spelled(hints[field.name])}" for field in fields(kind))
     return f"{kind.__name__.lstrip('_')} {kind.VERSION} {{{whole}}}"
 
 

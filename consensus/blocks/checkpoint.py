@@ -25,7 +25,7 @@ from consensus.blocks.finality import (
     select_era_voters,
     voters_root,
 )
-from consensus.blocks.voter_changes import VOTERS_KEPT, VOTERS_MAX, next_voters
+from consensus.blocks.voter_changes import VOTERS_MIN, VOTERS_MAX, next_voters
 from consensus.encoding import Value, encode
 from consensus.ids import Address, Digest, Network, NodeId
 from consensus.members.admission import FRESH_HOURS, PoolRegistration, Registration, retarget
@@ -470,7 +470,7 @@ def _choose_voters(law: ConsensusConfig, made: Checkpoint, roster: Roster, at_fi
         lapsed += sorted(voters - {*admitted, *able}) + sorted(voters)[VOTERS_MAX:]
     invited = [node for node in admitted if can_join(node) and roster.is_awake(node, made.hour)]
     qualified = [node for node in able if can_join(node) and node not in roster.decisions]
-    if len(voters) + len(invited) + len(qualified) <= VOTERS_KEPT:
+    if len(voters) + len(invited) + len(qualified) <= VOTERS_MIN:
         qualified = []  # a second voter halts finality if it leaves, so only the first voter may choose that risk
     return next_voters(
         voters,

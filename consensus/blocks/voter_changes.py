@@ -16,7 +16,7 @@ from consensus.ids import NodeId
 
 VOTERS_MAX: Final = 128
 """The most voters. Every handover is part of every later proof, so this bounds the size of proofs."""
-VOTERS_KEPT: Final = 2
+VOTERS_MIN: Final = 2
 """Voters are not removed for absence below this number, because one voter alone could rewrite the history."""
 SHARED_WANTED: Final = 2
 """Quorums that share this many voters share an honest one even if a voter lies."""
@@ -51,7 +51,7 @@ def next_voters(
     for node in barred:
         adopt(chosen - {node})
     for node in lapsed:
-        if len(voters - chosen) < most and len(chosen) > VOTERS_KEPT:
+        if len(voters - chosen) < most and len(chosen) > VOTERS_MIN:
             adopt(chosen - {node})
     for node in joining:
         if len(chosen - voters) < most and len(chosen) < VOTERS_MAX:

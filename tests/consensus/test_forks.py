@@ -244,3 +244,13 @@ def test_pruning_keeps_justified_checkpoint_that_descends_from_final() -> None:
     assert tree.prune(Point(3, named(1))) == [ROOT, named(7)]
     assert tree.justified == Point(4, named(2))
     assert tree.head({}).id == named(3)
+
+
+def test_branch_with_the_justifying_votes_beats_a_heavier_one_without_them() -> None:
+    tree, _ = build_tree(Plan(0, 1, 0, False), Plan(1, 2, 0, False), Plan(2, 3, 0, False))
+    tree.add(block(4), named(1), is_late=False)
+    tree.add(block(5, justified=Point(1, named(1))), named(4), is_late=False)
+    votes = dict.fromkeys(VOTERS, named(3))
+    assert tree.head(votes).id == named(3)
+    tree.justify()
+    assert tree.head(votes).id == named(5)
