@@ -13,6 +13,7 @@ from consensus.ids import Millis, NodeId
 from consensus.params import RULES_1, RULES_2, LeaderRule
 from consensus.records import pack
 from node import value_parsers
+from node.commands import voters
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, format_time, shell_word
@@ -291,6 +292,7 @@ def define_network(parser: CommandParser) -> None:
     parser.add_command("show", "verify a network file and print its contents", _define_show)
     parser.add_command("revise", "sign a new revision of a network file that this node created", _define_revise)
     parser.add_command("update", "install a newer revision of the joined network's file", _define_update)
+    voters.add_commands(parser)
 
 
 def _define_create(parser: CommandParser) -> None:

@@ -13,6 +13,7 @@ from node.chain.jsonrpc.server import RpcServer
 from node.chain.registration_pow import RegistrationProver
 from node.daemon.chain_retention import ChainRetention
 from node.daemon.context import DaemonContext, SupervisedTasks
+from node.daemon.voter_api import VoterApi
 from node.net.endpoints import parse_endpoint
 from node.payouts.month_close import PayrollCalculator
 from node.payouts.payroll_api import PayrollApi
@@ -40,6 +41,7 @@ class ChainFeature:
         self._pruner = ChainRetention(opened, context.terms, chain, self.payrolls, accounts, control, now, context.log)
         TransferApi(chain, anchoring.outbox, now).register(control)
         GovernanceApi(chain, anchoring.outbox, now).register(control)
+        VoterApi(context, chain.participant).register(control)
         PayrollApi(self.payrolls, accounts).register(control)
         SweepApi(chain, accounts, anchoring.outbox, now).register(control)
 

@@ -2,7 +2,7 @@
 
 from typing import Annotated, Final, NotRequired, TypedDict
 
-from node.control.declaration import DaemonCall, Hex, HttpRoute, Time
+from node.control.declaration import DaemonCall, Hex, HttpRoute, NoFields, Time
 
 
 class ExplainArguments(TypedDict):
@@ -62,6 +62,80 @@ EXPLAIN: Final = DaemonCall(
     CreditBreakdown,
     "Explain a node's credits and weight.",
     http=HttpRoute("GET", "read:sessions"),
+)
+
+
+class FinalityStatus(TypedDict):
+    """The voters on which finality depends, and this node's part in it."""
+
+    rules: Annotated[int, "The version of the consensus rules by which votes are counted."]
+    adoption: Annotated[Time | None, "When a network under rules 1 adopts rules 2; null if no revision says so."]
+    voters: int
+    quorum: Annotated[int, "The votes that finality needs."]
+    indispensable: Annotated[Hex | None, "The founder, if every quorum must contain it (rules 1 only)."]
+    missing: Annotated[list[Hex], "The voters without a vote in this epoch or the two before it."]
+    joining: Annotated[int, "Admitted nodes that are online and about to become voters."]
+    is_voter: Annotated[bool, "Whether this node is a voter."]
+    unconfirmed: Annotated[int, "After a restore: how many more voters must sign before this node votes again."]
+
+
+class MemberRow(TypedDict):
+    """A known node, and the voters' decisions about it."""
+
+    node: Hex
+    role: Annotated[
+        str, "`voter`, `admitted` (about to vote), `absent` (admitted, but offline), `waiting`, `member` or `expelled`."
+    ]
+    admitted: Annotated[bool | None, "True if the voters admitted it, false if they dismissed it, else null."]
+    admit: Annotated[list[Hex], "The voters whose undecided endorsement asks to admit it."]
+    dismiss: Annotated[list[Hex], "The voters whose undecided endorsement asks to dismiss it."]
+    connected: Annotated[bool, "Whether it is this node or one of its peers."]
+    last_seen: Annotated[Time | None, "The start of the epoch of its last trace on the chain; null if unknown."]
+    has_address: Annotated[bool, "Whether this node knows an address for it."]
+
+
+class MemberList(TypedDict):
+    """The nodes of the network: the result of the daemon call `members`."""
+
+    node: Annotated[Hex, "This node."]
+    finality: FinalityStatus
+    members: Annotated[list[MemberRow], "Voters first."]
+
+
+MEMBERS: Final = DaemonCall(
+    "members", NoFields, MemberList, "List the known nodes and the voters.", http=HttpRoute("GET", "read:sessions")
+)
+
+
+class EndorseArguments(TypedDict):
+    """The arguments of the daemon call `endorse`, which asks the other voters to admit or dismiss a node."""
+
+    node: Annotated[Hex, "The ID of a known node."]
+    admit: Annotated[bool, "True to admit the node as a voter, false to dismiss it."]
+
+
+class EndorseResult(TypedDict):
+    """The progress of a request to admit or dismiss a node: the result of the daemon call `endorse`."""
+
+    node: Hex
+    state: Annotated[str, "`sent`, `included` (this node's endorsement is in a block) or `decided`."]
+    needed: Annotated[int, "How many more endorsements must be in blocks."]
+
+
+ENDORSE: Final = DaemonCall(
+    "endorse",
+    EndorseArguments,
+    EndorseResult,
+    "Endorse the admission or dismissal of a voter.",
+    details="Only a voter can endorse. Returns at once: repeat the call to follow its progress.",
+)
+
+RESUME_VOTING: Final = DaemonCall(
+    "resume_voting",
+    NoFields,
+    NoFields,
+    "Let a restored voter vote without waiting for the other voters.",
+    details="The node may then contradict a vote that it has forgotten, and be expelled for it.",
 )
 
 

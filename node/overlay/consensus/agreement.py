@@ -99,7 +99,13 @@ class TwinSeen(NamedTuple):
     """Notice from the host: another process is running with this node's keys."""
 
 
-Order: TypeAlias = PayloadJudged | PayloadBuilt | MempoolChanged | ProofFound | TwinSeen
+class Endorsed(NamedTuple):
+    """Notice from the host: the actions that broadcast an endorsement, which the operator has requested."""
+
+    actions: tuple[ConsensusAction, ...]
+
+
+Order: TypeAlias = Endorsed | PayloadJudged | PayloadBuilt | MempoolChanged | ProofFound | TwinSeen
 
 
 class Agreement:
@@ -179,6 +185,8 @@ class Agreement:
                 self.participant.mempool_changed(is_empty=is_empty)
             case ProofFound(call, nonce):
                 return self._translate(now, self.participant.on_work_proven(call, nonce))
+            case Endorsed(actions):
+                return self._translate(now, actions)
             case TwinSeen():
                 if self.participant.signatory is not None:
                     self.participant.signatory.stop()

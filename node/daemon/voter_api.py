@@ -1,0 +1,142 @@
+"""Handlers of the calls that list the members, endorse admissions and dismissals, and resume voting after a restore."""
+
+from typing import Final
+
+from consensus.blocks.finality import quorum_size
+from consensus.blocks.state import State
+from consensus.ids import NodeId
+from consensus.machine.participant import ConsensusParticipant
+from consensus.members.endorsement import Ballot
+from consensus.members.roster import BALLOT_HOURS, BALLOTS_MAX, DECISIONS_MAX
+from consensus.reasons import Reason
+from node.control.declaration import NoFields
+from node.control.server import ControlServer, Request
+from node.daemon.context import DaemonContext
+from node.daemon.voter_status import ROLES, endorsers, finality_status, is_admitted, last_traces, role_of
+from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.network_spec.calls import (
+    ENDORSE,
+    MEMBERS,
+    RESUME_VOTING,
+    EndorseArguments,
+    EndorseResult,
+    MemberList,
+    MemberRow,
+)
+from node.overlay.consensus.agreement import Endorsed
+
+_REFUSALS: Final = {
+    Reason.NO_ENDORSEMENTS: (
+        "this network follows consensus rules 1, under which voters cannot be admitted or dismissed: "
+        "its founder can adopt rules 2 with `lucid-node network upgrade`"
+    ),
+    Reason.ENDORSER_NO_VOTER: (
+        "this node is not a voter, and only voters admit and dismiss: "
+        "ask the voters that `lucid-node network members` lists"
+    ),
+    Reason.MANY_ENDORSEMENTS: (
+        f"this node has {BALLOTS_MAX} undecided endorsements: ask the other voters to add theirs, "
+        f"or wait until they expire after {BALLOT_HOURS} epochs (30 days on mainnet)"
+    ),
+    Reason.ROSTER_FULL: (
+        f"the voters have decided on {DECISIONS_MAX:,} nodes, which is the limit: "
+        "other nodes can only become voters by their work"
+    ),
+}
+
+
+class VoterApi:
+    """The handlers of the calls about the network's voters."""
+
+    def __init__(self, context: DaemonContext, participant: ConsensusParticipant) -> None:
+        self._context = context
+        self._participant = participant
+
+    def register(self, control: ControlServer) -> None:
+        """Register the handlers."""
+        control.register(MEMBERS, self._members)
+        control.register(ENDORSE, self._endorse)
+        control.register(RESUME_VOTING, self._resume_voting)
+
+    def _known_nodes(self, state: State) -> set[NodeId]:
+        """Return the nodes that the chain or the peer directory lists, and the connected ones."""
+        context = self._context
+        at = state.checkpoint
+        return {
+            context.me,
+            *context.peer.connected,
+            *(node for node, _ in context.presence.adverts()),
+            *at.key_of,
+            *at.registry.members,
+            *at.joining,
+            *(() if at.roster is None else at.roster.decisions),
+            *(node for node, _ in endorsers(state)),
+        }
+
+    async def _members(self, _request: Request[NoFields]) -> MemberList:
+        context = self._context
+        state, _ = self._participant.next()
+        at = state.checkpoint
+        asked = endorsers(state)
+        traces = last_traces(state)
+        connected = {context.me, *context.peer.connected}
+        rows = list[MemberRow]()
+        for node in self._known_nodes(state):
+            role = role_of(at, node)
+            rows.append(
+                {
+                    "node": node.hex(),
+                    "role": "waiting" if role == "member" and (node, True) in asked else role,
+                    "admitted": is_admitted(at, node),
+                    "admit": [voter.hex() for voter in asked.get((node, True), ())],
+                    "dismiss": [voter.hex() for voter in asked.get((node, False), ())],
+                    "connected": node in connected,
+                    "last_seen": context.calendar.starts(traces[node]) if node in traces else None,
+                    "has_address": bool(context.book.locate(node)),
+                }
+            )
+        rows.sort(key=lambda row: (ROLES.index(row["role"]), row["node"]))
+        finality = finality_status(self._participant, context.calendar)
+        return {"node": context.me.hex(), "finality": finality, "members": rows}
+
+    async def _endorse(self, request: Request[EndorseArguments]) -> EndorseResult:
+        """Broadcast an endorsement unless it is in a block or has been decided, and report its progress."""
+        if self._participant.is_behind:
+            raise UnavailableError("this node is still catching up with the chain: try again in a few minutes")
+        state, _ = self._participant.next()
+        at = state.checkpoint
+        admit = request.args["admit"]
+        node = next((known for known in self._known_nodes(state) if known.hex() == request.args["node"]), None)
+        if node is None:
+            raise UsageError("this node knows no node with that ID: `lucid-node network members` lists the known ones")
+        if admit and node in at.expelled:
+            raise CheckFailedError(
+                f"{node.hex()[:12]} was expelled for signing conflicting messages and can never vote again: "
+                "its operator must join with a new identity"
+            )
+        if is_admitted(at, node) == admit:
+            return {"node": node.hex(), "state": "decided", "needed": 0}
+        agreed = endorsers(state).get((node, admit), ())
+        is_included = self._context.me in agreed
+        if not is_included:
+            self._broadcast(Ballot(node, admit, self._context.me), at.hour)
+        needed = max(0, quorum_size(len(at.voters)) - len(agreed))
+        return {"node": node.hex(), "state": "included" if is_included else "sent", "needed": needed}
+
+    def _broadcast(self, ballot: Ballot, hour: int) -> None:
+        """Sign and broadcast an endorsement, at most once per epoch. Raise CheckFailedError if it cannot count."""
+        sent = self._participant.pools.endorsements.get(ballot)
+        if sent is not None and sent.endorsement.hour == hour:
+            return
+        found = self._participant.endorse(ballot.node, admit=ballot.admit)
+        if isinstance(found, Reason):
+            raise CheckFailedError(_REFUSALS.get(found, f"the endorsement was refused ({found}): try again"))
+        self._context.host.submit(Endorsed(tuple(found)))
+        self._context.log.info("chain.endorsed", node=ballot.node, admit=ballot.admit)
+
+    async def _resume_voting(self, _request: Request[NoFields]) -> NoFields:
+        signatory = self._participant.signatory
+        if signatory is not None and signatory.unconfirmed(self._participant.next()[0]):
+            signatory.trusts_branch = True
+            self._context.log.warning("chain.resumed", reason="the operator ended the wait after a restore")
+        return {}

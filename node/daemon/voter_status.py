@@ -1,0 +1,99 @@
+"""Reports on the voters: what finality depends on, and each node's place in the roster.
+
+Source: docs/protocol.md §7.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+from consensus.blocks.checkpoint import Checkpoint, active_voters
+from consensus.blocks.finality import quorum_size
+from consensus.blocks.state import State
+from consensus.calendar import Timeline
+from consensus.ids import NodeId
+from consensus.machine.participant import ConsensusParticipant
+from consensus.members.endorsement import Ballot
+from consensus.params import RULES_1, SMALL
+from node.network_spec.calls import FinalityStatus
+
+ROLES: Final = ("voter", "admitted", "absent", "waiting", "member", "expelled")
+"""The roles of a node, in the order in which they are listed."""
+_LAST_TWO_EPOCHS: Final = 0b11
+
+
+def finality_status(participant: ConsensusParticipant, calendar: Timeline) -> FinalityStatus:
+    """Return the voters, their quorum and the missing ones, as of this node's head block."""
+    state, _ = participant.next()
+    at = state.checkpoint
+    law = participant.law
+    signatory = participant.signatory
+    is_voter = signatory is not None and signatory.own.node in at.key_of
+    is_old = at.voters_rules == RULES_1
+    voted = {voter for _, voter in state.happened.votes}
+    silent = {node for node, duty in at.duties.items() if not duty.voted & _LAST_TWO_EPOCHS} - voted
+    admitted = [] if at.roster is None else at.roster.admitted
+    return {
+        "rules": at.voters_rules,
+        "adoption": calendar.starts(law.rules_2_era * calendar.era_hours) if law.rules_2_era else None,
+        "voters": len(at.voters),
+        "quorum": _quorum(at),
+        "indispensable": law.server.hex() if is_old and len(at.voters) < SMALL else None,
+        "missing": [node.hex() for node, _ in at.voters if node in silent],
+        "joining": sum(role_of(at, node) == "admitted" for node in admitted),
+        "is_voter": is_voter,
+        "unconfirmed": signatory.unconfirmed(state) if signatory is not None and is_voter else 0,
+    }
+
+
+def _quorum(at: Checkpoint) -> int:
+    """Return the fewest votes that `is_quorum` accepts."""
+    count = len(at.voters)
+    if at.voters_rules != RULES_1:
+        return quorum_size(count)
+    if count < SMALL:
+        return 1 + (count - 1) // 2
+    return 1 + max(2 * len(active_voters(at.duties, at.voters)) // 3, count // 2)
+
+
+def role_of(at: Checkpoint, node: NodeId) -> str:
+    """Return one of ROLES other than `waiting`, which depends on the undecided endorsements."""
+    if node in at.expelled:
+        return "expelled"
+    if node in at.key_of:
+        return "voter"
+    if at.roster is None or not is_admitted(at, node):
+        return "member"
+    is_new = at.roster.decisions[node].hour == at.hour
+    return "admitted" if is_new or at.roster.is_awake(node, at.hour) else "absent"
+
+
+def is_admitted(at: Checkpoint, node: NodeId) -> bool | None:
+    """Return True if the voters have admitted a node, False if they have dismissed it, and otherwise None."""
+    decision = None if at.roster is None else at.roster.decisions.get(node)
+    return None if decision is None else decision.admitted
+
+
+def endorsers(state: State) -> Mapping[tuple[NodeId, bool], list[NodeId]]:
+    """Return the voters whose undecided endorsements are in blocks, by node and request (True to admit)."""
+    at = state.checkpoint
+    voters = at.key_of.keys() - at.expelled.keys()
+    ballots: set[Ballot] = {*state.happened.ballots, *(() if at.roster is None else at.roster.ballots)}
+    found: dict[tuple[NodeId, bool], list[NodeId]] = {}
+    for node, admit, voter in sorted(ballots):
+        if voter in voters:
+            found.setdefault((node, admit), []).append(voter)
+    return found
+
+
+def last_traces(state: State) -> Mapping[NodeId, int]:
+    """Return the epoch of each node's last vote, block, report or registration that the state still records."""
+    at = state.checkpoint
+    traces = [*state.happened.votes, *state.happened.reports]
+    traces += [(hour, node) for hour, reports in at.reports.items() for node in reports]
+    traces += [(one.checkpoint_hour, node) for node, one in {**at.joining, **state.happened.registrations}.items()]
+    traces += [
+        (at.hour - (duty.voted & -duty.voted).bit_length(), node) for node, duty in at.duties.items() if duty.voted
+    ]
+    if at.roster is not None:
+        traces += [(seen.seen_by - 1, node) for node, seen in at.roster.presence.items() if seen.seen_by]
+    return {node: hour for hour, node in sorted(traces)}
