@@ -7,8 +7,11 @@ A `Certificate` holds the votes of one voter set on one link, and each vote also
 certificates that finalise a checkpoint therefore hand over to the voters that both list, at the same moment as the
 chain itself does (see `checkpoint`).
 
-A verifier does not know which voters were active or expelled, so it counts against all of them. With seven or more
-voters it requires more than half, which every quorum on the chain satisfies. With fewer it requires the fallback
+Under rules 2, a verifier requires the chain's own quorum, two thirds of all voters, and accepts only handovers whose
+quorums overlap (`is_safe_change`). The verdict states how many voters would have to lie (see `assumptions`).
+
+Under rules 1, it does not know which voters were active or expelled, so it counts against all of them. With seven or
+more voters it requires more than half, which every quorum on the chain satisfies. With fewer it requires the fallback
 proposer plus half of the others, which amounts to trusting the fallback proposer. The verdict states the counts. More
 than two thirds of all voters are also more than two thirds of the active ones, so a prover omits votes beyond that.
 
@@ -20,12 +23,12 @@ either. The voters of s→d must then produce the certificate of s, and the argu
 The same rules apply within one proof: no source may be older than a checkpoint already proven final, and a source in
 that epoch or the next must be the checkpoint already proven.
 
-Across two voter sets the guarantee is weaker. One eighth of the voters may differ, so only quorums of more than two
-thirds are sure to share a voter. Former voters also lose nothing by signing again. The defences against them are the
-erasure of era keys and a more recent trust point.
+Across two voter sets rules 1 guarantee less. One eighth of the voters may differ, so only quorums of more than two
+thirds are sure to share a voter. Under both rules, former voters lose nothing by signing again. The defences against
+them are the erasure of era keys and a more recent trust point.
 
 The auditor's page (pipeline/proofs/page/anchors.mjs) reports the same errors and verdicts in the same words, and
-tests/vectors/chain_proof_v1.json fixes the wording of the verdicts.
+tests/vectors/chain_proof_v1.json and chain_proof_v2.json fix the wording of the verdicts.
 
 Source: docs/protocol.md §7, §9.
 """
@@ -38,8 +41,10 @@ from typing import Annotated, ClassVar, Final, Literal, NamedTuple, TypeAlias
 from consensus.blocks.block import BlockHeader, block_id
 from consensus.blocks.checkpoint import Checkpoint, ConsensusConfig
 from consensus.blocks.finality import Point, Vote, Voter, is_quorum, vote_signable, voters_root
+from consensus.blocks.voter_changes import is_safe_change
 from consensus.encoding import MalformedError, Value, decode
 from consensus.errors import LucidError
+from consensus.history.assumptions import Term, assumptions, fewest_liars, liars_needed
 from consensus.ids import Digest, Network, NodeId
 from consensus.params import ERA_LOT, RULES_1, RULES_2, SMALL
 from consensus.records import Added, Between, Most, Size, unpack
@@ -60,6 +65,8 @@ SIGNATURE_BYTES: Final = 64
 HEADER_ALONE: Final = "what the block carries: its header alone was looked at"
 FROM_GENESIS: Final = "a history in which the genesis Server and its successors were honest contains this anchor"
 """The guarantee of a proof that starts at the genesis (docs/protocol.md §9)."""
+FROM_FOUNDERS: Final = "that the final chain contains this anchor, unless its voters signed a second history"
+"""The same for a proof that reaches rules 2, under which the first founder has no special role."""
 
 
 class InvalidProofError(LucidError):
@@ -169,13 +176,15 @@ class ChainVerdict:
     """The result of verifying a proof, with readable statements of what it does and does not prove."""
 
     trust: Literal["genesis", "checkpoint", "server"]
-    """The basis of trust. It is "server" (the fallback proposer) if any voter set had fewer than seven members."""
+    """The basis of trust. It is "server" (the fallback proposer) if a set under rules 1 had fewer than seven."""
     trust_point: Point
     proven: tuple[str, ...]
     not_proven: tuple[str, ...]
     final: Point
     block: Digest
     header: BlockHeader
+    fewest_liars: int | None = None
+    """The fewest voters who could together finalise a second history. None unless all voted under rules 2."""
 
 
 class _Count(NamedTuple):
@@ -190,6 +199,15 @@ class _Verified(NamedTuple):
     voters: tuple[Voter, ...]
     points: tuple[Point, ...]
     rules: int
+
+    def term(self, finality: Finality, successors: Sequence[Voter]) -> Term:
+        """Return the part that these voters play by finalising a checkpoint."""
+        liars = liars_needed(_nodes(self.voters), _nodes(successors))
+        return Term(len(self.voters), self.rules, finality.point.hour, liars)
+
+
+def _nodes(voters: Iterable[Voter]) -> set[NodeId]:
+    return {voter.node for voter in voters}
 
 
 # Trust points
@@ -247,14 +265,17 @@ def check(proof: ChainProof, trust: TrustPoint, verify: Verify) -> ChainVerdict:
     block = _check_headers(proof.headers, final, trust.network)
     shown = _Verified(read_voters(trust.voters), (trust.point,), trust.rules)
     counts: list[_Count] = []
+    terms: list[Term] = []
     for number, hand_over in enumerate(proof.hand_overs, 1):
         where = f"hand-over {number}"
         successors = _check_successors(hand_over, shown, trust, where)
         counts += _check_finality(hand_over.finality, shown, trust, verify, where)
+        terms.append(shown.term(hand_over.finality, successors))
         shown = _Verified(successors, (hand_over.finality.point, hand_over.finality.finalises.point), hand_over.rules)
     if proof.finality is not None:
         counts += _check_finality(proof.finality, shown, trust, verify, "the final checkpoint")
-    return _verdict(proof, trust, counts, final, block)
+        terms.append(shown.term(proof.finality, shown.voters))
+    return _verdict(proof, trust, counts, terms, final, block)
 
 
 def mask_bytes(voters: int) -> int:
@@ -265,7 +286,7 @@ def mask_bytes(voters: int) -> int:
 def read_voters(data: bytes) -> tuple[Voter, ...]:
     """Decode a voter set. Raise InvalidProofError if it is empty, truncated or not sorted."""
     size, rest = divmod(len(data), VOTER_BYTES)
-    pairs = [data[at * VOTER_BYTES :][:VOTER_BYTES] for at in range(size)]
+    pairs = [data[at * VOTER_BYTES : (at + 1) * VOTER_BYTES] for at in range(size)]
     voters = tuple(Voter(NodeId(pair[:32]), pair[32:]) for pair in pairs)
     if rest or not voters or any(voter.node >= other.node for voter, other in pairwise(voters)):
         raise InvalidProofError("a voter list is empty, truncated or not sorted")
@@ -282,6 +303,10 @@ def _check_successors(one: HandOver, shown: _Verified, trust: TrustPoint, where:
         raise InvalidProofError(f"{where}: its list of successors does not match the votes")
     if successors == shown.voters:
         raise InvalidProofError(f"{where}: it does not change the voters")
+    if one.rules > shown.rules and _nodes(successors) != _nodes(shown.voters):
+        raise InvalidProofError(f"{where}: it changes the rules and the voting nodes at once")
+    if shown.rules != RULES_1 and not is_safe_change(_nodes(shown.voters), _nodes(successors)):
+        raise InvalidProofError(f"{where}: it changes so many voters that old and new quorums need not overlap")
     return successors
 
 
@@ -326,7 +351,7 @@ def _check_votes(one: Certificate, shown: _Verified, trust: TrustPoint, verify: 
     for at, voter in enumerate(agreed):
         head = one.heads[one.head_of[at]]
         vote = Vote(voter.node, one.source_hour, one.source, one.target_hour, one.target, one.successors, head)
-        signature = one.signatures[at * SIGNATURE_BYTES :][:SIGNATURE_BYTES]
+        signature = one.signatures[at * SIGNATURE_BYTES : (at + 1) * SIGNATURE_BYTES]
         if not verify(voter.key, signature, vote_signable(vote, trust.network)):
             raise InvalidProofError(f"{where}: the vote of {voter.node.hex()[:8]} is not signed with its key")
     return _Count(len(agreed), len(voters), shown.rules)
@@ -346,12 +371,13 @@ def _check_headers(headers: Sequence[BlockHeader], final: Point, network: Networ
 
 
 def _verdict(
-    proof: ChainProof, trust: TrustPoint, counts: Sequence[_Count], final: Point, block: Digest
+    proof: ChainProof, trust: TrustPoint, counts: Sequence[_Count], terms: Sequence[Term], final: Point, block: Digest
 ) -> ChainVerdict:
     header = proof.headers[0]
     is_genesis = trust.point == Point(0, Digest(trust.network))
+    assumed = assumptions(terms, from_genesis=is_genesis)
     if is_genesis:
-        proven = [FROM_GENESIS]
+        proven = [FROM_FOUNDERS if assumed else FROM_GENESIS]
     elif not counts:
         proven = [f"the history of the checkpoint of HOUR {trust.hour} that is trusted contains this anchor"]
     else:
@@ -366,14 +392,14 @@ def _verdict(
         ]
         not_proven.append("that era keys were erased: who holds those of a past quorum can make another history")
     proven.append(f"headers from the block of slot {header.slot} to that checkpoint: {len(proof.headers)}")
-    counts = [count for count in counts if count.rules == RULES_1]
-    large = [count for count in counts if count.of >= SMALL]
+    earlier = [count for count in counts if count.rules == RULES_1]
+    large = [count for count in earlier if count.of >= SMALL]
     if large:
         votes, of, _ = min(large, key=lambda one: one.votes * ERA_LOT * ERA_LOT // one.of)
         not_proven.append(f"who of the voters was active, or expelled: at the least {votes} of all {of} agreed")
         if all(3 * count.votes > 2 * count.of for count in counts):
             proven.append("over two thirds of all voters agreed each time, and so of the active, whoever they were")
-    is_small = len(large) < len(counts)
+    is_small = len(large) < len(earlier)
     if is_small:
         not_proven.append("that the Server signed no second history: among fewer than seven voters its vote decides")
     kind: Literal["genesis", "checkpoint", "server"] = "genesis" if is_genesis else "checkpoint"
@@ -381,10 +407,11 @@ def _verdict(
         trust="server" if is_small else kind,
         trust_point=trust.point,
         proven=tuple(proven),
-        not_proven=tuple(not_proven),
+        not_proven=(*not_proven, *assumed),
         final=final,
         block=block,
         header=header,
+        fewest_liars=fewest_liars(terms),
     )
 
 

@@ -83,6 +83,8 @@ class AnchorVerdict(NamedTuple):
     """The longest gap between consecutive anchors."""
     proven: tuple[str, ...]
     not_proven: tuple[str, ...]
+    fewest_liars: int | None = None
+    """The fewest voters who could together finalise a second history. None unless all voted under rules 2."""
 
 
 def read_evidence(data: bytes) -> AnchorEvidence:
@@ -218,4 +220,6 @@ def _verdict(
         not_proven.append("that the session ended: its close is not anchored")
     else:
         proven.append(f"that the session was closed with this manifest in slot {closed.slot} and has not changed since")
-    return AnchorVerdict(chain.trust, trust.hour, opened, headed, closed, stretch, tuple(proven), tuple(not_proven))
+    return AnchorVerdict(
+        chain.trust, trust.hour, opened, headed, closed, stretch, tuple(proven), tuple(not_proven), chain.fewest_liars
+    )

@@ -218,7 +218,7 @@ def _show(offered: VerifiedCheckpoint, terms: NetworkTerms, console: Console, fi
         f"  nodes       {len(offered.state.checkpoint.registry.members)} registered, "
         f"{len(offered.state.checkpoint.voters)} voting"
     )
-    console.say(f"  trust       {describe_trust(verdict.trust)}")
+    console.say(f"  trust       {describe_trust(verdict.trust, liars=verdict.fewest_liars)}")
     for line in verdict.proven:
         console.say(f"  proven      {plain_statement(line, 'this checkpoint')}")
     for line in verdict.not_proven:
@@ -236,6 +236,7 @@ def _show(offered: VerifiedCheckpoint, terms: NetworkTerms, console: Console, fi
             "members": len(offered.state.checkpoint.registry.members),
             "voters": len(offered.state.checkpoint.voters),
             "trust": verdict.trust,
+            "fewest_liars": verdict.fewest_liars,
             "proven": list(verdict.proven),
             "not_proven": list(verdict.not_proven),
         }

@@ -10,6 +10,9 @@ _WORDING: Final = {
     "a history in which the genesis Server and its successors were honest contains this anchor": (
         "that the chain contains {subject}, provided that the network's founding server and its successors were honest"
     ),
+    "that the final chain contains this anchor, unless its voters signed a second history": (
+        "that the final chain contains {subject}, unless its voters signed a second history"
+    ),
     "the history of the checkpoint of HOUR # that is trusted contains this anchor": (
         "that the chain up to the trusted checkpoint of epoch {0} contains {subject}"
     ),
@@ -50,8 +53,14 @@ def plain_statement(statement: str, subject: str) -> str:
     return statement if wording is None else wording.format(*re.findall(r"\d+", statement), subject=subject)
 
 
-def describe_trust(trust: str, epoch: int = 0) -> str:
-    """Describe whose honesty a proof relies on. `epoch` is that of the trusted checkpoint, or 0 for the genesis."""
+def describe_trust(trust: str, epoch: int = 0, liars: int | None = None) -> str:
+    """Describe whose honesty a proof relies on. `epoch` is that of the trusted checkpoint, or 0 for the genesis.
+
+    `liars` is the fewest voters who could make a second history, if it is known.
+    """
     start = f"the voters of the checkpoint of epoch {epoch}" if epoch else "the founders in the network file"
     fallback = ", and the fallback proposer (there were fewer than seven voters)" if trust == "server" else ""
+    if liars is not None:
+        who = "one dishonest voter was enough" if liars == 1 else f"{liars} voters would have had to lie"
+        return f"{start} and their successors; at the weakest point, {who} to make a second history"
     return f"{start} and their successors{fallback}"

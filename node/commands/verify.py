@@ -213,7 +213,7 @@ def _print_anchors(found: AnchorLevel, console: Console) -> None:
         console.say(f"  heads    {len(at.heads)} anchored, the last in {_where(list(at.heads.values())[-1])}")
     console.say(f"  closed   in {_where(at.closed)}" if at.closed else f"  closed   not anchored: {found.why}")
     console.say(f"  longest time between anchors: {at.stretch_s} s")
-    console.say(f"  trust    {describe_trust(at.trust, at.trust_hour)}")
+    console.say(f"  trust    {describe_trust(at.trust, at.trust_hour, at.fewest_liars)}")
 
 
 def _print_timestamps(found: TimestampVerdict, console: Console) -> None:

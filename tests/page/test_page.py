@@ -228,18 +228,27 @@ def python_verdict(proof: bytes, trust: TrustPoint) -> list[str] | str:
         return str(error)
 
 
-def test_finality_proofs_get_same_verdict_as_cli() -> None:
+def test_network_file_under_rules_2_is_read(home: Home, tmp_path: Path) -> None:
+    (tmp_path / "club.network").write_text(vector("chain_proof_v2")["network"]["file"])
+    assert load(tmp_path / "club.network")[1].network.hex() == vector("chain_proof_v2")["network"]["id"]
+    (found,) = verify_with_both([(FOLDER / "anchored_v1" / "bundle.tar").read_bytes()], home, tmp_path / "club.network")
+    assert "belongs to another network" in found["anchored_why"]
+
+
+@pytest.mark.parametrize("name", ["chain_proof_v1", "chain_proof_v2"])
+def test_finality_proofs_get_same_verdict_as_cli(name: str) -> None:
     rng = random.Random(25)
-    for stored in vector("chain_proof_v1")["proofs"]:
+    for stored in vector(name)["proofs"]:
         proof, spelled, verdict = bytes.fromhex(stored["proof"]), bytes.fromhex(stored["trust"]), stored["verdict"]
         changed = [changed_field(decode(proof), rng) for _ in range(20)]
         whole, *rest = call_page("prove", [(one, spelled) for one in (proof, *changed)])
         assert (whole["trust"], whole["proven"]) == (verdict["trust"], verdict["proven"])
         assert [HEADER_ALONE, *whole["notProven"]] == verdict["not_proven"]
+        assert whole["fewestLiars"] == verdict.get("fewest_liars")
         for one, found in zip(changed, rest, strict=True):
             assert found.get("wrong", found.get("proven")) == python_verdict(one, unpack(TrustPoint, spelled))
 
 
 def test_committed_page_matches_its_sources() -> None:
     assert PAGE.read_text() == build_page()
-    assert PAGE.stat().st_size < 200_000
+    assert PAGE.stat().st_size < 220_000

@@ -60,6 +60,7 @@ class AnchorLevel:
             "anchored": self.level,
             "anchored_why": self.why,
             "trust": "none" if at is None else at.trust,
+            "fewest_liars": None if at is None else at.fewest_liars,
             **anchor_fields,
         }
 

@@ -1,4 +1,5 @@
 // Implements "Anchors" in docs/formats.md: verifies a session's anchors on a network's chain, trusting only its genesis.
+import { assumptions, fewestLiars, isSafeChange, liarsNeeded, quorumSize, RULES_1 } from "./assumptions.mjs"
 import { compareBytes, decode, encode, hex, join, MalformedError, same } from "./cbor.mjs"
 import { eventsOf, headerOf } from "./ethereum.mjs"
 import { pack, read } from "./records.mjs"
@@ -7,6 +8,8 @@ import { digest, signedBy } from "./signing.mjs"
 const SMALL = 7
 const VOTER_BYTES = 64
 const EVIDENCE_BYTES_MAX = 512 * 2 ** 20
+const FROM_GENESIS = "a history in which the genesis Server and its successors were honest contains this anchor"
+const FROM_FOUNDERS = "that the final chain contains this anchor, unless its voters signed a second history"
 const next = (hour) => BigInt(hour) + 1n
 
 function votersOf(data) {
@@ -17,6 +20,9 @@ function votersOf(data) {
   return voters
 }
 
+const nodesOf = (voters) => new Set(voters.map(({ node }) => hex(node)))
+const votersRoot = (network, voters, rules) => digest(rules === RULES_1 ? "voters" : `voters ${rules}`, network, voters)
+
 /** Verifies the finality of blocks, one set of voters at a time, starting from the trust point. */
 class Proof {
   constructor(trust, progress) {
@@ -24,10 +30,12 @@ class Proof {
     this.progress = progress
     this.voters = votersOf(trust.voters)
     this.points = [trust]
+    this.rules = trust.rules
     this.counts = []
+    this.terms = []
   }
 
-  async finality({ justifies: first, finalises: second }, where) {
+  async finality({ justifies: first, finalises: second }, where, successors = this.voters) {
     const invalid = (what) => new MalformedError(`${where}: ${what}`)
     if (second.source_hour !== first.target_hour || !same(second.source, first.target)) throw invalid("the second certificate does not start at the target of the first")
     if (BigInt(second.target_hour) !== next(first.target_hour)) throw invalid("the second certificate is not for the epoch after the first")
@@ -37,6 +45,8 @@ class Proof {
     if (this.points.some(({ hour, block }) => hour === first.source_hour && !same(block, first.source)))
       throw invalid("its votes do not start at the justified checkpoint")
     for (const one of [first, second]) this.counts.push(await this.votes(one, `${where}, the votes for epoch ${one.target_hour}`))
+    const liars = liarsNeeded(nodesOf(this.voters), nodesOf(successors))
+    this.terms.push({ voters: this.voters.length, rules: this.rules, hour: first.target_hour, liars })
   }
 
   async votes(one, where) {
@@ -51,7 +61,8 @@ class Proof {
     const isOnce = new Set(one.heads.map(hex)).size === one.heads.length
     if (!isOnce || [...new Set(one.head_of)].join() !== [...one.heads.keys()].join()) throw invalid("the heads are not listed once each and in order")
     const isServer = agreed.some(({ node }) => same(node, this.trust.server))
-    const isQuorum = voters.length < SMALL ? isServer && agreed.length - 1 >= Math.floor((voters.length - 1) / 2) : 2 * agreed.length > voters.length
+    const isOldQuorum = voters.length < SMALL ? isServer && agreed.length - 1 >= Math.floor((voters.length - 1) / 2) : 2 * agreed.length > voters.length
+    const isQuorum = this.rules === RULES_1 ? isOldQuorum : agreed.length >= quorumSize(voters.length)
     if (!isQuorum) throw invalid(`${agreed.length} of ${voters.length} are not a quorum`)
     for (const [at, { node, key }] of agreed.entries()) {
       const vote = pack("Vote", { ...one, voter: node, head: one.heads[one.head_of[at]] })
@@ -59,15 +70,21 @@ class Proof {
         throw invalid(`the vote of ${hex(node).slice(0, 8)} is not signed with its key`)
       if (at % 16 === 15) await this.progress(0, 0)
     }
-    return { votes: agreed.length, of: voters.length }
+    if (this.counts.length % 16 === 15) await this.progress(0, 0)
+    return { votes: agreed.length, of: voters.length, rules: this.rules }
   }
 
-  async handOver({ finality, successors }, where) {
+  async handOver({ finality, successors, rules }, where) {
     const voters = votersOf(successors)
-    const root = digest("voters", this.trust.network, successors)
+    if (rules < this.rules) throw new MalformedError(`${where}: it returns to an earlier version of the rules`)
+    const root = votersRoot(this.trust.network, successors, rules)
     if (![finality.justifies, finality.finalises].every((one) => same(one.successors, root))) throw new MalformedError(`${where}: its list of successors does not match the votes`)
     if (same(successors, join(...this.voters.flatMap(({ node, key }) => [node, key])))) throw new MalformedError(`${where}: it does not change the voters`)
-    await this.finality(finality, where)
+    const [old, nodes] = [nodesOf(this.voters), nodesOf(voters)]
+    if (rules > this.rules && [...old].join() !== [...nodes].join()) throw new MalformedError(`${where}: it changes the rules and the voting nodes at once`)
+    if (this.rules !== RULES_1 && !isSafeChange(old, nodes)) throw new MalformedError(`${where}: it changes so many voters that old and new quorums need not overlap`)
+    await this.finality(finality, where, voters)
+    this.rules = rules
     this.voters = voters
     this.points = [finality.justifies, finality.finalises].map((one) => ({ hour: one.target_hour, block: one.target }))
   }
@@ -87,11 +104,12 @@ export async function checkChain(value, trust, progress) {
   if (!names.length || !same(names[names.length - 1], final)) throw new MalformedError("the headers do not lead to the final checkpoint")
   for (const [at, one] of chain.hand_overs.entries()) await proof.handOver(one, `hand-over ${at + 1}`)
   if (chain.finality) await proof.finality(chain.finality, "the final checkpoint")
-  return { headers: new Map(names.map((name, at) => [hex(name), chain.headers[at]])), ...chainConclusions(chain, proof.counts) }
+  return { headers: new Map(names.map((name, at) => [hex(name), chain.headers[at]])), ...chainConclusions(chain, proof) }
 }
 
-function chainConclusions(chain, counts) {
-  const proven = ["a history in which the genesis Server and its successors were honest contains this anchor"]
+function chainConclusions(chain, { counts, terms }) {
+  const assumed = assumptions(terms, true)
+  const proven = [assumed.length ? FROM_FOUNDERS : FROM_GENESIS]
   const notProven = []
   if (counts.length) {
     const [first, second] = counts.slice(-2)
@@ -100,16 +118,17 @@ function chainConclusions(chain, counts) {
     notProven.push("that era keys were erased: who holds those of a past quorum can make another history")
   }
   proven.push(`headers from the block of slot ${chain.headers[0].slot} to that checkpoint: ${chain.headers.length}`)
-  const large = counts.filter(({ of }) => of >= SMALL)
+  const earlier = counts.filter(({ rules }) => rules === RULES_1)
+  const large = earlier.filter(({ of }) => of >= SMALL)
   if (large.length) {
     const share = ({ votes, of }) => Math.floor((votes * 512 * 512) / of)
     const { votes, of } = large.reduce((least, one) => (share(one) < share(least) ? one : least))
     notProven.push(`who of the voters was active, or expelled: at the least ${votes} of all ${of} agreed`)
     if (counts.every((one) => 3 * one.votes > 2 * one.of)) proven.push("over two thirds of all voters agreed each time, and so of the active, whoever they were")
   }
-  const isSmall = large.length < counts.length
+  const isSmall = large.length < earlier.length
   if (isSmall) notProven.push("that the Server signed no second history: among fewer than seven voters its vote decides")
-  return { trust: isSmall ? "server" : "genesis", proven, notProven }
+  return { trust: isSmall ? "server" : "genesis", fewestLiars: fewestLiars(terms), proven, notProven: [...notProven, ...assumed] }
 }
 
 function checkEvent(event, { opening, manifest, heads, manifestName }) {
@@ -141,9 +160,9 @@ async function verifyAnchors(verdict, networkSpec, progress) {
   if (verdict.anchors.length > EVIDENCE_BYTES_MAX) throw new MalformedError("the evidence is too long")
   const value = decode(verdict.anchors)
   const { anchors } = read("AnchorEvidence", value)
-  const { network, founders } = networkSpec
+  const { network, founders, rules } = networkSpec
   const voters = join(...[...founders].sort(compareBytes).flatMap((node) => [node, node])) // founders vote with their identity keys
-  const chain = await checkChain(value.get("chain"), { network, server: founders[0], hour: 0, block: network, voters }, progress)
+  const chain = await checkChain(value.get("chain"), { network, server: founders[0], hour: 0, block: network, voters, rules }, progress)
   const found = { opened: null, heads: new Map(), closed: null }
   for (const anchor of anchors) {
     const header = chain.headers.get(hex(anchor.block))
@@ -170,5 +189,5 @@ function conclusions({ opened, heads, closed }, chain) {
   if (closed) proven.push(`that the session was closed with this manifest in slot ${closed.slot} and has not changed since`)
   const notProven = [...chain.notProven, "that the chain has no other heads for this session: the exporter can omit anchors", "anything before the session's opening was anchored", "any time more precise than a slot"]
   if (!closed) notProven.push("that the session ended: its close is not anchored")
-  return { trust: chain.trust, proven, notProven, stretch: Math.max(0, ...times.slice(1).map((time, at) => time - times[at])) }
+  return { trust: chain.trust, fewestLiars: chain.fewestLiars, proven, notProven, stretch: Math.max(0, ...times.slice(1).map((time, at) => time - times[at])) }
 }

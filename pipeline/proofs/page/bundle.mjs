@@ -392,6 +392,7 @@ export function verdictToJson({ faults, opening, manifest, chunks, withChunks, b
     anchored: level,
     anchored_why: why,
     trust: chain?.trust ?? "none",
+    fewest_liars: chain?.fewestLiars ?? null,
     trust_point: chain ? 0 : null,
     opened: chain?.opened ?? null,
     closed: chain?.closed ?? null,

@@ -3,7 +3,7 @@ import { decode, encode, MalformedError } from "./cbor.mjs"
 import { read, unpack } from "./records.mjs"
 import { digest, signedBy } from "./signing.mjs"
 
-const HEADER = "lucid-network 1"
+const HEADERS = ["lucid-network 1", "lucid-network 2"]
 const QR_PREFIX = "LUCID-NETWORK:1:"
 const LETTERS = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
 export const FILE_BYTES_MAX = 4 * 65_536
@@ -17,7 +17,7 @@ function textOf(data) {
 /** Returns whether a file is a network file rather than a bundle. */
 export function isNetworkFile(data) {
   const text = textOf(data)
-  return !text.startsWith("lucid-bundle") && (text.includes(HEADER) || text.trim().toUpperCase().startsWith(QR_PREFIX))
+  return !text.startsWith("lucid-bundle") && (HEADERS.some((header) => text.includes(header)) || text.trim().toUpperCase().startsWith(QR_PREFIX))
 }
 
 function fromBase32(text) {
@@ -37,7 +37,7 @@ function bodyOf(text) {
   if (text.trim().toUpperCase().startsWith(QR_PREFIX)) return text.replace(/\s/g, "").toUpperCase().slice(QR_PREFIX.length)
   const rows = text.split(/\r\n|[\n\r\v\f\x1c-\x1e\x85\u2028\u2029]/).map((row) => row.replace(/^[> \t\u00a0]+|[> \t\u00a0]+$/g, ""))
   const runs = [""]
-  for (const row of rows.slice(rows.indexOf(HEADER) + 1).filter(Boolean)) /^[A-Z2-7]+$/.test(row) ? (runs[runs.length - 1] += row) : runs.push("")
+  for (const row of rows.slice(rows.findIndex((row) => HEADERS.includes(row)) + 1).filter(Boolean)) /^[A-Z2-7]+$/.test(row) ? (runs[runs.length - 1] += row) : runs.push("")
   return runs.reduce((longest, run) => (run.length > longest.length ? run : longest))
 }
 

@@ -21,12 +21,19 @@ export const unpack = (kind, data) => read(kind, decode(data))
 
 export function read(kind, value) {
   const { version, fields } = RECORDS[kind]
-  const isWhole = value instanceof Map && value.size === fields.length + 1 && value.has("v") && fields.every(([name]) => value.has(name))
+  const present = value instanceof Map ? fields.filter(([name, type]) => value.has(name) || !("added" in type)) : []
+  const isWhole = value instanceof Map && value.size === present.length + 1 && value.has("v") && present.every(([name]) => value.has(name))
   if (!isWhole) throw new MalformedError(`not the fields of a ${kind}`)
   const foundVersion = value.get("v")
   if (!CHECKS.int(foundVersion)) throw new MalformedError(`the version of a ${kind} is not int`)
   if (foundVersion !== version) throw new MalformedError(`${kind} of version ${foundVersion}; this program reads version ${version}`)
-  return Object.fromEntries(fields.map(([name, type]) => [name, field(type, value.get(name), `${kind}.${name}`)]))
+  const found = Object.fromEntries(present.map(([name, type]) => [name, field(type, value.get(name), `${kind}.${name}`)]))
+  // A field that was added to a released record is encoded only if it differs from its default, `added`.
+  for (const [name, type] of fields) {
+    if (!(name in found)) found[name] = type.added
+    else if (found[name] === type.added) throw new MalformedError(`${kind}.${name} must be left out when it has its default value`)
+  }
+  return found
 }
 
 function field({ is, limits, of, optional }, value, where) {

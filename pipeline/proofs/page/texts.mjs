@@ -257,6 +257,28 @@ const STATEMENTS = {
     en: "that the network's blockchain contains this timestamp, provided that the network's founding server and its successors were honest",
     de: "dass die Blockchain des Netzwerks diesen Zeitstempel enthält, sofern der Gründungsserver des Netzwerks und seine Nachfolger ehrlich waren",
   },
+  "that the final chain contains this anchor, unless its voters signed a second history": {
+    en: "that the network's blockchain contains this timestamp, unless its voters signed a second history",
+    de: "dass die Blockchain des Netzwerks diesen Zeitstempel enthält, sofern die stimmberechtigten Computer keinen zweiten Verlauf signiert haben",
+  },
+  "that the voters were honest until epoch #: the network began under rules #, and only its later voters needed two thirds of all votes": {
+    de: "dass die stimmberechtigten Computer bis Epoche # ehrlich waren: Das Netzwerk begann mit Regelversion #, und erst danach waren zwei Drittel aller Stimmen nötig",
+  },
+  "that the founder is honest: the network began with the founder as its only voter, so the founder's key alone can sign a second history from the start": {
+    de: "dass der Gründer ehrlich ist: Anfangs war nur er stimmberechtigt, daher kann sein Schlüssel allein einen zweiten Verlauf von Beginn an signieren",
+  },
+  "that the only voter was honest: in epoch # one node voted alone, so you trust that node": {
+    de: "dass der einzige stimmberechtigte Computer ehrlich war: In Epoche # stimmte er allein ab, Sie vertrauen also diesem Computer",
+  },
+  "that one of two voters was honest: in epoch # there were two, and together they could make a second history": {
+    de: "dass einer von zwei stimmberechtigten Computern ehrlich war: In Epoche # waren es zwei, und gemeinsam konnten sie einen zweiten Verlauf erzeugen",
+  },
+  "that all three voters were honest: in epoch # there were three, so a single liar could make a second history, and its two signatures would prove it": {
+    de: "dass alle drei stimmberechtigten Computer ehrlich waren: In Epoche # waren es drei, daher konnte ein einzelner Betrüger einen zweiten Verlauf erzeugen, was seine beiden Signaturen beweisen würden",
+  },
+  "that fewer than # of # voters lied: with four or more voters, at least that many would have to sign a second history, and their signatures would prove it": {
+    de: "dass weniger als # von # stimmberechtigten Computern betrogen haben: Ab vier Computern müssten mindestens so viele einen zweiten Verlauf signieren, was ihre Signaturen beweisen würden",
+  },
   "hand-overs from the voters of the trust point to those who voted: #": {
     en: "that the computers which confirmed it derive their voting rights from the network's founders (handovers in between: #)",
     de: "dass die bestätigenden Computer ihr Stimmrecht von den Gründern des Netzwerks ableiten (Übergaben dazwischen: #)",
