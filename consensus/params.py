@@ -1,4 +1,4 @@
-"""The consensus parameters that a genesis fixes permanently, and the constants that all networks share.
+"""The consensus parameters that a genesis fixes, and the constants that all networks share.
 
 Source: docs/protocol.md §1 to §7. docs/simulations.md describes how the values were tested. In names, `hour` means
 epoch and `month` means payout period.
@@ -53,6 +53,12 @@ USUAL_HOURS: Final = 24
 
 STATE_HOURS: Final = 2
 """Validation uses the last checkpoint that is at least this many epochs older than the block (§2)."""
+
+RANK_MS_MIN: Final = 3_000
+"""The minimum delay between a slot's leaders outside devnets. Below it, Tor's latency makes their turns overlap."""
+
+EPOCHS_PER_DAY: Final = 24
+"""Epochs per day: leaderWindowDays counts days of 24 epochs, whatever the length of an epoch."""
 
 PPM: Final = 1_000_000
 PER_MILLE: Final = 1_000

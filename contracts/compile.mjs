@@ -15,6 +15,21 @@ const read = (name) => readFileSync(name.startsWith("src/") ? join(from, name.sl
 const used = new Map()
 const take = (name) => used.set(name, read(name)).get(name)
 const sources = Object.fromEntries(readdirSync(from).filter((name) => name.endsWith(".sol")).sort().map((name) => [`src/${name}`, { content: take(`src/${name}`) }]))
+// A variant is a contract's source under another name and with other constants, so that its rules are written once.
+const variants = chain === "genesis" ? JSON.parse(readFileSync(join(from, "variants.json"), "utf8")) : {}
+const origins = new Map()
+for (const [variant, { of, constants }] of Object.entries(variants)) {
+  const substitute = (text, pattern, replacement) => {
+    if (!pattern.test(text)) throw new Error(`${variant}: ${of}.sol does not match ${pattern}`)
+    return text.replace(pattern, replacement)
+  }
+  let content = substitute(used.get(`src/${of}.sol`), new RegExp(`^contract ${of} `, "m"), `contract ${variant} `)
+  for (const [constant, value] of Object.entries(constants)) {
+    content = substitute(content, new RegExp(`constant ${constant} = [0-9_]+;`), `constant ${constant} = ${value};`)
+  }
+  sources[`src/${variant}.sol`] = { content }
+  origins.set(`src/${variant}.sol`, `src/${of}.sol`)
+}
 const settings = {
   evmVersion: { genesis: "prague", tron: "shanghai" }[chain], // fixed by the genesis; supported by all TRON networks
   optimizer: { enabled: true, runs: 200 },
@@ -48,7 +63,8 @@ for (const [name, contracts] of Object.entries(output.contracts)) {
       contract,
       compiler: solc.version(),
       settings: { evmVersion: settings.evmVersion, optimizer: settings.optimizer, metadata: settings.metadata },
-      sources: Object.fromEntries([...imports(name)].sort().map((one) => [one, createHash("sha256").update(used.get(one)).digest("hex")])),
+      sources: Object.fromEntries([...imports(origins.get(name) ?? name)].sort().map((one) => [one, createHash("sha256").update(used.get(one)).digest("hex")])),
+      ...(contract in variants ? { constants: variants[contract].constants } : {}),
       abi: made.abi,
       ...(chain === "genesis" ? { code: code.object } : { creation: made.evm.bytecode.object }),
       // Strip AST node IDs from the types, because a change to any other source would shift them.

@@ -58,7 +58,16 @@ from consensus.params import (
     usual_hours,
 )
 from consensus.records import to_value
-from consensus.rewards.electorate import Electorate, add_uptimes, electorate_value, encode_uptimes, update_voters
+from consensus.rewards.electorate import (
+    Electorate,
+    add_uptimes,
+    electorate_value,
+    encode_uptimes,
+    enfranchise,
+    update_voters,
+)
+from consensus.rewards.facts import NOBODY
+from consensus.rewards.governed import GovernedValues, activate, governed_value, params_in_force, schedule
 from consensus.signing import digest
 
 INCLUDER_SHARE: Final = 64
@@ -131,6 +140,8 @@ class Checkpoint:
     """The weights that leader election uses two epochs later."""
     roster: Roster | None = None
     """The admitted nodes. None as long as the network follows rules 1."""
+    governed: GovernedValues = field(default_factory=GovernedValues)
+    """The parameter values that proposals have set. Empty under rules 1."""
 
     @property
     def rules(self) -> int:
@@ -186,6 +197,8 @@ class EpochChanges:
     ballots: Mapping[Ballot, int] = field(default_factory=dict)
     """The included endorsements, each with the epoch in which it was signed."""
     proposers: frozenset[bytes] = frozenset()
+    parameters: Mapping[str, int] = field(default_factory=dict)
+    """The values of the executed proposals, by key."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -254,7 +267,8 @@ def next_checkpoint(
     duties = _duties(before, happened)
     past = hour - settled_hours(params)
     credits_of = _settle(law, reports.pop(past, {}), duties, before.tally, past)
-    tally = advance(before.tally, credits_of, params.window_hours)
+    governed = activate(schedule(before.governed, happened.parameters, before.hour, params), hour // params.era_hours)
+    tally = advance(before.tally, credits_of, params_in_force(params, governed).window_hours)
     first = hour - params.miss_hours
     misses = _append_epochs(before.misses, happened.misses, before.hour, first)
     led = _append_epochs(before.led, happened.led, before.hour, first)
@@ -278,6 +292,7 @@ def next_checkpoint(
         expelled=expelled,
         points=(*before.points, block)[-FRESH_HOURS - 1 :],
         electorate=_update_electorate(before, happened, credits_of, params),
+        governed=governed,
     )
     if made.final.hour >= made.named:
         made = _hand_over(made)
@@ -285,7 +300,7 @@ def next_checkpoint(
     if hour % params.era_hours == 0:
         made = _new_era(law, made, recent, at_final)
     if made.roster is not None:
-        made = _follow_roster(law, made, made.roster, at_final)
+        made = _enfranchise_admitted(_follow_roster(law, made, made.roster, at_final), made.roster)
     return replace(made, weights=compute_weights(made))
 
 
@@ -317,6 +332,18 @@ def _update_electorate(
     if happened.paid:
         known = replace(known, paid=known.paid | happened.paid)
     return add_uptimes(known, settled_hour, before.registry, params.month_hours)
+
+
+def _enfranchise_admitted(made: Checkpoint, roster: Roster) -> Checkpoint:
+    """Let the accounts of the admitted nodes vote on proposals. A laptop never reaches the uptime that others need."""
+    accounts = []
+    for node in roster.admitted:
+        member = made.registry.members.get(node)
+        if member is not None and not {node, member.entity} & made.expelled.keys():
+            # In the first era, a founder's account is only in its registration for the next one.
+            is_unnamed = member.address == NOBODY and node in made.joining
+            accounts.append(made.joining[node].address if is_unnamed else member.address)
+    return replace(made, electorate=enfranchise(made.electorate, accounts))
 
 
 def _duties(before: Checkpoint, happened: EpochChanges) -> dict[NodeId, Duty]:
@@ -563,7 +590,12 @@ def part_digests(law: ConsensusConfig, at: Checkpoint) -> tuple[Digest, ...]:
 
 def rules_2_value(at: Checkpoint) -> list[Value]:
     """Return the state that rules 2 add, as one map, or nothing under rules 1, whose digests must not change."""
-    return [] if at.roster is None else [{"roster": roster_value(at.roster)}]
+    if at.roster is None:
+        return []
+    added = {"roster": roster_value(at.roster)}
+    if at.governed != GovernedValues():
+        added["governed"] = governed_value(at.governed)
+    return [added]
 
 
 _LATEST: Final[dict[int, tuple[Network, Value, Digest]]] = {}

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 from consensus.blocks.checkpoint import Checkpoint
 from consensus.blocks.state import State
 from consensus.ids import Address, Digest, NodeId
+from consensus.params import RULES_1
 from consensus.rewards.facts import (
     NOBODY,
     REWARD,
@@ -28,7 +29,8 @@ from consensus.rewards.facts import (
     list_root,
     voters_entries,
 )
-from consensus.rewards.reward import BASE_BYTES, ClosedSession, reward, work_done
+from consensus.rewards.governed import governed_reward
+from consensus.rewards.reward import ClosedSession, work_done
 
 GRANT_GWEI: Final = 100_000_000
 """A tenth of a coin, which at the usual gas price is more than an era of sessions costs."""
@@ -54,6 +56,8 @@ class PayloadAttributes(NamedTuple):
     """The parent block's reward, which the payload's first transaction mints."""
     siblings: tuple[bytes, ...]
     """The Merkle proof from the payout to the root. Empty if there is no payout."""
+    rules: int = RULES_1
+    """The version of the block's rules. From rules 2 on, a payload's events include the parameters that it sets."""
 
 
 def payload_attributes(state: State, slot: int, entity: bytes) -> PayloadAttributes:
@@ -72,6 +76,7 @@ def payload_attributes(state: State, slot: int, entity: bytes) -> PayloadAttribu
         state.granted,
         state.payout,
         siblings,
+        state.checkpoint.rules,
     )
 
 
@@ -145,7 +150,8 @@ def payout_of(
     if payee == NOBODY:
         return None
     work = work_done(sessions, count_credited_entities(state) if sessions else 0)
-    return BlockReward(slot, payee, reward(work, state.minted, BASE_BYTES, to_server=entity == server))
+    amount = governed_reward(state.checkpoint.governed, work, state.minted, to_server=entity == server)
+    return BlockReward(slot, payee, amount)
 
 
 def count_credited_entities(state: State) -> int:

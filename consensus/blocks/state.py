@@ -29,6 +29,7 @@ from consensus.members.schedule import cooldown, ranks
 from consensus.params import FALLBACKS, SERVER_RANK, STATE_HOURS, settled_hours
 from consensus.replicas.storage import NOTHING, Storage, apply_seed, storage_value
 from consensus.rewards.facts import BlockReward
+from consensus.rewards.governed import params_in_force
 from consensus.signing import digest
 
 Links: TypeAlias = Mapping[tuple[Point, Point], frozenset[NodeId]]
@@ -223,7 +224,7 @@ def leaders(law: ConsensusConfig, state: State, slot: int) -> tuple[bytes, ...]:
     if past.registry is not registry:
         entities = {*registry.entities.values()}
         weights = {entity: weight for entity, weight in weights.items() if entity in entities}
-    rest = cooldown(weights, law.params.cooldown_slots)
+    rest = cooldown(weights, params_in_force(law.params, state.checkpoint.governed).cooldown_slots)
     resting = {entity for at, entity in state.publishers if at >= slot - rest}
     return ranks(law.params.leader_rule, law.network, state.seed, slot, weights, resting)
 

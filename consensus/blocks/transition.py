@@ -5,6 +5,7 @@
 Source: docs/protocol.md §2, §4, §6, §7.
 """
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 from consensus.blocks import finality
@@ -29,8 +30,9 @@ from consensus.blocks.state import Links, PublishedSlot, State, at_slot, leaders
 from consensus.members.admission import pool_id
 from consensus.params import RULES_1, UNCLE_SLOTS
 from consensus.reasons import Reason
-from consensus.replicas.session_events import split
+from consensus.replicas.session_events import ParameterSet, split
 from consensus.replicas.storage import apply_events, apply_seed, payable_sessions, settle_sessions
+from consensus.rewards.governed import is_effective, params_in_force
 
 
 def extend(rules: Rules, parent: State, block: Block) -> State:
@@ -65,8 +67,11 @@ def extend(rules: Rules, parent: State, block: Block) -> State:
         happened = replace(happened, paid=happened.paid | {payout.payee})
     seed = next_seed(law.network, state.seed, output)
     storage = settle_sessions(state.storage, header.slot, law.params.hour_slots, sessions)
-    if events := split(block.body.payload)[0]:
-        storage = apply_events(storage, events, header.slot, state.checkpoint.registry, law.network)
+    events = split(block.body.payload)[0]
+    if changes := [event for event in events if isinstance(event, ParameterSet)]:
+        happened = _apply_parameters(law, state, changes, happened)
+    if of_sessions := [event for event in events if not isinstance(event, ParameterSet)]:
+        storage = apply_events(storage, of_sessions, header.slot, state.checkpoint.registry, law.network)
     return State(
         id=block_id(header, law.network),
         state=state.state,
@@ -90,8 +95,19 @@ def extend(rules: Rules, parent: State, block: Block) -> State:
 
 
 def _publishers(law: ConsensusConfig, state: State, header: BlockHeader) -> tuple[tuple[int, bytes], ...]:
-    kept = tuple(publisher for publisher in state.publishers if publisher[0] > header.slot - law.params.cooldown_slots)
+    longest = params_in_force(law.params, state.checkpoint.governed).cooldown_slots
+    kept = tuple(publisher for publisher in state.publishers if publisher[0] > header.slot - longest)
     return (*kept, (header.slot, header.entity))
+
+
+def _apply_parameters(
+    law: ConsensusConfig, state: State, changes: Sequence[ParameterSet], happened: EpochChanges
+) -> EpochChanges:
+    """Record the values of executed proposals. One that does not suit the network is ignored: the block stays valid."""
+    if state.checkpoint.rules == RULES_1:
+        raise InvalidBlockError("block sets a parameter, which requires rules 2")
+    effective = {key: value for key, value in changes if is_effective(key, value, law.params)}
+    return replace(happened, parameters={**happened.parameters, **effective})
 
 
 def _apply_votes(rules: Rules, state: State, body: BlockBody) -> tuple[EpochChanges, Links]:

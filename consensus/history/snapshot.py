@@ -39,6 +39,7 @@ from consensus.records import from_value, to_value
 from consensus.replicas.storage import read_storage
 from consensus.rewards.electorate import decode_uptimes, electorate_value, encode_uptimes, read_electorate
 from consensus.rewards.facts import BlockReward
+from consensus.rewards.governed import read_governed
 
 VERSION: Final = 4
 SNAPSHOT_HOURS: Final = 6
@@ -122,6 +123,8 @@ def _read(law: ConsensusConfig, snapshot: bytes, credits_of: Callable[[Digest], 
         read_before = _checkpoint(law, one, kept, made, credits_of)
         electorate = read_electorate([sums[number] for number in numbers], others)
         roster = read_roster(rules_2[0]["roster"]) if rules_2 else None
+        if rules_2 and "governed" in rules_2[0]:
+            read_before = replace(read_before, governed=read_governed(rules_2[0]["governed"]))
         made.append(replace(read_before, electorate=electorate, roster=roster))
     at = made[recent - 1]
     found = State(
@@ -253,7 +256,7 @@ def _tally(
     if len(names) > law.params.window_hours or len({*names}) < len(names):
         raise MalformedError("snapshot lists credits twice, or more credits than fit in the window")
     if before is not None and names and names == (*before.credit_digests, names[-1])[-len(names) :]:
-        return advance(before.tally, _credits(credits_of(names[-1])), law.params.window_hours)
+        return advance(before.tally, _credits(credits_of(names[-1])), len(names))  # a vote can shorten the window
     return recompute(_credits(credits_of(name)) for name in names)
 
 

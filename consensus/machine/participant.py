@@ -49,6 +49,7 @@ from consensus.members.report import SignedReport
 from consensus.params import EARLY_MS, LATE_MS, SERVER_RANK, turn_ms
 from consensus.reasons import Acceptance, Reason
 from consensus.records import pack, unpack
+from consensus.rewards.governed import params_in_force
 
 AHEAD_SLOTS: Final = 2
 """Blocks more than this many slots in the future are ignored."""
@@ -422,7 +423,8 @@ class ConsensusParticipant:
         if isinstance(state, InvalidBlockError):
             return self._refuse(Topic.BLOCKS, str(state))
         turn = self._entitled(state, header.slot, header.rank).index(header.entity) if header.rank == SERVER_RANK else 0
-        due = Millis(self.start_of(header.slot) + turn_ms(self.params, header.rank, turn))
+        params = params_in_force(self.params, state.checkpoint.governed)
+        due = Millis(self.start_of(header.slot) + turn_ms(params, header.rank, turn))
         if due > now + EARLY_MS:
             again = self._early.add(block, data, due)
             return Acceptance.IGNORE, [] if again is None else [Wake(("early",), again)]

@@ -29,6 +29,7 @@ from consensus.machine.signing_journal import FRESH, Signer, SigningJournal, jou
 from consensus.members.admission import Registration, SignedRegistration, registration_signable
 from consensus.params import RULES_1, SERVER_RANK, STATE_HOURS, turn_ms
 from consensus.records import pack, unpack
+from consensus.rewards.governed import params_in_force
 from consensus.signing import KeyPair
 
 LISTEN_SLOTS: Final = 1
@@ -150,7 +151,7 @@ class Signatory:
             was_reported = self._is_silence_reported
             self._is_silence_reported = True
             return [] if was_reported else [Notify(silence)]
-        params = self.law.params
+        params = params_in_force(self.law.params, state.checkpoint.governed)
         me = self.own.node
         at = state.checkpoint
         turns = [(rank, 0) for rank, entity in enumerate(drawn) if entity == me]

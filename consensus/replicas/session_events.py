@@ -10,8 +10,9 @@ follows from the block alone.
     [1, session, owner, first, [[chunk, size, roots] …]]  chunks committed
     [2, session, holder, replica, first, bits]            replicas stored
     [3, session, number, replica, holder, prober]         challenge passed
+    [4, key, value]                                       parameter set by a proposal (rules 2 only)
 
-Source: docs/protocol.md §8; contracts/src/LucidAnchors.sol, LucidChunkStore.sol.
+Source: docs/protocol.md §8; contracts/src/LucidAnchors.sol, LucidChunkStore.sol, ParamRegistry.sol.
 """
 
 from collections.abc import Iterable, Sequence
@@ -77,7 +78,15 @@ class ReplicaShown(NamedTuple):
     prober: Address
 
 
+class ParameterSet(NamedTuple):
+    """Event: an executed proposal set a parameter."""
+
+    key: str
+    value: int
+
+
 SessionEvent: TypeAlias = SessionEnded | ChunksNamed | ReplicasHeld | ReplicaShown
+PayloadEvent: TypeAlias = SessionEvent | ParameterSet
 
 
 def roots_digest(roots: Sequence[bytes]) -> Digest:
@@ -90,13 +99,13 @@ def is_busy(payload: bytes) -> bool:
     return bool(payload) and payload[:1] != IDLE
 
 
-def encode_payload(events: Sequence[SessionEvent], block: bytes) -> bytes:
+def encode_payload(events: Sequence[PayloadEvent], block: bytes) -> bytes:
     """Encode a block's payload from its execution block and the session events that the contracts emitted in it."""
     encoded = encode([_event_value(event) for event in events])
     return WITH_EVENTS + len(encoded).to_bytes(LENGTH_BYTES, "big") + encoded + block
 
 
-def split(payload: bytes) -> tuple[tuple[SessionEvent, ...], bytes]:
+def split(payload: bytes) -> tuple[tuple[PayloadEvent, ...], bytes]:
     """Split a payload into its session events, if it has any, and its execution block. Raise MalformedError if
     invalid.
     """
@@ -113,7 +122,7 @@ def split(payload: bytes) -> tuple[tuple[SessionEvent, ...], bytes]:
             raise MalformedError("payload's session events are not a non-empty list")
 
 
-def _event_value(one: SessionEvent) -> Value:
+def _event_value(one: PayloadEvent) -> Value:
     match one:
         case SessionEnded():
             return [0, *one]
@@ -121,11 +130,13 @@ def _event_value(one: SessionEvent) -> Value:
             return [1, session, owner, first, [list(chunk) for chunk in chunks]]
         case ReplicasHeld(session, holder, replica, first, bits):
             return [2, session, holder, replica, first, bits.to_bytes(BITS_BYTES, "big")]
+        case ParameterSet():
+            return [4, *one]
         case _:
             return [3, *one]
 
 
-def _read(value: Any) -> SessionEvent:
+def _read(value: Any) -> PayloadEvent:
     match value:
         case [0, bytes(session), bytes(owner)] if _have_valid_sizes((session,), (owner,)):
             return SessionEnded(SessionId(session), Address(owner))
@@ -141,6 +152,8 @@ def _read(value: Any) -> SessionEvent:
             (session,), (holder, prober)
         ) and _counts(number, replica):
             return ReplicaShown(SessionId(session), number, replica, Address(holder), Address(prober))
+        case [4, str(key), int(number)] if _counts(number):
+            return ParameterSet(key, number)
         case _:
             raise MalformedError("malformed session event")
 

@@ -2,6 +2,7 @@
 
     settled epoch ── uptimes ──→ months: the current payout period and three before      blocks ── payees ──→ paid
     new era: registry, months, paid ── `eligibility` ──→ voters {account: may vote}
+    every epoch under rules 2: the accounts of the admitted nodes ── `enfranchise` ──→ voters
 
 An account that loses its vote stays in the list with False, because the contracts retain the last value that was proven
 to them. Votes belong to accounts, so nodes that share an account share one vote. A pool's earnings count for each of
@@ -85,6 +86,12 @@ def update_voters(
         pool.address for pool in registry.pools.values()
     }
     return replace(known, paid=known.paid & (there | {*voters}), voters=voters)
+
+
+def enfranchise(known: Electorate, accounts: Iterable[Address]) -> Electorate:
+    """Give accounts a vote for the rest of the era, whatever their uptime and earnings. NOBODY is skipped."""
+    new = sorted({account for account in accounts if account != NOBODY and not known.voters.get(account)})
+    return replace(known, voters={**known.voters, **dict.fromkeys(new, True)}) if new else known
 
 
 def encode_uptimes(month: Mapping[NodeId, int]) -> bytes:

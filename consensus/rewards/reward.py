@@ -8,6 +8,7 @@
 The last line is (slotMax − 1) · g_sessions · g_density with D_min = 1/5, over a common denominator so that it is
 rounded only once. All inputs come from the chain, and none is the proposer's own claim. Amounts are whole LUCID. The
 reward halves after each twentieth of 42 G. That figure is not a supply cap, because slotMax never falls below 1.
+Under rules 2, governance can change BASE_BYTES and D_min, and scale the result down (see `governed`).
 
 Source: docs/protocol.md §8.
 """
@@ -17,6 +18,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
 from consensus.ids import MB, Digest, SessionId
+from consensus.params import PPM
 
 LUCID: Final = 10**18
 """The number of ERC-20 base units in a LUCID."""
@@ -32,6 +34,9 @@ SLOT_MAX: Final = 50
 
 BASE_BYTES: Final = 5 * MB
 """This many bytes count as one session, if that gives more than the actual number of sessions."""
+
+DENSITY_MIN_PPM: Final = 200_000
+"""D_min in millionths: the number of sessions per credited node or pool above which the reward rises."""
 
 IDLE: Final = 1
 IDLE_SERVER: Final = 2
@@ -157,16 +162,27 @@ def weighed_sessions(work: SlotWork, base_bytes: int) -> int:
     return max(work.sessions, -(-work.size // base_bytes))
 
 
-def reward(work: SlotWork, minted: int, base_bytes: int, *, to_server: bool) -> int:
+def reward(
+    work: SlotWork, minted: int, base_bytes: int, *, to_server: bool, density_min_ppm: int = DENSITY_MIN_PPM
+) -> int:
     """Return the proposer's reward in LUCID, from 1 to slotMax. `minted` is the total of all earlier slots.
 
     N = 0 counts as 1, as in D = W ÷ max(1, N). A slot without sessions pays 2 to the fallback proposer and 1 to others.
     After the fifth halving it pays the fallback proposer 1 as well, or an empty slot would be worth more than a full
-    one.
+    one. `density_min_ppm` must be below a million.
     """
     most = slot_max(minted)
     if work.sessions == 0:
         return min(most, IDLE_SERVER if to_server else IDLE)
     entities = max(1, work.entities)
-    density = min(max(5 * weighed_sessions(work, base_bytes) - entities, 0), 4 * entities)
-    return 1 + (most - 1) * min(work.sessions - 1, 9) * density // (36 * entities)
+    full = (PPM - density_min_ppm) * entities
+    density = min(max(PPM * weighed_sessions(work, base_bytes) - density_min_ppm * entities, 0), full)
+    return 1 + (most - 1) * min(work.sessions - 1, 9) * density // (9 * full)
+
+
+def stabilise(amount: int, stabiliser_ppm: int) -> int:
+    """Scale the part of a reward above 1 LUCID by `stabiliser_ppm` millionths, rounding down.
+
+    The first LUCID is exempt, or any scale below a million would leave most slots without a reward.
+    """
+    return 1 + (amount - 1) * stabiliser_ppm // PPM

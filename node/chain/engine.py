@@ -19,7 +19,7 @@ from consensus.blocks.block import GENESIS_PAYLOAD, PAYLOAD_BYTES_MAX
 from consensus.blocks.payload import GRANT_GWEI, PayloadAttributes
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest
-from consensus.replicas.session_events import BUSY, IDLE, SessionEvent, encode_payload, split
+from consensus.replicas.session_events import BUSY, IDLE, PayloadEvent, encode_payload, split
 from consensus.rewards.facts import NOBODY
 from node.chain import token_holders
 from node.chain.contract_calls import (
@@ -73,7 +73,7 @@ def calls_of(block: bytes) -> list[tuple[bytes, bytes]]:
     return found
 
 
-def _split(payload: bytes) -> tuple[tuple[SessionEvent, ...], bytes]:
+def _split(payload: bytes) -> tuple[tuple[PayloadEvent, ...], bytes]:
     """Split a payload into its session events and its block. Raises InvalidPayloadError."""
     try:
         return split(payload)
@@ -123,7 +123,7 @@ class Engine:
         parent = self._name(terms[0])
         while True:
             name, block = self._evm.build(parent, attributes_of(asked, self._law), transactions)
-            events = events_of(self._evm.get_built(name))
+            events = events_of(self._evm.get_built(name), asked.rules)
             payload = (
                 encode_payload(events, block)
                 if events
@@ -162,7 +162,7 @@ class Engine:
         def judge(executed: Executed) -> None:
             if owes and not executed.receipts[0].ok:
                 raise InvalidPayloadError("the payload's minting call fails")
-            if events_of(executed) != events:
+            if events_of(executed, asked.rules) != events:
                 raise InvalidPayloadError("the payload's session events differ from those that its contracts emit")
 
         attributes = attributes_of(asked, self._law)

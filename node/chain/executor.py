@@ -80,7 +80,7 @@ class Executor(WorkerClient):
     """Runs one execution worker at a time on the chain database in `folder`."""
 
     def __init__(self, folder: Path, law: ChainLaw) -> None:
-        words = [folder, law.chain_id, law.began_s, law.slot_s]
+        words = [folder, law.chain_id, law.began_s, law.slot_s, law.contracts]
         hint = f"see the log; if {folder} is damaged, remove it and the node will re-execute its blocks"
         super().__init__("node.chain.worker", [*map(str, words)], "executes blocks", hint)
         self.law = law

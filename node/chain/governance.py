@@ -8,7 +8,7 @@ Source: contracts/src/Governance.sol, ParamRegistry.sol, SignerRegistry.sol.
 import json
 from collections.abc import Mapping, Sequence
 from enum import IntEnum
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from eth_abi.abi import decode
 
@@ -19,10 +19,13 @@ from node.chain.execution.view import ContractCallResult
 from node.chain.execution.worker_protocol import number_of
 from node.exits import UnavailableError
 
-VOTING: Final = 2_160
-DELAY: Final = 1_440
-EXECUTION: Final = 10_080
-"""The voting, timelock and execution periods in blocks, as in Governance.sol."""
+
+class Periods(NamedTuple):
+    """The voting, timelock and execution periods of a network's governance contract, in blocks."""
+
+    voting: int
+    delay: int
+    execution: int
 
 
 class ProposalState(IntEnum):
@@ -108,10 +111,13 @@ def change_of(target: Address, data: bytes) -> Mapping[str, Any]:
 
 
 async def parameters(views: ContractViews, head: Digest) -> list[Mapping[str, Any]]:
-    """Return every parameter with its current value, default and bounds."""
+    """Return every parameter with its recorded value, default and bounds."""
     place = PLACES["ParamRegistry"]
     (listed,) = await views.calls(head, place, [calldata("ParamRegistry", "keys")])
-    (keys,) = decode(["bytes32[8]"], listed or b"")
+    words = listed or b""
+    keys = [
+        words[at : at + 32] for at in range(0, len(words), 32)
+    ]  # a fixed array, whose length depends on the genesis
     values = await views.calls(head, place, [calldata("ParamRegistry", "get", key) for key in keys])
     bounds = await views.calls(head, place, [calldata("ParamRegistry", "boundsOf", key) for key in keys])
     made: list[Mapping[str, Any]] = []
@@ -143,9 +149,15 @@ async def voters(views: ContractViews, head: Digest, snapshot: int, account: Add
 # ------------------------------------------------------------------ proposals
 
 
-async def proposals(chain: LogSource, height: int) -> list[Proposal]:
+async def periods_of(views: ContractViews, head: Digest) -> Periods:
+    """Return the periods of the governance contract, which are shorter on a devnet."""
+    asked = [calldata("Governance", name) for name in ("VOTING", "DELAY", "EXECUTION")]
+    return Periods(*(number_of(found or b"") for found in await views.calls(head, PLACES["Governance"], asked)))
+
+
+async def proposals(chain: LogSource, height: int, periods: Periods) -> list[Proposal]:
     """Return all proposals that can still be voted on or executed, or could be until recently, oldest first."""
-    first = max(0, height - VOTING - DELAY - EXECUTION)
+    first = max(0, height - sum(periods))
     wanted = {
         "address": "0x" + PLACES["Governance"].hex(),
         "topics": ["0x" + topic("Governance", "ProposalMade").hex()],

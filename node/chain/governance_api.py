@@ -8,7 +8,8 @@ Source: docs/protocol.md §12.
 """
 
 from collections.abc import Callable, Sequence
-from typing import Any, Final, cast
+from itertools import accumulate
+from typing import Any, Final, NamedTuple, cast
 
 from consensus.ids import Address, Digest, Millis, keccak256
 from node.chain import governance_calls
@@ -17,10 +18,8 @@ from node.chain.execution.genesis import PLACES
 from node.chain.execution.transactions import FEE_WEI, intrinsic_gas
 from node.chain.follower import Chain
 from node.chain.governance import (
-    DELAY,
-    EXECUTION,
-    VOTING,
     BallotCount,
+    Periods,
     Proposal,
     ProposalState,
     Support,
@@ -28,6 +27,7 @@ from node.chain.governance import (
     decode_revert,
     execution_of,
     parameters,
+    periods_of,
     proposal_id,
     proposals,
     rotate_signers,
@@ -44,6 +44,7 @@ from node.chain.governance_calls import (
     ProposalRow,
     ProposedChange,
 )
+from node.chain.governed_parameters import describe_parameters, find_parameter, value_problem
 from node.chain.outbox import IN_BLOCK, CallState, Outbox
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
@@ -53,12 +54,16 @@ GOVERNANCE: Final = "governance"
 """The prefix of the outbox keys of these transactions. The rest of the key is the hash of the call data."""
 WORDS_MAX: Final = 2_000
 """The maximum length of a proposal's description, in characters."""
-_ENDS: Final = {
-    ProposalState.ACTIVE: VOTING,
-    ProposalState.LOCKED: VOTING + DELAY,
-    ProposalState.READY: VOTING + DELAY + EXECUTION,
-}
-"""The last block of each proposal state, counted from the block before the proposal."""
+_TIMED: Final = (ProposalState.ACTIVE, ProposalState.LOCKED, ProposalState.READY)
+"""The states that last for the three periods, in order."""
+
+
+class _Outlook(NamedTuple):
+    """What determines every proposal's deadline and effect: the head's block number, the periods and the parameters."""
+
+    height: int
+    periods: Periods
+    parameters: Sequence[GovernedParameter]
 
 
 class GovernanceApi:
@@ -80,7 +85,9 @@ class GovernanceApi:
         head = self._chain.head
         account = self._outbox.address
         height = await self._height()
-        listed = await proposals(self._chain, height)
+        periods = await periods_of(executor, head)
+        rows = await self._parameters()
+        listed = await proposals(self._chain, height, periods)
         counts = await tallies(executor, head, listed, account)
         eligible, may_vote = await voters(executor, head, height, account)
         return {
@@ -88,31 +95,44 @@ class GovernanceApi:
             "account": account.hex(),
             "eligible": eligible,
             "may_vote": may_vote,
-            "parameters": cast(list[GovernedParameter], await parameters(executor, head)),
+            "parameters": rows,
             "signers": [signer.hex() for signer in await signers_of(executor, head)],
             "proposals": [
                 self._format_proposal(
-                    proposal, count, height, *await voters(executor, head, proposal.snapshot, account)
+                    proposal,
+                    count,
+                    await voters(executor, head, proposal.snapshot, account),
+                    _Outlook(height, periods, rows),
                 )
                 for proposal, count in zip(listed, counts, strict=True)
             ],
         }
+
+    async def _parameters(self) -> list[GovernedParameter]:
+        executor, participant = self._chain.executor, self._chain.participant
+        recorded = await parameters(executor, self._chain.head)
+        return describe_parameters(recorded, participant.law, participant.next()[0], executor.law)
 
     async def _height(self) -> int:
         _, block_number, *_ = await self._chain.rpc("eth_blockNumber", "[]")
         return int(block_number.strip('"'), 16)
 
     def _format_proposal(
-        self, proposal: Proposal, count: BallotCount, height: int, eligible: int, may_vote: bool
+        self, proposal: Proposal, count: BallotCount, electorate: tuple[int, bool], outlook: _Outlook
     ) -> ProposalRow:
         """Describe a proposal. `until` is the earliest time its state can end, since a slot has at most one block."""
-        last = proposal.snapshot + _ENDS[count.state] if count.state in _ENDS else None
+        eligible, may_vote = electorate
+        height, periods, rows = outlook
+        ends = dict(zip(_TIMED, accumulate(periods), strict=True))
+        last = proposal.snapshot + ends[count.state] if count.state in ends else None
+        change = cast(ProposedChange, change_of(proposal.target, proposal.data))
         ahead_ms = 0 if last is None else 1_000 * self._chain.executor.law.slot_s * max(0, last - height)
         return {
             "proposal": proposal.name.hex(),
             "proposer": proposal.proposer.hex(),
             "description": proposal.description.decode(errors="replace"),
-            "change": cast(ProposedChange, change_of(proposal.target, proposal.data)),
+            "change": change,
+            "problem": None if "signers" in change else value_problem(rows, change["parameter"], change["value"]),
             "state": count.state.name.lower(),
             "until_block": last,
             "until": None if last is None else self._now() + ahead_ms,
@@ -190,7 +210,7 @@ class GovernanceApi:
         if signers is not None and len(signers) == 3:
             change = rotate_signers([*map(_address, signers)])
         elif value is not None and 0 <= value < 1 << 256:
-            change = set_parameter(await self._parameter(request.text("parameter")), value)
+            change = set_parameter(await self._check_parameter(request.text("parameter"), value), value)
         else:
             raise UsageError("a proposal requires either a parameter and its value, or three signers")
         made = await self._chain.executor.simulate(self._chain.head, *change, PLACES["Governance"])
@@ -198,19 +218,19 @@ class GovernanceApi:
             raise UsageError(_explain_refusal(*decode_revert(made)))
         return change
 
-    async def _parameter(self, text: str) -> str:
-        """Find a parameter by name, ignoring case and separators. Raises UsageError."""
-        names = [str(parameter["name"]) for parameter in await parameters(self._chain.executor, self._chain.head)]
-        wanted = "".join(filter(str.isalnum, text)).lower()
-        for name in names:
-            if name.lower() == wanted:
-                return name
-        raise UsageError(f"there is no parameter {text!r}: choose one of {', '.join(names)}")
+    async def _check_parameter(self, text: str, value: int) -> str:
+        """Return the name of the parameter that `text` means. Raises UsageError unless the value would take effect."""
+        rows = await self._parameters()
+        name = find_parameter(rows, text)["name"]
+        if problem := value_problem(rows, name, value):
+            raise UsageError(problem)
+        return name
 
     async def _find_proposal(self, request: Request[GovernArguments]) -> Proposal:
         """Find a proposal by ID prefix. Raises UsageError."""
         begins = request.text("proposal").lower()
-        listed = await proposals(self._chain, await self._height())
+        periods = await periods_of(self._chain.executor, self._chain.head)
+        listed = await proposals(self._chain, await self._height(), periods)
         found = [proposal for proposal in listed if begins and proposal.name.hex().startswith(begins)]
         if len(found) != 1:
             many = "several proposal IDs start" if found else "no proposal ID starts"
@@ -250,8 +270,9 @@ def _check_description(text: str) -> str:
 
 
 _MAY_NOT: Final = (
-    "this account may not vote: it must belong to a node that has been registered for three complete payout periods, "
-    "was online for 80 % of that time, and has earned LUCID by publishing blocks"
+    "this account may not vote: its node must have been admitted by the voters (under consensus rules 2), or else be "
+    "registered for three complete payout periods, be online for 80 % of that time and have earned LUCID by publishing "
+    "blocks; a vote requires that from before the proposal"
 )
 
 

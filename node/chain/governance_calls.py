@@ -6,13 +6,18 @@ from node.control.declaration import Amount, DaemonCall, Hex, HttpRoute, NoField
 
 
 class GovernedParameter(TypedDict):
-    """A parameter that can be changed by vote."""
+    """A parameter in the registry contract, and its value in the consensus."""
 
     name: str
-    value: int
-    usual: Annotated[int, "The default value."]
+    value: Annotated[int, "The value in the registry contract, which need not be in force."]
+    usual: Annotated[int, "The registry contract's default value."]
     low: Annotated[int, "The lowest allowed value."]
     high: Annotated[int, "The highest allowed value."]
+    in_force: Annotated[int | None, "The value that the network follows; null if the consensus has no such parameter."]
+    pending: Annotated[int | None, "The value of an executed proposal that waits for its era."]
+    pending_era: Annotated[int | None, "The era from which the pending value is in force."]
+    pending_from: Annotated[Time | None, "The start of that era."]
+    fixed: Annotated[str | None, "Why a vote cannot change it on this network; null if a vote can."]
 
 
 class ProposedChange(TypedDict):
@@ -30,6 +35,7 @@ ProposalRow = TypedDict(
         "proposer": Hex,
         "description": str,
         "change": ProposedChange,
+        "problem": Annotated[str | None, "Why the change would not take effect; null if it would."],
         "state": Annotated[str, "`active`, `defeated`, `locked`, `ready`, `executed` or `expired`."],
         "until_block": Annotated[int | None, "The last block of this state."],
         "until": Annotated[Time | None, "The earliest time at which this state can end."],

@@ -1,6 +1,7 @@
 """Converting contract logs into the consensus's session events (consensus/replicas/session_events).
 
     logs of LucidAnchors.close and LucidChunkStore.commit, hold and probe, in order ──→ SessionEvent
+    logs of ParamRegistry.set, under rules 2 ──→ ParameterSet
 
 Close and commit logs do not name the owner. It is the transaction's sender, because only the owner may make these calls
 and no contract makes them on another's behalf.
@@ -10,9 +11,12 @@ from collections.abc import Iterator
 from typing import Final
 
 from consensus.ids import Address, Digest, SessionId
+from consensus.params import RULES_1
 from consensus.replicas.session_events import (
     ChunkNamed,
     ChunksNamed,
+    ParameterSet,
+    PayloadEvent,
     ReplicasHeld,
     ReplicaShown,
     SessionEnded,
@@ -27,11 +31,11 @@ from node.chain.execution.index import EmittedLog
 _STORE: Final = "LucidChunkStore"
 
 
-def events_of(executed: Executed) -> tuple[SessionEvent, ...]:
-    """Return a payload's session events, merging consecutive chunk commitments into one event."""
-    events: list[SessionEvent] = []
+def events_of(executed: Executed, rules: int) -> tuple[PayloadEvent, ...]:
+    """Return a payload's events under a version of the rules, merging consecutive chunk commitments into one event."""
+    events: list[PayloadEvent] = []
     for receipt, sender in zip(executed.receipts, executed.senders, strict=True):
-        for event in _of(receipt.logs, sender):
+        for event in _of(receipt.logs, sender, rules):
             match events[-1:], event:
                 case [ChunksNamed(chunks=chunks) as before], ChunksNamed(chunks=more) if (
                     event.session == before.session and event.first == before.first + len(chunks)
@@ -42,12 +46,15 @@ def events_of(executed: Executed) -> tuple[SessionEvent, ...]:
     return tuple(events)
 
 
-def _of(logs: tuple[EmittedLog, ...], sender: Address) -> Iterator[SessionEvent]:
+def _of(logs: tuple[EmittedLog, ...], sender: Address, rules: int) -> Iterator[PayloadEvent]:
     for log in logs:
         if log.address == PLACES[_STORE]:
             found = _decode_store_log(log, sender)
             if found is not None:
                 yield found
+        elif log.address == PLACES["ParamRegistry"]:
+            if rules != RULES_1:  # its only log is ParamSet(key, before, value), for one of its own keys
+                yield ParameterSet(log.topics[1].rstrip(b"\0").decode(), int.from_bytes(log.data[32:], "big"))
         elif isinstance(closed := decode_anchor_event(log), SessionClosedLog):
             yield SessionEnded(closed.session, sender)
 

@@ -1,4 +1,4 @@
-"""The execution worker process: python -m node.chain.worker FD FOLDER CHAIN_ID BEGAN_S SLOT_S
+"""The execution worker process: python -m node.chain.worker FD FOLDER CHAIN_ID BEGAN_S SLOT_S CONTRACTS
 
 It answers requests from an inherited socket one at a time, and prunes between them. It exits when the socket closes,
 and the kernel kills it if its parent dies. Every write is durable before its response is sent.
@@ -18,7 +18,7 @@ from node.startup import permanent_imports
 with permanent_imports():
     from node.chain.engine import Engine
     from node.chain.execution.evm import Evm, InvalidPayloadError
-    from node.chain.execution.genesis import ChainLaw
+    from node.chain.execution.genesis import ChainLaw, ContractSet
     from node.chain.pruning import ChainPruner
     from node.store.chainrows import open_rows
     from node.worker_rpc import LENGTH_BYTES, READY, VerbFault, frame, length_of, read
@@ -58,10 +58,10 @@ def _receive_exactly(connection: socket.socket, size: int) -> bytes:
     return bytes(data) if len(data) == size else b""
 
 
-def main(fd: str, folder: str, chain_id: str, began_s: str, slot_s: str) -> None:
+def main(fd: str, folder: str, chain_id: str, began_s: str, slot_s: str, contracts: str) -> None:
     """Serve requests on the socket with descriptor `fd`."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the daemon handles Ctrl-C
-    law = ChainLaw(int(chain_id), int(began_s), (), int(slot_s))
+    law = ChainLaw(int(chain_id), int(began_s), (), int(slot_s), ContractSet(contracts))
     with socket.socket(fileno=int(fd)) as connection, open_rows(Path(folder)) as rows:
         evm = Evm(rows, law)
         pruning = ChainPruner(evm, rows)

@@ -1,11 +1,18 @@
 """The `governance` commands: list proposals, and propose, vote and execute with this node's account."""
 
 import argparse
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from node import value_parsers
-from node.chain.governance_calls import GOVERN, GOVERNANCE, GovernanceOverview, GovernArguments, ProposalRow
+from node.chain.governance_calls import (
+    GOVERN,
+    GOVERNANCE,
+    GovernanceOverview,
+    GovernArguments,
+    GovernedParameter,
+    ProposalRow,
+)
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, format_time
@@ -20,15 +27,16 @@ _DESCRIPTIONS: Final = {
     "leaderWindowDays": "days of work that count in leader election",
     "baseMbPerSession": "MB that count as one session in a reward",
     "dMinPpm": "sessions per credited node above which the reward rises, in millionths",
+    "stabiliserPpm": "share of a reward above 1 LUCID that is minted, in millionths",
     "payoutEpochHours": "hours between payouts",
     "maxChunkBytes": "maximum chunk size, in bytes",
     "policyTimeoutMs": "time to wait for a response to a session's policy, in ms",
 }
 DIGITS_MAX: Final = 78
 """The number of decimal digits of the largest uint256."""
-_NO_EFFECT: Final = (
-    "This release does not use these parameters: a vote records a value but has no effect. "
-    "The values in force are fixed in the network file: `lucid-node network show FILE` prints its timing."
+_LATER: Final = (
+    "A parameter's new value takes effect at the start of an era, after the proposal has been executed: "
+    "`lucid-node governance list` then shows when."
 )
 _TREASURY: Final = (
     "The treasury's signers change only after two of them sign the change: "
@@ -57,7 +65,7 @@ def propose(args: argparse.Namespace, home: Home, console: Console) -> int:
         case [parameter, value] if value.isdecimal() and len(value) <= DIGITS_MAX and parameter != "signers":
             proposal["parameter"] = parameter
             proposal["value"] = int(value)
-            remark = _NO_EFFECT
+            remark = _LATER
         case _:
             raise UsageError(
                 "invalid proposal: write `PARAMETER N` with a whole number, or `signers ACCOUNT ACCOUNT ACCOUNT`"
@@ -99,9 +107,9 @@ def _submit(args: argparse.Namespace, home: Home, console: Console, action: Gove
             coins = f"at most {int(facts['takes']) / 10**18:.6g} coins"
             console.say(f"Proposal {facts['proposal'][:8]}: the account 0x{facts['account']} may do this, for {coins}.")
 
+    facts = ask(home.path, GOVERN, action | {"look": args.dry_run}, progress=show_progress)
     if remark:
         console.say(remark)
-    facts = ask(home.path, GOVERN, action | {"look": args.dry_run}, progress=show_progress)
     if args.dry_run:
         console.say("Nothing was sent.")
     console.result(facts)
@@ -113,15 +121,11 @@ def _format_overview(facts: GovernanceOverview) -> Iterator[str]:
     yield f"Accounts that may propose and vote: {facts['eligible']}; {may} (0x{facts['account']})."
     yield ""
     for proposal in facts["proposals"]:
-        yield from _proposal(proposal, {row["name"]: row["value"] for row in facts["parameters"]})
+        yield from _proposal(proposal, {row["name"]: row["in_force"] for row in facts["parameters"]})
     if not facts["proposals"]:
         yield "There are no proposals."
     yield ""
-    yield _NO_EFFECT
-    yield f"{'parameter':<18}{'recorded':>11}{'default':>11}{'minimum':>11}{'maximum':>11}  description"
-    for row in facts["parameters"]:
-        numbers = "".join([f"{row[name]:>11}" for name in ("value", "usual", "low", "high")])
-        yield f"{row['name']:<18}{numbers}  {_DESCRIPTIONS.get(row['name'], '')}".rstrip()
+    yield from _format_parameters(facts["parameters"])
     yield ""
     signers = (
         ", ".join([f"0x{signer}" for signer in facts["signers"]])
@@ -130,18 +134,39 @@ def _format_overview(facts: GovernanceOverview) -> Iterator[str]:
     yield f"Payout signers (2-of-3 multisig): {signers}."
 
 
-def _proposal(one: ProposalRow, values: Mapping[str, int]) -> Iterator[str]:
+def _format_parameters(rows: Sequence[GovernedParameter]) -> Iterator[str]:
+    """Format the table of parameters, followed by when pending values take effect and why others are fixed."""
+    yield f"{'parameter':<18}{'in force':>10}{'pending':>10}{'minimum':>10}{'maximum':>10}  description"
+    for row in rows:
+        limits = (None, None) if row["fixed"] else (row["low"], row["high"])
+        cells = "".join([f"{'–' if cell is None else cell:>10}" for cell in (row["in_force"], row["pending"], *limits)])
+        yield f"{row['name']:<18}{cells}  {_DESCRIPTIONS.get(row['name'], '')}".rstrip()
+    fixed: dict[str, list[str]] = {}
+    for row in rows:
+        if row["pending_from"] is not None:
+            start = f"era {row['pending_era']}, {format_time(row['pending_from'])}"
+            yield f"{row['name']} becomes {row['pending']} at the start of {start}."
+        if row["fixed"] is not None:
+            fixed.setdefault(row["fixed"], []).append(row["name"])
+    for reason, names in fixed.items():
+        yield f"A vote cannot change {', '.join(names)}: {reason}."
+
+
+def _proposal(one: ProposalRow, values: Mapping[str, int | None]) -> Iterator[str]:
     change = one["change"]
     if "signers" in change:
         what = f"change the payout signers to {', '.join(change['signers'])}"
     else:
         name = change["parameter"]
-        what = f"change {name} from {values.get(name)} to {change['value']}: {_DESCRIPTIONS.get(name, '')}"
+        before = "" if values.get(name) is None or one["state"] == "executed" else f" from {values[name]}"
+        what = f"change {name}{before} to {change['value']}: {_DESCRIPTIONS.get(name, '')}"
     yield f"{one['proposal'][:8]}  {what}"
     if one["description"]:
         yield f"          “{' '.join(one['description'].split())}”"
     yield f"          by 0x{one['proposer']}"
     yield f"          {_state(one)}"
+    if one["problem"] is not None:
+        yield f"          without effect: {one['problem']}"
     given = f"{one['for']} for, {one['against']} against, {one['abstain']} abstain, of {one['eligible']}"
     own = "you have voted" if one["voted"] else "you may vote" if one["may_vote"] else "you may not vote on it"
     yield f"          {given}{'; ' + own if one['state'] == 'active' else ''}"
@@ -180,7 +205,7 @@ def define_governance(parser: CommandParser) -> None:
         None, "`propose`, `vote` and `execute` show the cost, then wait until the transaction is in a final block."
     )
     parser.add_command(
-        "list", "list the proposals, their deadlines, and the parameters with their limits", _define_list
+        "list", "list the proposals, their deadlines, and the parameters in force and pending", _define_list
     )
     parser.add_command("propose", "propose a parameter value or new payout signers", _define_propose)
     parser.add_command("vote", "vote on a proposal", _define_vote)
@@ -193,7 +218,7 @@ def _define_list(parser: CommandParser) -> None:
 
 def _define_propose(parser: CommandParser) -> None:
     parser.describe(
-        propose, _NO_EFFECT, examples=['lucid-node governance propose cooldownSlots 24 --why "spread the rewards"']
+        propose, _LATER, examples=['lucid-node governance propose cooldownSlots 24 --why "spread the rewards"']
     )
     parser.add_argument(
         "change", metavar="CHANGE", nargs="+", help="`PARAMETER N`, or `signers ACCOUNT ACCOUNT ACCOUNT`"
@@ -210,6 +235,6 @@ def _define_vote(parser: CommandParser) -> None:
 
 
 def _define_execute(parser: CommandParser) -> None:
-    parser.describe(execute, examples=["lucid-node governance execute 3dac3c75"])
+    parser.describe(execute, _LATER, examples=["lucid-node governance execute 3dac3c75"])
     _add_proposal(parser)
     _add_dry_run(parser)

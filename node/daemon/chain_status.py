@@ -10,6 +10,7 @@ from consensus.ids import Millis, NodeId, SessionId
 from consensus.machine.participant import ConsensusParticipant
 from consensus.members.tally import Credit, live_ppm, usual_work
 from consensus.params import usual_hours
+from consensus.rewards.governed import params_in_force
 from consensus.rewards.reward import RECEIPTS, paid_slots
 from node.console import format_time
 from node.health.calls import ChainStatus
@@ -115,7 +116,7 @@ def credit_breakdown(participant: ConsensusParticipant, node: NodeId) -> CreditB
         "votes_per_mille": votes_per_mille(at.duties, node),
         "cap_mb": participant.params.cap_mb,
         "usual_mb": usual_work(at.tally, usual_hours(participant.params)).get(node, 0),
-        "window_hours": participant.params.window_hours,
+        "window_hours": params_in_force(participant.params, at.governed).window_hours,
         "work_mb": known.work,
         "floors": known.floors,
         "hours": hours[-24:],

@@ -5,19 +5,15 @@ node/network_spec/network_file.
 """
 
 from dataclasses import replace
-from typing import Final
 
 from consensus.blocks.checkpoint import ConsensusConfig
 from consensus.blocks.inclusion import Rules
 from consensus.blocks.state import State, genesis_state
 from consensus.members.registry import genesis_registry
-from consensus.params import DEVNET, MAINNET, Params, validate_params
+from consensus.params import DEVNET, EPOCHS_PER_DAY, MAINNET, RULES_1, Params, validate_params
 from consensus.signing import verify_as_is
-from node.chain.execution.genesis import ChainLaw
+from node.chain.execution.genesis import ChainLaw, ContractSet
 from node.network_spec.network_file import Genesis, Mode, NetworkTerms
-
-EPOCHS_PER_DAY: Final = 24
-"""Epochs per day: leaderWindowDays counts days of 24 epochs, whatever the length of an epoch."""
 
 
 def params_of(genesis: Genesis) -> Params:
@@ -58,7 +54,14 @@ def chain_law_of(terms: NetworkTerms) -> ChainLaw:
     """
     genesis = terms.genesis
     chain_id = int.from_bytes(terms.network[:4], "big") >> 1 | 1 << 30
-    return ChainLaw(chain_id, genesis.created // 1_000, (), genesis.timing.slot_s)
+    return ChainLaw(chain_id, genesis.created // 1_000, (), genesis.timing.slot_s, _contracts_of(genesis))
+
+
+def _contracts_of(genesis: Genesis) -> ContractSet:
+    """Return the contracts of a genesis. A network that adopts rules 2 later keeps those of rules 1."""
+    if genesis.rules == RULES_1:
+        return ContractSet.RULES_1
+    return ContractSet.DEVNET if genesis.mode is Mode.DEVNET else ContractSet.RULES_2
 
 
 def rules_of(law: ConsensusConfig) -> tuple[Rules, State]:

@@ -24,7 +24,7 @@ from typing import Annotated, ClassVar, Final
 
 from consensus.encoding import MalformedError, decode
 from consensus.ids import NO_NETWORK, Millis, Network, NodeId
-from consensus.params import RULES_1, RULES_2, LeaderRule
+from consensus.params import RANK_MS_MIN, RULES_1, RULES_2, LeaderRule
 from consensus.records import Added, Between, Most, Size, from_value, pack, unpack
 from consensus.signing import KeyPair, digest, verify
 from node.network_spec.payout_config import Payouts, check_payouts
@@ -151,11 +151,6 @@ TIMINGS: Final = {Mode.MAINNET: _USUAL, Mode.SANDBOX: _USUAL, Mode.DEVNET: Timin
 
 ADMISSION_BITS: Final = {Mode.MAINNET: 10, Mode.SANDBOX: 6, Mode.DEVNET: 0}
 """The initial proof of work for joining, by mode. It takes minutes, seconds and no work respectively."""
-
-RANK_MS_MIN: Final = 3_000
-"""The minimum delay between a slot's leaders outside devnets. Below it, Tor's latency makes their turns overlap
-(docs/protocol.md §1).
-"""
 
 
 def network_id(genesis: Genesis) -> Network:

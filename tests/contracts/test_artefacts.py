@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from node.chain.execution.genesis import PLACES
+from node.chain.execution.genesis import PLACES, REPLACEMENTS
 from tests.contracts.compiler import ENERGY, GAS, GENESIS, PACKAGES, TRON, Target, compile_into
 from tests.contracts.energy import energies
 from tests.contracts.gas import measured
@@ -16,6 +16,7 @@ from tests.contracts.gas import measured
 pytestmark = pytest.mark.component
 
 CODE_BYTES_MAX = 24_576  # EIP-170
+IN_GENESIS = {*PLACES, *(name for replaced in REPLACEMENTS.values() for name in replaced.values())}
 
 
 @pytest.mark.parametrize("target", [GENESIS, TRON], ids=lambda target: target.name)
@@ -35,7 +36,7 @@ def test_artefact_records_its_settings_and_source_hashes(target: Target, version
     for file in sorted(target.built.glob("*.json")):
         found = json.loads(file.read_text())
         assert found["contract"] == file.stem
-        assert (found["contract"] in PLACES) == (target is GENESIS)
+        assert (found["contract"] in IN_GENESIS) == (target is GENESIS)
         assert found["settings"]["evmVersion"] == version
         assert 0 < len(found[code]) // 2 <= CODE_BYTES_MAX
         for name, digest in found["sources"].items():

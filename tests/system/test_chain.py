@@ -26,9 +26,11 @@ async def test_daemons_agree_on_blocks_and_credited_work() -> None:
             assert len({facts["chain"]["era"] for facts in statuses}) == 1
 
             votes = await typed(homes[0], "governance", "list")
-            assert (votes["eligible"], votes["may_vote"], votes["proposals"]) == (0, False, [])
-            refused = await typed(homes[0], "governance", "propose", "cooldownSlots", "24", expected=1)
-            assert "three complete payout periods" in refused["error"], "a network of minutes has nobody who may vote"
+            assert (votes["eligible"], votes["may_vote"], votes["proposals"]) == (1, True, []), (
+                "the founder is admitted"
+            )
+            refused = await typed(homes[1], "governance", "propose", "cooldownSlots", "24", expected=1)
+            assert "three complete payout periods" in refused["error"], "nobody has admitted this node"
 
             # One node is killed, misses blocks and catches up, without contradicting anything that it signed.
             killed = net.nodes[2]

@@ -9,6 +9,7 @@ Source: docs/architecture.md; contracts/src/At.sol; EIP-4788, 2935, 7002 and 725
 
 import json
 from collections.abc import Mapping, Sequence
+from enum import StrEnum
 from functools import cache
 from importlib.resources import files
 from typing import Any, Final, NamedTuple
@@ -39,6 +40,23 @@ FOUNDER_WEI: Final = 10**18
 """Each founder's initial balance. Coins only pay for gas, and later ones are granted by blocks."""
 
 
+class ContractSet(StrEnum):
+    """The variant of the contracts in a genesis. It never changes, because the genesis state's root depends on it."""
+
+    RULES_1 = "rules-1"
+    RULES_2 = "rules-2"
+    DEVNET = "devnet"
+    """Rules 2 with short voting periods."""
+
+
+REPLACEMENTS: Final[Mapping[ContractSet, Mapping[str, str]]] = {
+    ContractSet.RULES_1: {},
+    ContractSet.RULES_2: {"ParamRegistry": "ParamRegistry2"},
+    ContractSet.DEVNET: {"ParamRegistry": "ParamRegistry2", "Governance": "DevnetGovernance"},
+}
+"""The artefacts that each variant puts at the addresses of other contracts. They have the same functions and events."""
+
+
 class ChainLaw(NamedTuple):
     """The execution-layer parameters from a network's genesis."""
 
@@ -49,6 +67,7 @@ class ChainLaw(NamedTuple):
     """The accounts that are funded at genesis."""
     slot_s: int = 120
     """The slot duration in seconds."""
+    contracts: ContractSet = ContractSet.RULES_1
 
     def time_of(self, slot: int) -> int:
         """Return the start of a slot in Unix seconds, which is its payload's timestamp."""
@@ -88,7 +107,7 @@ def allocation(law: ChainLaw, system: Mapping[Address, bytes]) -> dict[Address, 
         **{
             place: bytes.fromhex(found["code"])
             for name, place in PLACES.items()
-            if (found := artefact(name)) is not None
+            if (found := artefact(REPLACEMENTS[law.contracts].get(name, name))) is not None
         },
     }
     return {

@@ -13,7 +13,7 @@ from node.control.client import ask
 def governance(home: Home) -> dict[str, Any]:
     """Return the parameters, signers and proposals. Blocks; raises UnavailableError in a network without a chain."""
     facts = ask(home.path, GOVERNANCE)
-    return {**facts, "values": {parameter["name"]: parameter["value"] for parameter in facts["parameters"]}}
+    return {**facts, "values": {parameter["name"]: parameter["in_force"] for parameter in facts["parameters"]}}
 
 
 class _InBlockError(LucidError):

@@ -4,6 +4,7 @@ import argparse
 import io
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -12,6 +13,7 @@ import trio.testing
 
 from consensus.encoding import decode, encode
 from consensus.ids import Address, Digest, Millis
+from consensus.params import MAINNET
 from consensus.rewards.facts import (
     REWARD,
     VOTERS,
@@ -24,13 +26,14 @@ from consensus.rewards.facts import (
     list_root,
     voters_entries,
 )
+from consensus.rewards.governed import STABILISER, parameter_ranges
 from node.chain.contract_calls import Order, VoterEntry, enrol_voters, mint
 from node.chain.engine import Engine
 from node.chain.execution.evm import Attributes, Grant
 from node.chain.execution.transactions import sign
 from node.chain.executor import Executor
-from node.chain.governance import DELAY, EXECUTION, VOTING
 from node.chain.governance_api import GovernanceApi
+from node.chain.governed_parameters import FIXED
 from node.chain.outbox import Outbox
 from node.commands import governance
 from node.commands.governance import _DESCRIPTIONS, _format_overview
@@ -41,7 +44,7 @@ from node.log import EventLog
 from node.secp256k1 import address_of
 from node.store.memory import MemoryStore
 from node.tron.addresses import format_address
-from tests.consensus.worlds import named
+from tests.consensus.worlds import Village, named
 from tests.contracts.world import World
 from tests.node.chain.test_outbox import LAW, LEADER, ME, SECRET, Branches
 from tests.node.control.declared import checked_call, control_of
@@ -107,8 +110,10 @@ class Hall(Branches):
 class Voter:
     """An account that uses the API; blocks are produced whenever a call waits for one."""
 
-    def __init__(self, hall: Hall) -> None:
+    def __init__(self, hall: Hall, rules_2_era: int | None = 0) -> None:
         self.hall = hall
+        village = Village(1, rules_2_era=rules_2_era)
+        hall.participant = SimpleNamespace(law=village.law, next=lambda: (village.genesis, 1))
         self.outbox = Outbox(MemoryStore(), hall, SECRET, LAW.chain_id, EventLog(level="error"))
         self.governing = GovernanceApi(hall, self.outbox, lambda: Millis(1_000 * LAW.began_s))
         self.said: list[Mapping[str, Any]] = []
@@ -177,7 +182,7 @@ async def test_proposal_is_created_voted_on_and_listed() -> None:
     assert listed["change"] == {"parameter": "cooldownSlots", "value": 24}
     assert (listed["state"], listed["description"], listed["eligible"]) == ("active", "rest longer", 2)
     assert (listed["for"], listed["carries"], listed["may_vote"], listed["voted"]) == (0, False, True, False)
-    assert listed["until_block"] == made["block"] - 1 + VOTING
+    assert listed["until_block"] == made["block"] - 1 + 2_160
     await voter.does(do="vote", proposal=begins, support="for")
     (listed,) = (await voter.listed())["proposals"]
     assert (listed["for"], listed["carries"], listed["voted"]) == (1, True, True)
@@ -199,14 +204,43 @@ async def test_proposal_is_created_voted_on_and_listed() -> None:
             await voter.does(**args)
 
 
-def test_overview_shows_proposals_and_notes_unused_parameters() -> None:
+@pytest.mark.parametrize(
+    ("rules_2_era", "parameter", "value", "reason"),
+    [
+        (None, "cooldownSlots", 24, "follows consensus rules 1.*network upgrade"),
+        (5, "cooldownSlots", 24, "wait until rules 2 take effect in era 5"),
+        (0, "payoutEpochHours", 168, "could pay a period twice"),
+        (0, "maxChunkBytes", 2**23, "the recorder chooses"),
+        (0, "policyTimeoutMs", 5_000, "only its owner and guests"),
+        (0, "stabiliserPpm", 0, "contracts date from consensus rules 1"),
+        (0, "slotTimeoutMs", 1_000, "accepts 1000 to 10000, but this network needs 300 to 499"),
+        (0, "dMinPpm", 1_000_000, "between 50000 and 999999"),
+    ],
+)
+async def test_released_registry_accepts_values_that_are_refused_for_having_no_effect(
+    rules_2_era: int | None, parameter: str, value: int, reason: str
+) -> None:
+    voter = Voter(Hall(), rules_2_era)
+    with pytest.raises(UsageError, match=reason):
+        await voter.does(do="propose", parameter=parameter, value=value)
+
+
+def test_overview_shows_proposals_pending_values_and_fixed_parameters() -> None:
     """Uses an active proposal; its description is printed on one line."""
     change = {"parameter": "cooldownSlots", "value": 24}
     vote = {"for": 1, "against": 0, "abstain": 0, "eligible": 2, "carries": True, "may_vote": True, "voted": False}
     ends = {"state": "active", "until_block": 2_164, "until": 1_800_000_000_000}
-    says = {"proposal": "ab" * 32, "proposer": "cd" * 20, "description": "rest\nlonger", "change": change}
-    limits = {"name": "cooldownSlots", "value": 16, "usual": 16, "low": 8, "high": 64}
-    facts = {"eligible": 2, "may_vote": True, "account": "cd" * 20, "parameters": [limits], "signers": []}
+    says = {
+        "proposal": "ab" * 32,
+        "proposer": "cd" * 20,
+        "description": "rest\nlonger",
+        "change": change,
+        "problem": None,
+    }
+    limits = {"name": "cooldownSlots", "value": 16, "usual": 16, "low": 8, "high": 64, "in_force": 16, "fixed": None}
+    limits |= {"pending": 32, "pending_era": 7, "pending_from": 1_800_000_000_000}
+    unread = limits | dict.fromkeys(("in_force", "pending", "pending_from")) | {"name": "maxChunkBytes", "fixed": "why"}
+    facts = {"eligible": 2, "may_vote": True, "account": "cd" * 20, "parameters": [limits, unread], "signers": []}
     lines = [*_format_overview({**facts, "proposals": [{**says, **vote, **ends}]})]
     assert lines[2:7] == [
         "abababab  change cooldownSlots from 16 to 24: slots before a publisher can be elected again",
@@ -215,8 +249,12 @@ def test_overview_shows_proposals_and_notes_unused_parameters() -> None:
         "          voting is open until block 2164, 2027-01-15 08:00:00 UTC at the earliest; currently passing",
         "          1 for, 0 against, 0 abstain, of 2; you may vote",
     ]
-    assert "This release does not use these parameters" in lines[8]
-    assert lines[9].split()[:2] == ["parameter", "recorded"]
+    assert lines[9].split()[:5] == ["cooldownSlots", "16", "32", "8", "64"]
+    assert lines[10].split()[:5] == ["maxChunkBytes", "–", "–", "–", "–"]
+    assert lines[11:13] == [
+        "cooldownSlots becomes 32 at the start of era 7, 2027-01-15 08:00:00 UTC.",
+        "A vote cannot change maxChunkBytes: why.",
+    ]
     assert "There are no proposals." in [*_format_overview({**facts, "proposals": []})]
 
 
@@ -248,11 +286,6 @@ def test_change_arguments_are_parsed_in_any_form_or_rejected(monkeypatch: pytest
         propose("signers", "x", "y", "z")
 
 
-def test_periods_match_contract_and_every_parameter_is_described() -> None:
-    world = World()
-    assert tuple(world.ask("Governance", name) for name in ("VOTING", "DELAY", "EXECUTION")) == (
-        VOTING,
-        DELAY,
-        EXECUTION,
-    )
-    assert {key.rstrip(b"\0").decode() for key in world.ask("ParamRegistry", "keys")} == set(_DESCRIPTIONS)
+def test_every_parameter_is_described_and_either_governed_or_fixed() -> None:
+    keys = {key.rstrip(b"\0").decode() for key in World().ask("ParamRegistry", "keys")}
+    assert keys | {STABILISER} == set(_DESCRIPTIONS) == {*parameter_ranges(MAINNET), *FIXED}

@@ -95,7 +95,10 @@ class RewardChain:
 
     def block(self, slot: int, *calls: tuple[int, Order]) -> State:
         """Build and validate such a block and return the new state."""
-        terms, name, payload, block = self.built(slot, *calls)
+        return self.accept(*self.built(slot, *calls))
+
+    def accept(self, terms: PayloadAttributes, name: bytes, payload: bytes, block: Block) -> State:
+        """Validate a built block and return the new state."""
         self.engine.verbs["judge"](encode_terms(terms), name, payload)
         self.state = extend(self.village.rules, self.state, block)
         return self.state

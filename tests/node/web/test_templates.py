@@ -37,17 +37,19 @@ def render(template: str, role: str = "operator", **facts: Any) -> str:
 def proposal(state: str, change: dict[str, Any]) -> dict[str, Any]:
     told = {"proposal": state, "proposer": "ab" * 20, "description": "<b>why", "change": change, "state": state}
     votes = {"for": 3, "against": 1, "abstain": 0, "eligible": 9, "carries": True, "may_vote": True, "voted": False}
-    return told | votes | {"until_block": 7, "until": AT if state == "active" else None}
+    return told | votes | {"problem": None, "until_block": 7, "until": AT if state == "active" else None}
 
 
 @pytest.mark.parametrize("state", ["active", "locked", "ready", "executed", "defeated", "expired"])
 def test_vote_buttons_appear_only_for_active_proposals(state: str) -> None:
-    row = {"name": "cooldownSlots", "value": 16, "usual": 16, "low": 8, "high": 64}
+    row = {"name": "cooldownSlots", "value": 16, "usual": 16, "low": 8, "high": 64, "in_force": 16, "fixed": None}
+    row |= {"pending": 24, "pending_era": 7, "pending_from": AT}
     facts = {"eligible": 9, "may_vote": True, "parameters": [row], "values": {"cooldownSlots": 16}, "signers": ["ab"]}
     changes = [{"parameter": "cooldownSlots", "value": 20}, {"signers": ["aa", "bb", "cc"]}]
     page = render("governance.html", proposals=[proposal(state, change) for change in changes], **facts)
     assert page.count('value="against"') == (2 if state == "active" else 0)
-    assert "changes from 16 to 20" in page
+    assert ("changes to 20" if state == "executed" else "changes from 16 to 20") in page
+    assert "from era 7, " in page
     assert "&lt;b&gt;why" in page
 
 
