@@ -12,7 +12,7 @@ from tests.system.homes import Facts, Homes, poll_until, typed
 
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
 
-TIMING = ("slot_s=1", "hour_slots=4", "era_hours=100", "month_hours=100", "rank_ms=60", "vote_ms=650")
+TIMING = ("slot_s=1", "hour_slots=4", "era_hours=100", "month_hours=100", "rank_ms=100", "vote_ms=650")
 """Epochs of 4 s. An era is so long that no voter is removed for absence."""
 
 
