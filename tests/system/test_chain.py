@@ -26,9 +26,7 @@ async def test_daemons_agree_on_blocks_and_credited_work() -> None:
             assert len({facts["chain"]["era"] for facts in statuses}) == 1
 
             votes = await typed(homes[0], "governance", "list")
-            assert (votes["eligible"], votes["may_vote"], votes["proposals"]) == (1, True, []), (
-                "the founder is admitted"
-            )
+            assert (votes["eligible"], votes["may_vote"], votes["proposals"]) == (1, True, [])
             refused = await typed(homes[1], "governance", "propose", "cooldownSlots", "24", expected=1)
             assert "three complete payout periods" in refused["error"], "nobody has admitted this node"
 
