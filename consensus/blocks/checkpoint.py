@@ -25,7 +25,7 @@ from consensus.blocks.finality import (
     select_era_voters,
     voters_root,
 )
-from consensus.blocks.voter_changes import VOTERS_MIN, VOTERS_MAX, next_voters
+from consensus.blocks.voter_changes import VOTERS_MAX, VOTERS_MIN, next_voters
 from consensus.encoding import Value, encode
 from consensus.ids import Address, Digest, Network, NodeId
 from consensus.members.admission import FRESH_HOURS, PoolRegistration, Registration, retarget

@@ -138,6 +138,7 @@ class ConsensusParticipant:
                 with suppress(InvalidBlockError):  # a later release may reject a stored block: resync from peers
                     self._join(block, data, extend(self.rules, parent, block), is_late=False)
         kept = [one for one in kept + self._follow(self._slot) if isinstance(one, Keep)]
+        self._hour = self._slot // self.params.hour_slots  # blocks stored before the clock was set back may be later
         self._rows = {}
         return [*kept, Wake(("slot", self._slot + 1), self.start_of(self._slot + 1)), *self._approach(now)]
 

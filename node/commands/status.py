@@ -11,6 +11,7 @@ from node.config import Home
 from node.console import Console, format_count, format_time, size
 from node.exits import DONE, UNAVAILABLE
 from node.health.calls import ChainStatus
+from node.health.clock_status import describe_clock
 from node.health.status import NodeStatus, RunningStatus, StoppedStatus, StoredStatus, status_of
 from node.sessions.calls import IndexSummary, SessionRow
 from node.sessions.missing_keys import KEYS_MISSING
@@ -108,21 +109,7 @@ def _chain(chain: ChainStatus, when: EpochFormatter = epoch_number) -> Iterator[
             "blocks: "
             "nothing is validated or signed until then"
         )
-    yield f"clock      {_clock(chain)}"
-
-
-def _clock(chain: ChainStatus) -> str:
-    offset = chain["clock_offset_ms"]
-    samples = chain["clock_samples"]
-    if offset is None:
-        known = "offset unknown: it needs the time from three peers or from the fallback proposer"
-    else:
-        known = (
-            f"{-offset:+,} ms from the median of {samples} peers"
-            if samples > 1
-            else f"{-offset:+,} ms from the fallback proposer"
-        )
-    return known if chain["on_time"] else f"{known}: this node neither proposes nor votes until it is within 5 s"
+    yield f"clock      {describe_clock(chain)}"
 
 
 def _stopped_lines(facts: StoppedStatus) -> Iterator[str]:

@@ -15,7 +15,7 @@ from consensus.rewards.reward import RECEIPTS, paid_slots
 from node.console import format_time
 from node.health.calls import ChainStatus
 from node.network_spec.calls import CreditBreakdown, EpochCredit
-from node.overlay.consensus.clocks import Clocks
+from node.overlay.consensus.clocks import Clocks, ClockVerdict
 from node.sessions.calls import ChainStorage
 
 
@@ -49,6 +49,8 @@ def chain_status(
         "silent_until_hour": None if silence is None else silence.until,
         "clock_offset_ms": None if clocks is None else clocks.offset,
         "clock_samples": 0 if clocks is None else clocks.samples,
+        "clock_verdict": (ClockVerdict.ALONE if clocks is None else clocks.verdict).value,
+        "clock_dissenters": {} if clocks is None else {node.hex(): ms for node, ms in clocks.dissenters.items()},
         "on_time": participant.is_on_time,
     }
 

@@ -6,7 +6,7 @@ from consensus.blocks.actions import DoubleHeard, NewFinal, RecordRefused, Silen
 from node.daemon.context import DaemonContext
 from node.network_spec.consensus_rules import parameter_problem
 from node.overlay.consensus.agreement import TwinSeen
-from node.overlay.consensus.clocks import OFFSET_MS_MAX, ClockOffset
+from node.overlay.consensus.clocks import ClockOffset, ClockVerdict
 from node.overlay.feeds.logs import Outrun
 from node.overlay.machine import Rejected
 
@@ -32,13 +32,17 @@ def subscribe(context: DaemonContext) -> None:
 
 
 def _adjust_clock(context: DaemonContext, fact: ClockOffset) -> None:
-    """Adopt the peers' time, and warn if the offset is too large for the node to perform its duties."""
-    if fact.offset is None:
-        context.log.debug("clock.unknown", peers=fact.samples)
-        return
-    context.host.clock.correct(fact.offset)
-    if abs(fact.offset) > OFFSET_MS_MAX:
-        context.log.warning("clock.off", ms=fact.offset, peers=fact.samples, mend="correct this machine's clock")
+    """Slew towards the members' time, and warn if the node does not sign because they disagree with its clock."""
+    if fact.offset is not None:
+        context.host.clock.correct(fact.offset)
+    clocks = context.peer.clocks
+    if clocks is None or clocks.verdict is ClockVerdict.ALONE:
+        context.log.debug("clock.unknown", peers=0)
+    elif clocks.verdict is ClockVerdict.OUTVOTED:
+        context.log.warning("clock.off", ms=clocks.offset, peers=clocks.samples, mend="correct this machine's clock")
+    elif clocks.verdict is ClockVerdict.TIED:
+        mend = "check the clocks of this machine and of the members that `lucid-node status` names"
+        context.log.warning("clock.disputed", ms=clocks.offset, peers=clocks.samples, mend=mend)
 
 
 def _report_twin(context: DaemonContext, _fact: object) -> None:

@@ -76,7 +76,7 @@ def _start_alerts(home: Home, config: Config, secrets: Secrets, log: EventLog, t
 
 
 class _RestartLoop:
-    """Rebuilds the daemon from disk after a failure or a key rotation, while tor keeps running."""
+    """Rebuilds the daemon from disk after a failure, a key rotation or a clock step, while tor keeps running."""
 
     def __init__(
         self,
@@ -126,7 +126,7 @@ class _RestartLoop:
                     )
 
     async def _run_daemons(self, opened: OpenHome, carried: OpenTransport) -> None:
-        """Run a daemon built from the store, and replace it whenever the keys are rotated."""
+        """Run a daemon built from the store, and replace it whenever the keys are rotated or the clock is set."""
         while True:
             self._renewed = trio.Event()
             await self._run_daemon(await self._build(replace(opened, secrets=self._secrets), carried))
@@ -134,6 +134,7 @@ class _RestartLoop:
     async def _run_daemon(self, daemon: Daemon) -> None:
         try:
             async with trio.open_nursery() as nursery:
+                daemon.host.on_clock_jump = partial(self._on_clock_jump, nursery.cancel_scope)
                 starting = trio.CancelScope()
                 nursery.start_soon(_extend_start_timeout, starting, daemon)
                 addresses = await nursery.start(daemon.run)
@@ -181,6 +182,11 @@ class _RestartLoop:
     def _on_new_keys(self, secrets: Secrets) -> None:
         self._secrets = secrets
         self._renewed.set()
+
+    def _on_clock_jump(self, running: trio.CancelScope, ms: int) -> None:
+        """Stop the daemon, whose deadlines refer to the old time. The next one starts with the new time."""
+        self._log.warning("clock.set", ms=ms, next="restarting with the new time; recordings continue")
+        running.cancel()
 
     def _on_up(self, daemon: Daemon, addresses: tuple[bytes, ...]) -> None:
         if not self.was_up:

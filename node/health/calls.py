@@ -28,7 +28,9 @@ class ChainStatus(TypedDict):
         int | None, "The epoch before which the node does not sign; 0 until it has found its chain; null if it signs."
     ]
     clock_offset_ms: Annotated[int | None, "How far the peers' clocks are ahead; null if unknown."]
-    clock_samples: int
+    clock_samples: Annotated[int, "Members whose time is known."]
+    clock_verdict: Annotated[str, "The comparison with their clocks: agreed, outvoted, tied or alone."]
+    clock_dissenters: Annotated[dict[str, int], "The members that disagree, each with the ms by which it is ahead."]
     on_time: Annotated[bool, "Whether the clock is accurate enough to propose and vote."]
 
 

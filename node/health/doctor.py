@@ -11,6 +11,7 @@ from node.exits import CommandError, reason
 from node.health import check_exposure, check_network, check_system
 from node.health import check_home as at_home
 from node.health.calls import LEAKS, STATUS, DaemonStatus, TorSummary
+from node.health.clock_status import describe_clock, is_clock_suspect
 from node.updates.status import updates
 
 
@@ -93,6 +94,8 @@ def status_findings(facts: DaemonStatus) -> Iterator[Finding]:
     yield from _tor(facts.get("tor"))
     if facts.get("identity_twice"):
         yield Finding("identity.twice", DUPLICATE_IDENTITY, stops=True)
+    if (chain := facts.get("chain")) is not None and is_clock_suspect(chain):
+        yield Finding("clock.off", describe_clock(chain))
 
 
 def _daemon_pid(home: Home) -> int:

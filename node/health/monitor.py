@@ -39,7 +39,6 @@ from node.log import EventLog
 from node.net.leaks import forbid_leaks
 from node.network_spec.membership import joined_network
 from node.network_spec.timeline import calendar_of
-from node.overlay.consensus.clocks import OFFSET_MS_MAX
 from node.overlay.consensus.witness_frames import ENTRIES_MAX
 from node.sessions.read_home import open_for_reading
 from node.store.reading import has_store
@@ -205,9 +204,6 @@ def _knows_others(home: Home, me: str) -> bool:
 
 
 def _chain(home: Home, chain: ChainStatus, hour: int, before: Mapping[str, int]) -> Iterator[Finding]:
-    offset = chain["clock_offset_ms"]
-    if offset is not None and abs(offset) > OFFSET_MS_MAX:
-        yield Finding("clock.off", f"this machine's clock differs from its peers' by {span(abs(offset))}: correct it")
     final = chain["final_hour"]
     if chain["voters"] and hour - final > STALLED_HOURS and before.get("final_hour") == final:
         remedy = "the network resumes automatically once two thirds of its voters are online; check that your node is"

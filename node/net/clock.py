@@ -2,9 +2,9 @@
 
     now = wall clock at startup + CLOCK_BOOTTIME elapsed since      (which includes time spent suspended)
 
-If the wall clock is set, or peers report that it is wrong, `now` slews towards the new time by at most half a second
-per minute (docs/protocol.md §6), so no deadline jumps. The step itself is reported once. NTP is not used because it
-needs UDP and would bypass Tor.
+If the wall clock is set by a few seconds, or peers report that it is wrong, `now` slews towards the new time by at most
+half a second per minute (docs/protocol.md §6), so no deadline jumps. A larger step would take days to slew. The daemon
+then rebuilds its components with a new clock (node/daemon/runner.py), which also sets every timer again.
 """
 
 import time
@@ -15,6 +15,13 @@ from consensus.ids import Millis
 
 STEP_MS: Final = 1_000
 """Smaller differences count as drift and are slewed without being reported."""
+
+JUMP_MS: Final = 5_000
+"""A larger step of the wall clock calls for a new SteadyClock."""
+
+TRUSTED_MS: Final = 2_000
+"""Peers do not correct a wall clock that is this close to their time. Latency can explain the difference, and nodes
+that followed each other's errors would drift away from the true time together."""
 
 SLEW: Final = 120
 """Elapsed milliseconds per millisecond of correction, which gives half a second per minute."""
@@ -65,5 +72,8 @@ class SteadyClock:
 
     def correct(self, ms: int) -> None:
         """Slew by `ms` towards the time of our peers, replacing any earlier correction."""
-        self._behind = ms
-        self._offset = self.now() + ms - self._wall()
+        now = self.now()
+        wall = now + self._behind - self._offset  # as last seen, so that a step since then is still detected
+        offset = now + ms - wall
+        self._offset = offset if abs(offset) > TRUSTED_MS else 0
+        self._behind = wall + self._offset - now

@@ -24,7 +24,7 @@ import trio
 
 from consensus.errors import LucidError
 from consensus.ids import Millis
-from node.net.clock import SteadyClock
+from node.net.clock import JUMP_MS, SteadyClock
 from node.net.staged_rows import StagedRows
 from node.net.swarm import Swarm
 from node.overlay.machine import (
@@ -48,7 +48,7 @@ from node.store import Key, Store
 TABLES: Final = ("branches", "claims", "dht", "journal", "statements")
 """The tables loaded completely at startup. The chain, logs and custody records are read on demand."""
 
-CLOCK_MS: Final = 10_000
+CLOCK_MS: Final = 2_000
 """How often the wall clock is checked. This also bounds how late a timer fires after a suspend."""
 
 WAITING_MAX: Final = 1 << 16
@@ -97,6 +97,8 @@ class Host:
         self._call = 0
         self._answers: dict[int, Callable[[object], None]] = {}
         self.running = False
+        self.on_clock_jump: Callable[[int], None] = lambda _ms: None
+        """Called when the wall clock was set by more than `clock` can slew in reasonable time."""
         self.steps = 0
         self.handling: Event | None = None
         """The event being handled. After a failure, this is the event that caused it."""
@@ -286,6 +288,8 @@ class Host:
             await trio.sleep(CLOCK_MS / 1000)
             if delta := self.clock.detect_step():
                 self.deliver(ClockStepped(delta))
+                if abs(delta) > JUMP_MS:
+                    self.on_clock_jump(delta)
 
     async def _carry(self, *, task_status: trio.TaskStatus[tuple[bytes, ...]]) -> None:
         await self._swarm.run(self.deliver, task_status=task_status)

@@ -354,7 +354,8 @@ class Peer:
         return out
 
     def _on_clock_stepped(self, now: Millis, event: ClockStepped) -> Sequence[Action]:
-        return self._to_actions(now, self.logs.on_clock(now, event.delta))
+        out = self.logs.on_clock(now, event.delta)
+        return self._to_actions(now, out if self.clocks is None else out + self.clocks.on_clock_stepped(now))
 
     def _command(self, now: Millis, event: Command) -> Sequence[Action]:
         call, order = event

@@ -1,21 +1,21 @@
-"""Measuring this node's clock offset against its peers, because NTP needs UDP and would bypass Tor.
+"""Comparing this node's clock with those of the other members, because NTP needs UDP and would bypass Tor.
 
-    each round, to at most 16 admitted peers:   "" ──→   ←── their time, u64 ms     offset = theirs − ours − RTT/2
+    on connecting, and each round to at most 16 members:   "" ──→   ←── their time, u64 ms
 
-The host slews its clock by the median offset. With fewer than three responses, only the fallback proposer's counts. If
-that is missing too, or the median exceeds five seconds, this node neither proposes nor votes. Slow responses are
-ignored.
+A node signs no blocks or votes while most of the members that it reaches, itself included, disagree with its clock.
+No node is exempt. Where there is no majority, the rule is stricter for a clock that may be ahead: a signature for a
+future slot stays in the signing journal and silences the node until then, whereas one for a past slot has no effect.
 
 Source: docs/protocol.md §6.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection
+from enum import Enum
 from statistics import median_low
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from consensus.ids import Millis, NodeId
 from consensus.machine.participant import ConsensusParticipant
-from consensus.members.registry import Member
 from node.overlay.consensus.agreement import Agreement
 from node.overlay.feeds.logs import Out
 from node.overlay.machine import Channel, Noted, Rejected, Send, SetTimer, TimerKey
@@ -26,23 +26,45 @@ if TYPE_CHECKING:
 FRAME_BYTES: Final = 8
 ROUND_MS: Final = 600_000
 """The interval between rounds, or one epoch if that is shorter."""
+RETRY_MS: Final = 30_000
+"""The interval between rounds while this node does not sign."""
 ASKED: Final = 16
 RTT_MS_MAX: Final = 4_000
-ENOUGH: Final = 3
+"""A slower response is too imprecise to adjust the clock by, and disagrees only if the delay cannot explain it."""
+KEPT_ROUNDS: Final = 3
+"""The number of rounds for which a connected member's last response counts."""
 OFFSET_MS_MAX: Final = 5_000
+UNCONFIRMED_LEAD_MS: Final = 86_400_000
+"""How far a clock that no member has confirmed may be ahead of the newest block."""
 ASK: Final[TimerKey] = ("clocks", "ask")
 WEIGH: Final[TimerKey] = ("clocks", "weigh")
 
 
+class ClockVerdict(Enum):
+    """The result of comparing this node's clock with those of the members that it reaches."""
+
+    AGREED = "agreed"
+    OUTVOTED = "outvoted"
+    TIED = "tied"
+    ALONE = "alone"
+    """No member has responded."""
+
+
 class ClockOffset(NamedTuple):
-    """Event: how many ms the peers' clocks are ahead of ours (None with too few responses), and the sample count."""
+    """Event after each round: the ms to add to our clock (None without a precise response), and the sample count."""
 
     offset: Millis | None
     samples: int
 
 
+class _Sample(NamedTuple):
+    offset: int
+    round: int
+    is_precise: bool
+
+
 class Clocks:
-    """One node's estimate of its clock offset. `offset` is None until it is known."""
+    """One node's comparison of its clock with other members', which decides whether it may propose and vote."""
 
     def __init__(self, me: NodeId, rng: "Random", agreement: Agreement, next_exchange: Callable[[], int]) -> None:
         self._me = me
@@ -51,38 +73,51 @@ class Clocks:
         self._next_exchange = next_exchange
         self._up: dict[NodeId, None] = {}
         self._asked: dict[int, tuple[NodeId, Millis]] = {}
-        self._samples: dict[NodeId, int] = {}
+        self._samples: dict[NodeId, _Sample] = {}
+        self._rounds = 0
+        self._is_confirmed = False
+        """Whether the last majority since the clock was set agreed with it."""
+        self._is_far_ahead = False
+        """Whether the last members that responded were more than UNCONFIRMED_LEAD_MS behind."""
+        self.verdict = ClockVerdict.ALONE
         self.offset: Millis | None = None
+        """How far the members are ahead: those that agree if they are the majority, and otherwise the others."""
         self.samples = 0
-        """The number of peers that the offset is based on."""
-        self._update_participant()
+        """The number of members whose time is known."""
+        self.dissenters: dict[NodeId, int] = {}
+        """The members that disagree with our clock, each with the ms by which it is ahead."""
+        self._participant.set_clock_status(is_on_time=False)
 
     @property
     def _participant(self) -> ConsensusParticipant:
         return self._agreement.participant
 
     def start(self, now: Millis) -> list[Out]:
-        """Return the initial actions. Call this once, before anything else."""
-        return self._again(now)
+        """Return the initial actions. Call this once, after the consensus has started and before anything else."""
+        self._judge(now)
+        return [self._next_round(now, ROUND_MS)]
 
     def on_peer_up(self, now: Millis, peer: NodeId) -> list[Out]:
-        """Handle a new connection, querying the peer immediately if there are too few samples."""
+        """Ask a newly connected member for its time. It may have restarted because its clock was set."""
         self._up[peer] = None
-        if self.samples >= ENOUGH or peer not in self._admitted():
-            return []
-        return [self._ask(now, peer), _weigh_later(now)]
+        return [self._ask(now, peer)] if peer in self._members() else []
 
     def on_peer_lost(self, peer: NodeId) -> None:
-        """Forget a disconnected peer."""
+        """Forget a disconnected peer. The verdict changes with the next response or round."""
         self._up.pop(peer, None)
+        self._samples.pop(peer, None)
 
     def on_failed(self, exchange: int) -> None:
-        """Forget a failed request."""
+        """Forget a failed request. The member's previous response still counts."""
         self._asked.pop(exchange, None)
 
+    def on_clock_stepped(self, now: Millis) -> list[Out]:
+        """Start a round, because the system clock was set."""
+        return self._round(now)
+
     def on_timer(self, now: Millis, key: TimerKey) -> list[Out]:
-        """Start a round of asking peers for their time, or evaluate its responses."""
-        return self._round(now) if key == ASK else self._weigh()
+        """Start a round of asking members for their time, or evaluate its responses."""
+        return self._round(now) if key == ASK else self._weigh(now)
 
     def on_frame(self, now: Millis, peer: NodeId, frame: bytes, exchange: int) -> list[Out]:
         """Handle a request for our time, or a response to ours."""
@@ -93,53 +128,90 @@ class Clocks:
             return [Noted(Rejected(peer, "an unsolicited or malformed time"))]
         del self._asked[exchange]
         sent = known[1]
-        if now - sent <= RTT_MS_MAX:
-            self._samples[peer] = int.from_bytes(frame, "big") - (sent + now) // 2
-        return []
+        theirs = int.from_bytes(frame, "big")
+        is_precise = now - sent <= RTT_MS_MAX
+        ours = (sent + now) // 2 if is_precise else min(max(theirs, sent), now)
+        if peer in self._up:
+            self._samples[peer] = _Sample(theirs - ours, self._rounds, is_precise)
+        was_on_time = self._participant.is_on_time
+        self._judge(now)
+        return [self._next_round(now, RETRY_MS)] if was_on_time and not self._participant.is_on_time else []
 
-    def _again(self, now: Millis) -> list[Out]:
+    def _next_round(self, now: Millis, after_ms: int) -> Out:
         params = self._participant.params
-        # Responses must be evaluated before the next round discards them, however short the epochs are.
-        return [SetTimer(ASK, Millis(now + max(3 * RTT_MS_MAX, min(ROUND_MS, params.slot_ms * params.hour_slots))))]
+        # A round must be evaluated before the next one starts, however short the epochs are.
+        return SetTimer(ASK, Millis(now + max(3 * RTT_MS_MAX, min(after_ms, params.slot_ms * params.hour_slots))))
 
     def _round(self, now: Millis) -> list[Out]:
-        """Start asking peers for their time. Earlier samples are discarded because our clock has been adjusted
-        since.
-        """
-        self._samples = {}
-        self._asked = {}
-        admitted = self._admitted()
-        server = self._participant.law.server
-        there = [peer for peer in self._up if peer in admitted]
-        chosen = {server, *self._rng.sample(there, min(ASKED, len(there)))}
-        return [*self._again(now), _weigh_later(now), *(self._ask(now, peer) for peer in there if peer in chosen)]
+        """Ask a random sample of the connected members for their time."""
+        self._rounds += 1
+        self._asked = {exchange: asked for exchange, asked in self._asked.items() if now - asked[1] < RETRY_MS}
+        members = self._members()
+        self._samples = {
+            peer: sample
+            for peer, sample in self._samples.items()
+            if peer in members and self._rounds - sample.round < KEPT_ROUNDS
+        }
+        there = [peer for peer in self._up if peer in members]
+        return [
+            self._next_round(now, ROUND_MS if self._participant.is_on_time else RETRY_MS),
+            SetTimer(WEIGH, Millis(now + RTT_MS_MAX + 1)),
+            *(self._ask(now, peer) for peer in self._rng.sample(there, min(ASKED, len(there)))),
+        ]
 
     def _ask(self, now: Millis, peer: NodeId) -> Out:
         exchange = self._next_exchange()
         self._asked[exchange] = peer, now
         return Send(peer, Channel.CLOCK, b"", exchange)
 
-    def _admitted(self) -> Mapping[NodeId, Member]:
-        return self._participant.next()[0].checkpoint.registry.members
+    def _members(self) -> Collection[NodeId]:
+        """Return the other members as of the newest block, which unlike the current epoch does not depend on our
+        clock.
+        """
+        at = self._participant.head().checkpoint
+        return {*at.registry.members, *at.key_of} - {self._me}
 
-    def _weigh(self) -> list[Out]:
-        """Compute our clock offset from the times that peers reported in this round."""
-        offsets = self._samples
-        server = self._participant.law.server
-        if len(offsets) < ENOUGH:
-            offsets = {node: offset for node, offset in offsets.items() if node == server}
+    def _weigh(self, now: Millis) -> list[Out]:
+        """End a round. Only its own responses adjust the clock, which has been slewed since the earlier ones."""
+        self._judge(now)
+        fresh = [one.offset for one in self._samples.values() if one.round == self._rounds and one.is_precise]
+        return [Noted(ClockOffset(_correction(fresh) if fresh else None, len(fresh)))]
+
+    def _judge(self, now: Millis) -> None:
+        """Update the verdict, and tell the consensus whether it may propose and vote."""
+        offsets = {peer: sample.offset for peer, sample in self._samples.items()}
         self.samples = len(offsets)
-        self.offset = Millis(median_low(offsets.values())) if offsets else None
-        self._update_participant()
-        return [Noted(ClockOffset(self.offset, self.samples))]
-
-    def _update_participant(self) -> None:
-        """Notify the consensus whether the clock is accurate enough to propose and vote."""
-        is_server = self._me == self._participant.law.server
-        is_on_time = is_server if self.offset is None else abs(self.offset) <= OFFSET_MS_MAX
+        self.dissenters = {peer: offset for peer, offset in offsets.items() if abs(offset) > OFFSET_MS_MAX}
+        agreeing = [offset for peer, offset in offsets.items() if peer not in self.dissenters]
+        margin = 1 + len(agreeing) - len(self.dissenters)
+        if not offsets:
+            self.verdict = ClockVerdict.ALONE
+            is_on_time = self._may_sign_alone(now)
+        elif margin:
+            self.verdict = ClockVerdict.AGREED if margin > 0 else ClockVerdict.OUTVOTED
+            is_on_time = self._is_confirmed = margin > 0
+        else:
+            self.verdict = ClockVerdict.TIED
+            is_on_time = self._is_confirmed or max(self.dissenters.values()) > 0
+        self.offset = Millis(median_low(agreeing if margin > 0 else self.dissenters.values())) if offsets else None
+        if self.offset is not None:
+            self._is_far_ahead = not is_on_time and self.offset < -UNCONFIRMED_LEAD_MS
         self._participant.set_clock_status(is_on_time=is_on_time)
 
+    def _may_sign_alone(self, now: Millis) -> bool:
+        """Return whether to sign although no member has responded."""
+        if self._is_confirmed or not self._members():
+            return True
+        if self._is_far_ahead or not self._rounds:  # the first round gives the members time to connect
+            return False
+        head = self._participant.head()
+        is_only_voter = head.checkpoint.key_of.keys() == {self._me}
+        return is_only_voter or now - self._participant.start_of(head.slot) <= UNCONFIRMED_LEAD_MS
 
-def _weigh_later(now: Millis) -> Out:
-    """Return a timer for when all timely responses will have arrived."""
-    return SetTimer(WEIGH, Millis(now + RTT_MS_MAX + 1))
+
+def _correction(offsets: Collection[int]) -> Millis:
+    """Return the median of the offsets and our own, which is 0. Two halves that disagree do not move each other."""
+    ordered = sorted([0, *offsets])
+    low = ordered[(len(ordered) - 1) // 2]
+    high = ordered[len(ordered) // 2]
+    return Millis((low + high) // 2 if high - low <= OFFSET_MS_MAX else min(low, high, key=abs))

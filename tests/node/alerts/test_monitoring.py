@@ -20,7 +20,7 @@ pytestmark = pytest.mark.component
 ROOT = Path(__file__).parents[3]
 PROMTOOL = Path(sys.prefix) / "promtool"
 """Installed by `./lucid test`."""
-CHAIN = {"slot": 40, "head_slot": 39, "final_hour": 8, "voters": 5, "clock_offset_ms": -12}
+CHAIN = {"slot": 40, "head_slot": 39, "final_hour": 8, "voters": 5, "clock_offset_ms": -12, "on_time": True}
 LAST = HealthState(Millis(1_790_000_000_000), figures={"backup_made": 1_790_000_000_000})
 EXPOSITION = format_metrics({**FACTS, "chain": CHAIN, "failures": {}}, LAST)
 STEP = 5

@@ -64,15 +64,8 @@ def test_status_reflects_the_head_and_explains_leader_election(town: Town, parti
     assert f"final up to epoch {head.final.hour}," in finality
     assert second.endswith("3 registered, 3 voting")
     assert facts["leader"][:8] in third
-    assert fourth == "clock      offset unknown: it needs the time from three peers or from the fallback proposer"
+    assert fourth == "clock      not compared: no other member has answered"
     assert facts["hours_behind"] == 0
-    off = [*_chain({**facts, "clock_offset_ms": 7_000, "clock_samples": 4, "on_time": False})][4]
-    assert off.endswith(
-        "-7,000 ms from the median of 4 peers: this node neither proposes nor votes until it is within 5 s"
-    )
-    assert [*_chain({**facts, "clock_offset_ms": -12, "clock_samples": 1})][4].endswith(
-        " +12 ms from the fallback proposer"
-    )
     assert [line for line in _chain({**facts, "hours_behind": 1_500}) if "catching up on 1,500 epochs" in line]
     assert facts["silent_until_hour"] is None
     earlier = {name: fact for name, fact in facts.items() if name != "silent_until_hour"}

@@ -60,6 +60,22 @@ def test_time_is_monotonic_and_small_steps_are_not_reported(moves: list[tuple[in
             assert told == 0 or abs(told) >= STEP_MS
 
 
+def test_peers_do_not_pull_the_clock_away_from_a_wall_clock_that_latency_can_explain() -> None:
+    """A request takes longer than its response, so in every round each node finds the others slightly ahead."""
+    watch = ManualClocks()
+    for _ in range(100):
+        watch.clock.correct(250)
+        watch.pass_ms(600_000)
+    assert watch.clock.now() == watch.wall
+
+
+def test_step_just_before_a_peer_correction_is_still_reported() -> None:
+    watch = ManualClocks()
+    watch.wall += HOUR
+    watch.clock.correct(0)
+    assert watch.clock.detect_step() == HOUR
+
+
 def test_peer_correction_is_slewed_and_latest_one_wins() -> None:
     watch = ManualClocks()
     for said in (9_000, 3_000):

@@ -10,31 +10,43 @@ from hypothesis import strategies as st
 
 from consensus.ids import Millis, NodeId
 from consensus.machine.participant import ConsensusParticipant
-from consensus.params import SERVER_RANK
 from node.overlay.consensus.agreement import Agreement, StubExecution
-from node.overlay.consensus.clocks import ASK, ASKED, ENOUGH, OFFSET_MS_MAX, RTT_MS_MAX, WEIGH, ClockOffset, Clocks
+from node.overlay.consensus.clocks import (
+    ASK,
+    ASKED,
+    KEPT_ROUNDS,
+    OFFSET_MS_MAX,
+    RTT_MS_MAX,
+    UNCONFIRMED_LEAD_MS,
+    WEIGH,
+    ClockOffset,
+    Clocks,
+    ClockVerdict,
+)
 from node.overlay.feeds.logs import Out
 from node.overlay.machine import Channel, Noted, Rejected, Send, SetTimer
 from tests.consensus.towns import BEGAN, LASTING, Town
 from tests.consensus.worlds import key
 
+HOUR = 3_600_000
 NOW = Millis(BEGAN + 60_000)
+LATER = Millis(NOW + 2 * UNCONFIRMED_LEAD_MS)
 STRANGER = NodeId(key(99).public)
 
 
 @pytest.fixture(scope="module")
 def town() -> Town:
-    """Twenty founders; the first is the fallback proposer."""
+    """Twenty founders."""
     return Town(20)
 
 
-def clocks(town: Town, me: int = 1) -> Clocks:
+def clocks(town: Town, me: int = 1, now: Millis = NOW) -> Clocks:
     participant = ConsensusParticipant(town.rules, town.village.genesis, BEGAN, town.own(me), {})
     exchanges = count(1)
     agreement = Agreement(participant, StubExecution(), exchanges.__next__)
     made = Clocks(town.village.nodes[me], Random(1), agreement, exchanges.__next__)
-    agreement.start(NOW)
-    assert made.start(NOW) == [SetTimer(ASK, Millis(NOW + LASTING.slot_ms * LASTING.hour_slots))]
+    agreement.start(now)
+    assert made.start(now) == [SetTimer(ASK, Millis(now + LASTING.slot_ms * LASTING.hour_slots))]
     return made
 
 
@@ -46,15 +58,14 @@ def clock_requests(out: list[Out]) -> dict[NodeId, int]:
     }
 
 
-def run_round(made: Clocks, offsets: dict[NodeId, int], rtt: int = 200) -> ClockOffset:
-    """Run a round in which each peer responds with the given offset in ms."""
+def run_round(made: Clocks, offsets: dict[NodeId, int], rtt: int = 200, now: Millis = LATER) -> ClockOffset:
+    """Run a round in which each of these peers responds with the given offset in ms."""
     for node in offsets:
-        made.on_peer_up(NOW, node)
-    questions = clock_requests(made.on_timer(NOW, ASK))
-    for node, exchange in questions.items():
-        answer = NOW + rtt // 2 + offsets[node]
-        assert made.on_frame(Millis(NOW + rtt), node, answer.to_bytes(8, "big"), exchange) == []
-    (noted,) = made.on_timer(Millis(NOW + RTT_MS_MAX + 1), WEIGH)
+        made.on_peer_up(now, node)
+    asked = clock_requests(made.on_timer(now, ASK))
+    for node, offset in offsets.items():
+        made.on_frame(Millis(now + rtt), node, (now + rtt // 2 + offset).to_bytes(8, "big"), asked[node])
+    (noted,) = made.on_timer(Millis(now + RTT_MS_MAX + 1), WEIGH)
     assert isinstance(noted, Noted)
     assert isinstance(noted.fact, ClockOffset)
     return noted.fact
@@ -76,46 +87,101 @@ def test_request_is_answered_with_local_time(town: Town) -> None:
 def test_offset_is_median_of_peer_samples(town: Town) -> None:
     made = clocks(town)
     server, *others = (town.village.nodes[number] for number in (0, 2, 3, 4, 5))
-    assert run_round(made, {server: 9_999, others[0]: -70, others[1]: 40, others[2]: 10, others[3]: 60}) == (40, 5)
-    assert (made.offset, made.samples, made._participant.is_on_time) == (40, 5, True)
+    assert run_round(made, {server: 9_999, others[0]: -70, others[1]: 40, others[2]: 10, others[3]: 60}) == (25, 5)
+    assert (made.offset, made.samples, made._participant.is_on_time) == (10, 5, True)
 
 
+def answer(town: Town, made: Clocks, *offsets: int, rtt: int = 200) -> bool:
+    """Run a round in which members respond with these offsets, and return whether the node then signs."""
+    run_round(made, dict(zip(town.village.nodes[2:], offsets, strict=False)), rtt)
+    return made._participant.is_on_time
+
+
+@pytest.mark.parametrize("me", [0, 1], ids=["founder", "member"])
 @pytest.mark.parametrize(
-    ("offset", "is_on_time"), [(OFFSET_MS_MAX, True), (-OFFSET_MS_MAX - 1, False), (90_000, False)]
+    ("offsets", "verdict", "signs"),
+    [
+        ((OFFSET_MS_MAX,), ClockVerdict.AGREED, True),
+        ((0, -HOUR), ClockVerdict.AGREED, True),
+        ((0, HOUR), ClockVerdict.AGREED, True),
+        ((OFFSET_MS_MAX + 1,) * 2, ClockVerdict.OUTVOTED, False),
+        ((-OFFSET_MS_MAX - 1,) * 2, ClockVerdict.OUTVOTED, False),
+        ((HOUR, -HOUR), ClockVerdict.OUTVOTED, False),
+        ((HOUR,), ClockVerdict.TIED, True),
+        ((-HOUR,), ClockVerdict.TIED, False),
+        ((-HOUR, -HOUR, 0), ClockVerdict.TIED, False),
+    ],
 )
-def test_node_more_than_five_seconds_off_signs_nothing(offset: int, is_on_time: bool) -> None:
-    town = Town(1)
-    town.run(5, into=10)
-    me = town.up[0].participant
-    made = Clocks(STRANGER, Random(1), Agreement(me, StubExecution(), count(1).__next__), count(1).__next__)
-    assert run_round(made, {town.village.nodes[0]: offset}) == (offset, 1)
-    assert me.is_on_time is is_on_time
-    slot = me.slot_at(town.now)
-    doing = [*me.wake(town.now, ("propose", slot, SERVER_RANK)), *me.wake(town.now, ("vote", slot))]
-    assert bool(doing) is is_on_time
+def test_majority_decides_and_in_a_tie_the_clock_that_is_ahead_waits(
+    town: Town, me: int, offsets: tuple[int, ...], verdict: ClockVerdict, signs: bool
+) -> None:
+    made = clocks(town, me)
+    assert (answer(town, made, *offsets), made.verdict) == (signs, verdict)
 
 
-def test_fewer_than_three_samples_use_fallback_proposers_clock_or_none(town: Town) -> None:
+def test_confirmed_clock_survives_a_tie_until_it_is_outvoted(town: Town) -> None:
     made = clocks(town)
-    assert not made._participant.is_on_time, "nothing is known at the start"
-    assert run_round(made, {town.village.nodes[2]: 30, town.village.nodes[3]: 40}) == (None, 0)
+    assert answer(town, made, 0)
+    assert answer(town, made, -HOUR)
+    assert made.dissenters == {town.village.nodes[2]: -HOUR}
+    assert not answer(town, made, -HOUR, -HOUR)
+    made.on_peer_lost(town.village.nodes[3])
+    assert not answer(town, made, -HOUR)
+    assert answer(town, made, 0)
+
+
+def test_two_members_that_disagree_do_not_slew_towards_each_other(town: Town) -> None:
+    assert run_round(clocks(town), {town.village.nodes[2]: HOUR}) == (0, 1)
+
+
+def test_lost_responses_change_nothing_until_the_last_one_is_too_old(town: Town) -> None:
+    made = clocks(town)
+    assert answer(town, made, 0, 0, -HOUR, -HOUR)
+    late = dict.fromkeys(town.village.nodes[4:6], -HOUR)
+    for _ in range(KEPT_ROUNDS - 1):
+        run_round(made, late)
+        assert made._participant.is_on_time
+    run_round(made, late)
     assert not made._participant.is_on_time
-    made = clocks(town)
-    assert run_round(made, {town.village.nodes[2]: 30, town.village.nodes[0]: -800}) == (-800, 1)
-    assert made._participant.is_on_time
-    server = clocks(town, me=0)
-    assert server._participant.is_on_time
-    assert run_round(server, {town.village.nodes[2]: 30}) == (None, 0)
-    assert server._participant.is_on_time
 
 
-def test_slow_responses_are_ignored_and_each_round_starts_fresh(town: Town) -> None:
+def test_slow_response_adjusts_nothing_and_disagrees_only_beyond_its_delay(town: Town) -> None:
     made = clocks(town)
-    peers = dict.fromkeys(town.village.nodes[2:6], 25)
-    assert run_round(made, peers, rtt=RTT_MS_MAX + 2) == (None, 0)
-    assert run_round(made, peers, rtt=RTT_MS_MAX) == (25, 4)
-    assert run_round(made, peers, rtt=RTT_MS_MAX + 2) == (None, 0)
+    assert run_round(made, dict.fromkeys(town.village.nodes[2:4], 9_000), rtt=20_000) == (None, 0)
+    assert made.verdict is ClockVerdict.AGREED
+    assert not answer(town, made, HOUR, HOUR, rtt=20_000)
+
+
+@pytest.mark.parametrize(("lead", "signs"), [(UNCONFIRMED_LEAD_MS, True), (UNCONFIRMED_LEAD_MS + 1, False)])
+def test_node_that_reaches_nobody_signs_after_a_round_unless_its_clock_is_far_ahead(
+    town: Town, lead: int, signs: bool
+) -> None:
+    now = Millis(BEGAN + lead)
+    made = clocks(town, now=now)
     assert not made._participant.is_on_time
+    made.on_timer(now, ASK)
+    made.on_timer(now, WEIGH)
+    assert (made._participant.is_on_time, made.verdict) == (signs, ClockVerdict.ALONE)
+
+
+def test_only_member_signs_from_the_start_after_any_pause() -> None:
+    assert clocks(Town(1), 0, Millis(BEGAN + 2 * UNCONFIRMED_LEAD_MS))._participant.is_on_time
+
+
+@pytest.mark.parametrize(("offset", "signs"), [(0, True), (-HOUR, True), (-UNCONFIRMED_LEAD_MS - 1, False)])
+def test_node_whose_members_leave_signs_unless_they_found_it_far_ahead(town: Town, offset: int, signs: bool) -> None:
+    made = clocks(town)
+    run_round(made, dict.fromkeys(town.village.nodes[2:4], offset))
+    for node in town.village.nodes[2:4]:
+        made.on_peer_lost(node)
+    run_round(made, {}, now=NOW)
+    assert made._participant.is_on_time is signs
+
+
+def test_clock_step_starts_a_round(town: Town) -> None:
+    made = clocks(town)
+    answer(town, made, 0, 0)
+    assert {*clock_requests(made.on_clock_stepped(NOW))} == {*town.village.nodes[2:4]}
 
 
 def test_unsolicited_or_malformed_frames_are_rejected(town: Town) -> None:
@@ -137,19 +203,15 @@ def test_unsolicited_or_malformed_frames_are_rejected(town: Town) -> None:
     assert isinstance(noted, Noted)
 
 
-def test_admitted_peers_are_queried_on_connect_until_enough_samples(town: Town) -> None:
+def test_members_are_queried_on_connect_and_their_response_counts_at_once(town: Town) -> None:
     made = clocks(town)
     assert made.on_peer_up(NOW, STRANGER) == []
-    peers = town.village.nodes[2 : 2 + ENOUGH]
-    for peer in peers:
-        out = made.on_peer_up(NOW, peer)
-        assert [*clock_requests(out)] == [peer]
-        assert out[-1] == SetTimer(WEIGH, Millis(NOW + RTT_MS_MAX + 1))
-    run_round(made, dict.fromkeys(peers, 1))
-    assert made.on_peer_up(NOW, town.village.nodes[9]) == []
+    peer = town.village.nodes[2]
+    made.on_frame(NOW, peer, NOW.to_bytes(8, "big"), clock_requests(made.on_peer_up(NOW, peer))[peer])
+    assert made._participant.is_on_time
 
 
-def test_round_queries_sixteen_peers_including_fallback_proposer(town: Town) -> None:
+def test_round_queries_sixteen_connected_members(town: Town) -> None:
     made = clocks(town)
     nodes = [node for node in town.village.nodes if node != made._me]
     for node in (*nodes, STRANGER):
@@ -157,9 +219,8 @@ def test_round_queries_sixteen_peers_including_fallback_proposer(town: Town) -> 
     made.on_peer_lost(nodes[-1])
     for _ in range(20):
         questions = clock_requests(made.on_timer(NOW, ASK))
-        assert ASKED <= len(questions) <= ASKED + 1
+        assert len(questions) == ASKED
         assert {*questions} <= {*nodes[:-1]}
-        assert nodes[0] in questions
 
 
 @given(st.lists(st.integers(-2_000, 2_000), min_size=4, max_size=9), st.lists(st.integers(0, 1 << 62), max_size=3))
@@ -168,7 +229,7 @@ def test_lying_minority_cannot_move_offset_outside_honest_range(honest: list[int
     said = dict(zip(town.village.nodes[2:], [*honest, *lies], strict=False))
     fact = run_round(clocks(town), said)
     assert fact.offset is not None
-    assert min(honest) <= fact.offset <= max(honest)
+    assert min(0, *honest) <= fact.offset <= max(0, *honest)
 
 
 _CROWD: list[Town] = []
