@@ -20,6 +20,7 @@ from consensus.blocks.finality import Point
 from consensus.blocks.state import State
 from consensus.encoding import MalformedError
 from consensus.history.ancestry import RowReader, key_of
+from consensus.history.handover_log import HAND_OVERS, HandOverLog
 from consensus.history.proof import (
     PROOF_BYTES_MAX,
     ChainVerdict,
@@ -30,7 +31,9 @@ from consensus.history.proof import (
     read_proof,
 )
 from consensus.history.snapshot import LAST, PROOF, read, referenced_credits, rows_of, unwrap_row
-from consensus.history.succession import HAND_OVERS, proof_row, stored_hand_overs, with_hand_overs
+from consensus.history.succession import proof_row, with_hand_overs
+from consensus.history.trusted_voters import voter_sets
+from consensus.ids import Digest
 from consensus.records import pack
 
 MAGIC: Final = b"lucid-checkpoint\x03"
@@ -48,6 +51,8 @@ class VerifiedCheckpoint(NamedTuple):
     rows: tuple[Keep, ...]
     rest: tuple[bytes, ...]
     """The remaining sections of the checkpoint file. They hold the execution layer's data and are not verified here."""
+    voter_sets: tuple[tuple[int, Digest], ...] = ()
+    """The epoch and fingerprint of every voter set since the genesis."""
 
     @property
     def point(self) -> Point:
@@ -66,7 +71,7 @@ def sections(stored: RowReader) -> list[bytes] | None:
     if proof is None or snapshot is None:
         return None
     try:
-        proof = pack(with_hand_overs(read_proof(proof), stored_hand_overs(stored)))
+        proof = pack(with_hand_overs(read_proof(proof), HandOverLog(stored)))
         rows = [stored("credits", name) or b"" for name in referenced_credits(snapshot)]
         for row in rows:
             unwrap_row(row)
@@ -114,7 +119,8 @@ def accept(law: ConsensusConfig, parts: Iterable[bytes], verify: Verify) -> Veri
     """
     encoded, snapshot, *more = parts
     proof = read_proof(encoded)
-    verdict = check(proof, genesis_trust(law), verify)
+    trust = genesis_trust(law)
+    verdict = check(proof, trust, verify)
     count = len(referenced_credits(snapshot))
     rows = {encoded_credits_digest(law, unwrap_row(row)): row for row in more[:count]}
     state, point = read(law, snapshot, rows.get)
@@ -131,5 +137,5 @@ def accept(law: ConsensusConfig, parts: Iterable[bytes], verify: Verify) -> Veri
     kept = [Keep("credits", (name,), row) for name, row in rows.items()]
     kept += [Keep(HAND_OVERS, (key_of(at),), pack(hand_over)) for at, hand_over in enumerate(proof.hand_overs)]
     kept += [Keep("chain", (key_of(state.height),), point.block), Keep("heights", (point.block,), key_of(state.height))]
-    kept += [Keep(PROOF, (LAST,), proof_row(proof, proof.hand_overs)), Keep("snapshot", (LAST,), snapshot)]
-    return VerifiedCheckpoint(state, verdict, tuple(kept), tuple(more[count:]))
+    kept += [Keep(PROOF, (LAST,), proof_row(proof)), Keep("snapshot", (LAST,), snapshot)]
+    return VerifiedCheckpoint(state, verdict, tuple(kept), tuple(more[count:]), tuple(voter_sets(proof, trust)))

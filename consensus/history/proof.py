@@ -53,10 +53,12 @@ from consensus.signing import digest
 Verify: TypeAlias = Callable[[bytes, bytes, bytes], bool]
 """Verifies a signature, given (public key, signature, message with its domain prefix)."""
 
-PROOF_BYTES_MAX: Final = 128 << 20
-"""Enough for HAND_OVERS_MAX handovers of 512 voters."""
-HAND_OVERS_MAX: Final = 1_024
-"""Twenty years of mainnet, at one handover per era."""
+PROOF_BYTES_MAX: Final = 512 << 20
+"""Enough for 70 years of mainnet with 512 voters, at one handover per era."""
+HAND_OVERS_MAX: Final = 1 << 18
+"""A handover takes at least two epochs, so this lasts for 59 years of mainnet even if the voters never stop
+changing.
+"""
 HEADERS_MAX: Final = 1 << 19
 """Two years of mainnet, measured from a session's first anchor to a final checkpoint after its last."""
 VOTER_BYTES: Final = 64

@@ -1,7 +1,7 @@
 """Construction of the proofs that `proof` verifies: vote certificates, handovers and header chains.
 
     blocks of one branch, each with the state after it ── `prove` ──→ ChainProof    ── `hand_overs` ──→ HandOver …
-    old blocks without their states, and all HandOvers ── `prove_old` ──→ ChainProof
+    old blocks without their states, and the HandOverLog ── `prove_old` ──→ ChainProof without handovers
 
 Source: docs/protocol.md §7, §9.
 """
@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from consensus.blocks.block import Block, BlockHeader, block_id
 from consensus.blocks.finality import Point, SignedVote, Vote, Voter, is_quorum
 from consensus.blocks.state import State
+from consensus.history.handover_log import HandOverLog
 from consensus.history.proof import (
-    HAND_OVERS_MAX,
     Certificate,
     ChainProof,
     Finality,
@@ -130,11 +130,11 @@ class _ProofInputs:
 def prove(
     trust: TrustPoint, chain: Iterable[tuple[Block, State]], block: Digest, known: Sequence[HandOver] = ()
 ) -> ChainProof | None:
-    """Return a proof for a block, or None if it is absent, not yet final or beyond the limits of a proof.
+    """Return a proof for a block, or None if it is absent or not yet final.
 
-    `chain` is one branch from the trust point onwards, each block with the state after it. `known` holds handovers from
-    an earlier proof with the same trust point. If it is given, the branch may start at the checkpoint of the last of
-    them.
+    `chain` is one branch from the trust point onwards, each block with the state after it. `known` holds the last
+    handovers of an earlier proof with the same trust point. If it is given, the branch may start at the checkpoint of
+    the last of them, and the proof's handovers start with them.
     """
     found = _ProofInputs()
     for one, state in chain:
@@ -146,21 +146,16 @@ def prove(
             return None
         return ChainProof(trust.hour, trust.block, (), found.until(trust.block), None)
     steps, finality = _walk(found, trust, known)
-    if finality is None or len(steps) > HAND_OVERS_MAX:
+    if finality is None:
         return None
     return ChainProof(trust.hour, trust.block, steps, found.until(finality.point.block), finality)
 
 
-def steps_to(hour: int, known: Iterable[HandOver]) -> tuple[HandOver, ...]:
-    """Return the changes of the voter set that a proof needs in order to reach a final checkpoint in epoch `hour`."""
-    return tuple(one for one in known if one.finality.finalises.target_hour < hour)
-
-
-def prove_old(trust: TrustPoint, chain: Iterable[Block], last: Digest, known: Sequence[HandOver]) -> ChainProof | None:
+def prove_old(trust: TrustPoint, chain: Iterable[Block], last: Digest, log: HandOverLog) -> ChainProof | None:
     """Prove the first block of `chain`, using the first checkpoint at or after `last` that these blocks finalise.
 
-    Return None if there is no such checkpoint. `known` must hold all handovers since the trust point, because they
-    determine the voters of each epoch.
+    Return None if there is no such checkpoint. `log` determines the voters of each epoch, but the proof leaves its
+    handovers out.
     """
     found = _ProofInputs()
     wanted = None
@@ -171,13 +166,13 @@ def prove_old(trust: TrustPoint, chain: Iterable[Block], last: Digest, known: Se
         wanted = len(found.names) if found.names[-1] == last else wanted
     for hour in sorted(found.votes):
         for at in (hour, hour + 1):
-            steps = steps_to(at, known)
-            found.sets[at] = read_voters(steps[-1].successors if steps else trust.voters), ()
-            found.rules[at] = (steps[-1].rules if steps else trust.rules,) * 2
+            named = log.last_before(at)
+            found.sets[at] = read_voters(named.successors if named else trust.voters), ()
+            found.rules[at] = (named.rules if named else trust.rules,) * 2
         finality = found.finality(hour, trust.server)
         if finality is None or wanted is None or finality.point.block not in found.names[wanted - 1 :]:
             continue
-        return ChainProof(trust.hour, trust.block, steps_to(hour, known), found.until(finality.point.block), finality)
+        return ChainProof(trust.hour, trust.block, (), found.until(finality.point.block), finality)
     return None
 
 

@@ -5,12 +5,13 @@
     an epoch is final                      ──→ proof: newest ──→ ChainProof of its checkpoint, for our header chains
 
 The header of the first block after the snapshot contains the digest of the state at the start of its epoch, which is
-the snapshot. If that epoch has no block, there is no proof until the next snapshot. Every proof starts at the genesis.
+the snapshot. If that epoch has no block, there is no proof until the next snapshot. Every proof starts at the genesis,
+but is stored without its handovers, so the work per epoch does not grow with their number.
 
 Source: docs/protocol.md §7, §9.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from itertools import count
@@ -23,21 +24,17 @@ from consensus.blocks.finality import Point
 from consensus.blocks.state import State
 from consensus.encoding import MalformedError
 from consensus.history.ancestry import RowReader, key_of
+from consensus.history.handover_log import HAND_OVERS, HandOverLog
 from consensus.history.proof import ChainProof, HandOver, genesis_trust, spell_voters
-from consensus.history.prover import hand_overs, prove, steps_to
+from consensus.history.prover import hand_overs, prove
 from consensus.history.snapshot import LAST, PROOF
 from consensus.ids import Digest
-from consensus.records import pack, unpack
+from consensus.records import pack
 
-HAND_OVERS: Final = "handovers"
 NEWEST: Final = b"newest"
 """The row key for the proof of the most recent final checkpoint."""
 UNPROVEN_MAX: Final = 256
 """The most final blocks to retain for proving a snapshot. Beyond this, the proof waits for the next snapshot."""
-PROOF_ROW_BYTES_MAX: Final = 4 << 20
-"""A longer proof is stored without its handovers. With 512 voters they add 4 MB a year, and a MongoDB row is limited to
-16 MB.
-"""
 
 
 class Succession:
@@ -45,8 +42,8 @@ class Succession:
 
     def __init__(self, law: ConsensusConfig, root: State, stored: RowReader) -> None:
         self._trust = genesis_trust(law)
-        self._known = _load_hand_overs(self._trust.voters, root.checkpoint, stored)
-        """The handovers so far. None if a row is missing, in which case no further proofs can be built."""
+        self._count, self._known = _load_hand_overs(self._trust.voters, root.checkpoint, HandOverLog(stored))
+        """The number of handovers, and the last one if any. It is None if a row is missing, which ends all proofs."""
         self._wanted: Digest | None = None
         """The first block after the snapshot, until it is proven final."""
         self._unshown: list[tuple[Block, State]] = []
@@ -71,11 +68,12 @@ class Succession:
         new = [(block, state) for state in path[1:] if (block := read(state.id)) is not None]
         chain = [*self._unshown, *new]
         for hand_over in hand_overs(self._trust, chain, self._known) if is_other else ():
-            yield Keep(HAND_OVERS, (key_of(len(self._known)),), pack(hand_over))
-            self._known = [*self._known, hand_over]
+            yield Keep(HAND_OVERS, (key_of(self._count),), pack(hand_over))
+            self._count += 1
+            self._known = (hand_over,)
         newest = prove(self._trust, new, head.final.block, self._known)
         if newest is not None:
-            yield Keep(PROOF, (NEWEST,), proof_row(newest, self._known))
+            yield Keep(PROOF, (NEWEST,), proof_row(newest))
         if self._wanted:
             yield from self._prove_snapshot(self._wanted, chain, head.final.block)
 
@@ -85,47 +83,39 @@ class Succession:
         """
         proof = prove(self._trust, chain, wanted, self._known or ())
         if proof is not None:
-            yield Keep(PROOF, (LAST,), proof_row(proof, self._known or ()))
+            yield Keep(PROOF, (LAST,), proof_row(proof))
         past = [state.id for _, state in chain].index(final) + 1
         is_done = proof is not None or past > UNPROVEN_MAX
         self._wanted, self._unshown = (None, []) if is_done else (wanted, chain[:past])
 
 
-def proof_row(proof: ChainProof, known: Sequence[HandOver]) -> bytes:
-    """Encode a finality proof for storage.
-
-    A long proof is stored without its voter set changes if `with_hand_overs` can restore them from `known`.
-    """
-    whole = pack(proof)
-    short = replace(proof, hand_overs=())
-    return pack(short) if len(whole) > PROOF_ROW_BYTES_MAX and with_hand_overs(short, known) == proof else whole
+def proof_row(proof: ChainProof) -> bytes:
+    """Encode a finality proof for storage, without its handovers."""
+    return pack(replace(proof, hand_overs=()))
 
 
-def with_hand_overs(stored: ChainProof, known: Iterable[HandOver]) -> ChainProof:
-    """Restore the voter set changes that `proof_row` omitted from a stored proof. `known` is read only if it has
-    none.
-    """
+def with_hand_overs(stored: ChainProof, log: HandOverLog) -> ChainProof:
+    """Restore the handovers that `proof_row` omitted. Earlier releases stored them in the row."""
     if stored.hand_overs or stored.finality is None:
         return stored
-    return replace(stored, hand_overs=steps_to(stored.finality.point.hour, known))
+    return replace(stored, hand_overs=tuple(log.before(stored.finality.point.hour)))
 
 
-def stored_hand_overs(stored: RowReader) -> Iterator[HandOver]:
-    """Yield the stored changes of the voter set in order, stopping at the first one that is missing or damaged."""
-    with suppress(MalformedError):  # handovers after a damaged row cannot be verified
-        for number in count():  # pragma: no branch
-            if (row := stored(HAND_OVERS, key_of(number))) is None:
-                return
-            yield unpack(HandOver, row)
+def _load_hand_overs(founders: bytes, root: Checkpoint, log: HandOverLog) -> tuple[int, tuple[HandOver, ...] | None]:
+    """Return the number of stored handovers that began before a checkpoint, and the last of them.
 
-
-def _load_hand_overs(founders: bytes, root: Checkpoint, stored: RowReader) -> list[HandOver] | None:
-    """Return the stored handovers that began before a checkpoint, or None if they do not lead to its voters.
-
-    A handover takes at least two epochs. The last one may still be in progress, with its first votes in blocks that are
-    not replayed.
+    The second value is None if they do not lead to its voters. A handover takes at least two epochs. The last one may
+    still be in progress, with its first votes in blocks that are not replayed.
     """
-    found = stored_hand_overs(stored)
-    before = [one for one in found if one.finality.point.hour < root.hour]  # later ones will be rebuilt
-    sets = [founders, *(one.successors for one in before)]
-    return before if spell_voters(root.voters) in sets[-2:] else None
+    found = 0
+    last: tuple[HandOver, ...] = ()
+    sets = [founders]
+    with suppress(MalformedError):  # the end of the rows, or a damaged one, after which nothing can be verified
+        for number in count():  # pragma: no branch
+            hand_over = log[number]
+            if hand_over.finality.point.hour >= root.hour:  # it will be rebuilt
+                break
+            found = number + 1
+            last = (hand_over,)
+            sets = [sets[-1], hand_over.successors]
+    return found, last if spell_voters(root.voters) in sets else None

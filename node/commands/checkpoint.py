@@ -11,8 +11,8 @@ from consensus.blocks.checkpoint import ConsensusConfig
 from consensus.encoding import MalformedError, decode, encode
 from consensus.history.ancestry import key_of
 from consensus.history.checkpoint_sync import VerifiedCheckpoint, accept, encode_sections, sections, split
-from consensus.history.proof import InvalidProofError
-from consensus.history.succession import HAND_OVERS
+from consensus.history.handover_log import HAND_OVERS
+from consensus.history.proof import HEADER_ALONE, InvalidProofError
 from consensus.signing import verify_as_is
 from node.chain.execution.accounts import adopt, values
 from node.chain.execution.index import HEAD
@@ -28,6 +28,7 @@ from node.network_spec.consensus_rules import law_of
 from node.network_spec.membership import joined_network, load
 from node.network_spec.network_file import NetworkTerms
 from node.output_files import output
+from node.sessions.onchain.voter_list import format_voter_list
 from node.sessions.read_home import open_for_reading
 from node.sessions.store_location import engine
 from node.store import Delete, Put, StoreBusyError
@@ -53,8 +54,14 @@ def save(args: argparse.Namespace, home: Home, console: Console) -> int:
     offered = _verify(law, parts, "this node's stored checkpoint", is_whole=False)
     out = Path(args.file or f"{terms.genesis.name}-{offered.point.hour}.checkpoint")
     with output(out, mode=0o644) as file:
-        data = b"".join(encode_sections([*parts, *_accounts(home, offered)]))
-        _verify(law, split(data), "this node's checkpoint")  # verify the accounts too, as the recipient will
+        accounts = tuple(_accounts(home, offered))
+        try:
+            _check_accounts(offered._replace(rest=accounts), MemoryRows())  # as the recipient will
+        except MalformedError as error:
+            raise CheckFailedError(
+                f"this node's checkpoint is not a valid checkpoint of this network: {error}"
+            ) from error
+        data = b"".join(encode_sections([*parts, *accounts]))
         file.write(data)
     console.say(
         f"Wrote {out}, {size(len(data))}. To start a new node from it: `lucid-node checkpoint load {shell_word(out)}`."
@@ -66,7 +73,25 @@ def show(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Verify a checkpoint file from the genesis, and print what it proves."""
     terms = _terms(home) if args.network is None else load(Path(args.network))[1]
     offered, taken = _read(law_of(terms), Path(args.file))
+    if args.voters_out is not None:
+        _write_voters(offered, terms, args.voters_out)
+        console.say(
+            f"Wrote {args.voters_out}. To verify a bundle with it, add "
+            f"`--trusted-voters {shell_word(args.voters_out)}`, or drop it on the verification page."
+        )
     return _show(offered, terms, console, Path(args.file), taken)
+
+
+def _write_voters(offered: VerifiedCheckpoint, terms: NetworkTerms, out: str) -> None:
+    """Write the list of the checkpoint's voter sets, with the caveats of the proof that verified them."""
+    caveats = [caveat for caveat in offered.verdict.not_proven if caveat != HEADER_ALONE]
+    comments = [
+        f"The voter sets of {terms.genesis.name}, verified from its genesis up to block {offered.point.block.hex()}.",
+        "This list is not signed: use it only if you created it, or trust the person who did.",
+        *(f"Not proven: {plain_statement(caveat, 'this checkpoint')}" for caveat in caveats),
+    ]
+    with output(out, mode=0o644) as file:
+        file.write(format_voter_list(offered.voter_sets, comments).encode())
 
 
 def load_file(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -218,6 +243,7 @@ def _show(offered: VerifiedCheckpoint, terms: NetworkTerms, console: Console, fi
         f"  nodes       {len(offered.state.checkpoint.registry.members)} registered, "
         f"{len(offered.state.checkpoint.voters)} voting"
     )
+    console.say(f"  voter set   {offered.voter_sets[-1][1].hex()}")
     console.say(f"  trust       {describe_trust(verdict.trust, liars=verdict.fewest_liars)}")
     for line in verdict.proven:
         console.say(f"  proven      {plain_statement(line, 'this checkpoint')}")
@@ -235,6 +261,7 @@ def _show(offered: VerifiedCheckpoint, terms: NetworkTerms, console: Console, fi
             "height": offered.state.height,
             "members": len(offered.state.checkpoint.registry.members),
             "voters": len(offered.state.checkpoint.voters),
+            "voter_set": offered.voter_sets[-1][1],
             "trust": verdict.trust,
             "fewest_liars": verdict.fewest_liars,
             "proven": list(verdict.proven),
@@ -261,6 +288,9 @@ def _define_show(parser: CommandParser) -> None:
     parser.add_argument("file", metavar="FILE", help="the checkpoint file")
     parser.add_argument(
         "--network", metavar="FILE", help="the network file (default: the network that this node has joined)"
+    )
+    parser.add_argument(
+        "--voters-out", metavar="FILE", help="write the fingerprints of all voter sets, for `verify --trusted-voters`"
     )
 
 

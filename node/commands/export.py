@@ -14,7 +14,7 @@ from node.exits import DONE, CheckFailedError, UnavailableError, UsageError
 from node.output_files import output
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.local import LocalSessions
-from node.sessions.onchain.verdict import anchors_of
+from node.sessions.onchain.verdict import anchors_of, first_voters
 from node.sessions.proof_bundle import bundle, check_records
 from node.sessions.proof_page import PAGE, page_with
 from node.sessions.read_home import closed_session, open_for_reading, resolve_session
@@ -30,7 +30,7 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
     local = LocalSessions.of(home)
     with open_for_reading(local.records) as reader:
         kept = closed_session(reader, resolve_session(reader, args.session))
-        anchors, missing = anchors_of(local, kept.opening.session, reader)
+        anchors, missing = anchors_of(local, kept.opening.session, reader, from_genesis=args.from_genesis)
         deletion = reader.get(DELETIONS, (kept.opening.session,))
     manifest = kept.manifest
     assert manifest is not None
@@ -75,6 +75,12 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
         what = "with the record of its deletion"
     console.say(f"Exported session {manifest.session.hex()} {what}: {args.out}, {size(length)}.")
     console.say("The bundle includes its anchors." if anchors is not None else f"It has no anchors: {missing}.")
+    first = None if anchors is None else first_voters(anchors)
+    if first is not None:
+        console.say(
+            "To stay small, its proof starts at recent voters. The auditor also needs a recent file from "
+            "`lucid-node checkpoint save`, which serves for all your bundles. --from-genesis includes the whole proof."
+        )
     if stamps.encoded is not None:
         console.say("The bundle includes its timestamps.")
     if any(kept.opening.policy):
@@ -96,6 +102,7 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
             "bytes": length,
             "with_chunks": with_chunks,
             "anchored": anchors is not None,
+            "first_voters": first,
             "timestamped": stamps.encoded is not None,
             "root": manifest.root,
             "playable": is_playable,
@@ -155,7 +162,7 @@ def define_export(parser: CommandParser) -> None:
         "the auditor gets the key from `lucid-node keys show`.",
         "`--page` also writes FILE.html for auditors without Lucid. They open it in any browser and drop the bundle "
         "on it, with the network file if they have one. It makes the same checks as `verify`, except that it cannot "
-        "start from a checkpoint, and it loads and sends nothing. Get the page from a source that you trust: "
+        "read a checkpoint file, and it loads and sends nothing. Get the page from a source that you trust: "
         "anyone who sends a forged bundle can send a forged page with it.",
         "`--in-page` writes one HTML file that contains the bundle (at most 50 MB), verifies it when opened, "
         "and can save it for checking by other means.",
@@ -170,6 +177,11 @@ def define_export(parser: CommandParser) -> None:
     parser.add_argument("--with-chunks", action="store_true", help="include the sealed chunks")
     parser.add_argument(
         "--anchored", action="store_true", help="exit with 3 unless the session's anchors are final and can be included"
+    )
+    parser.add_argument(
+        "--from-genesis",
+        action="store_true",
+        help="include every change of voters, even if they exceed 4 MiB, so that the network file suffices to verify",
     )
     page = parser.add_mutually_exclusive_group()
     page.add_argument("--page", action="store_true", help="also write a web page that verifies the bundle offline")

@@ -19,6 +19,7 @@ from node.input_files import open_input
 from node.network_spec.membership import load
 from node.sessions.local import LocalSessions
 from node.sessions.onchain.verdict import AnchorLevel
+from node.sessions.onchain.voter_list import load_trusted_voters
 from node.sessions.read_home import open_for_reading, resolve_session
 from node.sessions.verification import VerificationResult, verify_session_or_bundle
 from node.sharing.policy import describe_policy
@@ -43,6 +44,7 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
     if args.checkpoint:
         with open_input(args.checkpoint, "checkpoint"):
             pass
+    trusted_voters = load_trusted_voters(args.trusted_voters) if args.trusted_voters is not None else None
     with contextlib.ExitStack() as stack:
         file = stack.enter_context(open_bundle_file(args.what)) if Path(args.what).is_file() else None
         of = _session(args, home, console) if file is None else file.data
@@ -58,6 +60,7 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
             LocalSessions.of(home),
             network=network,
             checkpoint=args.checkpoint,
+            trusted_voters=trusted_voters,
             signer=args.signer,
             require=args.require,
             timestamp_roots=args.timestamp_root or (),
@@ -83,7 +86,9 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
             "Missing chunks can be restored from a backup that includes them (`lucid-node backup restore DIR`), "
             "or fetched from storage nodes while the node is running (--from-network)."
         )
-    if found.verdict.valid and not found.is_met:
+    if found.anchored.is_untrusted:
+        console.say(f"The anchors are NOT VERIFIED: {found.anchored.why}.")
+    elif found.verdict.valid and not found.is_met:
         console.say(_unmet(found))
     policy = found.verdict.policy
     facts = {**found.to_json(), "policy": None if policy is None else [*describe_policy(policy)]}
@@ -206,7 +211,8 @@ def _print_verdict(found: VerificationResult, console: Console, *, names_signer:
 def _print_anchors(found: AnchorLevel, console: Console) -> None:
     at = found.verdict
     if at is None:
-        console.say(f"  anchors  {'none' if found.level == 'none' else 'not checked'}: {found.why}")
+        why = "" if found.is_untrusted else f": {found.why}"  # that reason is printed last, as the cause of the failure
+        console.say(f"  anchors  {'none' if found.level == 'none' else 'not checked'}{why}")
         return
     console.say(f"  opened   in {_where(at.opened)} on {found.network}")
     if at.heads:
@@ -244,6 +250,8 @@ def define_verify(parser: CommandParser) -> None:
         "A forger can sign a whole recording with another key, so compare the signer with `--signer`. The owner gets "
         "that key from `lucid-node keys show`. With `--network`, the anchors on the chain are checked too, "
         "still offline.",
+        "A bundle from a large or old network starts at recent voters. It requires `--trusted-voters` or "
+        "`--checkpoint` as well, and the command exits with 1 without them.",
         "BUNDLE can also be a page from `export --in-page`. Only the bundle inside it is checked, not the page's code.",
         "VISIT is the MP4 file that a guest saved. It proves which frames and chat lines the owner sent to that guest.",
         examples=["lucid-node verify last", "lucid-node verify proof.tar --network club.network --require final"],
@@ -258,8 +266,14 @@ def define_verify(parser: CommandParser) -> None:
         metavar="FILE",
         help="check the anchors against this network file (default: the network that this node has joined)",
     )
-    parser.add_argument(
+    start = parser.add_mutually_exclusive_group()
+    start.add_argument(
         "--checkpoint", metavar="FILE", help="trust the voters of this checkpoint instead of those of the genesis"
+    )
+    start.add_argument(
+        "--trusted-voters",
+        metavar="FILE|FINGERPRINT",
+        help="trust the voter sets in a list from `checkpoint show --voters-out`, or the one with this fingerprint",
     )
     parser.add_argument(
         "--signer",

@@ -15,7 +15,6 @@ import trio
 from consensus.encoding import MalformedError
 from consensus.history.ancestry import key_of
 from consensus.history.proof import genesis_trust
-from consensus.history.succession import HAND_OVERS
 from consensus.ids import Address, Millis, NodeId, SessionId
 from node.accounts.rewards_api import RewardsApi
 from node.chain.follower import Chain
@@ -26,7 +25,13 @@ from node.log import EventLog
 from node.network_spec.consensus_rules import law_of
 from node.network_spec.network_file import NetworkTerms
 from node.payouts.month_close import PayrollCalculator
-from node.sessions.onchain.anchor_evidence import EVIDENCE, NotAnchoredError, encode_evidence, gather, split_evidence
+from node.sessions.onchain.anchor_evidence import (
+    EVIDENCE,
+    NotAnchoredError,
+    encode_evidence,
+    gather_without_hand_overs,
+    split_evidence,
+)
 from node.sessions.open_home import OpenHome
 from node.store import Delete, Key, Put, Store
 from node.store.chainrows import read_rows
@@ -171,14 +176,13 @@ class ChainRetention:
         too long, and gets none.
         """
         again = False
-        hand_overs = {(HAND_OVERS, key): row async for key, row in self._store.scan(HAND_OVERS)}
         async for session, rows in self._sessions_without_evidence():
             wanted = [read_wanted(row) for (_, key), row in rows.items() if key[1] != "commit"]
             places = [call.block for call in wanted if call.name]
             if places and min(places) < first:
                 # an open session may still be closed
                 is_kept = len(places) == len(wanted) or first - min(places) >= self._blocks // 2
-                is_kept = is_kept and await self._store_session_evidence(session, {**rows, **hand_overs})
+                is_kept = is_kept and await self._store_session_evidence(session, rows)
                 again |= not is_kept and first - min(places) < self._blocks // 2
         return not again
 
@@ -212,4 +216,4 @@ class ChainRetention:
 
     def _gather_evidence(self, session: SessionId, rows: Any) -> bytes:
         with read_rows(self._folder) as chain:
-            return encode_evidence(gather(session, rows, chain.get, self._trust))
+            return encode_evidence(gather_without_hand_overs(session, rows, chain.get, self._trust))

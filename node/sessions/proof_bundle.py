@@ -10,7 +10,7 @@ from consensus.encoding import encode
 from node.exits import CheckFailedError, reason
 from node.network_spec.membership import terms_in
 from node.sessions.local import LocalSessions
-from node.sessions.onchain.verdict import anchored_level
+from node.sessions.onchain.verdict import anchored_level, first_voters
 from node.sessions.records import SessionRecords
 from pipeline.proofs.archive import VERSION_NAME, chunk_name, end, header, layout, padding
 from pipeline.proofs.bundle import verify, with_deletion
@@ -26,12 +26,10 @@ def check_records(local: LocalSessions, kept: SessionRecords, anchors: bytes | N
         verdict = with_deletion(verdict, deletion)
     # An incident that the manifest itself records is part of the session's history, and is exported with it.
     faults = [fault for fault in verdict.faults if fault.part != "incident"]
-    if (
-        not faults
-        and anchors is not None
-        and (fault := anchored_level(verdict, terms_in(local.network_file)).fault) is not None
-    ):
-        faults.append(fault)
+    if not faults and anchors is not None:
+        first = first_voters(anchors)
+        found = anchored_level(verdict, terms_in(local.network_file), trusted=None if first is None else {first})
+        faults += [] if found.fault is None else [found.fault]
     if faults:
         raise CheckFailedError(
             f"the records of session {kept.opening.session.hex()[:12]} are damaged ({faults[0].reason}), "

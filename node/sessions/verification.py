@@ -4,14 +4,14 @@ secret.
 
 import os
 import threading
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
 from consensus.encoding import MalformedError
-from consensus.ids import SessionId
+from consensus.ids import Digest, SessionId
 from node.network_spec.membership import terms_in
 from node.network_spec.network_file import NetworkTerms
 from node.sessions.deletions.queries import DELETIONS
@@ -68,8 +68,8 @@ class VerificationResult:
 
     @property
     def is_good(self) -> bool:
-        """Whether the session is intact and the additional requirement is met."""
-        return self.verdict.valid and self.is_met
+        """Whether the session is intact, the additional requirement is met and its proof starts at trusted voters."""
+        return self.verdict.valid and self.is_met and not self.anchored.is_untrusted
 
     @property
     def proven(self) -> tuple[str, ...]:
@@ -127,6 +127,7 @@ def verify_session_or_bundle(
     *,
     network: NetworkTerms | None = None,
     checkpoint: str | Path | None = None,
+    trusted_voters: Container[Digest] | None = None,
     signer: str | None = None,
     require: str | None = None,
     timestamp_roots: Sequence[str] = (),
@@ -134,9 +135,9 @@ def verify_session_or_bundle(
 ) -> VerificationResult:
     """Verify a closed local session, or the bytes of a bundle.
 
-    The anchors are verified against `network` (default: the joined network), from its genesis or from the `checkpoint`
-    file. `signer` is the key that the caller trusts, in hex. `timestamp_roots` are PEM files with roots to trust
-    besides the pinned ones. Raises UnavailableError, CheckFailedError, UsageError.
+    The anchors are verified against `network` (default: the joined network), from its genesis, the `checkpoint` file or
+    the fingerprints in `trusted_voters`. `signer` is the key that the caller trusts, in hex. `timestamp_roots` are PEM
+    files with roots to trust besides the pinned ones. Raises UnavailableError, CheckFailedError, UsageError.
     """
     roots = load_roots(timestamp_roots)
     if isinstance(of, memoryview):
@@ -147,7 +148,7 @@ def verify_session_or_bundle(
         verdict, missing, stamps = _verify_session(of, local, progress)
     if network is None and verdict.valid and verdict.anchors is not None:
         network = terms_in(local.network_file)
-    found = anchored_level(verdict, network, checkpoint, missing)
+    found = anchored_level(verdict, network, checkpoint, missing, trusted_voters)
     if found.fault is not None:
         verdict = replace(verdict, faults=(*verdict.faults, found.fault))
     timestamps = TimestampVerdict()
@@ -187,7 +188,7 @@ def _verify_session(
         except (MalformedError, StoreDamagedError) as error:
             fault = Fault("store", f"the records of session {session.hex()} are damaged: {error}")
             return Verdict((fault,)), "", StoredTimestamps()
-        anchors, missing = anchors_of(local, session, reader)
+        anchors, missing = anchors_of(local, session, reader, from_genesis=True)
         deletion = reader.get(DELETIONS, (session,))
     if deletion is not None:  # the chunks are gone, so only the records can be checked
         return with_deletion(replace(verify(evidence), anchors=anchors), deletion), missing, StoredTimestamps()

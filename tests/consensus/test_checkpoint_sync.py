@@ -14,7 +14,6 @@ from consensus.blocks.actions import FetchBlocks, Keep
 from consensus.blocks.block import read_block
 from consensus.blocks.checkpoint import ConsensusConfig
 from consensus.encoding import MalformedError, decode, encode
-from consensus.history import prover
 from consensus.history.ancestry import key_of
 from consensus.history.checkpoint_sync import (
     MAGIC,
@@ -25,9 +24,18 @@ from consensus.history.checkpoint_sync import (
     sections,
     split,
 )
-from consensus.history.proof import HAND_OVERS_MAX, PROOF_BYTES_MAX, Finality, HandOver, InvalidProofError, read_proof
+from consensus.history.handover_log import HandOverLog
+from consensus.history.proof import (
+    PROOF_BYTES_MAX,
+    Finality,
+    HandOver,
+    InvalidProofError,
+    check,
+    genesis_trust,
+    read_proof,
+)
 from consensus.history.snapshot import SNAPSHOT_HOURS, VERSION, credits_row
-from consensus.history.succession import NEWEST, Succession, stored_hand_overs, with_hand_overs
+from consensus.history.succession import NEWEST, Succession, with_hand_overs
 from consensus.ids import Network
 from consensus.machine.participant import ConsensusParticipant
 from consensus.members.tally import EpochCredits
@@ -157,15 +165,6 @@ def test_restart_from_snapshot_during_handover_still_proves_finality() -> None:
     steady, restarted = (town.up[number].rows["proof", (NEWEST,)] for number in (0, 1))
     assert read_proof(restarted).finality.point.hour == 12
     assert restarted == steady
-
-
-def test_chain_continues_beyond_handover_limit_of_proof(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(prover, "HAND_OVERS_MAX", 1)
-    town = Town(3, replace(ERAS, era_hours=3), work=FULL)
-    town.run(11 * ERAS.hour_slots + 2)
-    newest = read_proof(town.up[0].rows["proof", (NEWEST,)])
-    assert (len(newest.hand_overs), newest.finality.point.hour) == (1, 6)
-    assert min(town.finals()) >= 9
 
 
 def test_node_without_handovers_follows_chain_but_offers_no_checkpoint() -> None:
@@ -318,7 +317,7 @@ def test_first_header_belongs_to_child_of_checkpoint_block(source: SyncSource) -
     assert source.town.now > BEGAN
 
 
-def test_file_fits_twenty_years_of_handovers_at_maximum_voters(source: SyncSource) -> None:
+def test_file_fits_seventy_years_of_handovers_at_maximum_voters(source: SyncSource) -> None:
     """Each vote that the prover retains names a different head, which gives the largest possible certificate."""
     proof, votes = read_proof(source.last[0]), 2 * ERA_LOT // 3 + 1
     assert proof.finality is not None
@@ -330,21 +329,18 @@ def test_file_fits_twenty_years_of_handovers_at_maximum_voters(source: SyncSourc
         signatures=bytes(64 * votes),
     )
     step = HandOver(Finality(largest, largest), bytes(64 * ERA_LOT))
-    assert HAND_OVERS_MAX * len(pack(step)) + (1 << 20) < min(PROOF_BYTES_MAX, SECTION_BYTES_MAX)
+    assert 70 * 53 * len(pack(step)) + (1 << 20) < min(PROOF_BYTES_MAX, SECTION_BYTES_MAX)
     five_years = replace(proof, hand_overs=(step,) * 5 * 52)
     assert read_proof(split(b"".join(encode_sections([pack(five_years), *source.last[1:]])))[0]) == five_years
 
 
-def test_long_proof_is_stored_without_handovers_and_served_complete(
-    source: SyncSource, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("consensus.history.succession.PROOF_ROW_BYTES_MAX", 0)
-    short = SyncSource()
+def test_proof_is_stored_without_handovers_and_served_complete(source: SyncSource) -> None:
     assert read_proof(source.last[0]).hand_overs
-    assert short.offers == source.offers
-    newest = read_proof(short.me.stored("proof", NEWEST) or b"")
+    newest = read_proof(source.me.stored("proof", NEWEST) or b"")
     assert newest.hand_overs == ()
-    assert pack(with_hand_overs(newest, stored_hand_overs(short.me.stored))) == source.me.stored("proof", NEWEST)
+    whole = with_hand_overs(newest, HandOverLog(source.me.stored))
+    assert check(whole, genesis_trust(source.law), verify).final == source.me.participant.final
+    assert with_hand_overs(whole, HandOverLog(lambda _table, _key: None)) == whole  # as earlier releases stored it
     rows = rows_of(accept(source.law, source.last, verify))
     assert read_proof(rows["proof", (b"last",)]).hand_overs == ()
     assert sections(lambda table, key: rows.get((table, (key,)))) == source.last

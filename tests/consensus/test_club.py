@@ -6,9 +6,10 @@ import pytest
 
 from consensus.blocks.actions import NewBlock
 from consensus.blocks.checkpoint import Checkpoint
+from consensus.history.handover_log import HandOverLog
 from consensus.history.proof import ChainProof, InvalidProofError, check, genesis_trust
 from consensus.history.snapshot import PROOF
-from consensus.history.succession import NEWEST
+from consensus.history.succession import NEWEST, with_hand_overs
 from consensus.params import DEVNET, RULES_1, RULES_2, absent_hours
 from consensus.reasons import Reason
 from consensus.records import unpack
@@ -46,7 +47,8 @@ class Club(Town):
         return all(self.final(number) > hour for number, hour in zip(numbers, before, strict=True))
 
     def proof(self, number: int) -> ChainProof:
-        return unpack(ChainProof, self.up[number].rows[PROOF, (NEWEST,)])
+        node = self.up[number]
+        return with_hand_overs(unpack(ChainProof, node.rows[PROOF, (NEWEST,)]), HandOverLog(node.stored))
 
 
 @pytest.mark.parametrize("params", [LASTING, DEVNET], ids=["within the first era", "with an era every three epochs"])

@@ -17,6 +17,8 @@ from consensus.blocks.finality import Point, SignedVote, Vote, Voter, sign_vote,
 from consensus.blocks.state import State, at_slot, genesis_state, parts_of
 from consensus.blocks.transition import extend
 from consensus.encoding import MalformedError, encode
+from consensus.history.ancestry import key_of
+from consensus.history.handover_log import HandOverLog
 from consensus.history.proof import (
     FROM_GENESIS,
     PROOF_BYTES_MAX,
@@ -35,6 +37,7 @@ from consensus.history.proof import (
     spell_voters,
 )
 from consensus.history.prover import certify, prove, prove_old
+from consensus.history.succession import with_hand_overs
 from consensus.ids import Digest, Network, NodeId
 from consensus.members.admission import SignatureList
 from consensus.members.registry import genesis_registry
@@ -391,13 +394,16 @@ def test_old_blocks_are_proved_without_their_states(quiet: tuple[int, ...]) -> N
     shown = [prove(trust, synthetic.chain, name) for name in names]
     known = next(one.hand_overs for one in reversed(shown) if one is not None)
     assert known
+    rows = {key_of(number): pack(hand_over) for number, hand_over in enumerate(known)}
+    log = HandOverLog(lambda _table, key: rows.get(key))
     for at, proof in enumerate(shown):
-        assert prove_old(trust, blocks[at:], names[at], known) == proof
-    later = prove_old(trust, blocks[2:], names[9], known)
+        old = prove_old(trust, blocks[at:], names[at], log)
+        assert (old and with_hand_overs(old, log)) == proof
+    later = prove_old(trust, blocks[2:], names[9], log)
     assert later is not None
     assert names[9] in {block_id(header, NETWORK) for header in later.headers}
-    assert check(later, trust, verify).block == names[2]
-    assert prove_old(trust, blocks[2:], OTHER, known) is None
+    assert check(with_hand_overs(later, log), trust, verify).block == names[2]
+    assert prove_old(trust, blocks[2:], OTHER, log) is None
 
 
 def test_epochs_without_quorum_are_skipped() -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.history.succession import HAND_OVERS
+from consensus.history.handover_log import HAND_OVERS
 from node.config import Home
 from node.sessions.store_location import engine
 from node.store import Delete
@@ -67,7 +67,12 @@ async def test_new_node_syncs_from_checkpoint_file() -> None:
             await typed(first, "checkpoint", "load", str(file), "--json", expected=3)  # refused while the daemon runs
             assert running.process.poll() is None
 
-            shown = await typed(newcomer, "checkpoint", "show", str(file), "--json")
+            voters = file.with_name("club.voters")
+            shown = await typed(newcomer, "checkpoint", "show", str(file), "--voters-out", str(voters), "--json")
+            assert f"{shown['voter_set']}  # from epoch" in voters.read_text()
+            bundle = str(file.with_name("proof.tar"))
+            await typed(first, "export", session, "--out", bundle, "--anchored", "--from-genesis")
+            await typed(newcomer, "verify", bundle, "--trusted-voters", str(voters), "--require", "final")
             assert {**shown, "file": ""} == {**saved, "file": ""}
             assert shown["trust"] == "server"  # a single-node network
             loaded = await typed(newcomer, "checkpoint", "load", str(file), "--json")

@@ -17,12 +17,15 @@ from consensus.blocks.block import Block, read_block
 from consensus.encoding import MalformedError
 from consensus.errors import LucidError
 from consensus.history.ancestry import key_of
-from consensus.history.proof import HAND_OVERS_MAX, HEADERS_MAX, ChainProof, HandOver, TrustPoint
-from consensus.history.prover import prove_old, steps_to
+from consensus.history.handover_log import HandOverLog
+from consensus.history.proof import HAND_OVERS_MAX, HEADERS_MAX, ChainProof, InvalidProofError, TrustPoint, check
+from consensus.history.prover import prove_old
 from consensus.history.snapshot import PROOF
-from consensus.history.succession import HAND_OVERS, NEWEST, stored_hand_overs, with_hand_overs
+from consensus.history.succession import NEWEST
+from consensus.history.trusted_voters import shorten, start_at_trusted, voter_sets
 from consensus.ids import Digest, SessionId
 from consensus.records import pack, unpack
+from consensus.signing import verify_as_is
 from node.chain.evidence import Anchor, AnchorEvidence
 from node.chain.execution.index import Get, payload_key, read_receipts, receipts_key
 from node.chain.execution.receipts import encode_receipts, kinds_of, on_branch, proof
@@ -37,6 +40,12 @@ NEAR: Final = 4_096
 """A proof leads to the newest final checkpoint while that is fewer than this many blocks after the last anchor."""
 PART_BYTES: Final = 4 << 20
 """Stored evidence is split into rows of this size: that of a session of months exceeds a MongoDB document."""
+PATH_BYTES_MAX: Final = 4 << 20
+"""A bundle contains at most this much of the newest handovers. With 512 voters, that is one year."""
+_HISTORY_LOST: Final = (
+    "this node has lost the history of voter changes; stop it, "
+    "and run `lucid-node checkpoint load FILE` with a recent file from another node"
+)
 
 
 class NotAnchoredError(LucidError):
@@ -51,13 +60,53 @@ class _Found(NamedTuple):
     at: int
 
 
-def gather(session: SessionId, rows: RowSource, chain: Get, trust: TrustPoint) -> AnchorEvidence:
-    """Return the evidence for all provably final anchors of a session, starting from the genesis.
+def gather(
+    session: SessionId, rows: RowSource, chain: Get, trust: TrustPoint, *, from_genesis: bool = True
+) -> AnchorEvidence:
+    """Return the evidence for all provably final anchors of a session.
 
-    Raises NotAnchoredError if the session's opening is not among them.
+    Unless `from_genesis` is set, the proof leaves out the handovers beyond PATH_BYTES_MAX. Raises NotAnchoredError if
+    the session's opening is not among the anchors.
     """
+    evidence = gather_without_hand_overs(session, rows, chain, trust)
+    try:
+        whole = add_hand_overs(evidence.chain, _log(rows), from_genesis=from_genesis)
+        _check_last_voters(whole, trust)
+    except (MalformedError, InvalidProofError) as error:
+        raise NotAnchoredError(_HISTORY_LOST) from error
+    return replace(evidence, chain=whole)
+
+
+def add_hand_overs(bare: ChainProof, log: HandOverLog, *, from_genesis: bool) -> ChainProof:
+    """Complete a stored proof with all its handovers, or with as many as PATH_BYTES_MAX allows."""
+    assert bare.finality is not None
+    end = log.count_before(bare.finality.point.hour)
+    start = 0 if from_genesis else log.first_within(end, PATH_BYTES_MAX)
+    if end - start > HAND_OVERS_MAX:
+        raise NotAnchoredError(
+            f"a proof holds at most {HAND_OVERS_MAX:,} changes of voters, and this network has had more: "
+            "export the session without --from-genesis"
+        )
+    path = tuple(log[number] for number in range(start, end))
+    return shorten(bare, path) if start else replace(bare, hand_overs=path)
+
+
+def _check_last_voters(whole: ChainProof, genesis: TrustPoint) -> None:
+    """Raise InvalidProofError unless the last handover names the voters who finalised, as when later rows are lost."""
+    end = replace(whole, hand_overs=whole.hand_overs[-1:], headers=whole.headers[-1:])
+    started = start_at_trusted(end, genesis, {fingerprint for _, fingerprint in voter_sets(end, genesis)})
+    assert started is not None
+    check(*started, verify_as_is)
+
+
+def _log(rows: RowSource) -> HandOverLog:
+    return HandOverLog(lambda table, key: rows.get(table, (key,)))
+
+
+def gather_without_hand_overs(session: SessionId, rows: RowSource, chain: Get, trust: TrustPoint) -> AnchorEvidence:
+    """Return the part of `gather`'s evidence that is not shared with other sessions."""
     if kept := b"".join(_read_parts(session, rows)):
-        return _with_hand_overs(unpack(AnchorEvidence, kept), rows)
+        return unpack(AnchorEvidence, kept)
     found = sorted(_find_transactions(session, rows, chain), key=lambda transaction: transaction.number)
     if not any(transaction.what == "open" for transaction in found):
         raise NotAnchoredError("the session's opening is not in a block yet: the node submits it while it is running")
@@ -67,7 +116,7 @@ def gather(session: SessionId, rows: RowSource, chain: Get, trust: TrustPoint) -
     if not any(transaction.what == "open" for transaction in final):
         raise NotAnchoredError(
             f"its opening is in block {found[0].number}, but finality is proven only up to block {height}: "
-            + _finality_advice(rows, newest, height)
+            + _finality_advice(rows, height)
         )
     first = final[0].number
     last = final[-1].number
@@ -83,16 +132,11 @@ def gather(session: SessionId, rows: RowSource, chain: Get, trust: TrustPoint) -
     return AnchorEvidence(whole, tuple(_anchor(transaction, rows, chain) for transaction in final))
 
 
-def _finality_advice(rows: RowSource, newest: ChainProof, height: int) -> str:
+def _finality_advice(rows: RowSource, height: int) -> str:
     """Return advice on how to obtain a proof of finality for later blocks."""
     if rows.get("chain", (key_of(height + LATER),)) is None:
         return "try again in an epoch or two (an epoch is one hour on mainnet)"
-    if len(newest.hand_overs) == HAND_OVERS_MAX:
-        return f"a proof holds at most {HAND_OVERS_MAX} changes of voters, and this network has had more"
-    return (
-        "this node has lost the history of voter changes; stop it, "
-        "and run `lucid-node checkpoint load FILE` with a recent file from another node"
-    )
+    return _HISTORY_LOST
 
 
 def encode_evidence(evidence: AnchorEvidence) -> bytes:
@@ -117,22 +161,16 @@ def _part_key(session: SessionId, part: int) -> Key:
     return (session, part) if part else (session,)
 
 
-def _with_hand_overs(kept: AnchorEvidence, rows: RowSource) -> AnchorEvidence:
-    assert kept.chain.finality is not None
-    steps = steps_to(kept.chain.finality.point.hour, _hand_overs(rows))
-    return replace(kept, chain=replace(kept.chain, hand_overs=steps))
-
-
-def _hand_overs(rows: RowSource) -> list[HandOver]:
-    return [unpack(HandOver, row) for _, row in rows.scan(HAND_OVERS)]
-
-
 def _prove_old_block(rows: RowSource, last: int, height: int, trust: TrustPoint) -> ChainProof | None:
     """Prove a block by the first checkpoint after it that was made final; None if that took more than NEAR blocks."""
-    known = _hand_overs(rows)
+    log = _log(rows)
     for span in (LATER, NEAR):
         chain = (_load_block(rows, at) for at in range(last, min(last + span, height + 1)))
-        if (found := prove_old(trust, chain, _block(rows, last), known)) is not None:
+        try:
+            found = prove_old(trust, chain, _block(rows, last), log)
+        except MalformedError as error:
+            raise NotAnchoredError(f"a stored block or change of voters is damaged ({error})") from error
+        if found is not None:
             return found
     return None
 
@@ -157,8 +195,7 @@ def _newest(rows: RowSource) -> ChainProof:
             "mainnet)"
         )
     try:
-        known = stored_hand_overs(lambda table, key: rows.get(table, (key,)))
-        return with_hand_overs(unpack(ChainProof, row), known)
+        return replace(unpack(ChainProof, row), hand_overs=())  # earlier releases stored them in the row
     except MalformedError as error:
         raise NotAnchoredError(
             f"this node's proof of finality is damaged ({error}): it builds a new one within an epoch (one hour on "

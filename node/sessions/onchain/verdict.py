@@ -1,19 +1,21 @@
 """The anchoring level of a verified session, from the anchors in a proof bundle or in the local data directory.
 
 none        nothing is anchored
-unchecked   there is no genesis to verify the anchors with
+unchecked   there is no genesis or trusted voter set to verify the anchors with
 witnessed   the opening is in a final block
 final       the close is in a final block too
 """
 
-from dataclasses import dataclass
+from collections.abc import Container
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from consensus.encoding import MalformedError
-from consensus.history.checkpoint_sync import accept, split
+from consensus.history.checkpoint_sync import VerifiedCheckpoint, accept, split
 from consensus.history.proof import InvalidProofError, TrustPoint, checkpoint_trust, genesis_trust
-from consensus.ids import SessionId
+from consensus.history.trusted_voters import is_shortened, start_at_trusted
+from consensus.ids import Digest, SessionId
 from consensus.records import pack
 from consensus.signing import verify_as_is
 from node.exits import UsageError
@@ -27,7 +29,16 @@ from node.store.chainrows import read_rows
 from pipeline.proofs.bundle import Fault, Verdict
 
 if TYPE_CHECKING:
-    from node.chain.evidence import AnchorVerdict
+    from node.chain.evidence import AnchorEvidence, AnchorVerdict
+
+NO_TRUSTED_VOTERS: Final = (
+    "its proof starts at recent voters instead of the genesis: get a recent checkpoint file from any member, run "
+    "`lucid-node checkpoint show CHECKPOINT --network NETWORK --voters-out FILE` once, and add --trusted-voters FILE"
+)
+OTHER_VOTERS: Final = (
+    "its proof passes through none of the voter sets that you trust: get a newer checkpoint file from any member, and "
+    "distrust the bundle if that does not help"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +51,8 @@ class AnchorLevel:
     verdict: "AnchorVerdict | None" = None
     fault: Fault | None = None
     network: str | None = None
+    is_untrusted: bool = False
+    """Whether the proof starts at voters whom the verifier has no reason to trust."""
 
     def to_json(self) -> dict[str, Any]:
         """Return the fields for machine-readable output. Byte strings are not converted."""
@@ -65,8 +78,13 @@ class AnchorLevel:
         }
 
 
-def anchors_of(local: LocalSessions, session: SessionId, rows: RowSource) -> tuple[bytes | None, str]:
-    """Return a local session's anchors in the bundle encoding, or None and the reason why there are none."""
+def anchors_of(
+    local: LocalSessions, session: SessionId, rows: RowSource, *, from_genesis: bool = False
+) -> tuple[bytes | None, str]:
+    """Return a local session's anchors in the bundle encoding, or None and the reason why there are none.
+
+    Unless `from_genesis` is set, a long proof starts at recent voters.
+    """
     alone = "no node has run in this data directory, so nothing is anchored: start one with `lucid-node run`"
     terms = terms_in(local.network_file)
     if terms is None or not local.chain.exists():
@@ -78,7 +96,8 @@ def anchors_of(local: LocalSessions, session: SessionId, rows: RowSource) -> tup
 
     try:
         with read_rows(local.chain) as chain:
-            return pack(gather(session, rows, chain.get, genesis_trust(law_of(terms)))), ""
+            evidence = gather(session, rows, chain.get, genesis_trust(law_of(terms)), from_genesis=from_genesis)
+            return pack(evidence), ""
     except NotAnchoredError as error:
         return None, str(error)
     except OSError:
@@ -86,12 +105,16 @@ def anchors_of(local: LocalSessions, session: SessionId, rows: RowSource) -> tup
 
 
 def anchored_level(
-    verdict: Verdict, terms: NetworkTerms | None, checkpoint: str | Path | None = None, missing: str = ""
+    verdict: Verdict,
+    terms: NetworkTerms | None,
+    checkpoint: str | Path | None = None,
+    missing: str = "",
+    trusted: Container[Digest] | None = None,
 ) -> AnchorLevel:
-    """Verify the anchors of an intact session against a network's genesis or a checkpoint file.
+    """Verify the anchors of an intact session against a network's genesis, a checkpoint file or voter sets.
 
-    `missing` is the reason why there are no anchors, if there are none. Raises UsageError for a checkpoint that cannot
-    be trusted, and UnavailableError.
+    `missing` is the reason why there are no anchors, if there are none. `trusted` holds the fingerprints of voter sets.
+    Raises UsageError for a checkpoint that cannot be trusted, and UnavailableError.
     """
     opening = verdict.opening
     if verdict.anchors is None or opening is None or not verdict.valid:
@@ -106,13 +129,14 @@ def anchored_level(
             "unchecked",
             f"it belongs to another network than {terms.genesis.name}: name that network's file with --network FILE",
         )
-    from node.chain.evidence import begun_at, judge, read_evidence
+    from node.chain.evidence import judge, read_evidence
 
     try:
-        evidence = read_evidence(verdict.anchors)
-        trust = _trust(terms, checkpoint)
-        if trust.hour:
-            evidence = begun_at(evidence, trust)
+        started = _start(read_evidence(verdict.anchors), terms, checkpoint, trusted)
+        if started is None:
+            why = NO_TRUSTED_VOTERS if trusted is None and checkpoint is None else OTHER_VOTERS
+            return AnchorLevel("unchecked", why, is_untrusted=True)
+        evidence, trust = started
         session = (opening, verdict.heads, verdict.manifest)
         found = judge(evidence, session, trust, chain_law_of(terms), verify_as_is)
     except (MalformedError, InvalidProofError) as error:
@@ -123,17 +147,39 @@ def anchored_level(
     return AnchorLevel("final", "", found, network=name)
 
 
-def _trust(terms: NetworkTerms, checkpoint: str | Path | None) -> TrustPoint:
+def _start(
+    evidence: "AnchorEvidence", terms: NetworkTerms, checkpoint: str | Path | None, trusted: Container[Digest] | None
+) -> "tuple[AnchorEvidence, TrustPoint] | None":
+    """Return the part of the evidence to verify and its trust point, or None if it contains no trusted voters."""
+    from node.chain.evidence import begun_at
+
     law = law_of(terms)
-    if checkpoint is None:
-        return genesis_trust(law)
+    if checkpoint is not None:
+        offered = _verify_checkpoint(terms, checkpoint)
+        if not is_shortened(evidence.chain):
+            trust = checkpoint_trust(law, offered.state.checkpoint)
+            if trust is None:
+                raise UsageError(f"the voters were changing at the checkpoint in {checkpoint}: use another checkpoint")
+            return begun_at(evidence, trust) if trust.hour else evidence, trust
+        trusted = {fingerprint for _, fingerprint in offered.voter_sets}
+    if trusted is None:
+        return None if is_shortened(evidence.chain) else (evidence, genesis_trust(law))
+    started = start_at_trusted(evidence.chain, genesis_trust(law), trusted)
+    return None if started is None else (replace(evidence, chain=started[0]), started[1])
+
+
+def _verify_checkpoint(terms: NetworkTerms, checkpoint: str | Path) -> VerifiedCheckpoint:
     with open_input(checkpoint, "checkpoint") as file:
         data = file.read()
     try:
-        offered = accept(law, split(data), verify_as_is)
+        return accept(law_of(terms), split(data), verify_as_is)
     except (MalformedError, InvalidProofError) as error:
         raise UsageError(f"{checkpoint} is not a valid checkpoint of {terms.genesis.name}: {error}") from error
-    trust = checkpoint_trust(law, offered.state.checkpoint)
-    if trust is None:
-        raise UsageError(f"the voters were changing at the checkpoint in {checkpoint}: use another checkpoint")
-    return trust
+
+
+def first_voters(anchors: bytes) -> Digest | None:
+    """Return the fingerprint of the earliest voters in shortened evidence, or None if it starts at the genesis."""
+    from node.chain.evidence import read_evidence
+
+    chain = read_evidence(anchors).chain
+    return chain.hand_overs[0].finality.justifies.successors if is_shortened(chain) else None

@@ -1,4 +1,5 @@
-// Implements "Anchors" in docs/formats.md: verifies a session's anchors on a network's chain, trusting only its genesis.
+// Implements "Anchors" in docs/formats.md: verifies a session's anchors on a network's chain, trusting only its genesis or
+// the voter sets that the reader supplies.
 import { assumptions, fewestLiars, isSafeChange, liarsNeeded, quorumSize, RULES_1 } from "./assumptions.mjs"
 import { compareBytes, decode, encode, hex, join, MalformedError, same } from "./cbor.mjs"
 import { eventsOf, headerOf } from "./ethereum.mjs"
@@ -10,6 +11,9 @@ const VOTER_BYTES = 64
 const EVIDENCE_BYTES_MAX = 512 * 2 ** 20
 const FROM_GENESIS = "a history in which the genesis Server and its successors were honest contains this anchor"
 const FROM_FOUNDERS = "that the final chain contains this anchor, unless its voters signed a second history"
+const NO_TRUSTED_VOTERS =
+  "its proof starts at recent voters instead of the genesis: get a recent checkpoint file from any member, run `lucid-node checkpoint show CHECKPOINT --network NETWORK --voters-out FILE` once, and add --trusted-voters FILE"
+const OTHER_VOTERS = "its proof passes through none of the voter sets that you trust: get a newer checkpoint file from any member, and distrust the bundle if that does not help"
 const next = (hour) => BigInt(hour) + 1n
 
 function votersOf(data) {
@@ -90,9 +94,26 @@ class Proof {
   }
 }
 
-/** Verifies a chain proof from a trust point. Throws MalformedError for the first problem found. */
-export async function checkChain(value, trust, progress) {
-  const chain = read("ChainProof", value)
+/** Returns the part of a proof after its last trusted voter set, and that trust point, or null (consensus/history/trusted_voters.py). */
+function startAtTrusted(chain, genesis, trusted) {
+  const first = chain.hand_overs[0]?.finality.justifies
+  const isShortened = first && first.target_hour === chain.trust_hour && same(first.target, chain.trust_block)
+  if (!trusted) return isShortened ? null : [chain, genesis]
+  const isTrusted = (voters, rules) => votersOf(voters) && trusted.has(hex(votersRoot(genesis.network, voters, rules)))
+  let following = chain.finality
+  for (let at = chain.hand_overs.length - 1; at >= 0; at--) {
+    const { finality, successors: voters, rules } = chain.hand_overs[at]
+    if (following && isTrusted(voters, rules)) {
+      const { source_hour: hour, source: block } = following.justifies
+      return [{ ...chain, trust_hour: hour, trust_block: block, hand_overs: chain.hand_overs.slice(at + 1) }, { ...genesis, hour, block, voters, rules }]
+    }
+    following = finality
+  }
+  return !isShortened && isTrusted(genesis.voters, genesis.rules) ? [chain, genesis] : null
+}
+
+/** Verifies a chain proof from a trust point. `chain` is the part of `value` to verify. Throws MalformedError for the first problem found. */
+export async function checkChain(value, trust, progress, chain = read("ChainProof", value)) {
   const names = value.get("headers").map((header) => digest("block", trust.network, encode(header)))
   const proof = new Proof(trust, progress)
   if (chain.trust_hour !== trust.hour || !same(chain.trust_block, trust.block)) throw new MalformedError("the proof does not start at the trust point")
@@ -107,9 +128,11 @@ export async function checkChain(value, trust, progress) {
   return { headers: new Map(names.map((name, at) => [hex(name), chain.headers[at]])), ...chainConclusions(chain, proof) }
 }
 
-function chainConclusions(chain, { counts, terms }) {
-  const assumed = assumptions(terms, true)
-  const proven = [assumed.length ? FROM_FOUNDERS : FROM_GENESIS]
+function chainConclusions(chain, { counts, terms, trust }) {
+  const isGenesis = trust.hour === 0 && same(trust.block, trust.network)
+  const assumed = assumptions(terms, isGenesis)
+  const fromCheckpoint = `a history in which the voters of the checkpoint of HOUR ${trust.hour} and their successors were honest contains this anchor`
+  const proven = [!isGenesis ? fromCheckpoint : assumed.length ? FROM_FOUNDERS : FROM_GENESIS]
   const notProven = []
   if (counts.length) {
     const [first, second] = counts.slice(-2)
@@ -128,7 +151,7 @@ function chainConclusions(chain, { counts, terms }) {
   }
   const isSmall = large.length < earlier.length
   if (isSmall) notProven.push("that the Server signed no second history: among fewer than seven voters its vote decides")
-  return { trust: isSmall ? "server" : "genesis", fewestLiars: fewestLiars(terms), proven, notProven: [...notProven, ...assumed] }
+  return { trust: isSmall ? "server" : isGenesis ? "genesis" : "checkpoint", trustHour: trust.hour, fewestLiars: fewestLiars(terms), proven, notProven: [...notProven, ...assumed] }
 }
 
 function checkEvent(event, { opening, manifest, heads, manifestName }) {
@@ -142,13 +165,14 @@ function checkEvent(event, { opening, manifest, heads, manifestName }) {
 }
 
 /** Returns how far an intact session is anchored on the chain, or why that is unknown. */
-export async function anchored(verdict, networkSpec, progress) {
+export async function anchored(verdict, networkSpec, progress, trusted) {
   if (!verdict.anchors || verdict.faults.length) return { level: "none", why: "the bundle contains no anchors" }
   if (!networkSpec) return { level: "unchecked", why: "verifying its anchors requires the network's genesis: name the network file with --network FILE" }
   if (!same(networkSpec.network, verdict.opening.network))
     return { level: "unchecked", why: `it belongs to another network than ${networkSpec.name}: name that network's file with --network FILE` }
   try {
-    const chain = await verifyAnchors(verdict, networkSpec, progress)
+    const chain = await verifyAnchors(verdict, networkSpec, progress, trusted)
+    if (!chain) return { level: "unchecked", why: trusted ? OTHER_VOTERS : NO_TRUSTED_VOTERS, untrusted: trusted ? "otherVoters" : "noVoters" }
     return chain.closed ? { level: "final", why: "", chain } : { level: "witnessed", why: "its close is not in a final block yet", chain }
   } catch (error) {
     if (!(error instanceof MalformedError)) throw error
@@ -156,13 +180,15 @@ export async function anchored(verdict, networkSpec, progress) {
   }
 }
 
-async function verifyAnchors(verdict, networkSpec, progress) {
+async function verifyAnchors(verdict, networkSpec, progress, trusted) {
   if (verdict.anchors.length > EVIDENCE_BYTES_MAX) throw new MalformedError("the evidence is too long")
   const value = decode(verdict.anchors)
-  const { anchors } = read("AnchorEvidence", value)
+  const { anchors, chain: whole } = read("AnchorEvidence", value)
   const { network, founders, rules } = networkSpec
   const voters = join(...[...founders].sort(compareBytes).flatMap((node) => [node, node])) // founders vote with their identity keys
-  const chain = await checkChain(value.get("chain"), { network, server: founders[0], hour: 0, block: network, voters, rules }, progress)
+  const started = startAtTrusted(whole, { network, server: founders[0], hour: 0, block: network, voters, rules }, trusted)
+  if (!started) return null
+  const chain = await checkChain(value.get("chain"), started[1], progress, started[0])
   const found = { opened: null, heads: new Map(), closed: null }
   for (const anchor of anchors) {
     const header = chain.headers.get(hex(anchor.block))
@@ -189,5 +215,5 @@ function conclusions({ opened, heads, closed }, chain) {
   if (closed) proven.push(`that the session was closed with this manifest in slot ${closed.slot} and has not changed since`)
   const notProven = [...chain.notProven, "that the chain has no other heads for this session: the exporter can omit anchors", "anything before the session's opening was anchored", "any time more precise than a slot"]
   if (!closed) notProven.push("that the session ended: its close is not anchored")
-  return { trust: chain.trust, fewestLiars: chain.fewestLiars, proven, notProven, stretch: Math.max(0, ...times.slice(1).map((time, at) => time - times[at])) }
+  return { trust: chain.trust, trustHour: chain.trustHour, fewestLiars: chain.fewestLiars, proven, notProven, stretch: Math.max(0, ...times.slice(1).map((time, at) => time - times[at])) }
 }

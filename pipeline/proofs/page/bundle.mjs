@@ -54,8 +54,9 @@ class Findings {
 /**
  * Verifies a bundle (a Blob), and also its anchors if the network's specification is given.
  * `progress` is awaited with the number of bytes checked and the total. `roots` are trusted for timestamps, besides the pinned ones.
+ * `trustedVoters` holds the fingerprints of the voter sets at which the proof may start.
  */
-export async function verifyBundle(archive, networkSpec = null, progress = async () => {}, roots = []) {
+export async function verifyBundle(archive, networkSpec = null, progress = async () => {}, roots = [], trustedVoters = null) {
   const findings = new Findings()
   const found = new Map()
   try {
@@ -97,7 +98,7 @@ export async function verifyBundle(archive, networkSpec = null, progress = async
   if (more["handover.cbor"] && opening) verdict.handover = findings.parsed("handover.cbor", () => handoverOf(more["handover.cbor"], opening))
   verdict.faults = [...findings.faults, ...verdict.faults, ...later.faults]
   verdict.anchors = more["anchors.cbor"] ?? null
-  verdict.anchored = await anchored(verdict, networkSpec, progress)
+  verdict.anchored = await anchored(verdict, networkSpec, progress, trustedVoters)
   if (verdict.anchored.fault) verdict.faults.push(verdict.anchored.fault)
   if (more["timestamps.cbor"] && !verdict.faults.length) {
     const records = { opening: parts[0], heads: verdict.heads, manifest: parts[4] }
@@ -393,7 +394,7 @@ export function verdictToJson({ faults, opening, manifest, chunks, withChunks, b
     anchored_why: why,
     trust: chain?.trust ?? "none",
     fewest_liars: chain?.fewestLiars ?? null,
-    trust_point: chain ? 0 : null,
+    trust_point: chain?.trustHour ?? null,
     opened: chain?.opened ?? null,
     closed: chain?.closed ?? null,
     heads_anchored: chain ? Object.fromEntries(chain.heads) : null,

@@ -6,6 +6,8 @@ import { digest, signedBy } from "./signing.mjs"
 const HEADERS = ["lucid-network 1", "lucid-network 2"]
 const QR_PREFIX = "LUCID-NETWORK:1:"
 const LETTERS = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
+const VOTERS_HEADER = "lucid-voters 1"
+const VOTERS_BYTES_MAX = 32 * 2 ** 20
 export const FILE_BYTES_MAX = 4 * 65_536
 
 /** Decodes a file as UTF-8 or UTF-16, whichever an editor saved. */
@@ -18,6 +20,17 @@ function textOf(data) {
 export function isNetworkFile(data) {
   const text = textOf(data)
   return !text.startsWith("lucid-bundle") && (HEADERS.some((header) => text.includes(header)) || text.trim().toUpperCase().startsWith(QR_PREFIX))
+}
+
+/** Returns whether a file (a Blob) is a list of trusted voter sets. */
+export const isVoterList = async (file) => (await file.slice(0, VOTERS_HEADER.length).text()) === VOTERS_HEADER
+
+/** Returns the fingerprints in a list of voter sets, or null if it is damaged (node/sessions/onchain/voter_list.py). */
+export async function readVoterList(file) {
+  if (file.size > VOTERS_BYTES_MAX) return null
+  const [header, ...entries] = (await file.text()).split("\n").map((line) => line.split("#")[0].trim()).filter(Boolean)
+  const isValid = header === VOTERS_HEADER && entries.length && entries.every((entry) => /^[0-9a-fA-F]{64}$/.test(entry))
+  return isValid ? new Set(entries.map((entry) => entry.toLowerCase())) : null
 }
 
 function fromBase32(text) {

@@ -3,7 +3,7 @@ import { checkChain } from "./anchors.mjs"
 import { bytesOf } from "./archive.mjs"
 import { verdictToJson, verifyBundle } from "./bundle.mjs"
 import { decode, hex, MalformedError } from "./cbor.mjs"
-import { FILE_BYTES_MAX, isNetworkFile, readNetwork } from "./network.mjs"
+import { FILE_BYTES_MAX, isNetworkFile, isVoterList, readNetwork, readVoterList } from "./network.mjs"
 import { unpack } from "./records.mjs"
 import { readRoots } from "./rfc3161.mjs"
 import { verify } from "./signing.mjs"
@@ -18,9 +18,9 @@ const KEY = /^[0-9a-f]{64}$/
 
 /** The interface for scripts, such as those run by Node.js. */
 globalThis.lucid = {
-  /** Verifies a bundle (a Blob) like `lucid-node verify --json`. With a network file's bytes, also verifies its anchors. `roots` is a PEM file's bytes. */
-  verify: async (bundle, network = null, roots = undefined) =>
-    verdictToJson(await verifyBundle(bundle, network?.length ? readNetwork(network) : null, undefined, readRoots(new TextDecoder().decode(roots)))),
+  /** Verifies a bundle (a Blob) like `lucid-node verify --json`. With a network file's bytes, also verifies its anchors. `roots` is a PEM file's bytes, `voters` those of a list of voter sets. */
+  verify: async (bundle, network = null, roots = undefined, voters = undefined) =>
+    verdictToJson(await verifyBundle(bundle, network?.length ? readNetwork(network) : null, undefined, readRoots(new TextDecoder().decode(roots)), voters && (await readVoterList(new Blob([voters]))))),
   /** Verifies a visit file (a Blob) like `lucid-node verify --json`. */
   verifyVisit,
   /** Verifies an encoded `ChainProof` from an encoded `TrustPoint`. */
@@ -60,7 +60,8 @@ function events({ manifest, deletion }, found) {
   return [...gone, ...early, ...gaps, ...found.incidents.filter((what) => what !== manifest.reason)]
 }
 
-function anchors({ anchored: { level, chain } }) {
+function anchors({ anchored: { level, chain, untrusted } }) {
+  if (untrusted) return [createElement("p", label(untrusted), { className: "bad" })]
   if (!chain) return [createElement("p", label(level === "unchecked" && networkSpec ? "other" : level))]
   const at = ({ time_s }) => formatTime(1000 * time_s)
   const sentences = [`${label("opened")} ${at(chain.opened)}`]
@@ -129,7 +130,7 @@ function showVerdict({ name, isFromPage }, verdict, expected) {
   const result = document.getElementById("result")
   const isTrusted = found.signer === expected
   const who = isTrusted ? "trusted" : expected ? "otherSigner" : "unknown"
-  result.className = !found.valid || who === "otherSigner" ? "bad" : isTrusted ? "good" : "open"
+  result.className = !found.valid || who === "otherSigner" ? "bad" : isTrusted && !verdict.anchored.untrusted ? "good" : "open"
   const isNotBundle = found.faults.some(({ reason }) => reason.startsWith("this is not a readable proof bundle"))
   const why = found.valid ? who : isNotBundle ? "notBundle" : "damagedWhy"
   const heading = !found.valid ? "damaged" : who === "otherSigner" ? "wrongSigner" : "intact"
@@ -144,7 +145,7 @@ function showVerdict({ name, isFromPage }, verdict, expected) {
   result.hidden = false
 }
 
-let [bundle, networkSpec, latest, currentVerdict] = [null, null, null, null]
+let [bundle, networkSpec, trustedVoters, latest, currentVerdict] = [null, null, null, null, null]
 const suppliedRoots = []
 
 /** Replaces the progress bar with a message. */
@@ -216,12 +217,16 @@ async function acceptFiles(chosen) {
       }
       const data = file.size <= FILE_BYTES_MAX ? await bytesOf(file) : null
       if (embedded) bundle = Object.assign(decodeBundle(embedded, file.name), { isFromPage: true })
-      else if (data && isNetworkFile(data)) networkSpec = readNetwork(data)
+      else if (await isVoterList(file)) {
+        const listed = await readVoterList(file)
+        if (!listed) return stop(label("badVoters"))
+        trustedVoters = listed
+      } else if (data && isNetworkFile(data)) networkSpec = readNetwork(data)
       else if (data && isCertificateFile(data)) suppliedRoots.push(...readRoots(new TextDecoder().decode(data)))
       else bundle = file
     }
-    if (!bundle) return stop(label(networkSpec ? "isNetwork" : "isRoot"), false)
-    const verdict = (await isVisitFile(bundle)) ? await verifyVisit(bundle, progress) : await verifyBundle(bundle, networkSpec, progress, suppliedRoots)
+    if (!bundle) return stop(label(networkSpec ? "isNetwork" : trustedVoters ? "isVoters" : "isRoot"), false)
+    const verdict = (await isVisitFile(bundle)) ? await verifyVisit(bundle, progress) : await verifyBundle(bundle, networkSpec, progress, suppliedRoots, trustedVoters)
     if (latest !== request) return
     currentVerdict = verdict
     showForSigner()

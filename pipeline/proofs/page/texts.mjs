@@ -69,6 +69,10 @@ const LABELS = {
     none: "The bundle contains no timestamps from a network, so its times are not independently confirmed.",
     unchecked: "The bundle contains timestamps from a network. To check them, also choose the network file. Obtain that file from a source you trust.",
     other: "The bundle's timestamps come from a different network than the network file that you chose. To check them, choose that network's file.",
+    noVoters: "The timestamps have not been verified: their proof starts at the network's recent voters. Also choose a list of voter sets, created by you or someone you trust with lucid-node checkpoint show CHECKPOINT --network NETWORK --voters-out FILE.",
+    otherVoters: "The timestamps have not been verified: their proof passes through none of the voter sets in your list. Get a newer list, and distrust the bundle if that does not help.",
+    isVoters: "This is a list of voter sets. Now choose the proof bundle and the network file.",
+    badVoters: "This list of voter sets is damaged. Create it again with lucid-node checkpoint show.",
     isNetwork: "This is a network file. Now choose the proof bundle.",
     badNetwork: "This network file is damaged or not validly signed. Ask the network's operator for a new copy.",
     badKey: "A key consists of 64 characters (0–9 and a–f), as printed by lucid-node keys show.",
@@ -138,6 +142,10 @@ const LABELS = {
     none: "Die Nachweisdatei enthält keine Zeitstempel eines Netzwerks. Ihre Zeitangaben sind daher nicht unabhängig bestätigt.",
     unchecked: "Die Nachweisdatei enthält Zeitstempel eines Netzwerks. Um sie zu prüfen, wählen Sie zusätzlich die Netzwerkdatei aus. Beziehen Sie diese aus vertrauenswürdiger Quelle.",
     other: "Die Zeitstempel stammen aus einem anderen Netzwerk als die gewählte Netzwerkdatei. Um sie zu prüfen, wählen Sie die Datei jenes Netzwerks aus.",
+    noVoters: "Die Zeitstempel wurden nicht geprüft: Ihr Nachweis beginnt bei den neueren stimmberechtigten Computern des Netzwerks. Wählen Sie zusätzlich eine Liste der Stimmberechtigten aus, die Sie oder eine Person Ihres Vertrauens mit lucid-node checkpoint show CHECKPOINT --network NETWORK --voters-out FILE erstellt haben.",
+    otherVoters: "Die Zeitstempel wurden nicht geprüft: Ihr Nachweis enthält keine der Gruppen von Stimmberechtigten aus Ihrer Liste. Besorgen Sie eine neuere Liste, und misstrauen Sie der Nachweisdatei, falls das nicht hilft.",
+    isVoters: "Dies ist eine Liste der Stimmberechtigten. Wählen Sie nun die Nachweisdatei und die Netzwerkdatei aus.",
+    badVoters: "Diese Liste der Stimmberechtigten ist beschädigt. Erstellen Sie sie mit lucid-node checkpoint show neu.",
     isNetwork: "Dies ist eine Netzwerkdatei. Wählen Sie nun die Nachweisdatei aus.",
     badNetwork: "Diese Netzwerkdatei ist beschädigt oder nicht gültig signiert. Bitten Sie den Betreiber des Netzwerks um eine neue Kopie.",
     badKey: "Ein Schlüssel besteht aus 64 Zeichen (0–9 und a–f), wie lucid-node keys show ihn ausgibt.",
@@ -257,6 +265,10 @@ const STATEMENTS = {
     en: "that the network's blockchain contains this timestamp, provided that the network's founding server and its successors were honest",
     de: "dass die Blockchain des Netzwerks diesen Zeitstempel enthält, sofern der Gründungsserver des Netzwerks und seine Nachfolger ehrlich waren",
   },
+  "a history in which the voters of the checkpoint of HOUR # and their successors were honest contains this anchor": {
+    en: "that the network's blockchain contains this timestamp, provided that the voters of epoch #, who are on your list, and their successors were honest",
+    de: "dass die Blockchain des Netzwerks diesen Zeitstempel enthält, sofern die Stimmberechtigten der Epoche # aus Ihrer Liste und ihre Nachfolger ehrlich waren",
+  },
   "that the final chain contains this anchor, unless its voters signed a second history": {
     en: "that the network's blockchain contains this timestamp, unless its voters signed a second history",
     de: "dass die Blockchain des Netzwerks diesen Zeitstempel enthält, sofern die stimmberechtigten Computer keinen zweiten Verlauf signiert haben",
@@ -280,8 +292,8 @@ const STATEMENTS = {
     de: "dass weniger als # von # stimmberechtigten Computern betrogen haben: Ab vier Computern müssten mindestens so viele einen zweiten Verlauf signieren, was ihre Signaturen beweisen würden",
   },
   "hand-overs from the voters of the trust point to those who voted: #": {
-    en: "that the computers which confirmed it derive their voting rights from the network's founders (handovers in between: #)",
-    de: "dass die bestätigenden Computer ihr Stimmrecht von den Gründern des Netzwerks ableiten (Übergaben dazwischen: #)",
+    en: "that the computers which confirmed it derive their voting rights from the trusted voters (handovers in between: #)",
+    de: "dass die bestätigenden Computer ihr Stimmrecht von den Stimmberechtigten ableiten, denen Sie vertrauen (Übergaben dazwischen: #)",
   },
   "the checkpoint of HOUR # is final: # and # of # voters agreed": {
     en: "that checkpoint # of the blockchain is final: in two rounds, # and # of # voting computers confirmed it",

@@ -20,6 +20,7 @@ from consensus.history.prover import prove
 from consensus.history.snapshot import PROOF
 from consensus.history.succession import NEWEST
 from consensus.ids import Address, Digest, Millis, session_id
+from consensus.params import RULES_2
 from consensus.records import pack, unpack
 from consensus.signing import KeyPair, verify_as_is
 from node.chain.contract_calls import anchor_head, close_session, open_session
@@ -39,6 +40,7 @@ from node.store.memory import MemoryStore
 from pipeline.proofs.manifest import Closer, Head, Manifest, Opening, Signed, identity
 from pipeline.proofs.manifest import sign as signed_record
 from pipeline.stream import Stream
+from tests.consensus.long_history import LongHistory
 from tests.consensus.worlds import NETWORK, Village, key, named
 
 pytestmark = pytest.mark.component
@@ -206,19 +208,25 @@ def test_evidence_is_gathered_for_old_sessions_and_survives_pruning(
     assert anchor_evidence.gather(SESSION, CopiedRows(left), MemoryRows().get, anchored.trust) == found
 
 
+def test_stored_evidence_without_its_handovers_is_reported_with_fix(anchored: AnchoredSession) -> None:
+    history = LongHistory(1, RULES_2, 1)
+    row = anchor_evidence.encode_evidence(AnchorEvidence(history.bare_proof(1), ()))
+    rows = CopiedRows({(anchor_evidence.EVIDENCE, (SESSION,)): row})
+    with pytest.raises(anchor_evidence.NotAnchoredError, match="lost the history of voter changes"):
+        anchor_evidence.gather(SESSION, rows, anchored.executed.get, history.genesis)
+
+
 @pytest.mark.parametrize(
-    ("later", "most", "mend"),
+    ("later", "mend"),
     [
-        (256, 9, "try again in an epoch or two"),
-        (6, 9, "checkpoint load"),
-        (6, 0, "a proof holds at most 0 changes of voters"),
+        (256, "try again in an epoch or two"),
+        (6, "checkpoint load"),
     ],
 )
 def test_proof_lagging_behind_finality_is_reported_with_fix(
-    anchored: AnchoredSession, later: int, most: int, mend: str, monkeypatch: pytest.MonkeyPatch
+    anchored: AnchoredSession, later: int, mend: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(anchor_evidence, "LATER", later)
-    monkeypatch.setattr(anchor_evidence, "HAND_OVERS_MAX", most)
     shown = read_proof(anchored.rows[PROOF, (NEWEST,)]).finality.point.block
     rows = CopiedRows({**anchored.rows, ("heights", (shown,)): key_of(2)})
     with pytest.raises(anchor_evidence.NotAnchoredError, match=f"proven only up to block 2: .*{mend}"):
