@@ -53,10 +53,12 @@ VERIFY_FIELDS: Final = (
     (
         "`trust`, `trust_point`",
         (
-            "what the proof relies on: `genesis`, `checkpoint` (with `--checkpoint FILE`), or `server` (the fallback "
-            "proposer, if there were fewer than seven voters); and the epoch at which it starts"
+            "what the proof relies on: `genesis`, `checkpoint` (with `--checkpoint` or `--trusted-voters`), or "
+            "`server` (the fallback proposer, if there were fewer than seven voters under rules 1); "
+            "and the epoch at which it starts"
         ),
     ),
+    ("`fewest_liars`", "the fewest voters who could make a second history; null if any voted under rules 1"),
     ("`proven`, `not_proven`", "descriptions of what the evidence does and does not establish"),
 )
 SEE_ALSO: Final[Mapping[str, str]] = {
