@@ -69,6 +69,16 @@ RULES: Final = (
     AlertRule("NoPeers", Severity.WARNING, "the node has no peers", ("peers.none",), 30 * MINUTE_MS),
     AlertRule("ClockOff", Severity.WARNING, "the clock is wrong", ("clock.behind", "clock.off"), 15 * MINUTE_MS),
     AlertRule("ChainStalled", Severity.WARNING, "the network's chain has stalled", ("chain.stalled",), 2 * HOUR_MS),
+    AlertRule(
+        "VotersFew",
+        Severity.INFO,
+        "the network has a single voter, or this restored voter cannot vote yet",
+        ("finality.single", "finality.restored"),
+        DAY_MS,
+    ),
+    AlertRule(
+        "UpgradeMissed", Severity.WARNING, "the node does not follow the upgrade of its network", ("upgrade.missed",)
+    ),
     AlertRule("ReplicasOwed", Severity.WARNING, "recordings are under-replicated", ("replicas.owed",)),
     AlertRule("ReplicasUncredited", Severity.INFO, "some replicas earn no storage credit", ("replicas.uncredited",)),
     AlertRule(
@@ -93,6 +103,8 @@ OF_DAEMON: Final = frozenset(
         "NoPeers",
         "ClockOff",
         "ChainStalled",
+        "VotersFew",
+        "UpgradeMissed",
         "ReplicasOwed",
         "ReplicasUncredited",
         "IdentityTwice",

@@ -134,9 +134,9 @@ def restore(
             DestinationKey.of(found.secrets).marker_id(place) or os.urandom(16).hex()
         )
         _sync_small_files(home.path)
-        if home.eras.exists():  # the era keys may have signed since the snapshot, so the node listens before it votes
-            eras = era_keys(home, found.secrets.identity).secrets
-            write(home.eras, found.secrets.identity, replace(eras, has_signed=True))
+        # The node may have signed since the snapshot, even if that has no era keys, so it listens before it votes.
+        eras = era_keys(home, found.secrets.identity).secrets
+        write(home.eras, found.secrets.identity, replace(eras, has_signed=True))
         durable.replace(home.vault, found.vault)
         durable.replace(home.version, records.version, 0o644)
         home.restoring.unlink()

@@ -13,7 +13,7 @@ from consensus.ids import Millis, NodeId
 from consensus.params import RULES_1, RULES_2, LeaderRule
 from consensus.records import pack
 from node import value_parsers
-from node.commands import voters
+from node.commands import upgrade, voters
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, format_time, shell_word
@@ -82,6 +82,7 @@ def revise(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write the next revision of a network file, with new bootstrap addresses if any are given."""
     home.check()
     _, terms = load(Path(args.file))
+    upgrade.check_revisable(home, terms, args.file)
     author = terms.genesis.author
     now = Millis(time.time_ns() // 1_000_000)
     bootstrap = _bootstrap(args.bootstrap, author) if args.bootstrap else terms.bootstrap
@@ -196,8 +197,10 @@ def update(args: argparse.Namespace, home: Home, console: Console) -> int:
             "repeat payments: ask its author to revise the newest file; nothing was changed"
         )
     else:
+        upgrade.check_revision(home, held, terms, args.file)
         save_network_file(home, write_file(signed, _comments(terms)), first=False)
         console.say(f"{home.path} now has sequence {terms.sequence} of {terms.genesis.name}.")
+        upgrade.announce_adoption(home, held, terms, console)
     _show(signed, terms, console, {})
     return DONE
 
@@ -292,6 +295,7 @@ def define_network(parser: CommandParser) -> None:
     parser.add_command("show", "verify a network file and print its contents", _define_show)
     parser.add_command("revise", "sign a new revision of a network file that this node created", _define_revise)
     parser.add_command("update", "install a newer revision of the joined network's file", _define_update)
+    parser.add_command("upgrade", "adopt consensus rules 2 in a network that this node created", upgrade.define_upgrade)
     voters.add_commands(parser)
 
 

@@ -12,6 +12,7 @@ from node.console import Console, format_count, format_time, size
 from node.exits import DONE, UNAVAILABLE
 from node.health.calls import ChainStatus
 from node.health.clock_status import describe_clock
+from node.health.finality import describe_finality
 from node.health.status import NodeStatus, RunningStatus, StoppedStatus, StoredStatus, status_of
 from node.sessions.calls import IndexSummary, SessionRow
 from node.sessions.missing_keys import KEYS_MISSING
@@ -55,6 +56,9 @@ def _running_lines(facts: RunningStatus, when: EpochFormatter) -> Iterator[str]:
     yield f"directory  {format_count(facts['directory'], 'node')}, {facts['holders']} of them offering storage"
     if (chain := facts["chain"]) is not None:
         yield from _chain(chain, when)
+        if (finality := chain.get("finality")) is not None:  # absent from a daemon of an earlier release
+            for index, line in enumerate(describe_finality(finality)):
+                yield f"{'' if index else 'finality':<11}{line}"
     if facts.get("identity_twice"):
         yield f"DUPLICATE  {DUPLICATE_IDENTITY}"
     if (account := facts.get("account")) is not None:

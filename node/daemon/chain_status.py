@@ -4,7 +4,7 @@ Source: docs/protocol.md §4 to §8.
 """
 
 from consensus.blocks.checkpoint import votes_per_mille
-from consensus.blocks.state import State, weights_checkpoint
+from consensus.blocks.state import State, fallback_proposers, weights_checkpoint
 from consensus.calendar import Timeline
 from consensus.ids import Millis, NodeId, SessionId
 from consensus.machine.participant import ConsensusParticipant
@@ -13,6 +13,7 @@ from consensus.params import usual_hours
 from consensus.rewards.governed import params_in_force
 from consensus.rewards.reward import RECEIPTS, paid_slots
 from node.console import format_time
+from node.daemon.voter_status import finality_status
 from node.health.calls import ChainStatus
 from node.network_spec.calls import CreditBreakdown, EpochCredit
 from node.overlay.consensus.clocks import Clocks, ClockVerdict
@@ -42,8 +43,9 @@ def chain_status(
         "era": at.registry.era,
         "registered": len(at.registry.members),
         "voters": len(at.voters),
+        "finality": finality_status(participant, calendar),
         "next_slot": following,
-        "leader": drawn[0].hex() if drawn else participant.law.server.hex(),
+        "leader": next(iter(drawn or fallback_proposers(participant.law, at, following)), b"").hex(),
         "why": _explain_leader(participant, calendar, state, drawn),
         "doubled": participant.is_doubled,
         "silent_until_hour": None if silence is None else silence.until,
@@ -60,7 +62,7 @@ def _explain_leader(
 ) -> str:
     """Explain in one sentence how the leader of the next slot was selected."""
     if not drawn:
-        return "no registered node has weight: the fallback proposer publishes"
+        return "no registered node has weight: a fallback proposer publishes"
     past = weights_checkpoint(state)
     total = sum(past.weights.values())
     share = 1_000 * past.weights.get(drawn[0], 0) // max(1, total)

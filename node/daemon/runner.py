@@ -24,6 +24,8 @@ from node.backup.api import BackupApi
 from node.backup.paths import BackupPaths
 from node.backup.scheduler import BackupScheduler
 from node.config import Home
+from node.control.declaration import NoFields
+from node.control.server import Request
 from node.daemon.context import SupervisedTasks
 from node.daemon.wiring import Daemon, build
 from node.exits import UNAVAILABLE
@@ -32,7 +34,9 @@ from node.libp2p.swarm import Libp2pSwarm
 from node.log import EventLog
 from node.net.addresses import AddressBook
 from node.net.multiaddrs import encode_multiaddr
-from node.network_spec.network_file import NetworkTerms
+from node.network_spec.calls import RELOAD_NETWORK
+from node.network_spec.membership import joined_network
+from node.network_spec.network_file import NetworkTerms, newer
 from node.overlay.machine import Received
 from node.sessions.key_api import KeyApi
 from node.sessions.library import reclaim
@@ -98,7 +102,7 @@ class _RestartLoop:
         self._supervision = tasks.supervision
         self.was_up = False
         self._renewed = trio.Event()
-        """Set when the daemon must restart with new keys."""
+        """Set when the daemon must restart with new keys or a new network file."""
         self._refused = dict[NodeId, None]()
         """Peers whose frames crashed a daemon. The next daemon refuses them for a while."""
 
@@ -126,7 +130,7 @@ class _RestartLoop:
                     )
 
     async def _run_daemons(self, opened: OpenHome, carried: OpenTransport) -> None:
-        """Run a daemon built from the store, and replace it whenever the keys are rotated or the clock is set."""
+        """Run a daemon built from the store, and replace it whenever the keys, network file or clock change."""
         while True:
             self._renewed = trio.Event()
             await self._run_daemon(await self._build(replace(opened, secrets=self._secrets), carried))
@@ -145,7 +149,6 @@ class _RestartLoop:
                 self._start_offloading(daemon, tasks)
                 await self._renewed.wait()
                 await trio.sleep(ANSWER_S)
-                self._log.info("keys.renewed")
                 nursery.cancel_scope.cancel()
         finally:
             if isinstance(daemon.host.handling, Received):
@@ -175,18 +178,28 @@ class _RestartLoop:
         swarm = Libp2pSwarm(identity, carried.transport, book.locate, random.Random(os.urandom(16)))  # noqa: S311
         daemon = await build(opened, self._terms, swarm, book, carried.tor, self._log, self._supervision, carried.onion)
         KeyApi(daemon.opened, self._on_new_keys).register(daemon.control)
+        daemon.control.register(RELOAD_NETWORK, self._reload_network)
         for peer in self._refused:
             daemon.peer.refuse(daemon.host.clock.now(), peer)
         return daemon
 
     def _on_new_keys(self, secrets: Secrets) -> None:
         self._secrets = secrets
+        self._log.info("keys.renewed")
         self._renewed.set()
 
     def _on_clock_jump(self, running: trio.CancelScope, ms: int) -> None:
         """Stop the daemon, whose deadlines refer to the old time. The next one starts with the new time."""
         self._log.warning("clock.set", ms=ms, next="restarting with the new time; recordings continue")
         running.cancel()
+
+    async def _reload_network(self, _request: Request[NoFields]) -> NoFields:
+        terms = await trio.to_thread.run_sync(joined_network, self._home)
+        if terms is not None and newer(terms, self._terms):
+            self._terms = terms
+            self._log.info("network.reloaded", sequence=terms.sequence)
+            self._renewed.set()
+        return {}
 
     def _on_up(self, daemon: Daemon, addresses: tuple[bytes, ...]) -> None:
         if not self.was_up:

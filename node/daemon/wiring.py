@@ -29,6 +29,7 @@ from node.log import EventLog
 from node.net.addresses import AddressBook
 from node.net.host import TABLES, load
 from node.net.swarm import Swarm
+from node.network_spec.adoption import StoredChain
 from node.network_spec.network_file import NetworkTerms, payouts_of
 from node.sessions.open_home import OpenHome
 from node.supervisor import TaskSupervisor
@@ -126,4 +127,12 @@ async def build(
     onion: RotatingOnion | None = None,
 ) -> Daemon:
     """Build a daemon without starting it. `parts` carries over the failure counts of this process's earlier daemons."""
-    return Daemon(opened, terms, swarm, book, tor, await load(opened.store, TABLES), log, parts, onion)
+    rows = await load(opened.store, TABLES)
+    followed = StoredChain(rows, opened.store.peek).followed_terms(terms)
+    if followed != terms:
+        log.error(
+            "upgrade.missed",
+            reason="the chain continued under rules 1 after the date in the network file, so this node keeps rules 1",
+            mend="ask the founder to set a new date with `lucid-node network upgrade`",
+        )
+    return Daemon(opened, followed, swarm, book, tor, rows, log, parts, onion)

@@ -3,6 +3,7 @@
 from typing import Annotated, Final, TypedDict
 
 from node.control.declaration import Amount, DaemonCall, Hex, HttpRoute, NoFields
+from node.network_spec.calls import FinalityStatus
 from node.sessions.calls import IndexSummary, ReplicationSummary, SessionRow
 
 
@@ -20,6 +21,7 @@ class ChainStatus(TypedDict):
     era: int
     registered: Annotated[int, "Registered nodes."]
     voters: int
+    finality: FinalityStatus
     next_slot: int
     leader: Annotated[Hex, "The leader of the next slot."]
     why: Annotated[str, "How that leader was selected."]

@@ -12,6 +12,7 @@ from node.health import check_exposure, check_network, check_system
 from node.health import check_home as at_home
 from node.health.calls import LEAKS, STATUS, DaemonStatus, TorSummary
 from node.health.clock_status import describe_clock, is_clock_suspect
+from node.health.finality import adoption_findings, finality_findings
 from node.updates.status import updates
 
 
@@ -74,6 +75,7 @@ def check_daemon(home: Home) -> Iterator[Finding]:
         return
     else:
         yield from status_findings(facts)
+        yield from adoption_findings(home, facts)
     yield from _leaks(home, pid)
 
 
@@ -92,6 +94,7 @@ def _leaks(home: Home, pid: int) -> list[Finding]:
 def status_findings(facts: DaemonStatus) -> Iterator[Finding]:
     """Yield the problems that a daemon's status shows."""
     yield from _tor(facts.get("tor"))
+    yield from finality_findings(facts)
     if facts.get("identity_twice"):
         yield Finding("identity.twice", DUPLICATE_IDENTITY, stops=True)
     if (chain := facts.get("chain")) is not None and is_clock_suspect(chain):

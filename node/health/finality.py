@@ -4,17 +4,26 @@ Source: docs/protocol.md §7.
 """
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import Final
 
 from consensus.blocks.finality import quorum_overlap, quorum_size
 from consensus.params import RULES_1
+from node.alerts.findings import Finding
+from node.config import Home
 from node.console import format_count, format_time
+from node.exits import CommandError
+from node.health.calls import DaemonStatus
 from node.network_spec.calls import FinalityStatus
+from node.network_spec.membership import joined_network
+from node.network_spec.timeline import era_start
 
 ID_DIGITS: Final = 12
 """The length of the node ID prefixes that are shown."""
 _NAMED: Final = 5
-_ADMIT: Final = "`lucid-node network admit ID ID`"
+_SINGLE: Final = "only one voter: it should admit two members with `lucid-node network admit ID ID`"
+_CLUB_NODES: Final = 3
+"""From this size on, a network can do without any one of its nodes."""
 
 
 def tolerance(voters: int) -> tuple[int, int]:
@@ -47,11 +56,11 @@ def describe_finality(facts: FinalityStatus) -> Iterator[str]:
         if facts["joining"]:
             yield f"{format_count(facts['joining'], 'admitted node is', 'admitted nodes are')} about to vote"
         elif facts["voters"] == 1:
-            yield f"only one voter: it should admit two members with {_ADMIT}"
+            yield _SINGLE
     if facts["missing"]:
         yield f"not voting at present: {_name(facts['missing'])}"
     if facts["unconfirmed"]:
-        yield describe_restore_wait(facts)
+        yield _describe_restore_wait(facts)
 
 
 def _describe_rules_1(facts: FinalityStatus) -> str:
@@ -66,13 +75,69 @@ def _describe_rules_1(facts: FinalityStatus) -> str:
     return f"{risk}, until the first handover of voters after {format_time(facts['adoption'])} brings rules 2"
 
 
-def describe_restore_wait(facts: FinalityStatus) -> str:
+def _describe_restore_wait(facts: FinalityStatus) -> str:
     """Describe why a restored voter does not vote yet."""
     voters = format_count(facts["unconfirmed"], "more voter has", "more voters have")
     return (
         f"this node was restored, and votes again once {voters} signed on its chain: "
         "if they will never return, see `lucid-node network resume-voting --help`"
     )
+
+
+def explain_stall(facts: FinalityStatus | None) -> str:
+    """Describe what a stalled chain is waiting for. A daemon of an earlier release reports no `facts`."""
+    check = "check your node's peers and clock with `lucid-node status`"
+    if facts is None:
+        return check
+    if facts["unconfirmed"]:
+        return _describe_restore_wait(facts)
+    if facts["indispensable"] in facts["missing"]:
+        return (
+            f"under rules 1 nothing becomes final without the founder, {_name([facts['indispensable'] or ''])}: "
+            f"ask its operator to start it and to run `lucid-node network upgrade`. If it is running, {check}, "
+            "and ask whether it has published a new network file"
+        )
+    if not facts["missing"]:
+        return f"all voters have voted recently, so it may resume by itself; if not, {check}"
+    return (
+        f"it resumes once {facts['quorum']} of its {format_count(facts['voters'], 'voter')} vote, and these do not: "
+        f"{_name(facts['missing'])}. Ask their operators to start or restore them. If they are running, {check}"
+    )
+
+
+def finality_findings(status: DaemonStatus) -> Iterator[Finding]:
+    """Warn if finality lacks a quorum, needlessly depends on one node, or waits for this restored node."""
+    chain = status.get("chain")
+    facts = None if chain is None else chain.get("finality")
+    if facts is None:
+        return
+    if facts["unconfirmed"]:
+        yield Finding("finality.restored", _describe_restore_wait(facts))
+    elif facts["indispensable"] in facts["missing"] or facts["voters"] - len(facts["missing"]) < facts["quorum"]:
+        yield Finding("finality.waiting", f"finality is waiting for voters: {explain_stall(facts)}")
+    if status["directory"] < _CLUB_NODES:
+        return
+    if facts["rules"] == RULES_1 and facts["indispensable"] and facts["adoption"] is None:
+        yield Finding("finality.founder", _describe_rules_1(facts))
+    elif facts["rules"] != RULES_1 and facts["voters"] == 1 and not facts["joining"]:
+        yield Finding("finality.single", f"finality ends if one machine is lost, because there is {_SINGLE}")
+
+
+def adoption_findings(home: Home, status: DaemonStatus) -> Iterator[Finding]:
+    """Warn if the daemon does not follow the adoption of rules 2 that its network file announces."""
+    chain = status.get("chain")
+    with suppress(CommandError):  # the check of the network file reports it
+        terms = joined_network(home)
+        if chain is None or terms is None or not terms.adoption_era:
+            return
+        adoption = era_start(terms, terms.adoption_era)
+        if "finality" not in chain or chain["finality"]["adoption"] != adoption:
+            yield Finding(
+                "upgrade.missed",
+                f"the network file adopts rules 2 at {format_time(adoption)}, but the running node does not: restart "
+                "it. If this persists, the chain has continued under rules 1, and the founder must set a new date "
+                "with `lucid-node network upgrade`",
+            )
 
 
 def _name(nodes: Sequence[str]) -> str:

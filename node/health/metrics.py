@@ -13,6 +13,7 @@ from typing import Final, Literal
 from node.alerts.rules import GONE_MS, HOUR_MS, MINUTE_MS, RULES, AlertRule
 from node.alerts.state import HealthState
 from node.health.calls import DaemonStatus, TorSummary
+from node.network_spec.calls import FinalityStatus
 
 _ChainFigure = Literal["clock_offset_ms", "final_hour", "head_slot", "slot", "voters"]
 
@@ -20,6 +21,12 @@ _ChainFigure = Literal["clock_offset_ms", "final_hour", "head_slot", "slot", "vo
 def _of_chain(facts: DaemonStatus, name: _ChainFigure) -> int | None:
     chain = facts.get("chain")
     return None if chain is None else chain[name]
+
+
+def _of_finality(facts: DaemonStatus, figure: Callable[[FinalityStatus], int]) -> int | None:
+    chain = facts.get("chain")
+    finality = None if chain is None else chain.get("finality")
+    return None if finality is None else figure(finality)
 
 
 def _offset_s(facts: DaemonStatus) -> float | None:
@@ -99,7 +106,25 @@ _METRICS: Final[tuple[tuple[str, str, str, Callable[[DaemonStatus], float | None
         "The former name of lucid_clock_offset_seconds.",
         lambda facts: _of_chain(facts, "clock_offset_ms"),
     ),
-    ("lucid_voters", "gauge", "Voters in the current era.", lambda facts: _of_chain(facts, "voters")),
+    ("lucid_voters", "gauge", "Current voters.", lambda facts: _of_chain(facts, "voters")),
+    (
+        "lucid_voters_quorum",
+        "gauge",
+        "Votes that finality needs.",
+        lambda facts: _of_finality(facts, lambda finality: finality["quorum"]),
+    ),
+    (
+        "lucid_voters_missing",
+        "gauge",
+        "Voters without a vote in this epoch or the two before it.",
+        lambda facts: _of_finality(facts, lambda finality: len(finality["missing"])),
+    ),
+    (
+        "lucid_consensus_rules",
+        "gauge",
+        "The version of the consensus rules by which votes are counted.",
+        lambda facts: _of_finality(facts, lambda finality: finality["rules"]),
+    ),
     ("lucid_hour", "gauge", "The network's current epoch.", lambda facts: facts["hour"]),
     (
         "lucid_tor_up",

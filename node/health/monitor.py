@@ -33,6 +33,7 @@ from node.health import check_exposure, check_system, doctor
 from node.health import check_home as at_home
 from node.health.calls import ChainStatus
 from node.health.check_sessions import held_bytes, session_alerts
+from node.health.finality import adoption_findings, explain_stall
 from node.health.report_data import collect_report_data
 from node.health.status import NodeStatus, status_of
 from node.log import EventLog
@@ -162,6 +163,7 @@ def _daemon(status: NodeStatus, before: Mapping[str, int], now: Millis, home: Ho
         yield Finding("node.absent", status["reason"])
         return
     yield from doctor.status_findings(status)
+    yield from adoption_findings(home, status)
     with connect(home.path, PATIENCE_S) as sock:
         yield from check_exposure.leaks(peer_pid(sock))
     if not status["peers"] and (status["directory"] > 1 or _knows_others(home, status["node"])):
@@ -206,7 +208,7 @@ def _knows_others(home: Home, me: str) -> bool:
 def _chain(home: Home, chain: ChainStatus, hour: int, before: Mapping[str, int]) -> Iterator[Finding]:
     final = chain["final_hour"]
     if chain["voters"] and hour - final > STALLED_HOURS and before.get("final_hour") == final:
-        remedy = "the network resumes automatically once two thirds of its voters are online; check that your node is"
+        remedy = explain_stall(chain.get("finality"))
         terms = joined_network(home)
         since = f"epoch {final}" if terms is None else format_time(calendar_of(terms).starts(final))
         yield Finding("chain.stalled", f"the chain has finalised nothing since {since}: {remedy}")

@@ -139,6 +139,15 @@ RESUME_VOTING: Final = DaemonCall(
 )
 
 
+RELOAD_NETWORK: Final = DaemonCall(
+    "reload_network",
+    NoFields,
+    NoFields,
+    "Read the network file again.",
+    details="The daemon's components restart within a few seconds. Its tor and running recordings continue.",
+)
+
+
 class OnionRotateArguments(TypedDict):
     """The arguments of the daemon call `onion_rotate`, which replaces the node's onion address."""
 
