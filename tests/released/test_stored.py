@@ -14,7 +14,6 @@ import re
 import shutil
 import signal
 import sys
-import tarfile
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
@@ -25,7 +24,6 @@ from typing import Final
 import httpx
 import pytest
 import trio
-import zstandard
 from blake3 import blake3
 
 from node.cli import main
@@ -33,6 +31,7 @@ from node.config import Home
 from node.control.client import NoDaemonError, ask
 from node.exits import CommandError
 from pipeline.child import child
+from tests.released.archives import CLOCK_SHIFT, unpack_data
 
 pytestmark = pytest.mark.system
 DATA = sorted(Path(__file__).parent.glob("*.tar.zst"))
@@ -49,10 +48,7 @@ def release_of(path: Path) -> str:
 @pytest.fixture(params=DATA, ids=release_of)
 def stored(request: pytest.FixtureRequest) -> Iterator[Path]:
     with tempfile.TemporaryDirectory(prefix=f"lucid-{release_of(request.param)}-") as folder:
-        with request.param.open("rb") as packed, zstandard.ZstdDecompressor().stream_reader(packed) as plain:
-            with tarfile.open(fileobj=plain, mode="r|") as whole:
-                whole.extraction_filter = getattr(tarfile, "data_filter", None)  # not available in Debian 12's Python
-                whole.extractall(folder)
+        unpack_data(release_of(request.param), Path(folder))
         yield Path(folder)
 
 
@@ -127,17 +123,6 @@ def test_released_backup_is_continued_and_survives_key_rotation(stored: Path) ->
     run_cli(*ours, "backup", "restore", stored / "restored", *to)
     session, digest = (owner / "played.txt").read_text().split()[:2]
     assert played_digest(stored, ("--home", stored / "restored", *ours[2:]), session) == digest
-
-
-CLOCK_SHIFT: Final = """
-import time
-of, of_ns, away = time.time, time.time_ns, {away_s}
-time.time, time.time_ns = lambda: of() - away, lambda: of_ns() - away * 1_000_000_000
-"""
-"""A sitecustomize module that sets back the clock of every Python process.
-
-A devnet epoch lasts 20 s, and nodes process empty epochs one by one.
-"""
 
 
 async def test_released_nodes_resume_their_chain_an_hour_later(stored: Path) -> None:

@@ -1,12 +1,15 @@
 """`./lucid chaos [MINUTES] [SEED]`: inject random faults into a network, then check its guarantees.
 
-The nodes record, pay and vote while their processes are killed or frozen, disks fill up or are lost, packets are
-dropped, clocks jump, and updates arrive, including releases that crash. The seed determines the faults. The run has its
-own namespaces, so the disk and packet faults affect only these nodes.
+Four voters record, pay and vote while their processes are killed or frozen, machines sleep or are switched off, disks
+fill up or are lost, packets are dropped, clocks jump, and updates arrive, including releases that crash. The seed
+determines the faults. In the first round and every third one, the founder is the victim of each fault. The run has its
+own namespaces, so the disk and packet faults affect only these nodes, and several runs can share a machine.
 
-Afterwards, no sealed data may be lost; every session must verify, have three replicas and be final on the chain; all
-nodes must share one finalised chain that still advances; no transfer may have been made twice; and the LUCID supply
-must equal the slot rewards.
+Finality must continue while any one node is away. Afterwards, no sealed data may be lost; every session must verify,
+have three replicas and be final on the chain; all nodes must vote on one finalised chain that still advances; no
+transfer may have been made twice; and the LUCID supply must equal the slot rewards.
+
+A step that fails does not end the run. It counts as a violation unless the error is in this program itself.
 """
 
 import argparse
@@ -19,38 +22,49 @@ import subprocess
 import sys
 import tempfile
 import time
+import traceback
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack, redirect_stdout, suppress
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import AsyncExitStack, contextmanager, redirect_stdout, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 import trio
 
+from consensus.errors import LucidError
 from node.backup.repository import SnapshotSeries
 from node.backup.restore import OpenedSeries, restore
 from node.config import Home
 from node.exits import DONE, UNAVAILABLE
 from node.objectstore.backends import DirectoryObjectStore
 from node.testbed.cli_runner import command
-from node.tor.network import TorNetwork, TorNode, tor_network
+from node.tor.network import NoTorNetworkError, TorNetwork, TorNode, tor_network
 from node.wallet.vault import open_vault
 from pipeline.child import Child
 from tests.reservations import free_port
 from tests.system.breaking import NodeDisk, lossy, namespace_error, within_namespaces
 from tests.system.exchanges import ROOT, CheckedDaemon, Releases
-from tests.system.homes import Homes, typed
-from tests.system.promises import PATIENCE_S, Guarantees
-from tests.system.waiting import awaited, within
+from tests.system.homes import Facts, Homes
+from tests.system.promises import PATIENCE_S, Guarantees, run_patiently
+from tests.system.waiting import awaited
 
 NODES: Final = 4
-"""One node that records and three that store its replicas."""
-QUICK: Final = ("slot_s=1", "hour_slots=3", "era_hours=100", "month_hours=100", "rank_ms=100", "vote_ms=650")
-"""Epochs of 3 s, for runs without Tor."""
+"""One node that records and three that store its replicas. All of them vote, so any one may be away."""
+FOUNDER: Final = 0
+FOUNDER_ROUNDS: Final = 3
+"""In one round of this many, every fault hits the founder."""
+AWAY: Final = frozenset({"asleep", "switched off", "disk lost"})
+"""The faults that take a node out of the vote for several epochs. It cannot record meanwhile."""
+QUICK: Final = ("slot_s=1", "hour_slots=4", "era_hours=4", "month_hours=100", "rank_ms=100", "vote_ms=650")
+"""Epochs of 4 s, for runs without Tor."""
+TOR_STARTS: Final = 5
+"""The attempts to start the private Tor network, whose authority can miss its vote on a busy machine."""
+FAILURES_MAX: Final = 3
+"""After this many failed faults in a row, only the final checks remain."""
 ENCLOSED: Final = "--enclosed"
 KEPT: Final = ROOT / ".run" / "chaos"
-"""Where the data directories of a failed run are kept."""
+"""Where the data directories of failed runs are kept, in one directory for each seed."""
 CLOCK: Final = """
 import time
 from pathlib import Path
@@ -78,11 +92,17 @@ class Chaos:
         self.running: dict[int, Child] = {}
         self.promises = Guarantees(homes, range(NODES), report)
         self.fault_counts = Counter[str]()
+        self.broken = list[str]()
+        """The violated guarantees."""
+        self.errors = list[str]()
+        """The steps that failed because of an error in this program."""
         self.faults: Final[dict[str, Callable[[int], Awaitable[None]]]] = {
             "killed": self._killed,
             "child process killed": self._child_killed,
             "frozen": self._still,
             "child process frozen": self._child_still,  # over Tor, this can be its tor
+            "asleep": self._asleep,
+            "switched off": self._switched_off,
             "disk lost": self._disk_lost,
             "clock shifted": self._clock_set,
             "updated": self._updated,
@@ -92,7 +112,7 @@ class Chaos:
         }
 
     async def begin(self, *timing: str) -> None:
-        """Create and start all nodes."""
+        """Create and start all nodes, and admit them as voters."""
         if "disk full" in self.faults:
             for number in range(NODES):
                 self._disks[number] = NodeDisk(self.homes.path(number))
@@ -112,6 +132,31 @@ class Chaos:
             (folder / "sitecustomize.py").write_text(CLOCK.format(file=str(folder / "seconds")))
             await self._start(number)
         await self.homes.met(range(NODES))
+        others = [(await self.homes.until(number, bool))[-1]["node"] for number in range(NODES) if number != FOUNDER]
+        await self.promises.typed(FOUNDER, "network", "admit", "--no-wait", *others)
+        await self.promises.all_voting()
+        report(f"all {NODES} nodes vote")
+
+    async def attempt(self, name: str, step: Callable[[], Awaitable[list[str] | None]]) -> bool:
+        """Run a step, note the violations that it returns or raises, and return whether it ran to its end."""
+        try:
+            self.broken += await step() or ()
+        except Exception as error:  # an hour's run must outlive one failed step
+            traceback.print_exc()
+            for cause in causes(error):
+                is_violation = isinstance(cause, AssertionError | LucidError)
+                (self.broken if is_violation else self.errors).append(f"{name}: {type(cause).__name__}: {cause}")
+            report(f"{name} failed")
+            return False
+        return True
+
+    async def revive(self) -> list[str]:
+        """Start the nodes that are not running, and return an error for each that ended without a signal."""
+        ended = {number: running.process.poll() for number, running in self.running.items()}
+        for number, code in ended.items():
+            if code is not None:
+                await self._start(number)
+        return [f"node {number} exited with code {code}" for number, code in ended.items() if code and code > 0]
 
     def _clock(self, number: int) -> list[str]:
         return ["env", f"PYTHONPATH={self.homes.folder / f'clock{number}'}"]
@@ -119,21 +164,25 @@ class Chaos:
     async def _start(self, number: int) -> None:
         self.running[number] = await self._until.enter_async_context(self.homes.daemon(number, self._clock(number)))
 
-    async def fault(self, count: int) -> str:
+    async def fault(self, count: int) -> None:
         """Inject one fault into one node while some node records. The seed and `count` determine the choice."""
         turn, place = divmod(count, len(self.faults))  # every fault occurs once before any repeats
         what = random.Random(f"{self._seed} turn {turn}").sample([*self.faults], len(self.faults))[place]
         self._draw = random.Random(f"{self._seed} {count}")
-        number, owner = self._draw.randrange(NODES), self._draw.randrange(NODES)
-        if what == "disk lost" and owner == number:  # data without a backup or replica would really be lost
-            owner = (owner + 1) % NODES
+        number = self._draw.randrange(1, NODES) if turn % FOUNDER_ROUNDS else FOUNDER
+        owner = self._draw.randrange(NODES)
+        if what in AWAY:
+            owner = (owner + 1) % NODES if owner == number else owner
+            await self.promises.all_voting()
+        report(f"node {number}: {what}; node {owner} records")
         self.fault_counts[what] += 1
         self.promises.send(self._draw.choice([number, owner]))
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._record, owner, what != "disk full" or owner != number)
+            # A failed recording must not cancel the fault, which could leave a node half restored or half updated.
+            has_room = what != "disk full" or owner != number
+            nursery.start_soon(self.attempt, f"recording {count}", partial(self._record, owner, has_room))
             await self.faults[what](number)
         await self.homes.until(number, lambda facts: bool(facts["peers"]))
-        return f"node {number}: {what}; node {owner} recorded"
 
     async def _record(self, number: int, has_room: bool = True) -> None:
         """Record a session on a node. Without disk space the command may fail as unavailable."""
@@ -141,8 +190,7 @@ class Chaos:
             source.write(os.urandom(100_000))
             source.flush()
             words = [*self._clock(number), *command(self.homes.path(number), ("record", "--input", source.name))]
-            with within(lambda: f"node {number} has not recorded", PATIENCE_S):
-                done = await trio.run_process(words, capture_stdout=True, capture_stderr=True, check=False)
+            done = await run_patiently(words, report)
         text = done.stderr.decode()
         assert done.returncode == DONE or (done.returncode == UNAVAILABLE and not has_room), f"node {number}: {text}"
         if done.returncode == DONE:
@@ -159,12 +207,9 @@ class Chaos:
         await self.promises.agreed()  # backups do not contain the chain, so other nodes must have it
         home, place = Home(self.homes.path(number)), DirectoryObjectStore(self.homes.folder / "backups")
         place.root.mkdir(exist_ok=True)
-        await typed(home.path, "backup", "--chunks", "--to", place.title)
+        await self.promises.typed(number, "backup", "--chunks", "--to", place.title)
         vault, log = home.vault.read_bytes(), home.log.readlink()
-        processes = [self.running[number].pid, *children(self.running[number].pid)]
-        for pid in processes:
-            with suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
+        signal_all(self._processes(number), signal.SIGKILL)
         await self.running[number].wait()
         await trio.run_process(["find", home.path, "-mindepth", "1", "-delete"])
         self.promises.disk_lost(number)
@@ -175,6 +220,36 @@ class Chaos:
         )
         home.log.symlink_to(log)
         await self._start(number)
+        await self.promises.agreed()
+        await self.promises.all_voting()  # until then, the network could not spare another voter
+
+    def _processes(self, number: int) -> list[int]:
+        return [self.running[number].pid, *children(self.running[number].pid)]
+
+    async def _asleep(self, number: int) -> None:
+        """Suspend a node and its tor, as a closed laptop lid does, while the others finalise without it."""
+        with frozen(self._processes(number)):
+            await self.promises.finalised_without(number)
+
+    async def _switched_off(self, number: int) -> None:
+        """Stop a node, and restart another, which must find the rest and finalise with them.
+
+        The founder stays away until it is no longer a voter, and must become one again by itself.
+        """
+        other = self._draw.choice([one for one in range(NODES) if one != number])
+        self.running[number].signal(signal.SIGTERM)
+        await self.running[number].wait()
+        await self._restart(other)
+        await self.promises.finalised_without(number)
+
+        def is_removed(facts: Facts) -> bool:
+            return bool(facts["chain"]["voters"] < NODES)
+
+        if number == FOUNDER:
+            await self.homes.until(other, is_removed)
+        await self._start(number)
+        await self.promises.agreed()
+        await self.promises.all_voting()
 
     async def _restart_after_exit(self, number: int) -> None:
         await self.running[number].wait()
@@ -199,8 +274,7 @@ class Chaos:
 
     async def _child_killed(self, number: int) -> None:
         if found := children(self.running[number].pid):
-            with suppress(ProcessLookupError):
-                os.kill(self._draw.choice(found), signal.SIGKILL)
+            signal_all([self._draw.choice(found)], signal.SIGKILL)
 
     async def _still(self, number: int) -> None:
         await self._stopped(self.running[number].pid)
@@ -214,10 +288,8 @@ class Chaos:
         await self._stopped(self._draw.choice(self._relays).running().pid)
 
     async def _stopped(self, pid: int) -> None:
-        with suppress(ProcessLookupError):
-            os.kill(pid, signal.SIGSTOP)
+        with frozen([pid]):
             await self._lasts()
-            os.kill(pid, signal.SIGCONT)
 
     async def _lasts(self) -> None:
         await trio.sleep(self._draw.uniform(1, 8))
@@ -237,13 +309,15 @@ class Chaos:
         """Keep a node's disk full, including any space that it frees, until it has logged the problem."""
         log = self.homes.folder / f"log{number}"
         known = log.read_text().count("disk.full")
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._filled, number)
-            await awaited(f"disk.full in {log}", lambda: log.read_text().count("disk.full") > known)
-            await self._record(number, has_room=False)
-            await self._lasts()
-            nursery.cancel_scope.cancel()
-        self._disks[number].free()
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._filled, number)
+                await awaited(f"disk.full in {log}", lambda: log.read_text().count("disk.full") > known, PATIENCE_S)
+                await self._record(number, has_room=False)
+                await self._lasts()
+                nursery.cancel_scope.cancel()
+        finally:
+            self._disks[number].free()
 
     async def _filled(self, number: int) -> None:
         while True:
@@ -256,50 +330,103 @@ def children(pid: int) -> list[int]:
     return [int(one) for one in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 
 
-def keep_data_directories(homes: Homes) -> None:
-    """Copy the data directories and logs, without the releases, to KEPT."""
-    shutil.rmtree(KEPT, ignore_errors=True)
-    KEPT.mkdir(parents=True)
+def signal_all(pids: Sequence[int], how: signal.Signals) -> None:
+    """Send a signal to those of the processes that still exist."""
+    for pid in pids:
+        with suppress(ProcessLookupError):
+            os.kill(pid, how)
+
+
+@contextmanager
+def frozen(pids: Sequence[int]) -> Iterator[None]:
+    """Stop some processes for the duration of the block."""
+    signal_all(pids, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        signal_all(pids, signal.SIGCONT)
+
+
+def causes(error: BaseException) -> list[BaseException]:
+    """Return the exceptions in a possibly nested group, or else the exception itself."""
+    if isinstance(error, BaseExceptionGroup):
+        return [cause for inner in error.exceptions for cause in causes(inner)]
+    return [error]
+
+
+def keep_data_directories(homes: Homes, seed: int) -> None:
+    """Copy the data directories and logs, without the releases, to the seed's directory in KEPT."""
+    kept = KEPT / str(seed)
+    shutil.rmtree(kept, ignore_errors=True)
+    kept.mkdir(parents=True)
     for place in (*map(homes.path, range(NODES)), *homes.folder.glob("log*")):
-        subprocess.run(["cp", "-a", "--sparse=always", place, KEPT], check=False)
-    report(f"the nodes' data directories and logs are kept in {KEPT}")
+        subprocess.run(["cp", "-a", "--sparse=always", place, kept], check=False)
+    report(f"the nodes' data directories and logs are kept in {kept}")
+
+
+async def inject_and_check(net: Chaos, should_continue: Callable[[int, float], bool]) -> None:
+    """Inject faults while `should_continue(count, seconds)` is true, then run the final checks."""
+    began = time.monotonic()
+    count = failures = 0
+    while should_continue(count, time.monotonic() - began) and failures < FAILURES_MAX:
+        is_done = await net.attempt(f"fault {count}", partial(net.fault, count))
+        failures = 0 if is_done else failures + 1
+        await net.attempt(f"restart after fault {count}", net.revive)
+        count += 1
+    if failures == FAILURES_MAX:
+        net.broken.append(f"the faults ended early, after {FAILURES_MAX} in a row had failed")
+    for name, check in net.promises.checks().items():
+        report(f"checking: {name}")
+        # The second attempt covers an error in this program, such as a connection that timed out.
+        for _ in range(2):
+            known = len(net.broken)
+            if await net.attempt(f"check of {name}", check) or len(net.broken) > known:
+                break
+        else:
+            net.broken.append(f"{name} could not be checked")
+    report(f"{count} faults: {', '.join(f'{what} {times}' for what, times in sorted(net.fault_counts.items()))}")
+    kept = net.promises
+    report(f"sessions sealed: {len(kept.sealed)}, epochs finalised: {kept.final}")
+    report(f"transfers requested: {len(kept.transfers)}, made exactly once: {kept.arrived}")
 
 
 async def chaos(
-    seed: int, should_continue: Callable[[int], bool], *, enclosed: bool, tor: TorNetwork | None = None
+    seed: int, should_continue: Callable[[int, float], bool], *, enclosed: bool, tor: TorNetwork | None = None
 ) -> list[str]:
-    """Inject faults while `should_continue(count)` is true, and return the violated guarantees. Without `tor`, use
-    loopback.
-    """
-    with tempfile.TemporaryDirectory(prefix="ch") as name:
-        homes = Homes(Path(name), "" if tor is None else tor.torrc)
+    """Run a network under faults, and return the violated guarantees. Without `tor`, use loopback."""
+    with tempfile.TemporaryDirectory(prefix="ch", ignore_cleanup_errors=True) as name:
+        homes = Homes(Path(name), "" if tor is None else tor.torrc, patience_s=PATIENCE_S)
         async with AsyncExitStack() as until:
             net = Chaos(homes, seed, until, () if tor is None else tor.relays, enclosed=enclosed)
-            count, broken = 0, ["the run did not finish"]
+            is_finished = False
             try:
                 await net.begin(*(QUICK if tor is None else ()))
-                while should_continue(count):
-                    report(await net.fault(count))
-                    count += 1
-                broken = await net.promises.broken()
+                await inject_and_check(net, should_continue)
+                is_finished = True
             finally:
-                if broken:
-                    keep_data_directories(homes)
-            report(
-                f"{count} faults: {', '.join(f'{what} {times}' for what, times in sorted(net.fault_counts.items()))}"
-            )
-            kept = net.promises
-            report(f"sessions sealed: {len(kept.sealed)}, epochs finalised: {kept.final}")
-            report(f"transfers requested: {len(kept.transfers)}, made exactly once: {kept.arrived}")
-            return broken
+                # The verdict is printed before the clean-up, so that an error there cannot lose it.
+                for sentence in net.errors:
+                    report(f"error in the harness: {sentence}")
+                for sentence in net.broken:
+                    report(f"violated: {sentence}")
+                report(f"violated guarantees: {len(net.broken)}" if is_finished else "the run did not finish")
+                if net.broken or net.errors or not is_finished:
+                    keep_data_directories(homes, seed)
+            return net.broken
 
 
 async def over_tor(seed: int, minutes: float, *, enclosed: bool) -> list[str]:
     """Run `chaos` for some minutes on a private Tor network."""
-    with tempfile.TemporaryDirectory(prefix="ct") as name:
-        async with tor_network(Path(name) / "tor") as tor:
-            ends = time.monotonic() + 60 * minutes
-            return await chaos(seed, lambda _count: time.monotonic() < ends, enclosed=enclosed, tor=tor)
+    for _ in range(TOR_STARTS):
+        async with AsyncExitStack() as until:
+            name = until.enter_context(tempfile.TemporaryDirectory(prefix="ct", ignore_cleanup_errors=True))
+            try:
+                tor = await until.enter_async_context(tor_network(Path(name) / "tor"))
+            except NoTorNetworkError as error:
+                report(f"the private Tor network did not start: {error}")
+                continue
+            return await chaos(seed, lambda _count, seconds: seconds < 60 * minutes, enclosed=enclosed, tor=tor)
+    return ["the run did not start"]
 
 
 def report(text: str) -> None:
@@ -331,10 +458,7 @@ def main() -> int:
         broken = trio.run(partial(over_tor, args.seed, args.minutes, enclosed=args.enclosed))
     else:
         report(f"{args.loopback} faults, seed {args.seed}")
-        broken = trio.run(partial(chaos, args.seed, lambda count: count < args.loopback, enclosed=args.enclosed))
-    for sentence in broken:
-        report(f"violated: {sentence}")
-    report(f"violated guarantees: {len(broken)}")
+        broken = trio.run(partial(chaos, args.seed, lambda count, _: count < args.loopback, enclosed=args.enclosed))
     return 1 if broken else 0
 
 

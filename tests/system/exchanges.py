@@ -21,7 +21,7 @@ from node.testbed.drill_releases import copy_as_version
 from node.updates.build import own_wheel, version_of
 from node.updates.health_check import ServedNode, watch_service
 from node.updates.rollback import ProgramCheck, switch
-from tests.system.homes import TOGETHER_S
+from tests.system.promises import PATIENCE_S
 
 ROOT: Final = Path(__file__).parents[2]
 WELL_S: Final = 3
@@ -45,7 +45,7 @@ class CheckedDaemon(ServedNode):
             return {"ActiveState": "active" if self._runs() else "failed"}
 
         why = ProgramCheck.check_health(self, version) or watch_service(
-            state, self._answer, WELL_S, TOGETHER_S, time.monotonic, time.sleep
+            state, self._answer, WELL_S, PATIENCE_S, time.monotonic, time.sleep
         )
         # our bad releases exit; they never keep running unhealthily
         assert not (why and self._runs()), f"{why}: {self._answer()}"

@@ -10,6 +10,7 @@ from typing import Any
 
 import trio
 
+from consensus.params import RULES_2
 from node.cli import main
 from node.control.client import NoDaemonError, ask
 from node.exits import CommandError
@@ -29,11 +30,20 @@ TOGETHER_S = 240
 class Homes:
     """Numbered data directories whose nodes connect over the private Tor network of `torrc`, or else over loopback.
 
-    `programs` replaces lucid-node with another command for some of them.
+    `programs` replaces lucid-node with another command for some of them. Release 7bd35fb needs `rules=1`.
     """
 
-    def __init__(self, folder: Path, torrc: str = "", programs: Mapping[int, Sequence[str]] | None = None) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        torrc: str = "",
+        programs: Mapping[int, Sequence[str]] | None = None,
+        *,
+        rules: int = RULES_2,
+        patience_s: float = TOGETHER_S,
+    ) -> None:
         self.folder, self.torrc, self.programs = folder, torrc, programs or {}
+        self._rules, self._patience_s = rules, patience_s
 
     def path(self, number: int) -> Path:
         return self.folder / str(number)
@@ -52,7 +62,7 @@ class Homes:
             if number == 0:
                 self.set(0, f'[network]\nlisten = "127.0.0.1:{free_port()}"\n')
                 carrier = "tor" if self.torrc else "loopback"
-                words = [word for setting in timing for word in ("--set", setting)]
+                words = ["--rules", str(self._rules), *(word for setting in timing for word in ("--set", setting))]
                 typed_here(
                     home, "network", "create", "test", "--mode", "devnet", "--transport", carrier, "--out", file, *words
                 )
@@ -84,7 +94,7 @@ class Homes:
 
     async def until(self, number: int, holds: Callable[[Facts], bool]) -> list[Facts]:
         """Poll a daemon's status until it meets the condition, and return all distinct responses."""
-        return await poll_until(self.path(number), holds)
+        return await poll_until(self.path(number), holds, seconds=self._patience_s)
 
     async def met(self, numbers: Sequence[int]) -> None:
         """Wait until these nodes are all connected to each other."""
@@ -98,7 +108,9 @@ class Homes:
             return int(await control.info("process/pid"))
 
 
-async def poll_until(home: Path, holds: Callable[[Facts], bool], call: str = "status") -> list[Facts]:
+async def poll_until(
+    home: Path, holds: Callable[[Facts], bool], call: str = "status", seconds: float = TOGETHER_S
+) -> list[Facts]:
     """Repeat a daemon call until its response meets the condition, and return all distinct responses."""
     responses = list[Facts]()
 
@@ -106,7 +118,7 @@ async def poll_until(home: Path, holds: Callable[[Facts], bool], call: str = "st
         log = (home / "log").read_text().splitlines()[-20:] if (home / "log").exists() else []
         return f"the last response of {home} was {responses[-1:]}, and its log ends with {log}"
 
-    with within(describe, TOGETHER_S):
+    with within(describe, seconds):
         while not responses or not holds(responses[-1]):
             with suppress(NoDaemonError, CommandError):
                 facts = await trio.to_thread.run_sync(ask, home, call)

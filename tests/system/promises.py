@@ -4,23 +4,40 @@ import json
 import os
 import re
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from http.client import HTTPConnection
 from itertools import count
+from subprocess import CompletedProcess
 from typing import Final
 
 import trio
 
-from node.control.client import ask
-from tests.system.homes import Facts, Homes, typed
+from node.control.client import DaemonStartingError, DaemonUnresponsiveError, ask
+from node.exits import DONE
+from node.testbed.cli_runner import command
+from tests.system.homes import Facts, Homes
 from tests.system.waiting import within
 
-PATIENCE_S: Final = 600
+PATIENCE_S: Final = 900
+"""The deadline for any one condition. Several runs and the test suite may be sharing two cores."""
 REPORT_EVERY: Final = 100
 """Report progress after this many verified sessions, or this many attempts at one."""
+_BUSY: Final = re.compile("is frozen and does not respond|the node is starting")
+"""The errors after which a user would try again. A daemon that gets no CPU for 10 s looks frozen."""
+
+
+async def run_patiently(words: Sequence[str], report: Callable[[str], None]) -> CompletedProcess[bytes]:
+    """Run a lucid-node command, and repeat it while the daemon is too busy to respond."""
+    with within(lambda: f"`{' '.join(words)}` has not finished", PATIENCE_S):
+        while True:
+            done = await trio.run_process(words, capture_stdout=True, capture_stderr=True, check=False)
+            if done.returncode == DONE or not _BUSY.search(done.stderr.decode()):
+                return done
+            report(f"repeating a command after: {done.stderr.decode().strip()}")
+            await trio.sleep(5)
 
 
 @dataclass
@@ -70,21 +87,71 @@ class Guarantees:
                 await trio.sleep(1)
                 found = await finals()
 
-    async def broken(self) -> list[str]:
-        """Let the network settle, then return the violated guarantees."""
+    async def typed(self, number: int, *words: str) -> Facts:
+        """Run a command that must succeed on a node, and return its JSON result."""
+        done = await run_patiently(command(self.homes.path(number), words), self._report)
+        assert done.returncode == DONE, f"`{' '.join(words)}` on node {number}: {done.stderr or done.stdout!r}"
+        answer: Facts = json.loads(done.stdout.splitlines()[-1])
+        return answer
+
+    async def all_voting(self) -> None:
+        """Wait until every node votes, so that any one of them can be taken away."""
+
+        def is_voting(facts: Facts) -> bool:
+            chain = facts["chain"]
+            finality = chain["finality"]
+            is_waiting = finality["unconfirmed"] or chain["silent_until_hour"] is not None or chain["doubled"]
+            is_missing = facts["node"] in finality["missing"]
+            return finality["voters"] == len(self._nodes) and not is_waiting and not is_missing
+
+        for number in self._nodes:
+            await self.homes.until(number, is_voting)
+
+    async def finalised_without(self, absent: int) -> None:
+        """Wait until the other nodes have finalised an epoch that starts after this call."""
+        others = [number for number in self._nodes if number != absent]
+        hour = (await self.homes.until(others[0], bool))[-1]["hour"]
+        for number in others:
+            await self.homes.until(number, lambda facts: facts["chain"]["final_hour"] > hour)
+
+    def checks(self) -> dict[str, Callable[[], Awaitable[list[str] | None]]]:
+        """Return the final checks by name, in order. Each returns the violations, or raises AssertionError."""
+        return {
+            "pending transfers": self._retry_transfers,
+            "voters": self.all_voting,
+            "finality": lambda: self.agreed(3),
+            "sessions": self._verified,
+            "stored chunks": self._scrubbed,
+            "replicas": self._replicated,
+            "one history": self._histories,
+            "expulsions": self._expelled,
+            "rewards": self._paid,
+            "transfers": self._transferred,
+        }
+
+    async def _retry_transfers(self) -> None:
+        """Repeat each transfer, as a client without a response would, and wait until it is in a block."""
         with within(lambda: "a transfer was not included in any block", PATIENCE_S):
             async with trio.open_nursery() as nursery:
                 for one in self.transfers:
-                    if one.is_remembered:  # retry, as a client without a response would
+                    if one.is_remembered:
                         nursery.start_soon(self._asked, one.sender, "send_coins", one.asked)
-        await self.agreed(3)
+
+    async def _verified(self) -> list[str]:
         broken, left = list[str](), self.sealed[::-1]
         async with trio.open_nursery() as nursery:
             for _ in range(2):
                 nursery.start_soon(self._verify, left, broken)
+        return broken
+
+    async def _scrubbed(self) -> None:
         for number in self._nodes:
-            await typed(self.homes.path(number), "scrub")
-        return [*broken, *await self._replicated(), *self._histories(), *await self._paid(), *await self._transferred()]
+            await self.typed(number, "scrub")
+
+    async def _expelled(self) -> list[str]:
+        """Return an error for each node that a fault made sign conflicting messages."""
+        rows = (await self._asked(0, "members", {}))["members"]
+        return [f"{row['node']} was expelled" for row in rows if row["role"] == "expelled"]
 
     async def _verify(self, left: list[tuple[int, str]], broken: list[str]) -> None:
         ends = trio.current_time() + PATIENCE_S
@@ -93,7 +160,7 @@ class Guarantees:
                 self._report(f"{len(left)} sessions are left to verify")
             number, session = left.pop()
             for tries in count():
-                verdict = await typed(self.homes.path(number), "verify", session)
+                verdict = await self.typed(number, "verify", session)
                 if verdict["anchored"] == "final" or not verdict["valid"] or trio.current_time() > ends:
                     break
                 if tries % REPORT_EVERY == 0:
@@ -128,7 +195,7 @@ class Guarantees:
                 broken.append(f"a transfer from node {one.sender} to 0x{one.asked['to']} was made {times} times")
         return broken
 
-    def _histories(self) -> list[str]:
+    async def _histories(self) -> list[str]:
         """Return an error for each epoch in which nodes finalised different blocks."""
         known = dict[str, set[str]]()
         for number in self._nodes:
@@ -160,4 +227,9 @@ class Guarantees:
         return broken
 
     async def _asked(self, number: int, call: str, args: Facts) -> Facts:
-        return await trio.to_thread.run_sync(ask, self.homes.path(number), call, args, abandon_on_cancel=True)
+        with within(lambda: f"node {number} has not responded to `{call}`", PATIENCE_S):
+            while True:
+                with suppress(DaemonStartingError, DaemonUnresponsiveError):
+                    home = self.homes.path(number)
+                    return await trio.to_thread.run_sync(ask, home, call, args, abandon_on_cancel=True)
+                await trio.sleep(1)

@@ -2,19 +2,16 @@
 
 import shutil
 import sys
-import tarfile
 from contextlib import AsyncExitStack
-from pathlib import Path
 
 import pytest
 import trio
 
+from tests.released.archives import unpack_program
 from tests.system.homes import Homes, typed, typed_here
 from tests.system.waiting import within
 
 pytestmark = pytest.mark.system
-SOURCE = Path(__file__).parents[1] / "released" / "7bd35fb-source.tar.xz"
-"""`git archive` of the release's packages, so that the test also runs in a checkout without history."""
 FAST = ("slot_s=1", "rank_ms=100", "vote_ms=601", "hour_slots=4")
 OLD_OWNER, NEW_OWNER, OLD_HOLDER = 1, 2, 3
 
@@ -22,17 +19,14 @@ OLD_OWNER, NEW_OWNER, OLD_HOLDER = 1, 2, 3
 @pytest.fixture
 def released(tmp_path):
     """The command that runs the old release in this environment."""
-    with tarfile.open(SOURCE) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has none
-        archive.extractall(tmp_path / "release")
-    return ["env", f"PYTHONPATH={tmp_path / 'release'}", sys.executable, "-P", "-m", "node"]
+    return unpack_program(tmp_path / "release")
 
 
 @pytest.mark.parametrize(
     "lose_disks", [False, pytest.param(True, marks=pytest.mark.long)], ids=["replicate", "restore"]
 )
 async def test_old_and_new_versions_replicate_and_restore_mutually(tmp_path, released, lose_disks):
-    homes = Homes(tmp_path, programs={OLD_OWNER: released, OLD_HOLDER: released})
+    homes = Homes(tmp_path, programs={OLD_OWNER: released, OLD_HOLDER: released}, rules=1)
     homes.make(range(4), *FAST)
     (passphrase := tmp_path / "passphrase").write_text("correct horse battery\n")
     for number in (OLD_OWNER, NEW_OWNER):

@@ -1,0 +1,42 @@
+"""The stored data and the program of earlier releases, unpacked for tests."""
+
+import sys
+import tarfile
+from pathlib import Path
+from typing import Final
+
+import zstandard
+
+_HERE: Final = Path(__file__).parent
+_FILTER: Final = getattr(tarfile, "data_filter", None)  # not available in Debian 12's Python
+CLOCK_SHIFT: Final = """
+import time
+of, of_ns, away = time.time, time.time_ns, {away_s}
+time.time, time.time_ns = lambda: of() - away, lambda: of_ns() - away * 1_000_000_000
+"""
+"""A sitecustomize module that sets back the clock of every Python process.
+
+A devnet epoch lasts 20 s, and nodes process empty epochs one by one.
+"""
+
+
+def unpack_data(release: str, folder: Path) -> None:
+    """Extract what a release stored."""
+    with (
+        (_HERE / f"{release}.tar.zst").open("rb") as packed,
+        zstandard.ZstdDecompressor().stream_reader(packed) as plain,
+        tarfile.open(fileobj=plain, mode="r|") as archive,
+    ):
+        archive.extraction_filter = _FILTER
+        archive.extractall(folder)
+
+
+def unpack_program(folder: Path, *more_paths: Path) -> list[str]:
+    """Extract the packages of release 7bd35fb, and return the command that runs it in this environment.
+
+    They are stored as a `git archive`, so that tests also run in a checkout without history.
+    """
+    with tarfile.open(_HERE / "7bd35fb-source.tar.xz") as archive:
+        archive.extraction_filter = _FILTER
+        archive.extractall(folder)
+    return ["env", f"PYTHONPATH={':'.join(map(str, (folder, *more_paths)))}", sys.executable, "-P", "-m", "node"]

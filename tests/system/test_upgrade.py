@@ -1,0 +1,143 @@
+"""A network under consensus rules 1 adopts rules 2, with daemons of release 7bd35fb among its nodes."""
+
+import signal
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import AsyncExitStack
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import trio
+
+from node.config import Home
+from node.exits import NO, USAGE
+from node.network_spec.membership import load
+from node.network_spec.network_file import seal_terms, write_file
+from node.network_spec.timeline import calendar_of, era_start
+from node.wallet.vault import open_vault
+from tests.released.archives import CLOCK_SHIFT, unpack_data, unpack_program
+from tests.reservations import free_port
+from tests.system.homes import Facts, Homes, typed
+from tests.system.waiting import awaited
+
+pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
+
+QUICK = ("slot_s=1", "hour_slots=3", "era_hours=3", "rank_ms=100", "vote_ms=650")
+"""Eras of 9 s."""
+
+
+@pytest.fixture
+def folder() -> Iterator[Path]:
+    with tempfile.TemporaryDirectory(prefix="up") as name:  # short enough for the control sockets
+        yield Path(name)
+
+
+def finality(facts: Facts) -> Facts:
+    found: Facts = facts["chain"]["finality"]
+    return found
+
+
+async def findings(home: Path) -> set[str]:
+    return {one["code"] for one in (await typed(home, "doctor"))["findings"]}
+
+
+async def test_missed_upgrade_keeps_the_final_chain_and_can_be_repeated(folder: Path) -> None:
+    homes = Homes(folder, programs={0: unpack_program(folder / "release")}, rules=1)
+    homes.make(range(2), *QUICK)
+    founder, member = homes.path(0), homes.path(1)
+    upgrade = ("network", "upgrade", "--yes", "--out")
+    assert "only the founder" in (await typed(member, *upgrade, f"{folder}/no", expected=NO))["error"]
+    assert "already begun" in (await typed(founder, *upgrade, f"{folder}/no", "--era", "0", expected=USAGE))["error"]
+
+    async with homes.daemon(0):  # the old release does not reload its file, and nobody restarts it
+        await homes.until(0, bool)
+        missed = await typed(founder, *upgrade, f"{folder}/missed")
+        before = (await homes.until(0, lambda facts: facts["chain"]["final_hour"] >= 3 * missed["era"]))[-1]
+    await typed(member, "network", "update", f"{folder}/missed")
+
+    homes.programs = {}
+    async with homes.daemon(0):
+        after = (await homes.until(0, bool))[-1]
+        assert after["chain"]["final_hour"] >= before["chain"]["final_hour"]
+        assert (finality(after)["rules"], finality(after)["adoption"]) == (1, None)
+        assert "upgrade.missed" in await findings(founder)
+        assert "rules 1" in (await typed(founder, "network", "admit", after["node"], expected=NO))["error"]
+
+        await typed(founder, *upgrade, f"{folder}/second")
+        await typed(member, "network", "update", f"{folder}/second")
+        await homes.until(0, lambda facts: finality(facts)["rules"] == 2)
+        assert "upgrade.missed" not in await findings(founder)
+        assert "nothing to upgrade" in (await typed(founder, *upgrade, f"{folder}/no", expected=NO))["error"]
+
+        revise = ("network", "revise", f"{folder}/file", "--out", f"{folder}/no")
+        assert "predates the upgrade" in (await typed(founder, *revise, expected=USAGE))["error"]
+        _, terms = load(folder / "second")
+        identity = open_vault(Home(founder).vault.read_bytes(), None).identity
+        for era, problem in ((0, "omits the upgrade"), (1_000, "already taken effect")):
+            wrong = replace(terms, sequence=9, adoption_era=era)
+            (folder / "wrong").write_text(write_file(seal_terms(wrong, identity), []))
+            assert problem in (await typed(founder, "network", "update", f"{folder}/wrong", expected=USAGE))["error"]
+    assert not (folder / "no").exists()
+
+
+@pytest.mark.long
+async def test_stored_network_upgrades_and_outlives_its_founder(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    unpack_data("7bd35fb", folder)
+    network = folder / "network"
+    first = network / "devnet.network"
+    _, terms = load(first)
+    stopped = int(1000 * (network / "0" / "log").stat().st_mtime)
+    era = calendar_of(terms).era(stopped) + 3
+    away_s = int(time.time()) - era_start(terms, era - 1) // 1000  # resume one era before the upgrade
+    (folder / "sitecustomize.py").write_text(CLOCK_SHIFT.format(away_s=away_s))
+    monkeypatch.setenv("PYTHONPATH", str(folder))
+    released = unpack_program(folder / "release", folder)
+    homes = Homes(network, programs={2: released})
+    founder, prompt, late = map(homes.path, range(3))
+
+    # Another test may be using the stored port.
+    port = free_port()
+    Home(founder).write_settings({"listen": f"127.0.0.1:{port}"})
+    moved, upgraded = f"{folder}/moved", f"{folder}/upgraded"
+    await typed(founder, "network", "revise", str(first), "--bootstrap", f"/ip4/127.0.0.1/tcp/{port}", "--out", moved)
+    for home in (founder, prompt, late):
+        await typed(home, "network", "update", moved)
+
+    async with AsyncExitStack() as until:
+        running = [await until.enter_async_context(homes.daemon(number)) for number in range(3)]
+        await homes.met(range(3))
+        ids = [(await homes.until(number, bool))[-1]["node"] for number in range(3)]
+        assert "finality.founder" in await awaited("finding", lambda: findings(prompt))
+        await typed(founder, "network", "upgrade", "--yes", "--era", str(era), "--out", upgraded)
+        await typed(prompt, "network", "update", upgraded)
+        words = [*released, "--home", str(late), "network", "update", upgraded]
+        refused = await trio.run_process(words, capture_stderr=True, check=False)
+        assert (refused.returncode, b"lucid-network 1" in refused.stderr) == (USAGE, True)
+        print(refused.stderr)
+
+        await homes.until(1, lambda facts: finality(facts)["rules"] == 2)
+        left_behind = (await homes.until(2, bool))[-1]
+        print(left_behind, (late / "log").read_text())
+        assert left_behind["chain"]["final_hour"] < era * terms.genesis.timing.era_hours
+        running[2].signal(signal.SIGTERM)
+        await running[2].wait()
+        await typed(late, "network", "update", upgraded)
+        homes.programs = {}
+        await until.enter_async_context(homes.daemon(2))
+        await homes.until(2, lambda facts: finality(facts)["rules"] == 2)
+
+        await typed(founder, "network", "admit", ids[1], ids[2])
+        await homes.until(1, lambda facts: finality(facts)["voters"] == 3)
+        running[0].signal(signal.SIGKILL)
+        (folder / "input").write_bytes(bytes(10_000))
+        session = (await typed(late, "record", "--input", f"{folder}/input"))["session"]
+        hour = (await homes.until(2, bool))[-1]["hour"]
+        await homes.until(2, lambda facts: facts["chain"]["final_hour"] > hour + 1)
+        await typed(late, "export", session, "--out", f"{folder}/new.tar")
+
+    for bundle in (folder / "owner" / "anchored.tar", folder / "new.tar"):
+        for file in (str(first), upgraded):
+            verdict = await typed(folder / "nobody", "verify", str(bundle), "--network", file)
+            assert (verdict["valid"], verdict["anchored"]) == (True, "final"), (bundle, file)
