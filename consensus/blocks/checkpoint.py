@@ -592,7 +592,7 @@ def rules_2_value(at: Checkpoint) -> list[Value]:
     """Return the state that rules 2 add, as one map, or nothing under rules 1, whose digests must not change."""
     if at.roster is None:
         return []
-    added = {"roster": roster_value(at.roster)}
+    added: dict[int | str, Value] = {"roster": roster_value(at.roster)}
     if at.governed != GovernedValues():
         added["governed"] = governed_value(at.governed)
     return [added]

@@ -3,7 +3,8 @@
 Each node has one vote. Its balance is not an input and its earnings are only a threshold, so neither tokens nor work
 add weight. The contracts implement proposals, votes and the timelock, and this module computes the input of
 EligibilityManager. Eligibility is determined per payout period rather than per block, so the electorate is stable while
-a proposal is open and a change costs one write per node.
+a proposal is open and a change costs one write per node. Under rules 2, admitted nodes need none of this (see
+`electorate.enfranchise`).
 
 Source: docs/protocol.md §12; contracts/src.
 """

@@ -68,7 +68,7 @@ async def change_timeout(founder: Path, member: Path) -> int:
     return pending["pending_from"]
 
 
-@pytest.mark.timeout(1200)  # it follows a devnet's own timing, which takes about eight minutes
+@pytest.mark.timeout(1200)  # it follows a devnet's own timing, which takes about seven minutes
 async def test_executed_proposal_delays_the_fallback_proposer_from_its_era_on() -> None:
     first_seen: dict[str, int] = {}
     with tempfile.TemporaryDirectory(prefix="dn-") as name:
