@@ -137,6 +137,24 @@ groups:
         annotations:
           summary: "{{ $labels.node }}: the network's chain has stalled"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: VotersFew
+        expr: max without (code) (lucid_finding{code=~"finality[.]single|finality[.]restored"}) > 0
+        for: 1440m
+        keep_firing_for: 15m
+        labels:
+          severity: info
+        annotations:
+          summary: "{{ $labels.node }}: the network has a single voter, or this restored voter cannot vote yet"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: UpgradeMissed
+        expr: max without (code) (lucid_finding{code=~"upgrade[.]missed"}) > 0
+        for: 0m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: the node does not follow the upgrade of its network"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: ReplicasOwed
         expr: max without (code) (lucid_finding{code=~"replicas[.]owed"}) > 0
         for: 0m

@@ -161,7 +161,7 @@ def define_upgrade(parser: CommandParser) -> None:
     parser.describe(
         upgrade,
         "Under rules 1, a small network stops without its founder. Only the founder can sign the revision that adopts "
-        "rules 2, and every member must install it with `lucid-node network update` before it takes effect. "
+        "rules 2, and every member must install it with `lucid-node network update FILE` before it takes effect. "
         "Existing proofs stay valid.",
         examples=["lucid-node network upgrade"],
     )

@@ -30,7 +30,8 @@ def finality_status(participant: ConsensusParticipant, calendar: Timeline) -> Fi
     is_voter = signatory is not None and signatory.own.node in at.key_of
     is_old = at.voters_rules == RULES_1
     voted = {voter for _, voter in state.happened.votes}
-    silent = {node for node, duty in at.duties.items() if not duty.voted & _LAST_TWO_EPOCHS} - voted
+    duties = at.duties if at.hour > _LAST_TWO_EPOCHS.bit_length() else {}  # nobody votes in the first epoch
+    silent = {node for node, duty in duties.items() if not duty.voted & _LAST_TWO_EPOCHS} - voted
     admitted = [] if at.roster is None else at.roster.admitted
     return {
         "rules": at.voters_rules,

@@ -17,6 +17,7 @@ from tests.node.hints import COMPUTED, ROOT, hints_in, source_hints
 
 TRON_ACCOUNT: Final = "TR7NHqjeKQxGTCi8q8ZY4pL8otSzgjLj6t"
 PLACEHOLDERS: Final = {
+    "ID": "ab" * 6,
     "KEY": "ab" * 32,
     "MONTH": "1",
     "PERIOD": "1",

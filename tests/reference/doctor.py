@@ -296,6 +296,36 @@ CODES: Final = {
             "Follow the message, which names the cause.",
         ),
         (
+            "finality.waiting",
+            WARN,
+            "Too few voters are voting, so nothing becomes final.",
+            "Ask the operators of the listed voters to start or restore them.",
+        ),
+        (
+            "finality.single",
+            WARN,
+            "The network has three or more nodes, but only one voter.",
+            "On the voter, admit two members with `lucid-node network admit ID ID`.",
+        ),
+        (
+            "finality.founder",
+            WARN,
+            "The network follows rules 1, under which nothing becomes final without its founder.",
+            "On the founder's node, run `lucid-node network upgrade`.",
+        ),
+        (
+            "finality.restored",
+            WARN,
+            "This voter was restored, and votes again once enough others have signed on its chain.",
+            "Wait for the other voters, or see `lucid-node network resume-voting --help`.",
+        ),
+        (
+            "upgrade.missed",
+            WARN,
+            "The running node does not follow the upgrade to rules 2 in its network file.",
+            "Restart it. If the finding remains, the founder must run `lucid-node network upgrade` again.",
+        ),
+        (
             "identity.twice",
             FAIL,
             (

@@ -157,7 +157,7 @@ def test_killed_backup_leaves_complete_snapshots_and_next_run_resumes(
     recorded: str, typed: Typed, home: Path, place: Path, tmp_path: Path
 ) -> None:
     secrets = open_vault((home / "vault").read_bytes(), None)
-    EraKeyFiles(home / "eras", secrets.identity, bytes(32))  # type: ignore[arg-type]
+    assert not (home / "eras").exists(), "the node may get its voting keys, and sign, after the snapshot"
     series, there = SnapshotSeries.of(secrets), DirectoryObjectStore(place)
     found, kills = OpenedSeries(series, secrets, seal_vault(secrets, None)), 0
     while True:

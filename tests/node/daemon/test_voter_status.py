@@ -1,0 +1,184 @@
+"""What the node reports about finality, from running participants, and what the voter commands accept."""
+
+from io import StringIO
+from itertools import combinations
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from consensus.blocks.finality import is_quorum
+from consensus.calendar import Timeline
+from consensus.ids import Millis
+from node.cli import parser
+from node.commands import voters
+from node.config import Home
+from node.console import Console
+from node.daemon.chain_status import chain_status
+from node.daemon.voter_status import endorsers, finality_status, last_traces, role_of
+from node.exits import CheckFailedError, UsageError
+from node.health.finality import describe_finality, explain_stall, finality_findings, tolerance
+from node.network_spec.calls import MEMBERS, RESUME_VOTING, FinalityStatus
+from tests.consensus.test_club import Club
+from tests.consensus.towns import LASTING
+
+CALENDAR = Timeline(Millis(0), 120_000, 30, 168)
+
+
+def finality(club: Club, number: int) -> FinalityStatus:
+    return finality_status(club.up[number].participant, CALENDAR)
+
+
+def codes(facts: FinalityStatus, nodes: int = 3) -> list[str]:
+    status: Any = {"chain": {"finality": facts}, "directory": nodes}
+    return [finding.code for finding in finality_findings(status)]
+
+
+def test_missing_voters_are_named_and_warned_of_once_the_quorum_is_lost() -> None:
+    club = Club(3, LASTING, rules_2_era=0)
+    ids = [node.hex() for node in club.village.nodes]
+    club.epochs(3)
+    assert (finality(club, 2)["missing"], codes(finality(club, 2))) == ([], [])
+    club.stop(0)
+    club.epochs(4)
+    assert (finality(club, 2)["missing"], codes(finality(club, 2))) == ([ids[0]], [])
+    traces = last_traces(club.up[2].participant.next()[0])
+    assert traces[club.village.nodes[0]] <= 3 < 6 <= traces[club.village.nodes[2]]
+    club.stop(1)
+    club.epochs(4)
+    facts = finality(club, 2)
+    assert codes(facts) == ["finality.waiting"]
+    assert "once 2 of its 3 voters vote" in explain_stall(facts)
+    assert [node[:12] in explain_stall(facts) for node in ids] == [True, True, False]
+
+
+@pytest.mark.parametrize("count", [3, 4, 7])
+def test_rules_1_report_the_smallest_quorum_and_the_founders_part(count: int) -> None:
+    club = Club(count, LASTING)
+    facts, at = finality(club, 1), club.checkpoint()
+    nodes = [*at.key_of]
+    quorums = (
+        size
+        for size in range(count + 1)
+        for voted in combinations(nodes, size)
+        if is_quorum(at.voters, club.law.server, voted, nodes)
+    )
+    assert facts["quorum"] == next(quorums)
+    assert codes(facts) == (["finality.founder"] if count < 7 else [])
+
+
+def test_stall_under_rules_1_names_the_founder() -> None:
+    club = Club(3, LASTING)
+    facts = finality(club, 1)
+    facts["missing"] = [club.law.server.hex()]
+    assert "nothing becomes final without the founder" in explain_stall(facts)
+    assert codes(facts) == ["finality.waiting", "finality.founder"]
+
+
+def test_single_voter_is_advised_to_admit_until_it_has() -> None:
+    club = Club(1, LASTING, rules_2_era=0, guests=2)
+    club.epochs(1)
+    assert (codes(finality(club, 0)), codes(finality(club, 0), nodes=2)) == (["finality.single"], [])
+    assert "only one voter" in [*describe_finality(finality(club, 0))][-1]
+    club.endorse(0, 1, 2)
+    club.epochs(1)
+    state, _ = club.up[0].participant.next()
+    assert [role_of(state.checkpoint, node) for node in club.village.nodes] == ["voter", "admitted", "admitted"]
+    assert (endorsers(state), finality(club, 0)["joining"], codes(finality(club, 0))) == ({}, 2, [])
+
+
+def test_slot_without_a_leader_goes_to_a_rotating_fallback(monkeypatch: pytest.MonkeyPatch) -> None:
+    club = Club(3, LASTING, rules_2_era=0)
+    leaders = set()
+    for slot in range(1, 4):
+        club.run(slot)
+        with monkeypatch.context() as patched:
+            patched.setattr(club.up[0].participant, "leaders", lambda _state, _slot: ())
+            leaders.add(chain_status(club.up[0].participant, CALENDAR, club.now)["leader"])
+    assert len(leaders) > 1
+
+
+def test_tolerance_matches_the_protocols_table() -> None:
+    assert [*map(tolerance, range(1, 8))] == [(0, 0), (0, 1), (1, 0), (1, 1), (1, 2), (2, 1), (2, 2)]
+
+
+class FakeDaemon:
+    """The responses of a voter's daemon. Node n has the ID `n` repeated, and one more node resembles node 9."""
+
+    def __init__(self, home: Home) -> None:
+        self.home = home
+        self.voters = 1
+        self.unconfirmed = 0
+        self.requests = list[Any]()
+
+    def ask(self, _home: Path, call: Any, args: Any = None) -> Any:
+        if call is not MEMBERS:
+            self.requests.append(args or call)
+            return args and {"node": args["node"], "state": "included", "needed": 1}
+        ids = [*(str(number) * 64 for number in range(10)), "9" * 12 + "0" * 52]
+        rows = [
+            {"node": node, "role": "voter" if at < self.voters else "member", "admitted": at < self.voters or None}
+            | {"admit": [], "dismiss": []}
+            for at, node in enumerate(ids)
+        ]
+        facts = {"rules": 2, "is_voter": True, "unconfirmed": self.unconfirmed}
+        return {"node": ids[0], "finality": facts, "members": rows}
+
+    def run(self, *words: str) -> None:
+        args = parser().parse_args(["network", *words])
+        args.handler(args, self.home, Console(as_json=True, out=StringIO(), err=StringIO()))
+
+
+@pytest.fixture
+def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeDaemon:
+    made = FakeDaemon(Home(tmp_path))
+    monkeypatch.setattr(Home, "check", lambda _home: None)
+    monkeypatch.setattr(voters, "ask", made.ask)
+    return made
+
+
+@pytest.mark.parametrize(
+    ("typed", "problem"),
+    [("1234567", "not a node ID"), ("1111111x", "not a node ID"), ("1" * 63 + "2", "typos"), ("9" * 12, "2 nodes")],
+)
+def test_one_bad_id_endorses_nobody(daemon: FakeDaemon, typed: str, problem: str) -> None:
+    with pytest.raises(UsageError, match=problem):
+        daemon.run("admit", "2" * 8, typed, "--yes")
+    assert not daemon.requests
+
+
+@pytest.mark.parametrize(
+    ("count", "words", "asks"),
+    [
+        (1, ("admit", "8" * 8), True),
+        (1, ("admit", "8" * 8, "8" * 9), True),
+        (1, ("admit", "8" * 8, "7" * 8), False),
+        (2, ("admit", "8" * 8), False),
+        (3, ("dismiss", "1" * 8), True),
+        (4, ("dismiss", "1" * 8), True),
+        (4, ("dismiss", "8" * 8), False),
+    ],
+)
+def test_weakening_the_network_needs_confirmation(daemon: FakeDaemon, count: int, words: Any, asks: bool) -> None:
+    daemon.voters = count
+    if asks:
+        with pytest.raises(UsageError, match="--yes"):
+            daemon.run(*words)
+        assert not daemon.requests
+    daemon.run(*words, *(["--yes"] if asks else []))
+    assert daemon.requests
+
+
+def test_last_voter_cannot_be_dismissed(daemon: FakeDaemon) -> None:
+    with pytest.raises(CheckFailedError, match="last voter"):
+        daemon.run("dismiss", "0" * 8, "--yes")
+
+
+def test_voting_resumes_only_after_a_restore_and_a_confirmation(daemon: FakeDaemon) -> None:
+    daemon.run("resume-voting", "--yes")
+    daemon.unconfirmed = 1
+    with pytest.raises(UsageError, match="--yes"):
+        daemon.run("resume-voting")
+    assert not daemon.requests
+    daemon.run("resume-voting", "--yes")
+    assert daemon.requests == [RESUME_VOTING]
