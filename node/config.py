@@ -41,12 +41,20 @@ class Home:
     """The encrypted keys (node/wallet/vault)."""
     tpm = _HomePath("vault.tpm")
     """The vault's passphrase, sealed by this machine's TPM, if that is enabled (node/wallet/tpm)."""
+    node_id = _HomePath("node-id")
+    """The public node ID in hex, which `init` writes so that `network join` can print it without a passphrase."""
     eras = _HomePath("eras")
     """Directory of the keys with which this node signs blocks and votes. They change with each era."""
     drill = _HomePath("drill")
     """The result of the last `keys check` (node/sessions/key_restore_test)."""
     network = _HomePath("network")
     """The signed file of the network that was joined, if any (node/network_spec/membership)."""
+    provisional = _HomePath("network.provisional")
+    """Exists if `network create` joined that network, until `network join` confirms it (node/joining/enrolment)."""
+    contacts = _HomePath("contacts")
+    """The remembered addresses of other members (node/net/contacts)."""
+    invited = _HomePath("contacts.invited")
+    """The addresses from an invitation, until the daemon has added them to `contacts`."""
     store = _HomePath("store")
     """Directory of the record store (LMDB)."""
     moving = _HomePath("moving")

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Final
 
 from node import value_parsers
 from node.commands.keys import print_keys, write_new_file
-from node.commands.network import check_file, choose_quota
+from node.commands.network import advise_admission, choose_quota, open_source, text_of
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
@@ -27,7 +27,8 @@ def init(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Create a data directory with new keys, and join a network if one is given. Never overwrite an existing one."""
     home.check_free()
     pair = _open_pairing_offer(args)
-    network = check_file(args.network) if args.network else pair.network if pair else None
+    found = open_source(args.network, home, console) if args.network else None
+    network = (text_of(found.signed, found.terms), found.terms) if found else pair.network if pair else None
     if network is not None:
         home.check_sockets()
     quota = (
@@ -42,8 +43,13 @@ def init(args: argparse.Namespace, home: Home, console: Console) -> int:
     if network is not None:
         carrier_of(home, network[1])
         save_network_file(home, network[0], first=not home.network.exists())
+    if found is not None:
+        from node.joining.enrolment import remember_members  # imported here because it loads the record store
+
+        remember_members(home, found.members)
     if pair is not None:
         pair.introduce(home, secrets)
+    home.node_id.write_text(f"{secrets.identity.public.hex()}\n")
     write_new_file(home.vault, data)  # written last, because the vault marks the directory as initialised
     if phrase is None:
         console.warn("the keys are stored unencrypted: use this for tests only")
@@ -58,6 +64,8 @@ def init(args: argparse.Namespace, home: Home, console: Console) -> int:
         more["paired_with"] = pair.offer.origin
     print_keys(home, secrets, console, more)
     console.say(BACK_UP_KEYS)
+    if found is not None:
+        advise_admission(found.terms, home, console)
     return DONE
 
 
@@ -75,6 +83,7 @@ def open_or_create(home: Home, passphrase_file: str | None, console: Console) ->
     secrets = Secrets.generate()
     data = seal_vault(secrets, phrase)
     home.create(INITIAL_SETTINGS)
+    home.node_id.write_text(f"{secrets.identity.public.hex()}\n")
     write_new_file(home.vault, data)
     return secrets, True
 
@@ -103,7 +112,7 @@ def define_init(parser: CommandParser) -> None:
     parser.add_argument(
         "--insecure-plaintext-keys", action="store_true", help="store the keys without a passphrase (for tests only)"
     )
-    parser.add_argument("--network", metavar="FILE", help="join the network that this file defines")
+    parser.add_argument("--network", metavar="LINK|FILE", help="join the network of this invitation or network file")
     parser.add_argument(
         "--pair",
         metavar="FILE|TEXT",

@@ -6,7 +6,7 @@ import time
 from collections.abc import Sequence
 from dataclasses import fields, replace
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
@@ -17,9 +17,10 @@ from node.commands import upgrade, voters
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, format_time, shell_word
-from node.exits import DONE, UsageError
+from node.exits import DONE, CommandError, UsageError
 from node.health.check_system import free_bytes
-from node.network_spec.membership import carrier_of, joined_network, load, save_network_file
+from node.health.finality import ID_DIGITS
+from node.network_spec.membership import joined_network, load, save_network_file
 from node.network_spec.network_file import (
     ADMISSION_BITS,
     TIMINGS,
@@ -41,16 +42,20 @@ from node.tron.addresses import format_address
 from node.wallet.passphrases import unlock
 from pipeline.proofs.manifest import Signed
 
+if TYPE_CHECKING:
+    from node.joining.fetch import FoundNetwork
+
 _BOOTSTRAP_HELP: Final = (
     "addresses that new nodes contact first: /onion3/ADDRESS:PORT for this node, or NODE@MULTIADDR for another"
 )
+_SOURCE_HELP: Final = "an invitation link, a file that contains one, or a network file"
 
 QUOTA_GB_MAX: Final = 50
 """The upper limit of the disk space offered to other nodes by default, which is otherwise a fifth of the free space."""
 
 
 def create(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Create a network and sign its file with this node's identity."""
+    """Create a network, sign its file with this node's identity, and join it."""
     home.check()
     identity = unlock(home, args.passphrase_file).identity
     author = NodeId(identity.public)
@@ -75,7 +80,35 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
     if home.eras.exists() and not home.network.exists():
         reset_for_new_network(home.eras, identity)
     bootstrap = _bootstrap(args.bootstrap or [own_address(home, genesis.carrier)], author)
-    return write_terms(NetworkTerms(genesis, 1, now, bootstrap), args, home, console)
+    terms = NetworkTerms(genesis, 1, now, bootstrap)
+    out, signed = _sign_to_file(terms, args, home)
+    console.say(f"Wrote {out}, the network file. Auditors need it to verify this network's proofs.")
+    facts: dict[str, object] = {"out": str(out), "joined": _join_created(signed, terms, args, home, console)}
+    if facts["joined"]:
+        facts["replicas_gb"] = _report_joined(terms, home, console)
+    _show(signed, terms, console, facts)
+    if facts["joined"]:
+        console.say("Start this node with `lucid-node run`, then invite others with `lucid-node network invite`.")
+    else:
+        console.say(f"A new node joins with `lucid-node init --network {shell_word(out)}`.")
+    return DONE
+
+
+def _join_created(signed: Signed, terms: NetworkTerms, args: argparse.Namespace, home: Home, console: Console) -> bool:
+    """Join a network that was just created, and return whether that was possible. The file is useful either way."""
+    from node.joining.enrolment import check_can_join, enrol
+
+    if args.no_join:
+        return False
+    try:
+        check_can_join(home, terms)
+        if args.replicas_gb is not None or home.is_unset("replicas_gb"):
+            home.write_settings({"replicas_gb": _default_quota(home) if args.replicas_gb is None else args.replicas_gb})
+        enrol(home, terms, text_of(signed, terms), provisional=True)
+    except CommandError as error:
+        console.warn(f"warning: the network was created, but this node cannot join it: {error}")
+        return False
+    return True
 
 
 def revise(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -91,15 +124,8 @@ def revise(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def write_terms(terms: NetworkTerms, args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Sign a network specification with this node's identity, and write it to the requested file."""
-    out = Path(args.out or f"{terms.genesis.name}.network")
-    with output(out, mode=0o644) as file:
-        try:
-            signed = seal_terms(terms, unlock(home, args.passphrase_file).identity)
-            open_terms(signed)
-        except MalformedError as error:
-            raise UsageError(f"invalid network specification: {error}") from error
-        file.write(write_file(signed, _comments(terms)).encode())
+    """Sign a revision of a network specification with this node's identity, and write it to the requested file."""
+    out, signed = _sign_to_file(terms, args, home)
     name = shell_word(out)
     console.say(
         f"Wrote {out}. Give it to everyone who should join: a new node runs `lucid-node init --network {name}`."
@@ -110,6 +136,18 @@ def write_terms(terms: NetworkTerms, args: argparse.Namespace, home: Home, conso
         console.say(f"Nodes that have joined already run `lucid-node network update {name}`.")
     _show(signed, terms, console, {"out": str(out)})
     return DONE
+
+
+def _sign_to_file(terms: NetworkTerms, args: argparse.Namespace, home: Home) -> tuple[Path, Signed]:
+    out = Path(args.out or f"{terms.genesis.name}.network")
+    with output(out, mode=0o644) as file:
+        try:
+            signed = seal_terms(terms, unlock(home, args.passphrase_file).identity)
+            open_terms(signed)
+        except MalformedError as error:
+            raise UsageError(f"invalid network specification: {error}") from error
+        file.write(text_of(signed, terms).encode())
+    return out, signed
 
 
 def _timing(usual: Timing, changes: Sequence[tuple[str, int]]) -> Timing:
@@ -135,26 +173,74 @@ def _bootstrap(texts: Sequence[str], author: NodeId) -> tuple[BootstrapNode, ...
     return tuple(BootstrapNode(node, addresses) for node, addresses in found.items())
 
 
-def show(args: argparse.Namespace, _home: Home, console: Console) -> int:
+def open_source(source: str, home: Home, console: Console) -> "FoundNetwork":
+    """Read a network file, or fetch it through an invitation. Raise UsageError or UnavailableError."""
+    from node.joining.fetch import find_network  # imported here because it loads the network stack
+
+    progress = console.progress("Fetching")
+    try:
+        return find_network(source, home, progress.show)
+    finally:
+        progress.end()
+
+
+def show(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Verify a network file and print its contents."""
-    signed, terms = load(Path(args.file))
-    _show(signed, terms, console, {})
+    found = open_source(args.file, home, console)
+    _show(found.signed, found.terms, console, {})
     return DONE
 
 
 def join(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Join a network with a data directory that was created without one."""
+    """Join a network with a data directory that was created without one, or learn addresses from an invitation."""
+    from node.joining.enrolment import check_can_join, enrol, remember_members
+
     home.check()
-    signed, terms = load(Path(args.file))
-    carrier_of(home, terms)
-    if not home.network.exists() and (args.replicas_gb is not None or home.is_unset("replicas_gb")):
+    found = open_source(args.file, home, console)
+    signed, terms = found.signed, found.terms
+    held = joined_network(home) if found.members else None
+    is_member = held is not None and held.network == terms.network
+    if not is_member:
+        check_can_join(home, terms)
+    if args.replicas_gb is not None or (not is_member and home.is_unset("replicas_gb")):
         home.write_settings({"replicas_gb": choose_quota(args.replicas_gb, home, console)})
-    save_network_file(home, write_file(signed, _comments(terms)), first=True)
+    if not is_member:
+        enrol(home, terms, text_of(signed, terms))
+    remember_members(home, found.members)
+    if held is not None and is_member:
+        console.say(f"{home.path} is a member of {terms.genesis.name} already, and has learned the members' addresses.")
+        if newer(terms, held):
+            console.say(f"The members have a newer network file: `lucid-node network update {shell_word(args.file)}`")
+        _show(*load(home.network), console, {"replicas_gb": home.config().replicas_gb})
+        return DONE
+    _show(signed, terms, console, {"replicas_gb": _report_joined(terms, home, console)})
+    advise_admission(terms, home, console)
+    return DONE
+
+
+def _report_joined(terms: NetworkTerms, home: Home, console: Console) -> int:
+    """Print that this node has joined, and return the gigabytes that it offers."""
     offered = home.config().replicas_gb
     console.say(f"{home.path} has joined {terms.genesis.name}. Sessions recorded from now on belong to it.")
     console.say(f"  disk      {offered} GB for other nodes' chunks (store.replicas_gb in config.toml)")
-    _show(signed, terms, console, {"replicas_gb": offered})
-    return DONE
+    return offered
+
+
+def advise_admission(terms: NetworkTerms, home: Home, console: Console) -> None:
+    """Print the command with which the voters admit this node, if the network's rules have one."""
+    from node.joining.enrolment import public_node_id
+
+    node = public_node_id(home)
+    if terms.rules_2_era is None or node in terms.genesis.founders:
+        return
+    console.say("This node is not a voter yet. Start it with `lucid-node run`, then ask the voters to run:")
+    console.say(f"  lucid-node network admit {'NODE' if node is None else node.hex()[:ID_DIGITS]}")
+    if node is None:
+        console.say("NODE is the node ID, which `lucid-node keys show` prints as the identity.")
+
+
+def _default_quota(home: Home) -> int:
+    return max(1, min(QUOTA_GB_MAX, free_bytes(home) // 5_000_000_000))
 
 
 def choose_quota(chosen: int | None, home: Home, console: Console, besides: str = "") -> int:
@@ -164,7 +250,7 @@ def choose_quota(chosen: int | None, home: Home, console: Console, besides: str 
     """
     if chosen is not None:
         return chosen
-    usual = max(1, min(QUOTA_GB_MAX, free_bytes(home) // 5_000_000_000))
+    usual = _default_quota(home)
     if console.as_json or not sys.stdin.isatty():
         return usual
     answer = input(f"Gigabytes of disk for {besides}other nodes' chunks [{usual}]: ").strip()
@@ -175,8 +261,11 @@ def choose_quota(chosen: int | None, home: Home, console: Console, besides: str 
 
 def update(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Install a newer revision of the joined network's file."""
+    from node.joining.enrolment import remember_members
+
     home.check()
-    signed, terms = load(Path(args.file))
+    found = open_source(args.file, home, console)
+    signed, terms = found.signed, found.terms
     held = joined_network(home)
     if held is None:
         raise UsageError(f"{home.path} has not joined a network: run `lucid-node network join {shell_word(args.file)}`")
@@ -185,6 +274,7 @@ def update(args: argparse.Namespace, home: Home, console: Console) -> int:
             f"{args.file} belongs to another network, {terms.network.hex()[:12]}: "
             "a data directory cannot change its network"
         )
+    remember_members(home, found.members)
     if terms == held:
         console.say("This node already has this revision of the network file.")
     elif not newer(terms, held):
@@ -203,15 +293,6 @@ def update(args: argparse.Namespace, home: Home, console: Console) -> int:
         upgrade.announce_adoption(home, held, terms, console)
     _show(signed, terms, console, {})
     return DONE
-
-
-def check_file(file: str) -> tuple[str, NetworkTerms]:
-    """Verify a network file for `init`, and return the text to store and the specification.
-
-    Raise UnavailableError or UsageError if it is unreadable or invalid.
-    """
-    signed, terms = load(Path(file))
-    return text_of(signed, terms), terms
 
 
 def text_of(signed: Signed, terms: NetworkTerms) -> str:
@@ -241,6 +322,7 @@ def _lines(terms: NetworkTerms) -> list[str]:
             f"periods    epoch {timing.hour_slots} slots, era {timing.era_hours} epochs, "
             f"payout period {timing.month_hours} epochs, window {timing.window_days} days"
         ),
+        f"rules      {genesis.rules}" + (f", and 2 from era {terms.adoption_era}" if terms.adoption_era else ""),
         f"admission  2^{genesis.admission_bits} hashes",
     ]
     if (payouts := payouts_of(terms)) is not None:
@@ -272,6 +354,8 @@ def _show(signed: Signed, terms: NetworkTerms, console: Console, more: dict[str,
         "leader_rule": genesis.leader_rule.name.lower(),
         "admission_bits": genesis.admission_bits,
         "transport": genesis.carrier.name.lower(),
+        "rules": genesis.rules,
+        "rules_2_era": terms.rules_2_era,
         "bootstrap": bootstrap,
         "bytes": len(pack(signed)),
     }
@@ -290,7 +374,8 @@ def _qr_code(signed: Signed, terms: NetworkTerms, columns: int) -> str | None:
 
 def define_network(parser: CommandParser) -> None:
     """Define `lucid-node network`."""
-    parser.add_command("create", "create a network file, signed by this node", _define_create)
+    parser.add_command("create", "create a network and join it", _define_create)
+    parser.add_command("invite", "print a link with which another node joins this network", _define_invite)
     parser.add_command("join", "join a network", _define_join)
     parser.add_command("show", "verify a network file and print its contents", _define_show)
     parser.add_command("revise", "sign a new revision of a network file that this node created", _define_revise)
@@ -299,11 +384,18 @@ def define_network(parser: CommandParser) -> None:
     voters.add_commands(parser)
 
 
+def _define_invite(parser: CommandParser) -> None:
+    from node.commands.invite import define_invite
+
+    define_invite(parser)
+
+
 def _define_create(parser: CommandParser) -> None:
     parser.describe(
         create,
-        "Give the file to everyone who should join. A mainnet is for real use. A sandbox has the same timing, "
-        "but joining takes little proof of work. A devnet has slots of a few seconds.",
+        "Writes the signed network file, and joins the network unless this node belongs to another. A mainnet is for "
+        "real use. A sandbox has the same timing, but joining takes little proof of work. A devnet has slots of a few "
+        "seconds.",
         examples=["lucid-node network create club --mode mainnet"],
     )
     parser.add_argument(
@@ -354,15 +446,23 @@ def _define_create(parser: CommandParser) -> None:
         help="override a timing parameter, such as slot_s=60; can be repeated",
     )
     parser.add_argument("--out", metavar="FILE", help="the file to write (default: NAME.network)")
+    _add_replicas_option(parser)
+    parser.add_argument("--no-join", action="store_true", help="only write the network file")
 
 
 def _define_join(parser: CommandParser) -> None:
     parser.describe(
         join,
-        "A data directory can join only one network, and stays in it permanently.",
+        "A data directory can join only one network, and stays in it permanently. With an invitation, the network "
+        "file is fetched over Tor from the members that it names. A member that has lost contact with the others can "
+        "join again with a new invitation to learn their addresses.",
         examples=["lucid-node network join club.network"],
     )
-    parser.add_argument("file", metavar="FILE", help="the network file")
+    parser.add_argument("file", metavar="LINK|FILE", help=_SOURCE_HELP)
+    _add_replicas_option(parser)
+
+
+def _add_replicas_option(parser: CommandParser) -> None:
     parser.add_argument(
         "--replicas-gb",
         metavar="N",
@@ -376,7 +476,7 @@ def _define_join(parser: CommandParser) -> None:
 
 def _define_show(parser: CommandParser) -> None:
     parser.describe(show, examples=["lucid-node network show club.network"])
-    parser.add_argument("file", metavar="FILE", help="the network file")
+    parser.add_argument("file", metavar="LINK|FILE", help=_SOURCE_HELP)
 
 
 def _define_revise(parser: CommandParser) -> None:
@@ -390,4 +490,4 @@ def _define_revise(parser: CommandParser) -> None:
 
 def _define_update(parser: CommandParser) -> None:
     parser.describe(update, examples=["lucid-node network update club-2.network"])
-    parser.add_argument("file", metavar="FILE", help="the network file")
+    parser.add_argument("file", metavar="LINK|FILE", help=_SOURCE_HELP)

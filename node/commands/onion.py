@@ -40,6 +40,7 @@ def rotate(args: argparse.Namespace, home: Home, console: Console) -> int:
     console.say(f"This node is now reachable at {facts['onion']}.")
     if (old := facts["old"]) is not None:
         console.say(f"The old onion address works until {format_time(old['until'])}.")
+    console.say("Earlier invitations name the old address: create new ones with `lucid-node network invite`.")
     if rotation["named"]:
         address = f"/onion3/{facts['onion'].removesuffix(SUFFIX)}:{PORT}"
         console.say(

@@ -75,7 +75,7 @@ async def _run(args: argparse.Namespace, home: Home, console: Console) -> int:
         )
     if terms is None and not (console.is_live and config.web_listen):
         raise UsageError(
-            f"{home.path} has not joined a network: get a network file from its operator and run "
+            f"{home.path} has not joined a network: ask a member for an invitation or the network file, and run "
             "`lucid-node network join FILE`"
         )
     secrets = await trio.to_thread.run_sync(unlock, home, args.passphrase_file)
@@ -99,7 +99,7 @@ async def wait_for_network(home: Home, config: Config, console: Console, log: Ev
         await nursery.start(page.run)
         assert page.address is not None, "the web UI is listening"
         console.say(
-            f"{home.path} has not joined a network yet. Upload a network file in the web UI, "
+            f"{home.path} has not joined a network yet. Enter an invitation or a network file in the web UI, "
             "or run `lucid-node network join FILE`."
         )
         invite(home, page.address, console)

@@ -5,6 +5,7 @@ import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import Final
 
 import trio
 
@@ -21,6 +22,7 @@ from node.control.server import ControlServer
 from node.log import EventLog
 from node.net.addresses import AddressBook
 from node.net.clock import SteadyClock
+from node.net.contacts import read_contacts, with_invited
 from node.net.host import Host
 from node.net.presence import Presence
 from node.net.staged_rows import StagedRows
@@ -46,6 +48,8 @@ from node.transport_setup import tron_of
 from node.wallet.eras import EraKeyFiles
 
 Rows = Mapping[tuple[str, Key], bytes]
+SEED_CONTACTS: Final = 4
+"""The number of recently connected members that are dialled at start-up, together with the bootstrap nodes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +96,7 @@ class DaemonContext:
         """The addresses at which the node is reachable, once it is running."""
         self.replicas = ReplicaFiles(opened.home.replicas)
         self.staged_rows = StagedRows(opened.store)
+        book.set_remembered(with_invited(read_contacts(opened.home.contacts), read_contacts(opened.home.invited)))
         self.peer = self._peer(rows)
         self.host = Host(self.peer, swarm, opened.store, SteadyClock(), self.staged_rows)
         self.lots = self._lots()
@@ -123,10 +128,12 @@ class DaemonContext:
 
     def _peer(self, rows: Rows) -> Peer:
         """Create the peer state machine. Its callbacks refer to components that are created after it."""
+        seeds = [*list(self.book.remembered)[:SEED_CONTACTS], *(bootstrap.node for bootstrap in self.terms.bootstrap)]
         dependencies = PeerDependencies(
             self.network,
             verify_as_is,
-            tuple(bootstrap.node for bootstrap in self.terms.bootstrap if bootstrap.node != self.me),
+            tuple(node for node in dict.fromkeys(seeds) if node != self.me),
+            remembered=lambda: self.book.remembered,
             keeps=lambda _owner: True,
             locate=self.book.locate,
             first_epoch=int(time.time()),

@@ -20,6 +20,7 @@ import trio
 from node.chain.jsonrpc.server import RpcServer
 from node.daemon import host_events
 from node.daemon.chain_features import AnchoringFeature, ChainFeature, RpcFeature
+from node.daemon.contacts_feature import ContactsFeature
 from node.daemon.context import DaemonContext, Rows, SupervisedTasks
 from node.daemon.network_features import OnionFeature, PeerFeature, PresenceFeature, WebFeature
 from node.daemon.payout_features import PayoutFeature, TronFeature, register_tron_calls
@@ -66,7 +67,7 @@ class Daemon(DaemonContext):
         self.web: WebProcess | None = None
         """The web UI, if it is enabled."""
         self._replica_feature = ReplicaFeature(self)
-        self._features: list[DaemonFeature] = [self._replica_feature, PeerFeature(self)]
+        self._features: list[DaemonFeature] = [self._replica_feature, PeerFeature(self), ContactsFeature(self)]
         self._add_chain_features()
         self._features.append(PresenceFeature(self))
         if onion is not None:

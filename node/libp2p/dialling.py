@@ -7,7 +7,7 @@ a DNS name therefore causes no lookup, and Lucid has no code to make one.
 from collections import deque
 from collections.abc import Iterable, Sequence
 from random import Random
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import trio
 
@@ -21,31 +21,58 @@ if TYPE_CHECKING:
     from node.libp2p.secure import Identity
 
 
+class _Failure(NamedTuple):
+    """A peer's consecutive failed dials. Times are trio's."""
+
+    failures: int
+    first: float
+    last: float
+    jitter: float
+    tried: frozenset[bytes]
+
+
 class Backoff:
-    """Exponential backoff per peer, with 25 % jitter and an upper limit."""
+    """Backoff per peer, with 25 % jitter. Every dial waits for an exponential backoff of up to a minute.
+
+    Routine dials, which only look for more peers, also rest for a tenth of the time for which the peer has been absent.
+    Each dial of an absent onion service costs Tor's directories several requests, and a peer that returns dials us.
+    """
 
     def __init__(self, limits: SwarmLimits, rng: Random) -> None:
         self._limits = limits
         self._rng = rng
-        self._failed: dict[NodeId, tuple[int, float, frozenset[bytes]]] = {}
+        self._failed: dict[NodeId, _Failure] = {}
 
     def blocks(self, peer: NodeId, now: float, known: Iterable[bytes] = ()) -> bool:
         """Return whether a peer is still in backoff at trio time `now`. An untried address in `known` overrides it."""
-        entry = self._failed.get(peer)
-        return entry is not None and now < entry[1] and entry[2].issuperset(known)
+        if (entry := self._failed.get(peer)) is None:
+            return False
+        wait = min(self._limits.backoff_most_ms, self._limits.backoff_ms << min(entry.failures - 1, 30)) / 1000
+        return now < entry.last + wait * entry.jitter and entry.tried.issuperset(known)
+
+    def rests(self, peer: NodeId, now: float, known: Iterable[bytes], *, is_alone: bool) -> bool:
+        """Return whether it is too early for a routine dial. An untried address in `known` ends the rest."""
+        if (entry := self._failed.get(peer)) is None:
+            return False
+        most_ms = self._limits.rest_alone_ms if is_alone else self._limits.rest_most_ms
+        wait = min(most_ms / 1000, (entry.last - entry.first) / 10)
+        return now < entry.last + wait * entry.jitter and entry.tried.issuperset(known)
 
     def failed(self, peer: NodeId, now: float, tried: Iterable[bytes]) -> None:
         """Record a failed dial."""
-        count, _, _ = self._failed.pop(peer, (0, 0.0, frozenset()))
-        limits = self._limits
-        wait = min(limits.backoff_most_ms, limits.backoff_ms << min(count, 30)) / 1000
-        self._failed[peer] = count + 1, now + wait * self._rng.uniform(0.75, 1.25), frozenset(tried)
-        if len(self._failed) > limits.failed_peers:
+        before = self._failed.pop(peer, None)
+        failures, first = (0, now) if before is None else (before.failures, before.first)
+        self._failed[peer] = _Failure(failures + 1, first, now, self._rng.uniform(0.75, 1.25), frozenset(tried))
+        if len(self._failed) > self._limits.failed_peers:
             del self._failed[next(iter(self._failed))]
 
     def succeeded(self, peer: NodeId) -> None:
         """Reset a peer's backoff."""
         self._failed.pop(peer, None)
+
+    def end_rests(self) -> None:
+        """Forget how long the peers have been absent, because it may have been this node that was offline."""
+        self._failed = {peer: entry._replace(first=entry.last) for peer, entry in self._failed.items()}
 
 
 class PendingDial:

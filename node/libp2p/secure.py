@@ -42,8 +42,8 @@ class Identity:
         self._keys = keys
         self._noise_secret = noise_secret or secrets.token_bytes(32)
 
-    async def secure_outbound(self, stream: trio.abc.Stream, expected: NodeId) -> NoiseSession:
-        """Run the handshake as the initiator.
+    async def secure_outbound(self, stream: trio.abc.Stream, expected: NodeId | None) -> NoiseSession:
+        """Run the handshake as the initiator. Without `expected`, accept any peer.
 
         Raises PeerRejectedError if the peer is not `expected` or is incompatible, and PeerUnreachableError if the
         connection fails.
@@ -54,14 +54,15 @@ class Identity:
             held = await _await_acceptance(stream)
             message, held = await _message(stream, held)
             handshake.read(message)
-            if handshake.peer != expected:
+            if expected is not None and handshake.peer != expected:
                 raise PeerRejectedError("a different node answered at the peer's address")
             await stream.send_all(_prefix_u16(handshake.write()))
         except (UnsupportedProtocolError, MalformedError) as error:
             raise PeerRejectedError(f"the peer is not a compatible node: {error}") from error
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
             raise PeerUnreachableError("the connection failed during the handshake") from error
-        return NoiseSession(expected, *handshake.ciphers(), held)
+        assert handshake.peer is not None
+        return NoiseSession(handshake.peer, *handshake.ciphers(), held)
 
     async def secure_inbound(self, stream: trio.abc.Stream) -> NoiseSession:
         """Run the handshake as the responder. Raises PeerUnreachableError for any failure."""

@@ -39,7 +39,7 @@ from node.libp2p.yamux import Allowance, Listener, YamuxStream
 from node.net.event_queue import HostEventQueue
 from node.net.limits import SwarmLimits
 from node.net.swarm import Deliver, Locate, PeerRejectedError, PeerStream, PeerUnreachableError, Transport
-from node.overlay.machine import Failed, PeerLost, PeerUp, Send
+from node.overlay.machine import Channel, Failed, PeerLost, PeerUp, Send
 
 Handler = Callable[[PeerStream], Awaitable[None]]
 
@@ -104,7 +104,7 @@ class Libp2pSwarm:
             if link is not None:
                 link.channels.post(send)
             elif send.exchange >= 0:
-                dial = self._dial(send.peer)
+                dial = None if self._is_resting(send) else self._dial(send.peer)
                 for refused in [send] if dial is None else dial.add(send):
                     self._fail(refused)
 
@@ -151,6 +151,13 @@ class Libp2pSwarm:
     def _fail(self, send: Send) -> None:
         if send.exchange > 0:
             self._host_events.deliver(Failed(send.peer, send.channel, send.exchange))
+
+    def _is_resting(self, send: Send) -> bool:
+        """Return whether a message would cause a routine dial of a peer that has been absent for long."""
+        peer = send.peer
+        if send.channel not in {Channel.GOSSIP, Channel.DHT} or peer in self._dials:
+            return False
+        return self._backoff.rests(peer, trio.current_time(), self._dialler.addresses(peer), is_alone=not self._links)
 
     async def _ensure_link(self, peer: NodeId) -> _Link:
         if self._nursery is None:
@@ -258,6 +265,8 @@ class Libp2pSwarm:
         connection = Connection(
             sealed, early, self.limits, self._on_stream, self._on_closed, self._allowance, dialled=dialled
         )
+        if not self._links:
+            self._backoff.end_rests()
         self._links[peer] = _Link(connection, Channels(connection.mux, peer, self._board, connection.close))
         self._backoff.succeeded(peer)
         self._host_events.deliver(PeerUp(peer, dialled))

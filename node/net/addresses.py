@@ -1,4 +1,4 @@
-"""Peer addresses from three sources: signed peer directory entries, the network file, and reports by other peers.
+"""Peer addresses from four sources: signed peer directory entries, contacts, the network file, and other peers.
 
 Only the first source is authenticated. A wrong address costs just one dial, because the remote end must prove its
 identity. Signed addresses are bounded by the peer directory, and reported ones by HEARD_MAX, evicting the least
@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from consensus.ids import NodeId
+from node.net.contacts import Contact
 
 HEARD_MAX: Final = 4096
 ADDRESSES_MAX: Final = 4
@@ -26,14 +27,18 @@ class AddressBook:
         self._me = me
         self._own: tuple[bytes, ...] = ()
         self._named = {node: tuple(addresses) for node, addresses in named.items()}
-        self._signed: dict[NodeId, tuple[bytes, ...]] = {}
+        self.signed: dict[NodeId, tuple[bytes, ...]] = {}
+        """The addresses in each node's latest peer directory entry, for reading only."""
+        self.remembered: dict[NodeId, tuple[bytes, ...]] = {}
+        """The addresses of the contacts, most recently connected first, for reading only."""
         self._heard: dict[NodeId, tuple[bytes, ...]] = {}
 
     def locate(self, node: NodeId) -> tuple[bytes, ...]:
         """Return a node's addresses, most trusted first. This also works for our own ID."""
         if node == self._me:
             return self._own
-        known = (*self._signed.get(node, ()), *self._named.get(node, ()), *self._heard.get(node, ()))
+        sources = self.signed, self.remembered, self._named, self._heard
+        known = [address for source in sources for address in source.get(node, ())]
         return tuple(dict.fromkeys(known))[:ADDRESSES_MAX]
 
     def set_own(self, addresses: Iterable[bytes]) -> None:
@@ -44,9 +49,13 @@ class AddressBook:
         """Set the addresses from a node's latest peer directory entry. No addresses means that it has left."""
         addresses = tuple(addresses)[:ADDRESSES_MAX]
         if addresses:
-            self._signed[node] = addresses
+            self.signed[node] = addresses
         else:
-            self._signed.pop(node, None)
+            self.signed.pop(node, None)
+
+    def set_remembered(self, contacts: Iterable[Contact]) -> None:
+        """Replace the addresses that outlast the peer directory's entries."""
+        self.remembered = {contact.node: contact.addresses for contact in contacts if contact.node != self._me}
 
     def add_reported(self, node: NodeId, addresses: Iterable[bytes]) -> None:
         """Add addresses that a third party reported for a node."""

@@ -44,6 +44,10 @@ class SwarmLimits:
     """Addresses tried per peer."""
     backoff_ms: int = 1_000
     backoff_most_ms: int = 60_000
+    rest_most_ms: int = 3_600_000
+    """The longest pause between routine dials of an absent peer."""
+    rest_alone_ms: int = 300_000
+    """The same while no peer is connected, since the fault may then be our own connection."""
     failed_peers: int = 1024
     """Peers whose dial failures are remembered."""
     waiting_peers: int = 256

@@ -24,7 +24,7 @@ from node.overlay.kademlia.queries import Located
 from node.overlay.peer import Peer
 
 LIFE_MS: Final = 7 * 86_400_000
-"""The lifetime of an advert. A node that has left is forgotten after this time."""
+"""The lifetime of an advert. A node that has left is unlisted after this time, but stays a contact."""
 RENEWED_MS: Final = 86_400_000
 TWIN_MS: Final = 10_000
 """An entry under our key that we did not write, dated this long after startup, means another process has our key."""

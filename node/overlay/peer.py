@@ -110,7 +110,9 @@ class PeerDependencies:
     network: Network
     verify: Verify
     seeds: tuple[NodeId, ...] = ()
-    """The bootstrap nodes."""
+    """The nodes to contact first."""
+    remembered: Callable[[], Iterable[NodeId]] = tuple
+    """Returns the members whose addresses are known even if their peer directory entries have expired."""
     admitted: Callable[[NodeId], bool] = field(default=lambda _author: True)
     keeps: Callable[[NodeId], bool] = field(default=lambda _author: False)
     """Returns whether this node stores an owner's session index."""
@@ -516,7 +518,7 @@ class Peer:
     def _candidates(self) -> Iterable[NodeId]:
         """Return the nodes that we could dial: routing table contacts and remembered peers."""
         found = dict.fromkeys(self.dht.table.closest(self._rng.getrandbits(256), 4 * self.limits.low))
-        return found | self._known
+        return found | self._known | dict.fromkeys(self._around.remembered())
 
     def _anchors(self) -> Iterable[NodeId]:
         """Return the nodes that an attacker cannot hide from us: bootstrap nodes and peer directory authors."""

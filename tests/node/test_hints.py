@@ -12,6 +12,7 @@ from typing import Final
 import pytest
 
 from node.cli import main, parser
+from node.config import Home
 from node.exits import UsageError
 from tests.node.hints import COMPUTED, ROOT, hints_in, source_hints
 
@@ -91,10 +92,12 @@ def test_a_new_user_can_follow_the_hints_as_printed(
     (export_keys,) = run(initialise)
     (drill,) = run(export_keys.replace("FILE", "'my keys'"))
     create = "network create help --mode devnet --transport loopback --bootstrap /ip4/127.0.0.1/tcp/21098"
-    for_others, join = run(f'lucid-node {create} --out "ann\'s file"')
+    (for_others,) = run(f'lucid-node {create} --no-join --out "ann\'s file"')
     assert run("lucid-node status", 3)[:2] == ["lucid-node network join FILE", "lucid-node run"]
     run(f"{for_others} --home other")
-    run(join)
+    _, invite = run(f"lucid-node {create} --out second")
+    Home(tmp_path / "home").write_settings({"listen": "127.0.0.1:21098"})
+    run(invite)
     assert run("lucid-node status", 3) == ["lucid-node run"]
     (verify,) = run("lucid-node record --input passphrase")
     run(verify)

@@ -63,7 +63,9 @@ def test_update_accepts_only_newer_file_of_same_network(typed: Typed, tmp_path: 
     local = ("--mode", "devnet", "--transport", "loopback")
     assert typed("a", "network", "create", "first", *local, "--bootstrap", where[0], "--out", first)[0] == 0
     assert typed("a", "network", "revise", first, "--bootstrap", where[1], "--out", moved)[0] == 0
-    assert typed("b", "network", "create", "first", *local, "--bootstrap", where[0], "--out", other)[0] == 0
+    assert (
+        typed("b", "network", "create", "first", *local, "--bootstrap", where[0], "--out", other, "--no-join")[0] == 0
+    )
     assert typed("b", "network", "update", first)[0] == 2, "it has joined none"
     assert typed("b", "network", "join", first)[0] == 0
     assert typed("b", "network", "update", moved)[0] == 0
@@ -200,3 +202,47 @@ def test_restored_keys_count_as_unused_on_network_they_create(typed: Typed, tmp_
     assert made[0] == 0
     has_signed.append(EraKeyFiles(tmp_path / "c" / "eras", identity, NO_NETWORK).has_signed)
     assert has_signed == [True, False], "else it would wait for others to show it the chain"
+
+
+def test_create_joins_and_a_following_join_succeeds_once(typed: Typed, tmp_path: Path) -> None:
+    file, home = tmp_path / "file", Home(tmp_path / "a")
+    made = typed("a", "network", "create", "first", "--mode", "sandbox", "--out", file, "--replicas-gb", "2")[1]
+    assert (made["joined"], made["rules"], home.config().replicas_gb) == (True, 2, 2)
+    assert typed("a", "network", "invite")[1]["addresses"] == made["bootstrap"][0]["addresses"]
+    assert typed("a", "record", "--input", file)[0] == 0
+    assert typed("a", "network", "join", file, "--replicas-gb", "5")[0] == 0
+    assert typed("a", "network", "join", file, "--replicas-gb", "6")[0] == 2
+    assert home.config().replicas_gb == 5
+
+
+def test_created_network_is_replaced_only_while_unused_and_unconfirmed(typed: Typed, tmp_path: Path) -> None:
+    def create(home: str, name: str, *words: str) -> bool:
+        code, made, _ = typed(home, "network", "create", name, "--mode", "sandbox", "--out", tmp_path / name, *words)
+        assert code == 0
+        return bool(made["joined"])
+
+    def joined(home: str) -> str | None:
+        terms = joined_network(Home(tmp_path / home))
+        return None if terms is None else terms.genesis.name
+
+    assert (create("a", "zero", "--no-join"), joined("a")) == (False, None)
+    assert (create("a", "one"), create("a", "two"), joined("a")) == (True, True, "two")
+    assert (typed("a", "network", "join", tmp_path / "one")[0], joined("a")) == (0, "one")
+    assert (create("a", "three"), joined("a")) == (False, "one")
+    assert create("b", "four")
+    assert typed("b", "record", "--input", tmp_path / "one")[0] == 0
+    assert (typed("b", "network", "join", tmp_path / "one")[0], joined("b")) == (2, "four")
+
+
+def test_join_prints_the_admit_command_without_a_passphrase(
+    typed: Typed, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "phrase").write_text("correct horse")
+    identity = typed("c", "--passphrase-file", tmp_path / "phrase", "init")[1]["identity"]
+    for home, rules in (("b", "1"), ("c", "2")):
+        file = tmp_path / rules
+        assert typed("a", "network", "create", "first", "--mode", "sandbox", "--rules", rules, "--out", file)[0] == 0
+        assert main(["--home", str(tmp_path / home), "network", "join", str(file)]) == 0
+        printed = capsys.readouterr().out
+        assert f"rules      {rules}\n" in printed
+        assert ("network admit" in printed) == (f"network admit {identity[:12]}" in printed) == (rules == "2")

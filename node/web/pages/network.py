@@ -9,8 +9,11 @@ from node.config import Home
 from node.control.client import ask
 from node.exits import CommandError, UsageError
 from node.health.calls import STATUS
+from node.joining.enrolment import check_can_join, enrol, remember_members
+from node.joining.fetch import network_from
+from node.joining.link import read_link
 from node.network_spec.calls import EXPLAIN
-from node.network_spec.membership import carrier_of, joined_network, parse_network_file, save_network_file
+from node.network_spec.membership import joined_network
 from node.network_spec.network_file import write_file
 from node.network_spec.timeline import calendar_of
 from node.sessions.calls import DEVICES
@@ -39,16 +42,17 @@ def network(home: Home) -> dict[str, Any]:
 
 
 def join(home: Home, data: bytes, replicas_gb: int) -> str:
-    """Join the network of a network file permanently, offer disk space for replicas, and return the network's name.
+    """Join the network of an invitation or a network file permanently, and return the network's name.
 
     Blocks; raises UsageError or UnavailableError.
     """
-    signed, terms = parse_network_file(data, "this")
-    carrier_of(home, terms)
-    if not home.network.exists():
-        home.write_settings({"replicas_gb": replicas_gb})
-    save_network_file(home, write_file(signed, [f"network {terms.genesis.name}"]), first=True)
-    return terms.genesis.name
+    found = network_from(data, "this", home, lambda _progress: None)
+    name = found.terms.genesis.name
+    check_can_join(home, found.terms)
+    home.write_settings({"replicas_gb": replicas_gb})
+    enrol(home, found.terms, write_file(found.signed, [f"network {name}"]))
+    remember_members(home, found.members)
+    return name
 
 
 @router.post("/join", dependencies=[needs(Scope.OPERATE)])
@@ -56,5 +60,9 @@ async def join_from_form(request: Request, ask: DaemonClientDep, sent: Form) -> 
     """Join a network from the overview page. The node then starts."""
     if not sent["gb"].isdecimal() or len(sent["gb"]) > 6:
         raise UsageError("enter the disk space as a whole number of gigabytes")
-    name = await ask.run_in_thread(join, sent["network"].encode("latin-1"), int(sent["gb"]))
+    link = sent["invitation"].strip()
+    data = read_link(link).text().encode() if link else sent["network"].encode("latin-1")
+    if not data:
+        raise UsageError("no network was given: paste an invitation or choose a network file")
+    name = await ask.run_in_thread(join, data, int(sent["gb"]))
     return restart_page(request, "/", joined=name)

@@ -1,0 +1,1 @@
+"""Joining a network: invitation links, fetching the network file from members, and remembering their addresses."""

@@ -1,0 +1,71 @@
+"""Making a data directory a member of a network.
+
+Membership is permanent, with one exception. `network create` joins provisionally, because scripts follow it with
+`network join`, for that network or for another. The marker HOME/network.provisional lets one later join succeed: always
+for the same network, and for another one as long as the first has not been used.
+"""
+
+from contextlib import suppress
+
+from consensus.ids import NodeId
+from node.config import Home
+from node.exits import CommandError, UnavailableError, UsageError, reason
+from node.net.contacts import Contact, read_contacts, with_invited, write_contacts
+from node.network_spec.membership import carrier_of, joined_network, save_network_file
+from node.network_spec.network_file import NetworkTerms, newer
+from node.sessions import records
+from node.store.reading import has_store, read_only
+from node.wallet.passphrases import vault_bytes
+from node.wallet.vault import needs_passphrase, open_vault
+
+
+def check_can_join(home: Home, terms: NetworkTerms) -> None:
+    """Raise UsageError or UnavailableError unless the data directory can join this network."""
+    carrier_of(home, terms)
+    if not home.network.exists():
+        return
+    held = joined_network(home) if home.provisional.exists() else None
+    if held is None or (held.network != terms.network and _was_used(home, held)):
+        raise UsageError(f"{home.path} has joined a network already: use another data directory with --home")
+
+
+def _was_used(home: Home, terms: NetworkTerms) -> bool:
+    """Return whether a daemon has run on this network, or a session may belong to it."""
+    if home.contacts.exists() or home.journals.directories():
+        return True
+    if not has_store(home.store):
+        return False
+    with read_only(home.store) as reader:
+        stored = (records.load(reader, session) for session in records.sessions(reader))
+        return any(session is not None and session.opening.network == terms.network for session in stored)
+
+
+def enrol(home: Home, terms: NetworkTerms, text: str, *, provisional: bool = False) -> None:
+    """Store a network file after `check_can_join` has passed. Raises UsageError or UnavailableError."""
+    held = joined_network(home) if home.provisional.exists() else None
+    if held is None or not newer(held, terms):
+        save_network_file(home, text, first=held is None)
+    if provisional:
+        home.provisional.touch()
+    else:
+        home.provisional.unlink(missing_ok=True)
+
+
+def public_node_id(home: Home) -> NodeId | None:
+    """Return this node's ID if it can be read without a passphrase."""
+    with suppress(OSError, ValueError):
+        return NodeId(bytes.fromhex(home.node_id.read_text()))
+    with suppress(CommandError):
+        if not needs_passphrase(vault := vault_bytes(home)):
+            return NodeId(open_vault(vault, None).identity.public)
+    return None
+
+
+def remember_members(home: Home, members: tuple[Contact, ...]) -> None:
+    """Leave the addresses from an invitation for the daemon, which may be running. Raises UnavailableError."""
+    if not members:
+        return
+    try:
+        write_contacts(home.invited, with_invited(read_contacts(home.invited), members))
+    except OSError as error:
+        raise UnavailableError(f"{home.invited} cannot be written: {reason(error)}") from error

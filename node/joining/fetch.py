@@ -1,0 +1,162 @@
+"""Fetching a network's file from the members that an invitation names, without a daemon."""
+
+import os
+import re
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from consensus.encoding import MalformedError
+from consensus.ids import Millis
+from node.command_tor import open_command_tor
+from node.config import Home
+from node.exits import UnavailableError, UsageError
+from node.input_files import read_input
+from node.joining.link import JoinLink, has_link, is_usable, read_link
+from node.joining.welcome import EXCHANGE_S, Welcome, request_welcome
+from node.net.contacts import HOUR_MS, Contact, with_invited
+from node.net.loopback import Loopback
+from node.net.nursery import bare_nursery
+from node.net.swarm import PeerRejectedError, PeerUnreachableError
+from node.network_spec.membership import joined_network, parse_network_file
+from node.network_spec.network_file import FILE_CHARACTERS_MAX, Carrier, NetworkTerms, open_terms
+from node.tor.dials import OnionDialer
+from node.tor.socks import DialFailedError
+from node.tor.transport import parse_multiaddr
+from pipeline.proofs.manifest import Signed
+
+TOR_ATTEMPTS: Final = 2
+"""Dials per member. The onion service of a node that has just started takes a minute or two to become reachable."""
+RETRY_S: Final = 45
+GRACE_S: Final = 10
+"""How long the other members get after the first response, since they may have a newer revision."""
+_DAMAGED_LINK: Final = re.compile(r"[^/.]{0,16}:[a-z2-7]{40}[^/.]*", re.IGNORECASE)
+
+Dial = Callable[[bytes], Awaitable[trio.abc.Stream]]
+Report = Callable[[str], None]
+
+
+@dataclass(frozen=True, slots=True)
+class FoundNetwork:
+    """A verified network file and, if it came through an invitation, the addresses of members."""
+
+    signed: Signed
+    terms: NetworkTerms
+    members: tuple[Contact, ...] = ()
+
+
+def find_network(source: str, home: Home, report: Report) -> FoundNetwork:
+    """Return the network that a command's argument names: a link, a file that contains one, or a network file.
+
+    Raises UsageError or UnavailableError.
+    """
+    if not os.path.lexists(source) and (has_link(source) or _DAMAGED_LINK.fullmatch(source)):
+        return fetch_network(read_link(source), home, report)
+    return network_from(read_input(Path(source), 4 * FILE_CHARACTERS_MAX, "network file"), source, home, report)
+
+
+def network_from(data: bytes, name: str, home: Home, report: Report) -> FoundNetwork:
+    """Return the network of a file that is a network file or contains a link. Raises as `find_network` does."""
+    try:
+        return FoundNetwork(*parse_network_file(data, name))
+    except UsageError:
+        if not has_link(text := data.decode(errors="replace")):
+            raise
+    return fetch_network(read_link(text), home, report)
+
+
+def fetch_network(link: JoinLink, home: Home, report: Report) -> FoundNetwork:
+    """Return the newest revision that the link's members have. Blocks; raises UsageError or UnavailableError."""
+    if link.carrier is Carrier.LOOPBACK and not _uses_loopback(home):
+        raise UsageError(
+            "the invitation is for a test network on this machine, which does not use Tor: if you expect that, "
+            f'set transport = "loopback" under [network] in {home.settings}'
+        )
+    return trio.run(_fetch, link, home, report)
+
+
+def _uses_loopback(home: Home) -> bool:
+    """Return whether the owner has chosen loopback. A link alone must never cause a connection outside Tor."""
+    joined = joined_network(home)
+    return home.config().transport == "loopback" if joined is None else joined.genesis.carrier is Carrier.LOOPBACK
+
+
+async def _fetch(link: JoinLink, home: Home, report: Report) -> FoundNetwork:
+    if link.carrier is Carrier.LOOPBACK:
+        return await ask_members(link, partial(Loopback().dial, isolation=b""), attempts=1)
+    async with open_command_tor(home, home.config()) as tor:
+        dialer = await tor.onion_dialer(report)
+        report("Asking the members that the invitation names …")
+        return await ask_members(link, partial(_dial_onion, dialer), TOR_ATTEMPTS)
+
+
+async def _dial_onion(dialer: OnionDialer, address: bytes) -> trio.abc.Stream:
+    service = parse_multiaddr(address)
+    assert service is not None, "read_link has validated the address"
+    try:
+        return await dialer.dial(*service, "invitation")
+    except DialFailedError as error:
+        raise PeerUnreachableError(str(error)) from error
+
+
+async def ask_members(link: JoinLink, dial: Dial, attempts: int) -> FoundNetwork:
+    """Query all of a link's members at once, and combine their responses. Raises UnavailableError if there is none."""
+    found: list[FoundNetwork] = []
+    failures: dict[bytes, str] = {}
+
+    async def ask(address: bytes) -> None:
+        for attempt in range(attempts):
+            await trio.sleep(RETRY_S if attempt else 0)
+            try:
+                found.append(_verify(await _request(dial, address, link), link))
+            except PeerUnreachableError as error:
+                failures[address] = str(error)
+                if not found:
+                    continue
+            except PeerRejectedError as error:
+                failures[address] = str(error)
+            else:
+                nursery.cancel_scope.deadline = min(nursery.cancel_scope.deadline, trio.current_time() + GRACE_S)
+            return
+
+    async with bare_nursery() as nursery:
+        for address in link.addresses:
+            nursery.start_soon(ask, address)
+    if not found:
+        causes = "; ".join(dict.fromkeys(failures[address] for address in link.addresses))
+        raise UnavailableError(
+            f"no member that the invitation names has supplied the network file ({causes}): "
+            "try again while one of their nodes is running, or ask any member for a new invitation"
+        )
+    newest = max(found, key=lambda response: response.terms.sequence)
+    members = with_invited((), [member for response in found for member in response.members])
+    return FoundNetwork(newest.signed, newest.terms, members)
+
+
+async def _request(dial: Dial, address: bytes, link: JoinLink) -> Welcome:
+    async with await dial(address) as stream:
+        with trio.move_on_after(EXCHANGE_S):
+            return await request_welcome(stream, link.network)
+    raise PeerUnreachableError("it did not respond in time")
+
+
+def _verify(welcome: Welcome, link: JoinLink) -> FoundNetwork:
+    """Check a response against the link, and drop the addresses of other transports. Raises PeerRejectedError."""
+    try:
+        terms = open_terms(welcome.file)
+    except MalformedError as error:
+        raise PeerRejectedError(f"its network file is invalid ({error})") from error
+    if not terms.network.startswith(link.network) or terms.genesis.carrier is not link.carrier:
+        raise PeerRejectedError("it sent the file of another network")
+    now = Millis(time.time_ns() // 1_000_000)
+    members = [
+        Contact(member.node, invited=usable, met=min(member.met, now - now % HOUR_MS))
+        for member in welcome.members
+        if (usable := tuple(address for address in member.addresses if is_usable(address, link.carrier)))
+    ]
+    return FoundNetwork(welcome.file, terms, tuple(members))

@@ -1,0 +1,112 @@
+"""Invitation links: a network's ID and the addresses of up to three members, from which its file can be fetched.
+
+    "lucid-join:" ‖ base32 of  length 1 ‖ transport 1 ‖ the first 20 bytes of the network ID ‖ members ‖ checksum 4
+    member over Tor            the onion service's public key 32 ‖ port u16
+    member over loopback       port u16
+
+The length counts all bytes, so text that follows the link in an email is ignored. The checksum is the start of the
+BLAKE3 hash of the bytes before it. The format cannot express a host name or an IP address.
+
+The link does not embed the network file, which would make it three times as long and could be an outdated revision.
+"""
+
+import re
+from base64 import b32decode, b32encode
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+from blake3 import blake3
+
+from node.exits import UsageError
+from node.net import loopback
+from node.network_spec.network_file import Carrier
+from node.tor.onion import BadOnionError, address_of
+from node.tor.transport import multiaddr, parse_multiaddr
+
+PREFIX: Final = "lucid-join:"
+NETWORK_BYTES: Final = 20
+MEMBERS_MAX: Final = 3
+_CHECKSUM_BYTES: Final = 4
+_MEMBER_BYTES: Final[dict[int, int]] = {Carrier.TOR: 34, Carrier.LOOPBACK: 2}
+_LINK: Final = re.compile(rf"{PREFIX}([a-z0-9]*)")
+_TYPO: Final = "the invitation contains a typo (its checksum does not match): copy it again"
+
+
+@dataclass(frozen=True, slots=True)
+class JoinLink:
+    """An invitation to a network. It is not a secret, and it grants no vote."""
+
+    network: bytes
+    """The start of the network ID."""
+    carrier: Carrier
+    addresses: tuple[bytes, ...]
+    """The members' binary multiaddrs, starting with the inviter's."""
+
+    def text(self) -> str:
+        """Return the link."""
+        members = b"".join(_pack_member(address, self.carrier) for address in self.addresses)
+        body = bytes([self.carrier]) + self.network + members
+        data = bytes([1 + len(body) + _CHECKSUM_BYTES]) + body
+        return PREFIX + b32encode(data + _checksum(data)).decode().rstrip("=").lower()
+
+
+def has_link(text: str) -> bool:
+    """Return whether a text contains the start of an invitation link."""
+    return PREFIX in _compact(text)
+
+
+def read_link(text: str) -> JoinLink:
+    """Parse the first link in a text, even if an email wrapped or quoted it. Raises UsageError."""
+    found = _LINK.search(_compact(text))
+    if found is None:
+        raise UsageError(f"this is not an invitation to a network: copy all of it, starting with {PREFIX}")
+    data = _decode(found[1])
+    members = data[2 + NETWORK_BYTES :]
+    step = _MEMBER_BYTES.get(data[1], 0)
+    if not step or len(members) % step or not 1 <= len(members) // step <= MEMBERS_MAX:
+        raise UsageError("this version of lucid-node cannot read the invitation: update it, or ask for a network file")
+    carrier = Carrier(data[1])
+    addresses = tuple(_unpack_member(members[at : at + step], carrier) for at in range(0, len(members), step))
+    return JoinLink(data[2 : 2 + NETWORK_BYTES], carrier, addresses)
+
+
+def _decode(letters: str) -> bytes:
+    """Return a link's bytes without the checksum, after verifying it. Raises UsageError."""
+    try:
+        length = b32decode(letters[:8].upper().ljust(8, "A"))[0]
+        expected = -(-8 * length // 5)
+        if len(letters) < max(expected, 8):
+            raise UsageError("the invitation is incomplete (characters are missing): copy all of it")
+        data = b32decode(letters[:expected].upper() + "=" * (-expected % 8))
+    except ValueError:
+        raise UsageError(_TYPO) from None
+    body = data[:-_CHECKSUM_BYTES]
+    if len(body) < 2 or data[-_CHECKSUM_BYTES:] != _checksum(body):
+        raise UsageError(_TYPO)
+    return body
+
+
+def _pack_member(address: bytes, carrier: Carrier) -> bytes:
+    port = address[-2:]
+    return address[2:34] + port if carrier is Carrier.TOR else port
+
+
+def _unpack_member(member: bytes, carrier: Carrier) -> bytes:
+    if port := int.from_bytes(member[-2:], "big"):
+        with suppress(BadOnionError):
+            return multiaddr(address_of(member[:-2]), port) if carrier is Carrier.TOR else loopback.address(port)
+    raise UsageError("the invitation contains an invalid address: ask a member for a new one")
+
+
+def is_usable(address: bytes, carrier: Carrier) -> bool:
+    """Return whether a binary multiaddr is valid on a network with this transport."""
+    return parse_multiaddr(address) is not None if carrier is Carrier.TOR else loopback.Loopback().handles(address)
+
+
+def _checksum(data: bytes) -> bytes:
+    return blake3(data).digest(_CHECKSUM_BYTES)
+
+
+def _compact(text: str) -> str:
+    return "".join(text.replace(">", " ").split()).lower()

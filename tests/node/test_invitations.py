@@ -1,0 +1,113 @@
+"""Invitation links: their text, and what a node accepts from the members that they name."""
+
+import socket
+import string
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import trio
+import trio.testing
+
+from consensus.ids import Millis, NodeId
+from consensus.params import LeaderRule
+from consensus.signing import KeyPair
+from node.config import Home
+from node.exits import UnavailableError, UsageError
+from node.joining import fetch
+from node.joining.link import NETWORK_BYTES, PREFIX, JoinLink, read_link
+from node.joining.welcome import Welcome
+from node.net import loopback
+from node.net.contacts import Contact
+from node.net.swarm import PeerUnreachableError
+from node.network_spec.network_file import TIMINGS, Carrier, Genesis, Mode, NetworkTerms, seal_terms
+from node.tor.onion import onion_of
+from node.tor.transport import multiaddr
+
+AUTHOR = KeyPair.from_seed(bytes(32))
+ME = NodeId(AUTHOR.public)
+GENESIS = Genesis(
+    "club", Mode.SANDBOX, ME, Millis(1), TIMINGS[Mode.SANDBOX], LeaderRule.SORTITION, (ME,), 0, Carrier.TOR
+)
+TERMS = NetworkTerms(GENESIS, 1, Millis(1), ())
+ONIONS = tuple(multiaddr(onion_of(bytes([n]) * 32)) for n in range(3))
+LINK = JoinLink(TERMS.network[:NETWORK_BYTES], Carrier.TOR, ONIONS)
+
+
+def test_link_keeps_its_encoding_and_length() -> None:
+    assert (
+        replace(LINK, addresses=ONIONS[:1]).text()
+        == "lucid-join:hqax6znxonmlkeewgwh46pcf7gh23skvteidw2rhxthlnjbnmkr2rubkn4gxgzjscv3r3ysduy5masfbrnm5ukipufrol56s"
+    )
+    assert len(LINK.text()) == 216
+
+
+@pytest.mark.parametrize("count", [1, 2, 3])
+def test_link_survives_mail_and_qr_codes(count: int) -> None:
+    link = replace(LINK, addresses=ONIONS[:count])
+    text = link.text()
+    wrapped = "\r\n> > ".join(text[at : at + 7] for at in range(0, len(text), 7))
+    for sent in (text, text.upper(), f'"{text}".', f"<{text}>", f"Hi Bob,\n> {wrapped}\nsee you 2night"):
+        assert read_link(sent) == link
+
+
+def test_every_typo_and_truncation_is_named() -> None:
+    text = LINK.text()
+    for at in range(len(PREFIX), len(text)):
+        with pytest.raises(UsageError, match="incomplete"):
+            read_link(text[:at])
+        if at < len(text) - 1:  # the last character has unused bits
+            for letter in set(string.ascii_lowercase + string.digits) - {text[at]}:
+                with pytest.raises(UsageError, match="typo" if at > len(PREFIX) + 1 else "typo|incomplete"):
+                    read_link(text[:at] + letter + text[at + 1 :])
+
+
+def test_link_with_too_many_members_or_an_invalid_key_is_refused() -> None:
+    with pytest.raises(UsageError, match="cannot read the invitation"):
+        read_link(replace(LINK, addresses=(*ONIONS, ONIONS[0])).text())
+    with pytest.raises(UsageError, match="invalid address"):
+        read_link(replace(LINK, addresses=(ONIONS[0][:2] + bytes(35) + ONIONS[0][-2:],)).text())
+
+
+def test_damaged_prefix_is_not_taken_for_a_file_name(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match=f"starting with {PREFIX}"):
+        fetch.find_network(LINK.text()[1:], Home(tmp_path), print)
+
+
+def test_loopback_link_is_not_dialled_unless_the_owner_chose_loopback(tmp_path: Path) -> None:
+    with socket.socket() as listener:
+        listener.bind(("127.0.0.1", 0))
+        link = JoinLink(LINK.network, Carrier.LOOPBACK, (loopback.address(listener.getsockname()[1]),))
+        with pytest.raises(UsageError, match="does not use Tor"):
+            fetch.find_network(link.text(), Home(tmp_path), print)
+        Home(tmp_path).write_settings({"transport": "loopback"})
+        with pytest.raises(UnavailableError, match="connection failed"):
+            fetch.find_network(link.text(), Home(tmp_path), print)
+
+
+def _ask(monkeypatch: pytest.MonkeyPatch, *responses: Welcome | None) -> fetch.FoundNetwork:
+    """Query the link's members, which respond one second apart. None is a member that is asleep."""
+
+    async def request(_dial: fetch.Dial, address: bytes, _link: JoinLink) -> Welcome:
+        await trio.sleep(ONIONS.index(address))
+        if (response := responses[ONIONS.index(address)]) is None:
+            raise PeerUnreachableError("asleep")
+        return response
+
+    monkeypatch.setattr(fetch, "_request", request)
+    return trio.run(fetch.ask_members, LINK, None, 3, clock=trio.testing.MockClock(autojump_threshold=0))
+
+
+def test_newest_revision_wins_and_only_onion_addresses_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+    members = (Contact(ME, (loopback.address(80), ONIONS[1], b"\x36\x03a.b")), Contact(NodeId(bytes(32)), (b"x",)))
+    old, new = (Welcome(seal_terms(replace(TERMS, sequence=n), AUTHOR), members) for n in (1, 2))
+    found = _ask(monkeypatch, None, old, new)
+    assert found.terms.sequence == 2
+    assert found.members == (Contact(ME, invited=(ONIONS[1],)),)
+
+
+def test_forged_and_foreign_files_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    foreign = seal_terms(replace(TERMS, genesis=replace(GENESIS, name="other")), AUTHOR)
+    forged = replace(seal_terms(TERMS, AUTHOR), signature=foreign.signature)
+    with pytest.raises(UnavailableError, match=r"asleep; it sent the file of another network; .* signature"):
+        _ask(monkeypatch, None, Welcome(foreign, ()), Welcome(forged, ()))
