@@ -1,10 +1,11 @@
-"""The `devnet` command: several real daemons on this machine with a live view, or a disk loss demonstration."""
+"""The `devnet` command: several real daemons on this machine with a live view, and two demonstrations."""
 
 import argparse
 import signal
 from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Final
 
 import trio
 
@@ -14,9 +15,12 @@ from node.config import Home
 from node.console import Console, shell_word
 from node.exits import DONE, CommandError, UnavailableError, UsageError
 from node.network_spec.network_file import Carrier
+from node.testbed.club import club
 from node.testbed.devnet import POLL_S, Devnet, devnet
 from node.testbed.loss_drill import drill
 from pipeline.session import cause
+
+NODES: Final = 5
 
 
 def run(args: argparse.Namespace, _home: Home, console: Console) -> int:
@@ -27,7 +31,7 @@ def run(args: argparse.Namespace, _home: Home, console: Console) -> int:
         else:
             folder = Path(args.dir).absolute()
         try:
-            return trio.run(_run, args, folder, console)
+            return trio.run(_run_club if args.club else _run, args, folder, console)
         except* (CommandError, OSError) as group:
             failure = cause(group)
     if isinstance(failure, CommandError):
@@ -36,7 +40,8 @@ def run(args: argparse.Namespace, _home: Home, console: Console) -> int:
 
 
 async def _run(args: argparse.Namespace, folder: Path, console: Console) -> int:
-    if args.drill and args.nodes <= REPLICAS:
+    nodes = NODES if args.nodes is None else args.nodes
+    if args.drill and nodes <= REPLICAS:
         raise UsageError(
             f"--drill needs at least {REPLICAS + 1} nodes: one that loses its disk, "
             f"and {REPLICAS} that store its recording"
@@ -44,8 +49,8 @@ async def _run(args: argparse.Namespace, folder: Path, console: Console) -> int:
     is_unfinished = args.once or args.drill  # otherwise a signal is the normal way to end
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_stop, nursery.cancel_scope)
-        console.say(f"Starting {args.nodes} nodes over {args.transport} in {folder} …")
-        async with devnet(folder, args.nodes, Carrier[args.transport.upper()]) as net:
+        console.say(f"Starting {nodes} nodes over {args.transport} in {folder} …")
+        async with devnet(folder, nodes, Carrier[args.transport.upper()]) as net:
             await _watch(net, console, once=args.once or args.drill)
             if args.drill:
                 with TemporaryDirectory(prefix="drill-") as place:
@@ -55,15 +60,36 @@ async def _run(args: argparse.Namespace, folder: Path, console: Console) -> int:
                 console.result(net.facts())
             is_unfinished = False
         nursery.cancel_scope.cancel()
+    return _finish(console, is_unfinished=is_unfinished)
+
+
+async def _run_club(args: argparse.Namespace, folder: Path, console: Console) -> int:
+    if args.drill or args.nodes is not None:
+        raise UsageError("--club starts its own four nodes: leave out --nodes and --drill")
+    is_unfinished = True
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(_stop, nursery.cancel_scope)
+        console.say(f"Starting a club of three over {args.transport} in {folder}. This takes about ten minutes …")
+        async with club(folder, Carrier[args.transport.upper()], console) as (net, results):
+            is_unfinished = False
+            await net.refresh()
+            console.result({**net.facts(), **results})
+            if not args.once:
+                _advise(net, console)
+                await _watch(net, console, once=False, reported=True)
+        nursery.cancel_scope.cancel()
+    return _finish(console, is_unfinished=is_unfinished)
+
+
+def _finish(console: Console, *, is_unfinished: bool) -> int:
     console.say("All nodes are stopped.")
     if is_unfinished:
         raise UnavailableError("interrupted")
     return DONE
 
 
-async def _watch(net: Devnet, console: Console, *, once: bool) -> None:
+async def _watch(net: Devnet, console: Console, *, once: bool, reported: bool = False) -> None:
     drawn = 0
-    reported = False
     while True:
         await net.refresh()
         if console.is_live:
@@ -102,7 +128,7 @@ def define_devnet(parser: CommandParser) -> None:
         "Starts several real daemons on this machine and runs until you press Ctrl-C.",
         examples=["lucid-node devnet --nodes 3 --transport loopback"],
     )
-    parser.add_argument("--nodes", metavar="N", type=int, default=5, help="the number of nodes, 2 to 50 (default: 5)")
+    parser.add_argument("--nodes", metavar="N", type=int, help=f"the number of nodes, 2 to 50 (default: {NODES})")
     parser.add_argument(
         "--transport",
         choices=("tor", "loopback"),
@@ -114,7 +140,14 @@ def define_devnet(parser: CommandParser) -> None:
         metavar="DIR",
         help="keep the data directories here, and reuse existing ones (default: a temporary directory)",
     )
-    parser.add_argument("--once", action="store_true", help="stop as soon as all nodes are connected")
+    parser.add_argument(
+        "--once", action="store_true", help="stop as soon as all nodes are connected, or when --club has finished"
+    )
+    parser.add_argument(
+        "--club",
+        action="store_true",
+        help="demonstrate a network of three that loses its founder, keeps finalising and admits a fourth member",
+    )
     parser.add_argument(
         "--drill",
         action="store_true",

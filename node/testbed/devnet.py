@@ -150,12 +150,7 @@ async def devnet(
         raise UsageError(f"a devnet needs 2 to {NODES_MAX} nodes, not {nodes}")
     folder.mkdir(parents=True, exist_ok=True)
     async with AsyncExitStack() as until:
-        torrc = ""
-        if carrier is Carrier.TOR:
-            try:
-                torrc = (await until.enter_async_context(tor_network(folder / "tor"))).torrc
-            except NoTorNetworkError as error:
-                raise UnavailableError(f"the private Tor network did not start: {error}") from error
+        torrc = await until.enter_async_context(private_torrc(folder, carrier))
         running = []
         for number, (home, pair) in enumerate(create_nodes(folder, nodes, carrier, timing, torrc)):
             running.append(
@@ -166,6 +161,19 @@ async def devnet(
         finally:
             for node in running:  # signal all of them before waiting for any
                 node.running.signal(signal.SIGTERM)
+
+
+@asynccontextmanager
+async def private_torrc(folder: Path, carrier: Carrier) -> AsyncIterator[str]:
+    """Run a private Tor network if the transport needs one, and yield its nodes' torrc. Raises UnavailableError."""
+    async with AsyncExitStack() as until:
+        torrc = ""
+        if carrier is Carrier.TOR:
+            try:
+                torrc = (await until.enter_async_context(tor_network(folder / "tor"))).torrc
+            except NoTorNetworkError as error:
+                raise UnavailableError(f"the private Tor network did not start: {error}") from error
+        yield torrc
 
 
 def create_nodes(
@@ -207,7 +215,7 @@ def _network(folder: Path, founders: Sequence[KeyPair], carrier: Carrier, timing
     now = Millis(time.time_ns() // 1_000_000)
     if carrier is Carrier.LOOPBACK:
         settings = server.settings
-        listen = f'listen = "127.0.0.1:{_free_port()}"'
+        listen = f'listen = "127.0.0.1:{free_port()}"'
         settings.write_text(settings.read_text().replace('# listen = "127.0.0.1:0"', listen))
     genesis = Genesis(
         "devnet",
@@ -227,8 +235,8 @@ def _network(folder: Path, founders: Sequence[KeyPair], carrier: Carrier, timing
     return text
 
 
-def _free_port() -> int:
-    """Return a free port for the founder. Raises UnavailableError if there is none."""
+def free_port() -> int:
+    """Return a free port for a node with a fixed address. Raises UnavailableError if there is none."""
     for port in SystemRandom().sample(FOUNDER_PORTS, len(FOUNDER_PORTS)):
         with suppress(OSError), socket.socket() as probe:
             probe.bind(("127.0.0.1", port))
