@@ -63,10 +63,9 @@ def test_update_accepts_only_newer_file_of_same_network(typed: Typed, tmp_path: 
     local = ("--mode", "devnet", "--transport", "loopback")
     assert typed("a", "network", "create", "first", *local, "--bootstrap", where[0], "--out", first)[0] == 0
     assert typed("a", "network", "revise", first, "--bootstrap", where[1], "--out", moved)[0] == 0
-    assert (
-        typed("b", "network", "create", "first", *local, "--bootstrap", where[0], "--out", other, "--no-join")[0] == 0
-    )
     assert typed("b", "network", "update", first)[0] == 2, "it has joined none"
+    assert typed("b", "network", "create", "first", *local, "--bootstrap", where[0], "--out", other)[0] == 0
+    assert typed("b", "network", "update", first)[0] == 2, "it has not joined that one"
     assert typed("b", "network", "join", first)[0] == 0
     assert typed("b", "network", "update", moved)[0] == 0
     held = joined_network(Home(tmp_path / "b"))
