@@ -8,7 +8,7 @@ import trio
 from node.daemon.context import DaemonContext, SupervisedTasks
 from node.exits import CommandError, reason
 from node.joining.welcome import MEMBERS_MAX, PROTOCOL, Welcome, serve_welcome
-from node.net.contacts import Contact, read_contacts, with_directory, with_invited, write_contacts
+from node.net.contacts import MemberContact, read_contacts, with_directory, with_invited, write_contacts
 from node.net.swarm import PeerUnreachableError
 from node.network_spec.membership import load
 
@@ -22,7 +22,7 @@ class ContactsFeature:
         self._context = context
         self._home = context.opened.home
         self._contacts = read_contacts(self._home.contacts)
-        self._saved: tuple[Contact, ...] | None = None
+        self._saved: tuple[MemberContact, ...] | None = None
         self._has_warned = False
         context.swarm.serve_streams(PROTOCOL, partial(serve_welcome, context.network, self._welcome), 1)
 
@@ -39,7 +39,7 @@ class ContactsFeature:
         finally:
             self._save(self._update())
 
-    def _update(self) -> tuple[Contact, ...]:
+    def _update(self) -> tuple[MemberContact, ...]:
         """Merge the peer directory and any invitation into the contacts, and return the invitation's contacts."""
         context = self._context
         invited = read_contacts(self._home.invited)
@@ -48,7 +48,7 @@ class ContactsFeature:
         context.book.set_remembered(self._contacts)
         return invited
 
-    def _save(self, invited: tuple[Contact, ...]) -> None:
+    def _save(self, invited: tuple[MemberContact, ...]) -> None:
         """Write the contacts if they have changed, and delete the invitation's file once it is merged. Blocks."""
         try:
             if self._contacts != self._saved:
@@ -69,5 +69,5 @@ class ContactsFeature:
             signed, _ = load(self._home.network)
         except CommandError as error:
             raise PeerUnreachableError(str(error)) from error
-        me = Contact(context.me, context.book.locate(context.me), met=context.host.clock.now())
+        me = MemberContact(context.me, context.book.locate(context.me), met=context.host.clock.now())
         return Welcome(signed, (me, *self._contacts)[:MEMBERS_MAX])

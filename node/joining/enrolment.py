@@ -10,7 +10,7 @@ from contextlib import suppress
 from consensus.ids import NodeId
 from node.config import Home
 from node.exits import CommandError, UnavailableError, UsageError, reason
-from node.net.contacts import Contact, read_contacts, with_invited, write_contacts
+from node.net.contacts import MemberContact, read_contacts, with_invited, write_contacts
 from node.network_spec.membership import carrier_of, joined_network, save_network_file
 from node.network_spec.network_file import NetworkTerms, newer
 from node.sessions import records
@@ -61,7 +61,7 @@ def public_node_id(home: Home) -> NodeId | None:
     return None
 
 
-def remember_members(home: Home, members: tuple[Contact, ...]) -> None:
+def remember_members(home: Home, members: tuple[MemberContact, ...]) -> None:
     """Leave the addresses from an invitation for the daemon, which may be running. Raises UnavailableError."""
     if not members:
         return

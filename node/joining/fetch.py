@@ -19,7 +19,7 @@ from node.exits import UnavailableError, UsageError
 from node.input_files import read_input
 from node.joining.link import JoinLink, has_link, is_usable, read_link
 from node.joining.welcome import EXCHANGE_S, Welcome, request_welcome
-from node.net.contacts import HOUR_MS, Contact, with_invited
+from node.net.contacts import HOUR_MS, MemberContact, with_invited
 from node.net.loopback import Loopback
 from node.net.nursery import bare_nursery
 from node.net.swarm import PeerRejectedError, PeerUnreachableError
@@ -47,7 +47,7 @@ class FoundNetwork:
 
     signed: Signed
     terms: NetworkTerms
-    members: tuple[Contact, ...] = ()
+    members: tuple[MemberContact, ...] = ()
 
 
 def find_network(source: str, home: Home, report: Report) -> FoundNetwork:
@@ -155,7 +155,7 @@ def _verify(welcome: Welcome, link: JoinLink) -> FoundNetwork:
         raise PeerRejectedError("it sent the file of another network")
     now = Millis(time.time_ns() // 1_000_000)
     members = [
-        Contact(member.node, invited=usable, met=min(member.met, now - now % HOUR_MS))
+        MemberContact(member.node, invited=usable, met=min(member.met, now - now % HOUR_MS))
         for member in welcome.members
         if (usable := tuple(address for address in member.addresses if is_usable(address, link.carrier)))
     ]

@@ -23,7 +23,7 @@ from node.libp2p.channels import DiscardingListener
 from node.libp2p.connection import Connection, NoiseStream, agree_on_yamux
 from node.libp2p.secure import Identity
 from node.libp2p.yamux import Allowance, YamuxStream
-from node.net.contacts import Contact
+from node.net.contacts import MemberContact
 from node.net.limits import SwarmLimits
 from node.net.nursery import bare_nursery
 from node.net.swarm import PeerRejectedError, PeerStream
@@ -42,7 +42,7 @@ class Welcome:
 
     VERSION: ClassVar = 1
     file: Signed
-    members: Annotated[tuple[Contact, ...], Most(MEMBERS_MAX)]
+    members: Annotated[tuple[MemberContact, ...], Most(MEMBERS_MAX)]
     """The responding member, followed by those that it was connected to most recently."""
 
 

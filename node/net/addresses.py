@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from consensus.ids import NodeId
-from node.net.contacts import Contact
+from node.net.contacts import MemberContact
 
 HEARD_MAX: Final = 4096
 ADDRESSES_MAX: Final = 4
@@ -53,7 +53,7 @@ class AddressBook:
         else:
             self.signed.pop(node, None)
 
-    def set_remembered(self, contacts: Iterable[Contact]) -> None:
+    def set_remembered(self, contacts: Iterable[MemberContact]) -> None:
         """Replace the addresses that outlast the peer directory's entries."""
         self.remembered = {contact.node: contact.addresses for contact in contacts if contact.node != self._me}
 

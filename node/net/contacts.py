@@ -28,7 +28,7 @@ Addresses = Annotated[tuple[Annotated[bytes, Most(128)], ...], Most(ADDRESSES_MA
 
 
 @dataclass(frozen=True, slots=True)
-class Contact:
+class MemberContact:
     """A member and its binary multiaddrs."""
 
     VERSION: ClassVar = 1
@@ -51,10 +51,10 @@ class ContactList:
     """The contents of a contacts file."""
 
     VERSION: ClassVar = 1
-    contacts: Annotated[tuple[Contact, ...], Most(CONTACTS_MAX)]
+    contacts: Annotated[tuple[MemberContact, ...], Most(CONTACTS_MAX)]
 
 
-def read_contacts(file: Path) -> tuple[Contact, ...]:
+def read_contacts(file: Path) -> tuple[MemberContact, ...]:
     """Return the contacts in a file. A missing or damaged file has none, because the peer directory refills it."""
     try:
         return unpack(ContactList, file.read_bytes()).contacts
@@ -62,24 +62,27 @@ def read_contacts(file: Path) -> tuple[Contact, ...]:
         return ()
 
 
-def write_contacts(file: Path, contacts: tuple[Contact, ...]) -> None:
+def write_contacts(file: Path, contacts: tuple[MemberContact, ...]) -> None:
     """Replace a contacts file atomically. Raises OSError."""
     durable.replace(file, pack(ContactList(contacts)))
 
 
-def with_invited(contacts: Iterable[Contact], invited: Iterable[Contact]) -> tuple[Contact, ...]:
+def with_invited(contacts: Iterable[MemberContact], invited: Iterable[MemberContact]) -> tuple[MemberContact, ...]:
     """Return the contacts with the addresses that an invitation supplied."""
     known = {contact.node: contact for contact in contacts}
     for new in invited:
-        old = known.get(new.node, Contact(new.node))
+        old = known.get(new.node, MemberContact(new.node))
         added = [address for address in dict.fromkeys((*new.invited, *old.invited)) if address not in old.signed]
         known[new.node] = replace(old, invited=tuple(added[:ADDRESSES_MAX]), met=max(old.met, new.met))
     return _most_recent(known.values())
 
 
 def with_directory(
-    contacts: Iterable[Contact], signed: Mapping[NodeId, tuple[bytes, ...]], connected: Iterable[NodeId], now: Millis
-) -> tuple[Contact, ...]:
+    contacts: Iterable[MemberContact],
+    signed: Mapping[NodeId, tuple[bytes, ...]],
+    connected: Iterable[NodeId],
+    now: Millis,
+) -> tuple[MemberContact, ...]:
     """Return the contacts, updated with the addresses in the peer directory and with the connected peers.
 
     A directory entry costs nothing to create, so a member that was never connected only takes a free place.
@@ -87,15 +90,15 @@ def with_directory(
     known = {contact.node: contact for contact in contacts}
     for node in connected:
         if node in known or node in signed:
-            known[node] = replace(known.get(node, Contact(node)), met=now - now % HOUR_MS)
+            known[node] = replace(known.get(node, MemberContact(node)), met=now - now % HOUR_MS)
     for node in signed:
         if len(known) >= CONTACTS_MAX:
             break
-        known.setdefault(node, Contact(node))
+        known.setdefault(node, MemberContact(node))
     return _most_recent(_with_entry(contact, signed.get(contact.node)) for contact in known.values())
 
 
-def _with_entry(contact: Contact, addresses: tuple[bytes, ...] | None) -> Contact:
+def _with_entry(contact: MemberContact, addresses: tuple[bytes, ...] | None) -> MemberContact:
     """Apply a directory entry. One that is known already may be older than the invitation, so it replaces nothing."""
     if addresses is None or addresses == contact.signed:
         return contact
@@ -103,5 +106,5 @@ def _with_entry(contact: Contact, addresses: tuple[bytes, ...] | None) -> Contac
     return replace(contact, signed=addresses, invited=invited)
 
 
-def _most_recent(contacts: Iterable[Contact]) -> tuple[Contact, ...]:
+def _most_recent(contacts: Iterable[MemberContact]) -> tuple[MemberContact, ...]:
     return tuple(sorted(contacts, key=lambda contact: -contact.met)[:CONTACTS_MAX])

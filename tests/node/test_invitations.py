@@ -18,7 +18,7 @@ from node.joining import fetch
 from node.joining.link import NETWORK_BYTES, PREFIX, JoinLink, read_link
 from node.joining.welcome import Welcome
 from node.net import loopback
-from node.net.contacts import Contact
+from node.net.contacts import MemberContact
 from node.net.swarm import PeerUnreachableError
 from node.network_spec.network_file import TIMINGS, Carrier, Genesis, Mode, NetworkTerms, seal_terms
 from node.tor.onion import onion_of
@@ -99,11 +99,14 @@ def _ask(monkeypatch: pytest.MonkeyPatch, *responses: Welcome | None) -> fetch.F
 
 
 def test_newest_revision_wins_and_only_onion_addresses_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
-    members = (Contact(ME, (loopback.address(80), ONIONS[1], b"\x36\x03a.b")), Contact(NodeId(bytes(32)), (b"x",)))
+    members = (
+        MemberContact(ME, (loopback.address(80), ONIONS[1], b"\x36\x03a.b")),
+        MemberContact(NodeId(bytes(32)), (b"x",)),
+    )
     old, new = (Welcome(seal_terms(replace(TERMS, sequence=n), AUTHOR), members) for n in (1, 2))
     found = _ask(monkeypatch, None, old, new)
     assert found.terms.sequence == 2
-    assert found.members == (Contact(ME, invited=(ONIONS[1],)),)
+    assert found.members == (MemberContact(ME, invited=(ONIONS[1],)),)
 
 
 def test_forged_and_foreign_files_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,7 +8,7 @@ from node.libp2p.dialling import Backoff
 from node.net.contacts import (
     CONTACTS_MAX,
     HOUR_MS,
-    Contact,
+    MemberContact,
     read_contacts,
     with_directory,
     with_invited,
@@ -24,19 +24,21 @@ DAY_S = 86_400
 def test_address_outlives_its_entry_until_a_new_entry_replaces_it(tmp_path: Path) -> None:
     write_contacts(tmp_path / "contacts", with_directory((), {BOB: (b"old",)}, [BOB], NOW))
     contacts = with_directory(read_contacts(tmp_path / "contacts"), {}, [], Millis(NOW + 9_000 * HOUR_MS))
-    assert contacts == (Contact(BOB, (b"old",), met=NOW),)
+    assert contacts == (MemberContact(BOB, (b"old",), met=NOW),)
     assert with_directory(contacts, {BOB: (b"new",)}, [], NOW)[0].addresses == (b"new",)
 
 
 def test_invitation_adds_addresses_that_only_a_new_entry_removes() -> None:
-    contacts = with_invited([Contact(BOB, (b"old",))], [Contact(BOB, invited=tuple(bytes([n]) for n in range(4)))])
+    contacts = with_invited(
+        [MemberContact(BOB, (b"old",))], [MemberContact(BOB, invited=tuple(bytes([n]) for n in range(4)))]
+    )
     assert with_directory(contacts, {BOB: (b"old",)}, [], NOW)[0].addresses == (b"\0", b"old", b"\1", b"\2")
     assert with_directory(contacts, {BOB: (b"new",)}, [], NOW)[0].addresses == (b"new",)
 
 
 def test_full_list_keeps_the_members_that_were_connected() -> None:
     strangers = {NodeId(n.to_bytes(32, "big")): (b"a",) for n in range(2 * CONTACTS_MAX)}
-    contacts = with_directory([Contact(BOB, (b"b",), met=HOUR_MS)], strangers, [], NOW)
+    contacts = with_directory([MemberContact(BOB, (b"b",), met=HOUR_MS)], strangers, [], NOW)
     last = max(strangers)
     assert last not in [contact.node for contact in contacts]
     contacts = with_directory(contacts, strangers, [last], NOW)
