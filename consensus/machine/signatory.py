@@ -128,8 +128,10 @@ class Signatory:
             return 0  # it has voted since, so its journal protects it again
         count = len(at.voters)
         needed = min(count - 1, count - quorum_size(count) + min(SHARED_WANTED, quorum_overlap(count)))
-        others = (at.roster.presence_of(node) for node, _ in at.voters if node != self.own.node)
-        return max(0, needed - sum(presence.signed_by > suspension.target_hour for presence in others))
+        others = {*at.key_of} - {self.own.node}
+        signed = {node for node in others if at.roster.presence_of(node).signed_by > suspension.target_hour}
+        # An expelled voter can sign nothing more, and `needed` already allows for a liar that confirms any branch.
+        return max(0, needed - len(signed | others.intersection(at.expelled)))
 
     def _abstain(self, hour: int) -> Keep:
         """Suspend votes and proposals until the end of an epoch, even across restarts, to detect a duplicate

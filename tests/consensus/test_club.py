@@ -153,6 +153,19 @@ def test_restored_voter_does_not_finalise_a_second_history_with_a_stale_voter():
     assert club.is_finalising(1, 2)
 
 
+def test_restored_voter_does_not_wait_for_an_expelled_one():
+    club = Club(4, LASTING, rules_2_era=0)
+    club.epochs(3)
+    club.stop(1, 3)
+    restored = club.start(1, {}).participant
+    club.epochs(4)
+    state = restored.next()[0]
+    assert restored.signatory.unconfirmed(state) == 1
+    for number, unconfirmed in ((3, 0), (2, 1)):  # a voter that has signed does not count twice
+        at = replace(state.checkpoint, expelled={club.village.nodes[number]: 3})
+        assert restored.signatory.unconfirmed(replace(state, recent=(*state.recent[:-1], at))) == unconfirmed
+
+
 def test_restart_from_a_snapshot_keeps_the_roster():
     club = Club(1, LASTING, rules_2_era=0, guests=3)
     club.endorse(0, 1, 2)
