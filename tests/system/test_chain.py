@@ -25,6 +25,7 @@ async def test_daemons_agree_on_blocks_and_credited_work() -> None:
             statuses = [(await poll_until(home, lambda facts: facts["chain"]["final_hour"] >= 2))[-1] for home in homes]
             assert len({facts["chain"]["era"] for facts in statuses}) == 1
 
+            await poll_until(homes[0], lambda facts: facts["may_vote"], "governance")  # once the founder has registered
             votes = await typed(homes[0], "governance", "list")
             assert (votes["eligible"], votes["may_vote"], votes["proposals"]) == (1, True, [])
             refused = await typed(homes[1], "governance", "propose", "cooldownSlots", "24", expected=1)
