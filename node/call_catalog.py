@@ -7,6 +7,7 @@ from typing import Any, Final
 from node.accounts import calls as accounts
 from node.backup import calls as backup
 from node.chain import governance_calls as governance
+from node.chain import pool_calls as pools
 from node.control.declaration import DaemonCall
 from node.health import calls as health
 from node.network_spec import calls as network
@@ -29,6 +30,7 @@ BY_FEATURE: Final[Mapping[str, tuple[DaemonCall[Any, Any], ...]]] = {
     "Backups": _declared_in(backup),
     "Accounts": _declared_in(accounts),
     "Governance": _declared_in(governance),
+    "Pools": _declared_in(pools),
     "Payouts": _declared_in(payouts),
 }
 CALLS: Final[Mapping[str, DaemonCall[Any, Any]]] = {call.name: call for calls in BY_FEATURE.values() for call in calls}

@@ -73,6 +73,7 @@ COMMANDS: Final = {
     "rewards, payouts and governance": (
         ("earnings", "show the LUCID that this node earned and the USDT it was paid", "earnings"),
         ("explain", "explain a node's credits and its weight in leader election", "explain"),
+        ("pool", "combine the work and the rewards of several nodes", "pool"),
         ("account", "create accounts and transfer coins on the network's chain", "account"),
         ("wallet", "show and manage this node's TRON account", "wallet_account"),
         ("withdraw", "send USDT or TRX from this node's TRON account", "wallet_account"),

@@ -7,7 +7,7 @@ from consensus.blocks.block import Block
 from consensus.blocks.finality import Point
 from consensus.blocks.payload import PayloadAttributes
 from consensus.blocks.state import State
-from consensus.ids import Digest, Millis, NodeId
+from consensus.ids import Address, Digest, Millis, NodeId
 
 
 class Topic(StrEnum):
@@ -50,6 +50,13 @@ class FetchBlocks(NamedTuple):
 
     peer: NodeId
     question: bytes
+
+
+class SendToSigner(NamedTuple):
+    """Action: send a message to another signer of this node's pool, over a direct connection."""
+
+    peer: NodeId
+    data: bytes
 
 
 class ExecutePayload(NamedTuple):
@@ -138,6 +145,13 @@ class DoubleHeard(NamedTuple):
     what: str
 
 
+class PoolLeft(NamedTuple):
+    """Event: this node left its pool, whose signers registered an account that the operator had not accepted."""
+
+    pool: bytes
+    address: Address
+
+
 class Silent(NamedTuple):
     """Event, emitted once: this node has suspended signing because its keys may be in use elsewhere."""
 
@@ -145,4 +159,6 @@ class Silent(NamedTuple):
     """The epoch in which signing resumes. 0 means that the node has no blocks yet and resumes once it has synced."""
 
 
-ConsensusAction: TypeAlias = Spread | Wake | Keep | FetchBlocks | ExecutePayload | BuildPayload | Prove | Notify
+ConsensusAction: TypeAlias = (
+    Spread | Wake | Keep | FetchBlocks | SendToSigner | ExecutePayload | BuildPayload | Prove | Notify
+)

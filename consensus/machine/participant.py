@@ -41,6 +41,9 @@ from consensus.history.final_chain import FinalChain
 from consensus.ids import Digest, Millis, NodeId
 from consensus.machine.intake import validate_record
 from consensus.machine.orphans import EarlyBlocks, Orphans, insert_bounded
+from consensus.machine.pool_messages import HeaderSigned, read_pool_message
+from consensus.machine.pool_signer import PoolSigner
+from consensus.machine.pool_terms import POOL_TABLE
 from consensus.machine.pools import RecordPools
 from consensus.machine.signatory import LocalKeys, Signatory
 from consensus.machine.state_cache import EMPTY_PAUSE_MS, StateCache
@@ -83,6 +86,7 @@ class ConsensusParticipant:
         self.own = own
         self.is_on_time = True
         self.signatory: Signatory | None = None
+        self.pool_signer: PoolSigner | None = None
         self._rows = rows
         self._stored = stored or (lambda table, name: rows.get((table, (name,))))
         self.finalised = FinalChain(self.law, genesis, self._stored)
@@ -106,7 +110,7 @@ class ConsensusParticipant:
         self._doubles: set[bytes] = set()
         """Voters known to have cast conflicting votes. The fork choice ignores them."""
         self._executing: dict[int, tuple[Block, bytes, State, bool]] = {}
-        self._building: dict[int, tuple[State, int, int]] = {}
+        self._building: dict[int, tuple[State, int, int, bytes]] = {}
         self._views: dict[tuple[Digest, int], State] = {}
         self._known = StateCache(rules)
         self._head: State | None = None
@@ -130,6 +134,8 @@ class ConsensusParticipant:
         if self.own is not None:
             signed = {key: row for key, row in self._rows.items() if key[0] == "journal"}
             self.signatory = Signatory(self.law, self.own, signed, self._slot)
+            membership = self._stored(POOL_TABLE, self.law.network)
+            self.pool_signer = PoolSigner(self.rules, self.signatory, self.pools, membership)
         kept: list[ConsensusAction] = [] if self.signatory is None else self.signatory.start()
         for block, data in sorted(self.finalised.past.stored_blocks(self._rows), key=lambda one: one[0].header.slot):
             kept += self._follow(block.header.slot)
@@ -151,6 +157,8 @@ class ConsensusParticipant:
                 return self._on_propose(slot, rank)
             case ("vote", int(slot)):
                 return self._on_vote(slot)
+            case ("pool", int(slot)):
+                return self._on_pool_timer(slot)
             case ("approach",):
                 return self._approach(now)
             case _:
@@ -169,9 +177,11 @@ class ConsensusParticipant:
             return out + self._approach(now)
         state = self._known.at(head, slot)
         self.pools.forget(state, slot)
-        if self.signatory is not None:
-            drawn = self.leaders(state, slot)
-            waits = self.signatory.own.node in drawn[1:]
+        if self.signatory is not None and self.pool_signer is not None:
+            out += self.pool_signer.on_slot(state, slot, self.start_of(slot))
+            me = self.signatory.own.node
+            drawn = tuple(me if self._builds(state, slot, one) else one for one in self.leaders(state, slot))
+            waits = me in drawn[1:]
             self._was_pending = waits and self.pools.is_pending(self.rules, state, slot)
             out += self.signatory.schedule_duties(state, slot, drawn, self.start_of(slot))
         return out + self._register(state)
@@ -221,6 +231,11 @@ class ConsensusParticipant:
             return fallback_proposers(self.law, state.checkpoint, slot)
         return self.leaders(state, slot)[rank : rank + 1]
 
+    def _builds(self, state: State, slot: int, entity: bytes) -> bool:
+        """Return whether this node builds an entity's block for a slot: its own, or its pool's when it has the turn."""
+        is_own = self.own is not None and entity == self.own.node
+        return is_own or (self.pool_signer is not None and self.pool_signer.builds(state, slot, entity))
+
     def _on_propose(self, slot: int, rank: int) -> list[ConsensusAction]:
         """When this node's turn in a slot comes, request transactions for a block.
 
@@ -233,11 +248,12 @@ class ConsensusParticipant:
         if 0 < rank < SERVER_RANK and not self._was_pending:
             # leave later arrivals to the next slot: earlier ranks had nothing to publish and must not be charged
             return []
-        if self.signatory.own.node not in self._entitled(state, slot, rank):
+        entity = next((one for one in self._entitled(state, slot, rank) if self._builds(state, slot, one)), None)
+        if entity is None:
             return []
         self._call += 1
-        self._building[self._call] = state, slot, rank
-        return [BuildPayload(self._call, payload_attributes(state, slot, self.signatory.own.node), state)]
+        self._building[self._call] = state, slot, rank, entity
+        return [BuildPayload(self._call, payload_attributes(state, slot, entity), state)]
 
     def mempool_changed(self, *, is_empty: bool) -> None:
         """Record whether transactions are pending. If they are at the start of a slot, ranks after the first may
@@ -249,14 +265,45 @@ class ConsensusParticipant:
         """Complete a proposal with its transactions: sign the header, persist the signing journal and broadcast the
         block.
         """
-        state, slot, rank = self._building.pop(call)
+        state, slot, rank, entity = self._building.pop(call)
         if self.signatory is None or self.head().id != state.id or slot != self._slot:
             return []  # the payload is too late, or another block arrived first
-        block, out = self.signatory.propose(self.rules, self.pools, state, slot, rank, name, payload)
+        if self.pool_signer is not None and entity != self.signatory.own.node:
+            block, out = self.pool_signer.propose(state, slot, rank, entity, name, payload)
+        else:
+            block, out = self.signatory.propose(self.rules, self.pools, state, slot, rank, name, payload)
+        return out + self._publish(now, block)
+
+    def _publish(self, now: Millis, block: Block | None) -> list[ConsensusAction]:
         if block is None:
-            return out
+            return []
         data = pack(block)
-        return [*out, *self._process_block(now, block, data, None)[1], Spread(Topic.BLOCKS, data)]
+        return [*self._process_block(now, block, data, None)[1], Spread(Topic.BLOCKS, data)]
+
+    def _on_pool_timer(self, slot: int) -> list[ConsensusAction]:
+        if self.pool_signer is None or slot != self._slot or self.is_behind:
+            return []
+        return self.pool_signer.prepare(self.next()[0], slot, is_on_time=self.is_on_time)
+
+    def on_pool_message(self, now: Millis, peer: NodeId, data: bytes) -> list[ConsensusAction]:
+        """Handle a message from a signer of this node's pool. Raise MalformedError if it cannot be decoded."""
+        message = read_pool_message(data)
+        if self.pool_signer is None or self.is_behind:
+            return []
+        if isinstance(message, HeaderSigned):
+            return self._publish(now, self.pool_signer.collect(self._slot, peer, message.signature))
+        if not isinstance(message, BlockHeader):
+            return self.pool_signer.on_message(self.next()[0], self._slot, peer, message)
+        slot = message.slot
+        if not self.is_on_time or not self.slot_at(now) <= slot <= self.slot_at(Millis(now + EARLY_MS)):
+            return []
+        head = self.head()
+        parent = head if head.slot < slot else self.tree.parent(head.id)  # a later rank may have published first
+        if message.parent != parent.id or parent.slot >= slot:
+            return []
+        state = self._known.at(parent, slot)
+        is_entitled = message.entity in self._entitled(state, slot, message.rank)
+        return self.pool_signer.cosign(state, peer, message) if is_entitled else []
 
     def _on_vote(self, slot: int) -> list[ConsensusAction]:
         """Cast this node's vote, once per epoch."""

@@ -78,6 +78,8 @@ class Signatory:
     def __init__(self, law: ConsensusConfig, own: LocalKeys, rows: Mapping[Any, bytes], since: int) -> None:
         self.law = law
         self.own = own
+        self.pool = own.pool
+        """The pool that the next registration names."""
         self.is_doubled = False
         self._rows = rows
         self._since = since
@@ -240,7 +242,7 @@ class Signatory:
             era_key=keys.signing.public,
             vrf_key=vrf.public_key(keys.vrf_secret),
             address=self.own.address,
-            pool=self.own.pool,
+            pool=self.pool,
             capacity=self.own.capacity,
         )
         self._proving = {call: one}

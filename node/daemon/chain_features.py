@@ -10,6 +10,7 @@ from node.accounts.transfer_api import TransferApi
 from node.chain.follower import Chain
 from node.chain.governance_api import GovernanceApi
 from node.chain.jsonrpc.server import RpcServer
+from node.chain.pool_api import PoolApi
 from node.chain.registration_pow import RegistrationProver
 from node.daemon.chain_retention import ChainRetention
 from node.daemon.context import DaemonContext, SupervisedTasks
@@ -42,6 +43,7 @@ class ChainFeature:
         TransferApi(chain, anchoring.outbox, now).register(control)
         GovernanceApi(chain, anchoring.outbox, now).register(control)
         VoterApi(context, chain.participant).register(control)
+        PoolApi(context.host, chain.participant).register(control)
         PayrollApi(self.payrolls, accounts).register(control)
         SweepApi(chain, accounts, anchoring.outbox, now).register(control)
 

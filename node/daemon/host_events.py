@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from consensus.blocks.actions import DoubleHeard, NewFinal, RecordRefused, Silent
+from consensus.blocks.actions import DoubleHeard, NewFinal, PoolLeft, RecordRefused, Silent
 from node.daemon.context import DaemonContext
 from node.network_spec.consensus_rules import parameter_problem
 from node.overlay.consensus.agreement import TwinSeen
@@ -22,6 +22,7 @@ def subscribe(context: DaemonContext) -> None:
     host.on_fact(Outrun, partial(_report_twin, context))
     host.on_fact(NewFinal, lambda fact: log.info("chain.final", hour=fact.point.hour, block=fact.point.block))
     host.on_fact(RecordRefused, lambda fact: log.debug("chain.refused", topic=fact.topic.value, reason=fact.reason))
+    host.on_fact(PoolLeft, partial(_report_pool_left, context))
     host.on_fact(Silent, partial(_report_silence, context))
     host.on_fact(
         DoubleHeard,
@@ -52,6 +53,13 @@ def _report_twin(context: DaemonContext, _fact: object) -> None:
         context.host.submit(TwinSeen())
     context.log.error(
         "identity.twice", mend="stop the other process that uses this node's keys, then restart this node"
+    )
+
+
+def _report_pool_left(context: DaemonContext, fact: PoolLeft) -> None:
+    reason = f"the pool's signers changed its account to 0x{fact.address.hex()}"
+    context.log.warning(
+        "pool.left", pool=fact.pool, reason=reason, mend="to accept that, join with the pool's new code"
     )
 
 

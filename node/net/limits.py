@@ -6,6 +6,7 @@ The defaults suit Tor, where a dial takes seconds and a lost connection often go
 from dataclasses import dataclass
 from typing import Final
 
+from consensus.machine.pool_messages import POOL_MESSAGE_BYTES_MAX
 from node.overlay import wire
 from node.overlay.consensus import agreement, clocks, witness_frames
 from node.overlay.feeds import reconcile_frames
@@ -21,6 +22,7 @@ FRAME_BYTES_MAX: Final = {
     Channel.BLOCKS: agreement.FRAME_BYTES_MAX,
     Channel.WITNESS: witness_frames.FRAME_BYTES_MAX,
     Channel.CLOCK: clocks.FRAME_BYTES,
+    Channel.POOL: POOL_MESSAGE_BYTES_MAX,
 }
 """The maximum frame size on each channel. Announcing a longer frame ends the stream."""
 

@@ -38,6 +38,7 @@ class Channel(StrEnum):
     BLOCKS = "/lucid/blocks/1"
     WITNESS = "/lucid/witness/1"
     CLOCK = "/lucid/clock/1"
+    POOL = "/lucid/pool/1"
 
 
 class Received(NamedTuple):

@@ -304,6 +304,8 @@ class Peer:
             return self._to_actions(now, self.witnessing.on_frame(now, peer, frame, exchange))
         if channel is Channel.CLOCK:
             return self._to_actions(now, self.clocks.on_frame(now, peer, frame, exchange))
+        if channel is Channel.POOL:
+            return self._to_actions(now, self.agreement.on_pool_frame(now, peer, frame, exchange))
         return self._to_actions(now, self.agreement.on_frame(now, peer, frame, exchange))
 
     def _on_failed(self, now: Millis, event: Failed) -> Sequence[Action]:
@@ -366,6 +368,8 @@ class Peer:
                 return self._complete_gossip_actions(now, self.gossip.on_command(now, call, order))
             case _ if self.agreement is not None and isinstance(order, agreement.Order):
                 return self._to_actions(now, self.agreement.on_command(now, order))
+            case agreement.SetPool() if self.agreement is not None:
+                return [*self._to_actions(now, self.agreement.set_pool(now, order)), Finished(call, None)]
             case Append() | ReadDirectory() | ReadLog():
                 return self._to_actions(now, self.logs.on_command(now, call, order))
             case SegmentsRead(ref) if ref < 0 and self.witnessing is not None:

@@ -42,6 +42,7 @@ LOGGED: Final = frozenset(
         *("replicas", "holdings"),  # the replicas this node has signed for, and their owners
         "tron",  # sent payments: with stale rows the node could pay twice
         "journal",  # cast votes: with stale rows the node could equivocate
+        "pool",  # the terms that the operator accepted, and the last slot signed for the pool
     }
 )
 """The tables whose changes are logged. Blocks, logs and the peer directory can be fetched from peers again."""

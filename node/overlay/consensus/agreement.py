@@ -21,6 +21,7 @@ from consensus.blocks.actions import (
     FetchBlocks,
     Keep,
     Notify,
+    SendToSigner,
     Spread,
     Topic,
     Wake,
@@ -30,6 +31,7 @@ from consensus.blocks.payload import PayloadAttributes
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, NodeId
 from consensus.machine.participant import ConsensusParticipant
+from consensus.members.admission import PoolRegistration
 from consensus.members.report import SignedReport
 from consensus.reasons import Acceptance
 from node.overlay.feeds.logs import Announce, Out
@@ -39,7 +41,7 @@ TOPICS: Final = {topic.value: topic for topic in Topic}
 FRAME_BYTES_MAX: Final = (1 << 20) + 4_096
 ASKED_MAX: Final = 256
 READ_AT_START: Final = frozenset({"blocks", "branches", "journal"})
-READ_LATER: Final = frozenset({"blocks", "chain", "credits", "handovers", "heights", "proof", "snapshot"})
+READ_LATER: Final = frozenset({"blocks", "chain", "credits", "handovers", "heights", "pool", "proof", "snapshot"})
 """The participant's tables: those loaded completely at startup, and those read on demand."""
 
 
@@ -103,6 +105,12 @@ class Endorsed(NamedTuple):
     """Notice from the host: the actions that broadcast an endorsement, which the operator has requested."""
 
     actions: tuple[ConsensusAction, ...]
+
+
+class SetPool(NamedTuple):
+    """Command: accept a pool's terms, or leave the pool if `terms` is None."""
+
+    terms: PoolRegistration | None
 
 
 Order: TypeAlias = Endorsed | PayloadJudged | PayloadBuilt | MempoolChanged | ProofFound | TwinSeen
@@ -174,6 +182,22 @@ class Agreement:
             out.append(Noted(Rejected(peer, "the response contains an invalid block")))
         return out
 
+    def on_pool_frame(self, now: Millis, peer: NodeId, frame: bytes, exchange: int) -> list[Out]:
+        """Handle a message from a signer of this node's pool."""
+        if exchange:
+            return [Noted(Rejected(peer, "a pool message in an exchange"))]
+        try:
+            return self._translate(now, self.participant.on_pool_message(now, peer, frame))
+        except MalformedError as error:
+            return [Noted(Rejected(peer, str(error)))]
+
+    def set_pool(self, now: Millis, order: SetPool) -> list[Out]:
+        """Join or leave a pool."""
+        participant = self.participant
+        era = participant.slot_at(now) // (participant.params.hour_slots * participant.params.era_hours)
+        signer = participant.pool_signer
+        return [] if signer is None else self._translate(now, signer.set_terms(order.terms, era))
+
     def on_command(self, now: Millis, order: Order) -> list[Out]:
         """Handle a response or notification from the host."""
         match order:
@@ -216,6 +240,8 @@ class Agreement:
                     out.append(Persist(table, key, value))
                 case FetchBlocks(peer, question):
                     out += self._ask(peer, question)
+                case SendToSigner(peer, data):
+                    out.append(Send(peer, Channel.POOL, data))
                 case Notify(BeginsLater() as fact):
                     out += self._try_other_peer(fact)
                 case Notify(fact):

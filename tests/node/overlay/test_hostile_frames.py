@@ -19,9 +19,12 @@ from consensus.blocks.checkpoint import ConsensusConfig
 from consensus.blocks.inclusion import Rules
 from consensus.blocks.state import at_slot, genesis_state, leaders
 from consensus.history.catchup import BlockAnswer
-from consensus.ids import NO_NETWORK, Digest, Millis, NodeId
+from consensus.ids import NO_NETWORK, Address, Digest, Millis, NodeId
 from consensus.machine.participant import ConsensusParticipant
+from consensus.machine.pool_messages import POOL_MESSAGE_BYTES_MAX, Standby, write_pool_message
+from consensus.machine.pool_terms import new_terms
 from consensus.machine.signatory import EraKeys, LocalKeys
+from consensus.members.admission import pool_id
 from consensus.members.registry import genesis_registry
 from consensus.members.report import sign_statement, statement_signable, witnesses
 from consensus.members.tally import Work
@@ -45,7 +48,7 @@ from node.overlay.feeds.logs import Learned
 from node.overlay.feeds.reconcile_frames import FRAME_BYTES_MAX, PushEntries, TookEntries, write_frame
 from node.overlay.kademlia import values
 from node.overlay.kademlia import wire as kad_wire
-from node.overlay.machine import Action, Channel, Noted, PeerUp, Persist, Received, Rejected, Send
+from node.overlay.machine import Action, Channel, Command, Noted, PeerUp, Persist, Received, Rejected, Send
 from node.overlay.peer import DIRECTORY, Peer
 from node.overlay.pubsub.topics import Delivered
 from node.overlay.replicas import replica_frames
@@ -66,6 +69,8 @@ GENESIS: Final = genesis_state(LAW, genesis_registry(FOUNDERS, {}))
 EMPTY: Final = Digest(blake3(b"").digest())
 SLOT: Final = 2
 """The chain's current slot, in epoch 0."""
+POOL: Final = new_terms(KEYS[0], NO_NETWORK, (IDS[0], SENDER), 2, (), Address(b"p" * 20))
+STANDBY: Final = write_pool_message(Standby(pool_id(POOL, NO_NETWORK), SLOT, can_build=True))
 
 
 def state(thing: Any, seen: dict[int, None] | None = None) -> Any:
@@ -107,6 +112,7 @@ def target_peer() -> Peer:
     for node in (IDS[1], SENDER, IDS[2]):
         machine.handle(START, PeerUp(node, dialled=False))
     give(machine, Channel.WITNESS, write_witness(NextAsked(0)), -3)
+    machine.handle(START, Command(1, agreement.SetPool(POOL)))
     return machine
 
 
@@ -261,6 +267,7 @@ CHANNEL_FRAMES: Final = {
         [],
         [(bytes(8), 999), (bytes(8), 0), (bytes(8), -9), (bytes(7), request_exchange(Channel.CLOCK))],
     ),
+    Channel.POOL: ChannelFrames(STANDBY, 0, Peer, POOL_MESSAGE_BYTES_MAX, [], [(STANDBY, -9), (STANDBY, 999)]),
 }
 
 
