@@ -321,7 +321,10 @@ class ConsensusParticipant:
             return []
         self._call += 1
         wanted = self.signatory.register(state, self._slot, self._call)
-        return self.on_work_proven(self._call, bytes(16)) if wanted and state.checkpoint.difficulty <= 1 else wanted
+        if not wanted:
+            return []
+        is_free = state.checkpoint.difficulty <= 1
+        return self.signatory.forget_erased() + (self.on_work_proven(self._call, bytes(16)) if is_free else wanted)
 
     def on_work_proven(self, call: int, nonce: bytes) -> list[ConsensusAction]:
         """Broadcast this node's registration once its proof of work (a `Prove` action) is done. Ignore a superseded

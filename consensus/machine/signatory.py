@@ -248,6 +248,21 @@ class Signatory:
         self._proving = {call: one}
         return [Prove(call, at.block, at.difficulty)]
 
+    def forget_erased(self) -> list[ConsensusAction]:
+        """Drop the era keys that have been erased from memory too, and delete the journals that protect nothing.
+
+        The highest source, target and slot restrict all of this node's keys, so the journals that hold them are kept.
+        """
+        self._signers = {public: one for public, one in self._signers.items() if self.own.keys_of(public) is not None}
+        journals = {row: kept for row, kept in self._journals.items() if row != ("journal", SILENCE)}
+        highest = {
+            max((getattr(kept, field), row) for row, kept in journals.items())[1]
+            for field in (("source_hour", "target_hour", "slot") if journals else ())
+        }
+        gone = [row for row in journals if row not in highest and self.own.keys_of(row[1][1]) is None]
+        self._journals = {row: kept for row, kept in self._journals.items() if row not in gone}
+        return [Keep(table, key, None) for table, key in gone]
+
     def _keys_in_use(self, state: State) -> set[bytes]:
         """Return this node's era keys that may still have to sign. While finality is stalled, old keys keep voting."""
         known = (state.at_final, *state.recent)

@@ -233,15 +233,22 @@ def test_signer_restored_from_its_keys_waits_an_epoch_and_fetches_the_secret():
 
 def test_secret_goes_only_to_signers_and_a_wrong_one_is_not_stored():
     town = PoolTown()
-    town.run(2)
+    town.lost = (SecretGiven,)
+    town.run(2 * ERA)
+    town.stop(1)
+    assert not town.eras(1), "no signer can build a block"
+    town.start(1)
+    town.run(town.slot + 2)
     wanted = SecretWanted(town.name, town.terms.vrf_key)
     assert not town.tell(4, 1, wanted)
     assert not town.tell(0, 1, wanted)
     (given,) = town.tell(2, 1, wanted)
     assert vrf.public_key(read_pool_message(given.data).secret) == town.terms.vrf_key
     assert not town.tell(1, 2, SecretGiven(town.name, bytes(32)))
+    assert town.tell(1, 2, read_pool_message(given.data))
+    assert not town.tell(3, 2, read_pool_message(given.data)), "it is stored once"
     known = dict(town.up[1].participant.pool_signer.standby)
-    town.tell(0, 1, Standby(town.name, 2, True))
+    town.tell(0, 1, Standby(town.name, town.slot, True))
     town.tell(2, 1, Standby(town.name, 1_000, True))
     assert town.up[1].participant.pool_signer.standby == known
 

@@ -1,0 +1,71 @@
+"""A participant's memory does not grow with the age of the chain. The test counts objects, so it is repeatable."""
+
+import gc
+from collections import Counter
+from dataclasses import replace
+from types import FunctionType, ModuleType
+
+from consensus.history import ancestry
+from consensus.history.succession import Succession
+from consensus.machine.signing_journal import SigningJournal
+from consensus.params import DEVNET
+from consensus.records import unpack
+from consensus.signing import KeyPair
+from node.wallet.eras import ERAS_KEPT, EraKeyFiles
+from tests.consensus.towns import Dweller, Town
+from tests.consensus.worlds import NETWORK, key
+
+PARAMS = replace(DEVNET, window_hours=24)
+EXEMPT = (type, FunctionType, ModuleType, Town, Dweller, Succession)
+"""Code, the test's own records, and the voter handovers, of which a node keeps one per era."""
+
+
+class LoneNode(Town):
+    """One node whose era keys are erased as in a daemon."""
+
+    def __init__(self, folder):
+        self.eras = EraKeyFiles(folder, key(0), NETWORK)
+        super().__init__(1, PARAMS, rules_2_era=0)
+
+    def own(self, number):
+        eras = self.eras
+        return replace(super().own(number), keys_of=eras.keys_of, new_keys=eras.new_keys, retire=eras.retire)
+
+    def census(self, epoch):
+        """Run until an epoch, and count by type the objects that the participant keeps alive."""
+        self.run(epoch * PARAMS.hour_slots + 2)
+        self.rules.shared.clear()  # only a simulation has this cache
+        seen, waiting = {}, [self.up[0].participant]
+        while waiting:
+            found = waiting.pop()
+            if id(found) not in seen and not isinstance(found, EXEMPT):
+                seen[id(found)] = found
+                waiting += gc.get_referents(found)
+        return Counter(type(found) for found in seen.values() if type(found) is not int)
+
+
+def test_participant_keeps_no_more_objects_after_sixteen_more_eras(tmp_path, monkeypatch):
+    monkeypatch.setattr(ancestry, "CACHED_BLOCKS_MAX", 16)
+    town = LoneNode(tmp_path / "eras")
+    early, late = town.census(48), town.census(96)
+    assert town.up[0].participant.final.hour >= 94
+    assert not {kind: more for kind, more in (late - early).items() if more >= 8}, "half an object per era"
+    assert late[KeyPair] <= 2 * ERAS_KEPT, "erased era keys do not stay in memory"
+    assert sum(table == "journal" for table, _ in town.up[0].rows) <= 2 * ERAS_KEPT
+
+
+def test_journal_of_an_erased_key_stays_while_it_holds_the_last_vote_or_block(tmp_path):
+    town = LoneNode(tmp_path / "eras")
+    town.census(4)
+    node = town.up[0]
+    signatory = node.participant.signatory
+
+    def journals():
+        return [unpack(SigningJournal, value) for (table, _), value in node.rows.items() if table == "journal"]
+
+    pairs = [(kept.target_hour, kept.slot) for kept in journals()]
+    signatory.own = replace(signatory.own, keys_of=lambda _public: None)
+    town.do(node, signatory.forget_erased())
+    assert sorted((kept.target_hour, kept.slot) for kept in journals()) == sorted(
+        {max(pairs), max(pairs, key=lambda pair: pair[1])}
+    )
