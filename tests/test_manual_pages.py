@@ -19,6 +19,8 @@ EXAMPLES: Final = {
     **dict.fromkeys(["ACCOUNT_1", "ACCOUNT_2", "ACCOUNT_3"], "0x" + "ab" * 20),
     "LINK": "link.txt",
     "OWNER_KEY": "ab" * 32,
+    "POOL_CODE": "lucid-pool:abcd",
+    "SIGNER_ID": "ab" * 32,
     "PROPOSAL": "3dac3c75",
     "RELEASES": "releases",
 }

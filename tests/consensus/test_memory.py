@@ -6,7 +6,6 @@ from dataclasses import replace
 from types import FunctionType, ModuleType
 
 from consensus.history import ancestry
-from consensus.history.succession import Succession
 from consensus.machine.signing_journal import SigningJournal
 from consensus.params import DEVNET
 from consensus.records import unpack
@@ -16,8 +15,8 @@ from tests.consensus.towns import Dweller, Town
 from tests.consensus.worlds import NETWORK, key
 
 PARAMS = replace(DEVNET, window_hours=24)
-EXEMPT = (type, FunctionType, ModuleType, Town, Dweller, Succession)
-"""Code, the test's own records, and the voter handovers, of which a node keeps one per era."""
+EXEMPT = (type, FunctionType, ModuleType, Town, Dweller)
+"""Code, and the test's own records."""
 
 
 class LoneNode(Town):
