@@ -331,7 +331,8 @@ def _lines(terms: NetworkTerms) -> list[str]:
             f"routers    {format_address(payouts.router)}, and {format_address(payouts.kyc_router)} with KYC",
             f"signers    {', '.join(map(format_address, payouts.signers))}, until a vote replaces them",
         ]
-    lines += [f"{'founder' if at else 'fallback':<11}{node.hex()}" for at, node in enumerate(genesis.founders)]
+    first = "fallback" if genesis.rules == RULES_1 else "founder"
+    lines += [f"{'founder' if at else first:<11}{node.hex()}" for at, node in enumerate(genesis.founders)]
     return lines + [f"bootstrap  {one.node.hex()}@{where}" for one in terms.bootstrap for where in one.addresses]
 
 
@@ -411,7 +412,7 @@ def _define_create(parser: CommandParser) -> None:
         type=value_parsers.signer,
         nargs="+",
         action="extend",
-        help="node IDs of the initial voters; the first is the fallback proposer (default: this node)",
+        help="node IDs of the initial voters; under rules 1 the first is the fallback proposer (default: this node)",
     )
     parser.add_argument(
         "--transport",

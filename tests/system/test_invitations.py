@@ -39,6 +39,7 @@ async def test_members_invite_and_find_each_other_without_the_founder(tmp_path: 
 
     async with homes.daemon(1):
         await homes.until(1, lambda _status: True)
+        assert (await typed(homes.path(2), "network", "show", first))["name"] == "test"
         await typed(homes.path(2), *init, "--network", first)
         async with homes.daemon(2):
             await homes.met([1, 2])
