@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple, cast
 from consensus.ids import Address, Digest, Millis, keccak256
 from node.chain import governance_calls
 from node.chain.contract_calls import Order, calldata
-from node.chain.execution.genesis import PLACES
+from node.chain.execution.genesis import PLACES, ContractSet
 from node.chain.execution.transactions import FEE_WEI, intrinsic_gas
 from node.chain.follower import Chain
 from node.chain.governance import (
@@ -162,6 +162,7 @@ class GovernanceApi:
             "takes": None,
             "block": None,
             "final": False,
+            "problem": await self._parameter_problem(request),
         }
         if status is None:
             order = await self._dry_run(data)
@@ -210,21 +211,25 @@ class GovernanceApi:
         if signers is not None and len(signers) == 3:
             change = rotate_signers([*map(_address, signers)])
         elif value is not None and 0 <= value < 1 << 256:
-            change = set_parameter(await self._check_parameter(request.text("parameter"), value), value)
+            change = set_parameter(find_parameter(await self._parameters(), request.text("parameter"))["name"], value)
         else:
             raise UsageError("a proposal requires either a parameter and its value, or three signers")
+        # Releases 0.1.0 and 0.2.0 propose any value that their contract accepts, so there it is only a warning.
+        is_released = self._chain.executor.law.contracts is ContractSet.RULES_1
+        if not is_released and (problem := await self._parameter_problem(request)):
+            raise UsageError(problem)
         made = await self._chain.executor.simulate(self._chain.head, *change, PLACES["Governance"])
         if not made.ok:
             raise UsageError(_explain_refusal(*decode_revert(made)))
         return change
 
-    async def _check_parameter(self, text: str, value: int) -> str:
-        """Return the name of the parameter that `text` means. Raises UsageError unless the value would take effect."""
+    async def _parameter_problem(self, request: Request[GovernArguments]) -> str | None:
+        """Return why the value that a request proposes would not take effect, or None."""
+        value = request.args.get("value")
+        if request.args["do"] != "propose" or value is None or request.args.get("signers"):
+            return None
         rows = await self._parameters()
-        name = find_parameter(rows, text)["name"]
-        if problem := value_problem(rows, name, value):
-            raise UsageError(problem)
-        return name
+        return value_problem(rows, find_parameter(rows, request.text("parameter"))["name"], value)
 
     async def _find_proposal(self, request: Request[GovernArguments]) -> Proposal:
         """Find a proposal by ID prefix. Raises UsageError."""

@@ -93,6 +93,7 @@ class GovernResult(TypedDict):
     takes: Annotated[Amount | None, "The maximum fee in wei; null if the transaction was already pending."]
     block: int | None
     final: bool
+    problem: Annotated[str | None, "Why the proposed value would not take effect; null if it would."]
 
 
 GOVERN: Final = DaemonCall(

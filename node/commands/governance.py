@@ -106,9 +106,11 @@ def _submit(args: argparse.Namespace, home: Home, console: Console, action: Gove
         else:
             coins = f"at most {int(facts['takes']) / 10**18:.6g} coins"
             console.say(f"Proposal {facts['proposal'][:8]}: the account 0x{facts['account']} may do this, for {coins}.")
+            if facts.get("problem"):
+                console.warn(f"warning: this proposal will have no effect: {facts['problem']}")
 
     facts = ask(home.path, GOVERN, action | {"look": args.dry_run}, progress=show_progress)
-    if remark:
+    if remark and not facts.get("problem"):
         console.say(remark)
     if args.dry_run:
         console.say("Nothing was sent.")

@@ -2,6 +2,7 @@
 
 import argparse
 import io
+import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from types import SimpleNamespace
@@ -212,17 +213,21 @@ async def test_proposal_is_created_voted_on_and_listed() -> None:
         (0, "payoutEpochHours", 168, "could pay a period twice"),
         (0, "maxChunkBytes", 2**23, "the recorder chooses"),
         (0, "policyTimeoutMs", 5_000, "only its owner and guests"),
-        (0, "stabiliserPpm", 0, "contracts date from consensus rules 1"),
         (0, "slotTimeoutMs", 1_000, "accepts 1000 to 10000, but this network needs 300 to 499"),
         (0, "dMinPpm", 1_000_000, "between 50000 and 999999"),
     ],
 )
-async def test_released_registry_accepts_values_that_are_refused_for_having_no_effect(
+async def test_released_registry_accepts_values_without_effect_and_the_result_says_why(
     rules_2_era: int | None, parameter: str, value: int, reason: str
 ) -> None:
-    voter = Voter(Hall(), rules_2_era)
-    with pytest.raises(UsageError, match=reason):
-        await voter.does(do="propose", parameter=parameter, value=value)
+    voter = Voter(Hall(ME), rules_2_era)
+    facts = await voter.does(do="propose", parameter=parameter, value=value, look=True)
+    assert re.search(reason, facts["problem"])
+
+
+async def test_released_registry_has_no_stabiliser() -> None:
+    with pytest.raises(UsageError, match="contracts date from consensus rules 1"):
+        await Voter(Hall(ME), 0).does(do="propose", parameter="stabiliserPpm", value=0)
 
 
 def test_overview_shows_proposals_pending_values_and_fixed_parameters() -> None:
