@@ -15,7 +15,7 @@ OPTIONS: Final[Mapping[str, str]] = {
     "adversaries": "number of adversaries per 1,000 nodes",
     "away": "median percentage of the time that a computer is offline",
     "burst_ms": "duration of the message burst, in ms",
-    "challenge_h": "hours between challenges of a replica (0: an eighth of repair_h)",
+    "challenge_h": "hours between a member's challenges of a storage node (0: a quarter of repair_h)",
     "chunk_mb": "chunk size in MB",
     "chunks": "number of chunks to store",
     "churn_min": "duration of the churn, in minutes",

@@ -82,6 +82,6 @@ def limits_of(law: Params, *, challenge_hours: int, repair_hours: int) -> Replic
         overlap_hours=min(24, law.era_hours),
         challenge_hours=challenge_hours,
         repair_ms=repair_hours * hour,
-        answer_ms=min(60_000, hour // 2),
+        answer_ms=min(ReplicateLimits().answer_ms, hour // 2),
         jitter_ms=hour // 3,
     )

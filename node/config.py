@@ -65,6 +65,8 @@ class Home:
     """Reserved space that is released when the disk is full (node/store/disk_full)."""
     leaving = _HomePath("leaving")
     """Exists once this node is leaving its network permanently (node/sessions/replicas/quota)."""
+    traffic = _HomePath("traffic")
+    """The bytes received and sent in this month (node/net/traffic)."""
     chunks = _HomePath("chunks")
     """Directory of the sealed chunks of this node's sessions, named by content hash."""
     moved = _HomePath("moved")

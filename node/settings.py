@@ -337,6 +337,14 @@ class Config:
         "port 0 then selects the Unix socket `onion.socket` in the data directory.",
         TextFormat(rf"127\.0\.0\.1:(?:0|{_PORT})", "127.0.0.1:PORT"),
     )
+    traffic_gb_per_month: int = _setting(
+        "network.traffic_gb_per_month",
+        0,
+        "The limit on traffic with other nodes per calendar month, received and sent together, in gigabytes. "
+        "0 means no limit. Near the limit the node accepts no more replicas. Your own recordings, consensus and "
+        "responses to storage challenges never stop, so they can exceed it. Tor's overhead is not counted.",
+        _GIGABYTES,
+    )
     rpc: str = _setting(
         "network.rpc",
         "",

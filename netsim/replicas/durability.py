@@ -179,8 +179,8 @@ class DurabilityStage:
 
 
 def challenge_hours(options: Mapping[str, int]) -> int:
-    """Return the number of epochs between challenges: `challenge_h`, or else an eighth of the repair time."""
-    return options["challenge_h"] or max(1, options["repair_h"] // 8)
+    """Return the number of epochs between challenges: `challenge_h`, or else a quarter of the repair time."""
+    return options["challenge_h"] or max(1, options["repair_h"] // 4)
 
 
 def limits_of(options: Mapping[str, int]) -> ReplicateLimits:

@@ -80,6 +80,7 @@ RULES: Final = (
         "UpgradeMissed", Severity.WARNING, "the node does not follow the upgrade of its network", ("upgrade.missed",)
     ),
     AlertRule("ReplicasOwed", Severity.WARNING, "recordings are under-replicated", ("replicas.owed",)),
+    AlertRule("TrafficLimited", Severity.WARNING, "the monthly traffic limit is nearly used up", ("traffic.limited",)),
     AlertRule("ReplicasUncredited", Severity.INFO, "some replicas earn no storage credit", ("replicas.uncredited",)),
     AlertRule(
         "IdentityTwice", Severity.CRITICAL, "another process is running with this node's keys", ("identity.twice",)

@@ -47,6 +47,6 @@ class BackupSource:
         excluded = {
             Path(home.config().store_chunks_to),
             *(home.store, home.redo, home.ballast, home.chunks, home.replicas, home.chain, home.drill),
-            *(home.control, home.tor, home.log, home.tpm, home.vault, home.backups, home.restoring),
+            *(home.control, home.tor, home.log, home.tpm, home.vault, home.backups, home.restoring, home.traffic),
         }
         return cls(BackupPaths.of(home), LocalSessions.of(home), home.vault, frozenset(excluded))

@@ -7,6 +7,7 @@ from typing import Final
 from node.alerts.findings import DUPLICATE_IDENTITY
 from node.commands.epochs import EpochFormatter, epoch_number, joined_epoch_formatter
 from node.commands.options import CommandParser
+from node.commands.traffic_text import traffic_lines
 from node.config import Home
 from node.console import Console, format_count, format_time, size
 from node.exits import DONE, UNAVAILABLE
@@ -67,6 +68,8 @@ def _running_lines(facts: RunningStatus, when: EpochFormatter) -> Iterator[str]:
             f"{int(account['wei']) / 10**18:.6f}; {format_count(facts['transactions_waiting'], 'transaction')} pending"
         )
     yield f"traffic    {size(facts['bytes_in'])} in, {size(facts['bytes_out'])} out on open connections"
+    if "traffic" in facts:  # a daemon that was started before an update does not report this
+        yield from traffic_lines(facts["traffic"])
     queues = facts["queues"]
     offsets = facts["offsets"]
     yield (

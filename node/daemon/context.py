@@ -27,10 +27,12 @@ from node.net.host import Host
 from node.net.presence import Presence
 from node.net.staged_rows import StagedRows
 from node.net.swarm import Swarm
+from node.net.traffic import TrafficMeter
 from node.network_spec.consensus_rules import chain_law_of, law_of, parameter_problem, rules_of
 from node.network_spec.network_file import NetworkTerms
 from node.network_spec.timeline import calendar_of
 from node.overlay.consensus.agreement import participant_rows
+from node.overlay.expected_traffic import monthly_bytes
 from node.overlay.feeds.reconcile import ReconcileLimits
 from node.overlay.peer import Peer, PeerDependencies, PeerLimits
 from node.overlay.replicas.custody import ReplicateLimits
@@ -104,6 +106,14 @@ class DaemonContext:
         self.tron = tron_of(opened.home, opened.config, terms)
         self.presence = Presence(self.host, self.peer, book, self.calendar, self.network)
         inventory = self.peer.replicate.inventory
+        self.traffic = TrafficMeter(
+            opened.home.traffic,
+            opened.config.traffic_gb_per_month * 1_000_000_000,
+            swarm.total_traffic,
+            lambda: self.expected_traffic(inventory.totals.held_bytes)[1],
+            self.host.clock.now,
+            log,
+        )
         self.offering = StorageAdvertiser(
             opened.home.leaving, self.capacity, self.replicas, self.host, inventory, self.presence, self.calendar, log
         )
@@ -126,6 +136,10 @@ class DaemonContext:
         self.anchoring = self._anchoring()
         self.control = ControlServer(opened.home.path, log)
 
+    def expected_traffic(self, stored: int) -> tuple[int, int]:
+        """Return the monthly bytes in this network with `stored` bytes of replicas: in all, and without new ones."""
+        return monthly_bytes(self.peer.limits.replicate, len(self.peer.logs.directory.authors), stored)
+
     def _peer(self, rows: Rows) -> Peer:
         """Create the peer state machine. Its callbacks refer to components that are created after it."""
         seeds = [*list(self.book.remembered)[:SEED_CONTACTS], *(bootstrap.node for bootstrap in self.terms.bootstrap)]
@@ -144,6 +158,7 @@ class DaemonContext:
             execution=None,
             rules={TOPIC: self._validate_transaction},
             rows=self.staged_rows,
+            shedding=lambda: self.traffic.shedding,
             is_current=lambda node: self.presence.is_current(node),  # noqa: PLW0108
         )
         limits = limits_of(self.calendar, self.capacity)
@@ -224,7 +239,7 @@ def limits_of(calendar: Timeline, capacity: int) -> PeerLimits:
         era_hours=calendar.era_hours,
         overlap_hours=min(24, calendar.era_hours),
         repair_ms=24 * hour,
-        answer_ms=min(60_000, hour // 2),
+        answer_ms=min(ReplicateLimits().answer_ms, hour // 2),
         jitter_ms=hour // 3,
         quota_bytes=capacity,
     )

@@ -26,6 +26,7 @@ class PeerFeature:
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Start the peer's network I/O, and record the addresses at which it listens."""
+        tasks.keep("traffic", self._context.traffic.run)
         self._context.addresses = await tasks.nursery.start(self._context.host.run)
 
 

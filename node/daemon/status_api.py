@@ -30,12 +30,14 @@ from node.health.calls import (
     ReplicaCounts,
     ServiceAddresses,
     TorSummary,
+    TrafficStatus,
 )
 from node.health.metrics import format_metrics
 from node.net.host import Host
 from node.net.multiaddrs import format_multiaddr
 from node.net.presence import Presence
 from node.net.swarm import Swarm
+from node.net.traffic import TrafficMeter
 from node.network_spec.calls import EXPLAIN, CreditBreakdown, ExplainArguments
 from node.network_spec.network_file import NetworkTerms
 from node.overlay.feeds.entries import LogName
@@ -82,6 +84,7 @@ class DaemonView(Protocol):
     peer: Peer
     swarm: Swarm
     presence: Presence
+    traffic: TrafficMeter
     offering: StorageAdvertiser
     sessions: SessionLifecycle
     storage: StorageServices
@@ -96,6 +99,9 @@ class DaemonView(Protocol):
     @property
     def web(self) -> ServiceEndpoint | None:
         """The web UI, if it is enabled."""
+
+    def expected_traffic(self, stored: int) -> tuple[int, int]:
+        """Return the monthly bytes with `stored` bytes of replicas: in all, and without new ones."""
 
 
 class StatusApi:
@@ -146,6 +152,7 @@ class StatusApi:
             "peers": [node.hex() for node in daemon.peer.connected],
             "bytes_in": sum(received for received, _ in traffic.values()),
             "bytes_out": sum(sent for _, sent in traffic.values()),
+            "traffic": _traffic(daemon),
             "contacts": len(daemon.peer.dht.table),
             "mesh": len(daemon.peer.gossip.mesh("directory")),
             "directory": len(daemon.peer.logs.directory.authors),
@@ -237,6 +244,19 @@ def _failures(daemon: DaemonView) -> dict[str, int]:
     asked = [daemon.control.serving, *([] if daemon.rpc is None else [daemon.rpc.serving])]
     requests = sum(server.failures for server in asked)
     return {**daemon.parts.failures, **({"requests": requests} if requests else {})}
+
+
+def _traffic(daemon: DaemonView) -> TrafficStatus:
+    used = daemon.traffic.poll()
+    return {
+        "month": used.month,
+        "received": used.received,
+        "sent": used.sent,
+        "limit": daemon.traffic.limit,
+        "expected": daemon.expected_traffic(daemon.peer.replicate.inventory.totals.held_bytes)[0],
+        "expected_when_full": daemon.expected_traffic(daemon.capacity)[0],
+        "shedding": daemon.traffic.shedding.name.lower(),
+    }
 
 
 def _queues(daemon: DaemonView) -> QueueLengths:

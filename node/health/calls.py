@@ -98,6 +98,18 @@ class LogOffset(TypedDict):
     entries: Annotated[int, "Entries in that generation."]
 
 
+class TrafficStatus(TypedDict):
+    """The traffic with other nodes in this calendar month (UTC), in bytes and without Tor's overhead."""
+
+    month: Annotated[str, "The month, such as `2027-01`."]
+    received: int
+    sent: int
+    limit: Annotated[int, "The limit for both directions together, or 0 for none."]
+    expected: Annotated[int, "The estimate for a month in both directions, with the replicas stored now."]
+    expected_when_full: Annotated[int, "The same estimate once the offered disk space is full."]
+    shedding: Annotated[str, "`none`; `intake` if no replicas are accepted; `proofs` if the limit is used up."]
+
+
 class DaemonStatus(ReplicaCounts, DiskSpace, ReplicationSummary):
     """The state of a running node: the result of the daemon call `status`."""
 
@@ -116,6 +128,7 @@ class DaemonStatus(ReplicaCounts, DiskSpace, ReplicationSummary):
     peers: Annotated[list[Hex], "Connected peers."]
     bytes_in: Annotated[int, "Bytes received on open connections."]
     bytes_out: Annotated[int, "Bytes sent on open connections."]
+    traffic: TrafficStatus
     contacts: Annotated[int, "Contacts in the DHT routing table."]
     mesh: Annotated[int, "Peers in the gossip mesh of the peer directory."]
     directory: Annotated[int, "Nodes in the peer directory."]

@@ -6,6 +6,7 @@ from contextlib import suppress
 from node.alerts.findings import DUPLICATE_IDENTITY, Check, Finding
 from node.appliance import firewall
 from node.config import Home
+from node.console import size
 from node.control.client import PATIENCE_S, DaemonStartingError, NoDaemonError, ask, connect, peer_pid
 from node.exits import CommandError, reason
 from node.health import check_exposure, check_network, check_system
@@ -97,6 +98,13 @@ def status_findings(facts: DaemonStatus) -> Iterator[Finding]:
     yield from finality_findings(facts)
     if facts.get("identity_twice"):
         yield Finding("identity.twice", DUPLICATE_IDENTITY, stops=True)
+    if "traffic" in facts and (traffic := facts["traffic"])["shedding"] != "none":
+        yield Finding(
+            "traffic.limited",
+            f"this node has used {size(traffic['received'] + traffic['sent'])} of its monthly traffic limit of "
+            f"{size(traffic['limit'])} and accepts no replicas, because storage checks and consensus need the rest: "
+            "raise traffic_gb_per_month under [network] in config.toml, or offer less disk space",
+        )
     if (chain := facts.get("chain")) is not None and is_clock_suspect(chain):
         yield Finding("clock.off", describe_clock(chain))
 

@@ -60,6 +60,24 @@ _METRICS: Final[tuple[tuple[str, str, str, Callable[[DaemonStatus], float | None
         lambda facts: facts["bytes_in"],
     ),
     ("lucid_sent_bytes", "gauge", "Bytes sent on open connections.", lambda facts: facts["bytes_out"]),
+    (
+        "lucid_month_traffic_bytes",
+        "gauge",
+        "Bytes received and sent in this calendar month.",
+        lambda facts: facts["traffic"]["received"] + facts["traffic"]["sent"] if "traffic" in facts else None,
+    ),
+    (
+        "lucid_month_traffic_expected_bytes",
+        "gauge",
+        "Bytes that the node is expected to receive and send in a month.",
+        lambda facts: facts["traffic"]["expected"] if "traffic" in facts else None,
+    ),
+    (
+        "lucid_month_traffic_limit_bytes",
+        "gauge",
+        "The monthly traffic limit, or 0 for none.",
+        lambda facts: facts["traffic"]["limit"] if "traffic" in facts else None,
+    ),
     ("lucid_replicas_held", "gauge", "Replicas stored for other nodes.", lambda facts: facts["replicas_held"]),
     (
         "lucid_replicas_held_bytes",

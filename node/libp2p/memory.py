@@ -130,6 +130,7 @@ class MemorySwarm:
         self.me = me
         self.limits = limits
         self.links: dict[NodeId, _End] = {}
+        self._closed_traffic = (0, 0)
         self._meeting = meeting
         self._locate = locate
         self._backoff = Backoff(limits, rng)
@@ -205,6 +206,11 @@ class MemorySwarm:
         """Return the bytes received and sent so far on the link to each peer."""
         return {peer: (end.received, end.sent) for peer, end in self.links.items()}
 
+    def total_traffic(self) -> tuple[int, int]:
+        """Return the bytes received and sent on all links, including closed ones."""
+        counts = [self._closed_traffic, *self.traffic().values()]
+        return sum(received for received, _ in counts), sum(sent for _, sent in counts)
+
     # Links
 
     def _dial(self, peer: NodeId, known: Sequence[bytes] = ()) -> PendingDial | None:
@@ -273,6 +279,7 @@ class MemorySwarm:
         if self.links.get(end.peer) is not end:
             return
         del self.links[end.peer]
+        self._closed_traffic = self._closed_traffic[0] + end.received, self._closed_traffic[1] + end.sent
         self._noticed.pop(end, None)
         for stream in end.streams:
             stream.break_off()

@@ -70,6 +70,7 @@ class Libp2pSwarm:
         self._backoff = Backoff(limits, rng)
         self._handlers: dict[str, tuple[Handler, int]] = {}
         self._links: dict[NodeId, _Link] = {}
+        self._closed_traffic = (0, 0)
         self._dials: dict[NodeId, PendingDial] = {}
         self._proving: dict[trio.CancelScope, None] = {}
         self._numbers = 0
@@ -141,6 +142,11 @@ class Libp2pSwarm:
     def traffic(self) -> dict[NodeId, tuple[int, int]]:
         """Return the bytes received and sent so far on the connection to each peer."""
         return {peer: link.connection.traffic for peer, link in self._links.items()}
+
+    def total_traffic(self) -> tuple[int, int]:
+        """Return the bytes received and sent on all connections, including closed ones."""
+        counts = [self._closed_traffic, *self.traffic().values()]
+        return sum(received for received, _ in counts), sum(sent for _, sent in counts)
 
     # ------------------------------------------------------------------ connections
 
@@ -277,6 +283,8 @@ class Libp2pSwarm:
         link = self._links.get(connection.peer)
         if link is not None and link.connection is connection:
             del self._links[connection.peer]
+            received, sent = connection.traffic
+            self._closed_traffic = self._closed_traffic[0] + received, self._closed_traffic[1] + sent
             link.channels.close()
             if link.is_announced:
                 self._host_events.deliver(PeerLost(connection.peer))

@@ -104,3 +104,6 @@ class Swarm(Protocol):
 
     def traffic(self) -> dict[NodeId, tuple[int, int]]:
         """Return the bytes received and sent so far on the connection to each peer."""
+
+    def total_traffic(self) -> tuple[int, int]:
+        """Return the bytes received and sent on all connections, including closed ones."""

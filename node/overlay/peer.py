@@ -61,7 +61,7 @@ from node.overlay.pubsub.gossip import Gossip
 from node.overlay.pubsub.scoring import AuthorLimits, ScoreLimits
 from node.overlay.pubsub.topics import GossipLimits, Graylisted, Introduced
 from node.overlay.replicas.host_messages import SegmentsRead
-from node.overlay.replicas.limits import ReplicateLimits
+from node.overlay.replicas.limits import ReplicateLimits, Shedding
 from node.overlay.replicas.replicate import ORDERS, Replicator
 from node.overlay.rows import RowAccess
 
@@ -137,6 +137,8 @@ class PeerDependencies:
     """On-demand access to custody records and other owners' indexes. Without it they are held in memory."""
     is_current: Callable[[NodeId], bool] = field(default=lambda _node: True)
     """Whether a node advertises storage protocol 2."""
+    shedding: Callable[[], Shedding] = field(default=lambda: Shedding.NONE)
+    """Returns the traffic to avoid now because of the monthly limit."""
 
 
 class Peer:
@@ -149,6 +151,7 @@ class Peer:
         self.limits = limits
         self._rng = rng
         self._around = around
+        self.shedding = around.shedding
         self._now = Millis(0)
         self._exchange = 0
         self._up: dict[NodeId, bool] = {}
@@ -166,7 +169,9 @@ class Peer:
             participant = around.consensus(rows)
             self.agreement = agreement.Agreement(participant, around.execution, self._next_exchange)
             inventory = self.replicate.inventory
-            self.witnessing = WitnessProtocol(me, rng, self.agreement, inventory, self._next_exchange, rows)
+            self.witnessing = WitnessProtocol(
+                me, rng, self.agreement, inventory, self._next_exchange, rows, around.shedding
+            )
             self.clocks = Clocks(me, rng, self.agreement, self._next_exchange)
         self._handlers: dict[type, Callable[[Millis, Any], Sequence[Action]]] = {
             Received: self._on_received,
@@ -250,6 +255,7 @@ class Peer:
             around.has_room,
             rows=around.rows,
             is_current=around.is_current,
+            shedding=around.shedding,
         )
 
     # ------------------------------------------------------------------ queries for hosts and checks

@@ -40,7 +40,7 @@ def network_file(
 
 def test_defaults_are_mainnet_params_and_daemon_replication_limits() -> None:
     assert params_from_options({}) == MAINNET
-    assert limits_of(MAINNET, challenge_hours=3, repair_hours=24) == ReplicateLimits()
+    assert limits_of(MAINNET, challenge_hours=6, repair_hours=24) == ReplicateLimits()
     assert {*RULES} == {*bounds()} - {"voter_hours"}
 
 

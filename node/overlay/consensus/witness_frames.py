@@ -25,10 +25,13 @@ ENTRIES_MAX: Final = 8_192
 """The maximum replicas in a claim, about 100 GB."""
 
 SAMPLES: Final = 16
-"""Replicas sampled per witness. Overclaiming by 5 % would gain 4 % with four samples, and under 1 % with 16."""
+"""The most replicas that a witness may sample, as earlier releases do."""
+
+SAMPLED: Final = 8
+"""Replicas that a witness samples. Claiming data that is not stored gains at most about 2 % (docs/simulations.md)."""
 
 SEGMENTS: Final = 2
-"""Segments per sampled replica. With nine witnesses that makes 288 per epoch."""
+"""Segments per sampled replica. With nine witnesses that makes 144 per epoch."""
 
 FRAME_BYTES_MAX: Final = (1 << 20) - 1
 

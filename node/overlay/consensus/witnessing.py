@@ -45,7 +45,7 @@ from consensus.signing import KeyPair
 from node.overlay.consensus.agreement import Agreement
 from node.overlay.consensus.claims import Claims, Rows
 from node.overlay.consensus.witness_frames import (
-    SAMPLES,
+    SAMPLED,
     SEGMENTS,
     Claim,
     ClaimAsked,
@@ -65,6 +65,7 @@ from node.overlay.feeds.logs import Out
 from node.overlay.machine import Channel, Noted, Rejected, Send, SetTimer, TimerKey
 from node.overlay.replicas.host_messages import ReadSegments, SegmentsRead, Want
 from node.overlay.replicas.inventory import Inventory, ReplicaEvidence
+from node.overlay.replicas.limits import Shedding
 
 if TYPE_CHECKING:
     from random import Random
@@ -145,10 +146,12 @@ class WitnessProtocol:
         inventory: Inventory,
         next_exchange: Callable[[], int],
         rows: Rows,
+        shedding: Callable[[], Shedding] = lambda: Shedding.NONE,
     ) -> None:
         """Create the component from the stored `rows` of the claims and statements tables."""
         self.me = me
         self._rng = rng
+        self._shedding = shedding
         self._agreement = agreement
         self._participant = agreement.participant
         self._next_exchange = next_exchange
@@ -276,7 +279,7 @@ class WitnessProtocol:
         """Sample a claim's replicas at random, weighted by size."""
         entries = claim.entries
         upto = [*accumulate(claim.sizes)]
-        found = (bisect_right(upto, self._rng.randrange(upto[-1])) for _ in range(SAMPLES))
+        found = (bisect_right(upto, self._rng.randrange(upto[-1])) for _ in range(SAMPLED))
         return tuple(sorted({entries[at]: None for at in found}))
 
     def _on_sample(self, peer: NodeId, names: tuple[Digest, ...], sample: WitnessSample) -> list[Out]:
@@ -396,6 +399,8 @@ class WitnessProtocol:
 
     def _show(self, peer: NodeId, hour: int, names: tuple[Digest, ...], exchange: int) -> list[Out]:
         """Have the host read the replica segments that a witness asked for. If a replica is gone, do not respond."""
+        if self._shedding() is Shedding.PROOFS:
+            return []
         wanted = self.claims.find_replicas(hour, names)
         if not wanted or len(wanted) != len(names) or len(self._reading) >= READS_MAX:
             return []

@@ -17,7 +17,8 @@ from consensus.replicas.placement import Registrant
 ADDRESSES_MAX = 4
 """A node has one address, or two while it rotates its onion address."""
 STORAGE_2 = "storage/2"
-"""The flag in `program` for a node that lists an owner's replicas, repairs aged deposits and accepts revocations.
+"""The flag in `program` for a node that lists an owner's replicas, repairs aged deposits, accepts revocations and
+answers challenges that name their segments.
 
 It is not a field of its own because released nodes reject an advert with any extra field.
 """

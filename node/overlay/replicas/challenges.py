@@ -1,12 +1,12 @@
 """Storage challenges: issuing and verifying ours in each epoch, and responding to those of other nodes.
 
-All members of a chunk (its owner and replica holders) derive the same assignment from the epoch's seed, so each holder
-is challenged by another member without any coordination. A member trusts only its own challenges. If it has not seen a
-holder pass for half the repair time, it challenges that holder in every round, so colluding members cannot vouch for
-each other.
+The members of a chunk are its owner and its holders. A member trusts only its own challenges, so colluding members
+cannot vouch for each other. It challenges each holder in turn on a sample of their common replicas (sampling.py), and a
+single replica only for a reason: it is new or surplus, its last challenge was missed, or its holder has lost another.
 
-The challenger selects the segments with a nonce in its frame, so a holder cannot predict them and store only those.
-Each chunk is challenged every few epochs, staggered to keep the rounds even, and overdue holders in every epoch.
+The challenger selects the segments, so a holder cannot predict them and store only those. A missed challenge is
+repeated with the same segments, because a holder that lacks one segment would pass any other. A holder that passes
+nothing for the repair time is given up for all its chunks.
 
 A round uses one timer for all chunks, one frame per holder, and one timer for the deadlines. Misses count only while we
 are connected to some peer. Otherwise an isolated node would replace all its holders.
@@ -14,20 +14,25 @@ are connected to some peer. Otherwise an isolated node would replace all its hol
 Source: docs/protocol.md §4.
 """
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from consensus.encoding import Value, encode
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.merkle import SEGMENT
-from consensus.replicas.deposits import CHALLENGED, Segment, challenge, segment_count, verify_segment
-from consensus.replicas.placement import lots, watcher
+from consensus.replicas.deposits import CHALLENGED, Deposit, Segment, challenge, segment_count, verify_segment
+from consensus.replicas.placement import REPLICAS
 from consensus.signing import digest
 from node.overlay.machine import Action, Channel, Noted, Rejected, Send, SetTimer, TimerKey
 from node.overlay.replicas import replica_frames as frames
-from node.overlay.replicas.custody import ReplicateLimits
+from node.overlay.replicas import sampling
+from node.overlay.replicas.custody import Custody, HolderState
+from node.overlay.replicas.custody_index import HOLDINGS, read_fields
 from node.overlay.replicas.custody_table import CustodyTable
-from node.overlay.replicas.holder_health import HolderHealth
+from node.overlay.replicas.holder_health import HolderHealth, Presumption
 from node.overlay.replicas.host_messages import Challenged, ReadSegments, SegmentsRead, Want
-from node.overlay.replicas.replica_frames import ITEMS_MAX, SegmentsAsked, SegmentsShown
+from node.overlay.replicas.limits import ReplicateLimits, Shedding
+from node.overlay.replicas.replica_frames import ITEMS_MAX, SampleRequest, SegmentsAsked, SegmentsShown
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -36,11 +41,9 @@ if TYPE_CHECKING:
 ASKS: Final[TimerKey] = ("replicate", "asks")
 _GROUP: Final = 8
 """Segments per read and response frame: 128 KiB plus their proofs."""
-
-
-def is_turn(chunk: Digest, hour: int, every: int) -> bool:
-    """Return whether the storage nodes of a chunk are due to prove that they still have it in this epoch."""
-    return (hour + int.from_bytes(chunk[:4], "big")) % every == 0
+DOUBLE_CHECKS: Final = 4
+"""Replicas per epoch that an owner challenges in full because another holder has reported them missing."""
+OWED: Final = ("owed",)
 
 
 class _Ask:
@@ -74,7 +77,11 @@ class ChallengeScheduler:
         custodies: CustodyTable,
         seeds: dict[int, Digest],
         rng: "Random",
+        is_current: Callable[[NodeId], bool],
+        shedding: Callable[[], Shedding],
     ) -> None:
+        self._is_current = is_current
+        self._shedding = shedding
         self._me = me
         self._network = network
         self._limits = limits
@@ -84,7 +91,15 @@ class ChallengeScheduler:
         self._secret = b""
         self._nonces = 0
         self._hour = 0
-        self._queue: dict[NodeId, list[Digest]] = {}
+        self._queue: dict[NodeId, dict[Digest, int]] = {}
+        """The number of segments that this round has yet to request, by holder and chunk."""
+        self._turns: dict[NodeId, int] = {}
+        """The epoch of each holder's last turn."""
+        self._owed = _read_owed(custodies.rows.get(HOLDINGS, OWED))
+        """The segments of missed challenges, by holder and chunk."""
+        self._returned: set[NodeId] = set()
+        """Holders that were given up and have passed a challenge since the last round."""
+        self._reported: list[tuple[NodeId, Digest]] = []
         self._asks: dict[tuple[NodeId, Digest], _Ask] = {}
         self._asked_bytes = 0
         self._armed = False
@@ -104,36 +119,65 @@ class ChallengeScheduler:
             del self._reads[ref]
 
     def begin(self, now: Millis, hour: int) -> list[Action]:
-        """Challenge the holders assigned to us for this epoch, and all that are overdue."""
-        seed = self._seeds.get(hour)
-        if seed is None:
+        """Challenge the holders whose turn it is, and the single replicas that are due."""
+        if hour not in self._seeds:
             return []
         self._hour = hour
         self._queue = {}
-        me = self._me
-        queue = self._queue
-        overdue = now - self._limits.repair_ms // 2
-        every = self._limits.challenge_hours
+        shared: dict[NodeId, list[Deposit]] = {}
+        failing: set[NodeId] = set()
         for chunk, custody in self._custodies.watched.items():
-            holders = custody.holders
-            if not holders:
-                continue
-            ring = custody.ring
-            owner = custody.deposit.owner
-            drawn = lots(self._network, seed, chunk, hour) if is_turn(chunk, hour, every) else None
-            for target, node in enumerate(ring):
-                if node == me:
-                    continue
-                is_due = holders[node].recall or holders[node].passed < overdue
-                if is_due or (drawn is not None and watcher(drawn, ring, target, owner) == me):
-                    holders[node].recall = False
-                    queue.setdefault(node, []).append(chunk)
-            if len(ring) - (custody.mine >= 0) < len(holders):
-                for node, holding in holders.items():
-                    if not holding.live and (holding.recall or hour % self._limits.sync_hours == 0):
-                        holding.recall = False
-                        queue.setdefault(node, []).append(chunk)
+            for node, holding in custody.holders.items():
+                if self._is_due(now, custody, node, holding):
+                    self._queue.setdefault(node, {})[chunk] = 1
+                if holding.live:
+                    shared.setdefault(node, []).append(custody.deposit)
+                    failing.update([node] if holding.misses else [])
+        self._sample(shared, failing)
+        for node, chunk in self._reported:
+            self._queue.setdefault(node, {})[chunk] = CHALLENGED
+        self._reported.clear()
+        self._returned.clear()
         return self._pump(now)
+
+    def _is_due(self, now: Millis, custody: Custody, node: NodeId, holding: HolderState) -> bool:
+        """Return whether to challenge one replica in this round, whatever the sample."""
+        if holding.recall:
+            return True
+        if not holding.live:
+            return node in self._returned or self._hour % self._limits.sync_hours == 0
+        if holding.misses or holding.passed < (self.health.losing_since(now, node) or 0):
+            return True
+        # A surplus replica is released only by a node that has seen the others pass for this very chunk.
+        is_surplus = custody.mine >= 0 and len(custody.ring) > REPLICAS
+        return is_surplus and holding.passed < now - self._limits.repair_ms // 2
+
+    def _sample(self, shared: dict[NodeId, list[Deposit]], failing: set[NodeId]) -> None:
+        """Queue the samples of the holders that have waited longest for their turn."""
+        limits = self._limits
+        last = self._hour - limits.challenge_hours
+        oldest = self._hour - limits.era_hours
+        self._turns = {node: turn for node, turn in self._turns.items() if oldest < turn <= self._hour}
+        due = [node for node in shared if self._turns.get(node, last) <= last]
+        due.sort(key=lambda node: self._turns.get(node, oldest))
+        share = 1 if self._shedding() is Shedding.PROOFS else sampling.segments_per_holder(limits, len(shared))
+        for node in due[: sampling.holders_per_epoch(limits, len(shared))]:
+            self._turns[node] = self._hour
+            # A failing holder still owes its last sample, and an earlier release sends 32 segments for each draw.
+            draws = share if self._is_current(node) and node not in failing else 1
+            self._queue.setdefault(node, {}).update(sampling.draw(self._rng, shared[node], draws))
+
+    def vouches_for(self, now: Millis, node: NodeId, holding: HolderState) -> bool:
+        """Return whether our own recent challenges indicate that a holder still has a replica."""
+        sampled = self.health.last_passed(node)
+        if holding.misses and holding.silent is not None:
+            sampled = min(sampled, holding.silent)
+        return max(holding.passed, sampled) >= now - self._limits.seen_ms
+
+    def double_check(self, node: NodeId, chunk: Digest) -> None:
+        """Challenge a replica in full in the next round, unless too many have been reported missing."""
+        if len(self._reported) < DOUBLE_CHECKS:
+            self._reported.append((node, chunk))
 
     def _pump(self, now: Millis) -> list[Action]:
         """Send queued challenges while the requested bytes in flight are below the limit."""
@@ -142,20 +186,25 @@ class ChallengeScheduler:
             self._queue = {}
         while self._queue and self._asked_bytes < self._limits.asked_bytes:
             node, chunks = next(iter(self._queue.items()))
-            items: list[tuple[Digest, Digest]] = []
-            nonce = self._nonce()
+            items: list[tuple[Digest, Digest, tuple[int, ...]]] = []
+            nonce = None if self._is_current(node) else self._nonce()
             while chunks and len(items) < ITEMS_MAX and self._asked_bytes < self._limits.asked_bytes:
-                item = self._ask(now, node, chunks.pop(), nonce)
+                item = self._ask(now, node, *chunks.popitem(), nonce)
                 if item is not None:
                     items.append(item)
             if not chunks:
                 del self._queue[node]
             if items:
-                actions.append(Send(node, Channel.REPLICAS, frames.encode_challenge(self._hour, nonce, items)))
+                actions.append(Send(node, Channel.REPLICAS, self._encode(items, nonce)))
         if self._asks and not self._armed:
             self._armed = True
             actions.append(SetTimer(ASKS, next(iter(self._asks.values())).deadline))
         return actions
+
+    def _encode(self, items: list[tuple[Digest, Digest, tuple[int, ...]]], nonce: Digest | None) -> bytes:
+        if nonce is None:
+            return frames.encode_sample_request(SampleRequest(self._hour, tuple(items)))
+        return frames.encode_challenge(self._hour, nonce, [(chunk, name) for chunk, name, _ in items])
 
     def _nonce(self) -> Digest:
         """Return a new nonce for each frame, since holders could share it. It is hashed to hide the RNG's state."""
@@ -163,19 +212,28 @@ class ChallengeScheduler:
         self._nonces += 1
         return digest("challenge nonce", self._network, self._secret + self._nonces.to_bytes(8, "big"))
 
-    def _ask(self, now: Millis, node: NodeId, chunk: Digest, nonce: Digest) -> tuple[Digest, Digest] | None:
-        """Start a challenge and return its message item, unless the storage node is gone or is already being
-        challenged.
+    def _ask(
+        self, now: Millis, node: NodeId, chunk: Digest, count: int, nonce: Digest | None
+    ) -> tuple[Digest, Digest, tuple[int, ...]] | None:
+        """Start a challenge of `count` segments, or of those that a nonce selects, and return its message item.
+
+        Returns None if the storage node is gone or is already being challenged.
         """
         custody = self._custodies.watched.get(chunk)
         holding = custody.holders.get(node) if custody is not None else None
         if custody is None or holding is None or (node, chunk) in self._asks:
             return None
-        indexes = challenge(self._network, nonce, holding.name, self._hour, custody.deposit.size)
+        holding.recall = False
+        if nonce is not None:
+            indexes = challenge(self._network, nonce, holding.name, self._hour, custody.deposit.size)
+        else:
+            total = segment_count(custody.deposit.size)
+            drawn = self._owed.get((node, chunk)) or self._rng.sample(range(total), min(count, total, CHALLENGED))
+            indexes = tuple(sorted(drawn))
         ask = _Ask(self._hour, indexes, Millis(now + self._limits.answer_ms))
         self._asks[node, chunk] = ask
         self._asked_bytes += ask.weight
-        return chunk, holding.name
+        return chunk, holding.name, indexes
 
     def on_shown(self, now: Millis, peer: NodeId, frame: SegmentsShown) -> list[Action]:
         """Verify the replica segments that answer our challenge. One invalid segment invalidates the whole message."""
@@ -220,7 +278,9 @@ class ChallengeScheduler:
         actions: list[Action] = [Noted(Challenged(chunk, holding.j, peer, passed=True))]
         was_live = holding.live
         self.health.on_passed(now, peer, was_live=was_live)
+        self._owed.pop((peer, chunk), None)
         if not was_live:
+            self._returned.add(peer)
             holding.live = True
             holding.recall = False
             custody.update_ring(self._me)
@@ -236,16 +296,21 @@ class ChallengeScheduler:
         actions: list[Action] = []
         failed: list[tuple[Digest, NodeId]] = []
         limits = self._limits
-        # Overdue holders are challenged once per epoch with jitter, so the round nearest the repair time decides.
+        # A missed challenge is repeated once per epoch with jitter, so the round nearest the repair time decides.
         since = now - limits.repair_ms + limits.hour_ms // 2
         silent = since + limits.repair_ms // 4
+        owed = len(self._owed)
         for key in list(self._expired(now)):
             ask = self._asks.pop(key)
             self._asked_bytes -= ask.weight
             node, chunk = key
             holding = self._custodies[chunk].holders[node]
             actions.append(Noted(Challenged(chunk, holding.j, node, passed=False)))
+            if self.health.last_passed(node) < ask.deadline - limits.answer_ms:
+                self._queue.pop(node, None)  # or an absent holder would delay the round for all others
             if self.up or self.heard > ask.deadline - limits.answer_ms:
+                if holding.live:
+                    self._owed[key] = tuple(ask.left)
                 holding.misses += 1
                 holding.silent = now if holding.silent is None else holding.silent
                 if holding.misses == 1:  # stored, so that the count survives on a node that is off every night
@@ -256,7 +321,31 @@ class ChallengeScheduler:
             if holding.live and is_gone and holding.misses >= limits.misses_min:
                 failed.append((chunk, node))
                 self.health.on_given_up(now, node)
-        return actions + self._pump(now), failed
+        if len(self._owed) > owed:
+            actions += self._save_owed()
+        return actions + self._pump(now), self._with_other_chunks(failed)
+
+    def _with_other_chunks(self, failed: list[tuple[Digest, NodeId]]) -> list[tuple[Digest, NodeId]]:
+        """Add the other watched chunks of those failed holders that have passed no challenge at all."""
+        gone = {node for _, node in failed if self.health.presumed.get(node) is Presumption.GONE}
+        others = [
+            (chunk, node)
+            for chunk, custody in (self._custodies.watched.items() if gone else ())
+            for node, holding in custody.holders.items()
+            if node in gone and holding.live
+        ]
+        return [*dict.fromkeys(failed + others)]
+
+    def _save_owed(self) -> list[Action]:
+        """Store the segments of missed challenges, so that a restart does not forgive them."""
+        watched = self._custodies.watched
+        self._owed = {
+            (node, chunk): indexes
+            for (node, chunk), indexes in self._owed.items()
+            if chunk in watched and node in watched[chunk].holders
+        }
+        row: list[Value] = [[*key, *indexes] for key, indexes in self._owed.items()]
+        return [*self._custodies.rows.put(HOLDINGS, OWED, encode(row))]
 
     def _expired(self, now: Millis) -> "Iterator[tuple[NodeId, Digest]]":
         for key, ask in self._asks.items():  # in deadline order, since all have the same timeout
@@ -273,7 +362,7 @@ class ChallengeScheduler:
         for key in [key for key in self._asks if key[1] == chunk and node in {None, key[0]}]:
             self._asked_bytes -= self._asks.pop(key).weight
 
-    def on_asked(self, peer: NodeId, frame: SegmentsAsked) -> list[Action]:
+    def on_asked(self, peer: NodeId, frame: SegmentsAsked | SampleRequest) -> list[Action]:
         """Answer a challenge by having the host read the segments. Report replicas that we no longer hold or
         renewed.
         """
@@ -286,9 +375,8 @@ class ChallengeScheduler:
         self._items[peer] = spent
         actions: list[Action] = []
         stale = []
-        seed = self._seeds[frame.hour] if frame.nonce is None else frame.nonce
         wants: list[tuple[Digest, Want]] = []
-        for chunk, receipt in frame.items:
+        for at, (chunk, receipt, *_) in enumerate(frame.items):
             custody = self._custodies.get(chunk)
             if custody is None or custody.signed is None:
                 actions.append(Send(peer, Channel.REPLICAS, frames.encode_released(chunk)))
@@ -303,26 +391,35 @@ class ChallengeScheduler:
             if holding is not None and not holding.live:
                 holding.recall = True
             deposit = custody.deposit
-            indexes = challenge(self._network, seed, receipt, frame.hour, deposit.size)
+            indexes = self._requested(frame, at, deposit.size)
             root = deposit.roots[custody.mine]
-            wants += [(chunk, Want(chunk, root, indexes[at : at + _GROUP])) for at in range(0, len(indexes), _GROUP)]
+            wants += [(chunk, Want(chunk, root, indexes[i : i + _GROUP])) for i in range(0, len(indexes), _GROUP)]
         if stale:
             actions.append(Send(peer, Channel.REPLICAS, frames.encode_receipts_notice(tuple(stale))))
         return actions + self._request_reads(peer, frame.hour, wants)
 
-    def _refusal(self, peer: NodeId, frame: SegmentsAsked, spent: int) -> str | None:
+    def _requested(self, frame: SegmentsAsked | SampleRequest, at: int, size: int) -> tuple[int, ...]:
+        """Return the segments that item `at` of a challenge requests from a replica of this size."""
+        if isinstance(frame, SampleRequest):
+            return frame.items[at][2]
+        return challenge(self._network, frame.nonce or self._seeds[frame.hour], frame.items[at][1], frame.hour, size)
+
+    def _refusal(self, peer: NodeId, frame: SegmentsAsked | SampleRequest, spent: int) -> str | None:
         if frame.hour not in self._seeds:
             return "a challenge for an epoch that is not current"
         if spent > self._limits.items_peer_max:
             return "too many challenges in one epoch"
         parts = 0
-        for chunk, _receipt in frame.items:
+        for at, (chunk, *_) in enumerate(frame.items):
             custody = self._custodies.get(chunk)
             if custody is None or custody.signed is None:
                 continue
             if custody.asked.get(peer, -1) >= frame.hour:
                 return "a second challenge in one epoch"
-            parts += min(CHALLENGED, segment_count(custody.deposit.size))
+            indexes = self._requested(frame, at, custody.deposit.size)
+            if indexes[-1] >= segment_count(custody.deposit.size):  # the host would report the replica as damaged
+                return "a challenge for a segment that does not exist"
+            parts += len(indexes)
         if len(self._reads) + 2 * parts // _GROUP + 1 > self._limits.reads_max:
             return "a challenge while too many are open"
         return None
@@ -359,3 +456,13 @@ class ChallengeScheduler:
         if not items:
             return [], damaged
         return [Send(read.peer, Channel.REPLICAS, frames.encode_segments(read.hour, items))], damaged
+
+
+def _read_owed(row: bytes | None) -> dict[tuple[NodeId, Digest], tuple[int, ...]]:
+    """Parse the stored segments of missed challenges, skipping damaged entries."""
+    owed = {}
+    for entry in read_fields(row):
+        match entry:
+            case [bytes(node), bytes(chunk), *indexes]:
+                owed[NodeId(node), Digest(chunk)] = tuple(index for index in indexes if isinstance(index, int))
+    return owed

@@ -61,7 +61,7 @@ class HolderState:
         self.silent: Millis | None = now
         """When its current run of missed challenges began, or None if it has passed since."""
         self.recall = not live
-        """Whether to challenge it in the next round, because it has reappeared or we want to rely on it."""
+        """Whether to challenge it in the next round, because it is new or back, or we want to rely on it."""
         self.judged = True
         """Whether its placement has been checked. False while the required registry is unknown."""
 
@@ -122,7 +122,7 @@ class Custody:
         self.holders: dict[NodeId, HolderState] = {}
         """The other holders."""
         self.ring: tuple[NodeId, ...] = ()
-        """The live holders including this node, sorted, for assigning challenges and repairs."""
+        """The live holders including this node, sorted, for assigning repairs."""
         self.vacant: list[NodeId] = []
         """Holders that have been given up and not yet replaced."""
         self.left: dict[NodeId, None] = {}
@@ -168,6 +168,11 @@ class Custody:
         if self.mine >= 0:
             live.append(me)
         self.ring = tuple(sorted(live))
+
+    def recall_holders(self) -> None:
+        """Have every live holder challenged for this chunk in the next round."""
+        for holding in self.holders.values():
+            holding.recall |= holding.live
 
     def missing_replicas(self) -> list[int]:
         """Return the indexes of the replicas that have no other live holder, in order."""

@@ -6,6 +6,7 @@
     holdings   "held", root         [chunk, size, owner] of a replica that this node holds
     holdings   "short", chunk       [live holders, owner] of a chunk that is under-replicated
     holdings   "withdrawals"        replicas that their holders have yet to release (withdrawal.py)
+    holdings   "owed"               the segments of missed challenges (challenges.py)
     holdings   "sweep"              cursors (sweep.py)
 
 They are written in the same commit as the custody. An older release leaves them stale, and `rebuild` corrects them.

@@ -33,6 +33,10 @@ class HolderHealth:
         if not was_live or self.presumed.get(node) is Presumption.GONE:
             self._presume(node, Presumption.BACK)
 
+    def last_passed(self, node: NodeId) -> Millis:
+        """Return when a holder last passed a challenge for any chunk, or 0."""
+        return self._passed.get(node, Millis(0))
+
     def on_given_up(self, now: Millis, node: NodeId) -> None:
         """Record that a holder has missed the challenges for one chunk for too long."""
         if now - self._passed.get(node, 0) >= self._limits.repair_ms * 3 // 4:

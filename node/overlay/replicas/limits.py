@@ -1,9 +1,20 @@
 """Timing and limits for replication. Source: docs/protocol.md §4."""
 
 from dataclasses import dataclass
+from enum import IntEnum
 from typing import Final
 
 HOUR_MS: Final = 3_600_000
+
+
+class Shedding(IntEnum):
+    """The traffic that a node avoids because of its monthly limit. Each level includes the previous one."""
+
+    NONE = 0
+    INTAKE = 1
+    """It accepts no further replicas and makes no download audits."""
+    PROOFS = 2
+    """It requests one segment per storage node, and proves no storage to its witnesses."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -15,11 +26,8 @@ class ReplicateLimits:
     era_hours: int = 168
     overlap_hours: int = 24
     """A receipt outlives its era by this many epochs, so a day offline at the change of era costs nothing."""
-    challenge_hours: int = 3
-    """Epochs between challenges of one replica, which gives eight within the repair time.
-
-    A challenge transfers 512 KiB. Including overdue holders, that is about 5 MB per replica and day (12 MB if hourly).
-    """
+    challenge_hours: int = 6
+    """Epochs between a member's challenges of one storage node, which gives four within the repair time."""
     sync_hours: int = 24
     """Epochs between holder lists for a chunk without exactly R holders, and between challenges of given-up holders."""
     repair_ms: int = 24 * HOUR_MS
@@ -30,8 +38,8 @@ class ReplicateLimits:
     """
     misses_min: int = 2
     """The minimum missed challenges before replacement, so that one lost response is harmless."""
-    answer_ms: int = 60_000
-    """The deadline for responding to a challenge (docs/protocol.md §4)."""
+    answer_ms: int = 120_000
+    """The deadline for responding to a challenge. It allows a dial of 45 s, and `asked_bytes` at 50 kB/s."""
     jitter_ms: int = 20 * 60_000
     """The maximum random delay of a round after the epoch's start, so that nodes do not all send at once."""
     accept_ms: int = 90_000
@@ -57,8 +65,14 @@ class ReplicateLimits:
     """Concurrent placements and repairs. The rest are queued."""
     waiting_max: int = 1024
     """Placements queued in memory. Any more wait on disk."""
-    asked_bytes: int = 4 << 20
-    """Segment bytes requested but not yet received: 8 full challenges, which Tor carries within the 60 s."""
+    epoch_segments: int = 192
+    """Segments that a node requests per epoch from all storage nodes together, about 3 MB (sampling.py)."""
+    holder_segments: int = 64
+    """The most segments that a node requests from one storage node in its turn."""
+    download_bytes: int = 512 << 10
+    """An owner's budget per epoch for download audits: one full replica a day."""
+    asked_bytes: int = 2 << 20
+    """Segment bytes requested but not yet received. The last challenge may exceed it by 512 KiB."""
     items_peer_max: int = 4096
     """Replicas that one peer may challenge per epoch, once each."""
     frames_peer_max: int = 16_384
@@ -74,7 +88,7 @@ class ReplicateLimits:
     def seen_ms(self) -> int:
         """How long after a storage node last passed a challenge we still vouch for it, in ms.
 
-        A holder is overdue after half the repair time, and is challenged in the next round. Two more epochs cover that
-        round with its jitter, and one that we missed while offline.
+        A holder is challenged at least twice in half the repair time. Two more epochs cover a round's jitter, and one
+        that we missed while offline.
         """
         return min(self.repair_ms // 2 + 2 * self.hour_ms, self.repair_ms)

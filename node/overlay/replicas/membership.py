@@ -68,11 +68,25 @@ class Membership:
         known = {signed for _, _, signed in learned}
         actions = self._withdrawals.on_receipts(signed for signed in frame.receipts if signed not in known)
         for custody, receipt, signed in learned:
+            if self._is_introduction(now, peer, custody, receipt.holder):
+                self._repairs.forget_holder(custody, receipt.holder)
             if receipt.holder in custody.holders:
                 actions += self._renew(custody, receipt, signed)
             else:
                 actions += self._admit(now, peer, custody, receipt, signed)
         return actions
+
+    def _is_introduction(self, now: Millis, peer: NodeId, custody: Custody, node: NodeId) -> bool:
+        """Return whether a member vouches for a new holder that has so far only announced itself.
+
+        It is then admitted as if the member's notice had come first. Otherwise we might make another copy before we
+        have challenged it.
+        """
+        known, sender = custody.holders.get(node), custody.holders.get(peer)
+        if known is None or known.live or known.misses or node in custody.vacant or not known.recall:
+            return False
+        is_new = known.passed == known.watched < now - self._limits.seen_ms
+        return is_new and (peer == custody.deposit.owner or (sender is not None and sender.live))
 
     def _renew(self, custody: Custody, receipt: Receipt, signed: SignedReceipt) -> list[Action]:
         known = custody.holders[receipt.holder]
@@ -121,6 +135,7 @@ class Membership:
     ) -> HolderState:
         late = Millis(now - self._limits.seen_ms - 1)  # not yet proven, so challenged in the next round
         holding = custody.holders[receipt.holder] = HolderState(receipt, signed, late, live=live)
+        holding.recall = True
         custody.update_ring(self._me)
         return holding
 

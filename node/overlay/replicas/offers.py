@@ -51,6 +51,7 @@ class Transfer(NamedTuple):
         custody = Custody(self.deposit, self.packed, self.signature, owned=False)
         for receipt, signed in self.holders[: MEMBERS_MAX - 1]:
             custody.holders[receipt.holder] = HolderState(receipt, signed, late, live=True)
+        custody.recall_holders()
         return custody
 
 

@@ -131,8 +131,10 @@ class Repairs:
             actions = self.repair(now, custody)
         elif chunk not in self._custodies.watched:  # we cannot confirm it yet, so the holders repair it
             self._custodies.watch(custody, now)
+            holding.recall = True
             return [Send(peer, Channel.REPLICAS, frames.reply(OfferAnswer.BUSY), exchange)]
-        elif holding.passed >= now - self._limits.seen_ms:
+        elif self._watch.vouches_for(now, holder, holding):
+            self._watch.double_check(holder, chunk)
             return [Send(peer, Channel.REPLICAS, frames.reply(OfferAnswer.HELD), exchange)]
         else:
             actions = self.give_up(now, custody, holder)

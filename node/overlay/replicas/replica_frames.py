@@ -7,8 +7,11 @@
     missing ── reply    (an exchange)    a holder notifies the owner that another holder is gone
     revoked                              the owner notifies the holders that one of them served corrupt data
 
-A challenge is kind 9. Earlier releases send kind 5, which is still answered. `read` enforces all bounds, so callers
-need not check again. Receipts and deposits stay encoded here, and consensus/replicas/deposits decodes them.
+A challenge is kind 11, which names its segments. Earlier releases only know kinds 5 and 9, in which a seed or nonce
+selects 32 segments of each replica. Both are answered, and such nodes are sent kind 9. `read` enforces all bounds, so
+callers need not check again.
+
+Receipts and deposits stay encoded here, and consensus/replicas/deposits decodes them.
 """
 
 from collections.abc import Callable
@@ -98,6 +101,14 @@ class SegmentsAsked(NamedTuple):
     """The challenger's unpredictable nonce. None means the epoch's seed, as used by earlier releases."""
 
 
+class SampleRequest(NamedTuple):
+    """A challenge that names its segments."""
+
+    hour: int
+    items: tuple[tuple[Digest, Digest, tuple[int, ...]], ...]
+    """For each replica: the chunk, the receipt ID, and 1 to CHALLENGED segment numbers in ascending order."""
+
+
 class SegmentsShown(NamedTuple):
     """A response to a storage challenge: some or all of the requested replica segments, by chunk."""
 
@@ -131,6 +142,7 @@ ReplicaFrame: TypeAlias = (
     | ReceiptsNotice
     | CopyUndone
     | SegmentsAsked
+    | SampleRequest
     | SegmentsShown
     | HolderMissing
     | ReplicaReleased
@@ -177,11 +189,16 @@ def encode_transfer_failed(chunk: Digest, j: int) -> bytes:
 
 
 def encode_challenge(hour: int, nonce: Digest, items: list[tuple[Digest, Digest]]) -> bytes:
-    """Encode a challenge on at most ITEMS_MAX (chunk, receipt ID) pairs. It is hand-encoded because it is frequent."""
+    """Encode a challenge on at most ITEMS_MAX (chunk, receipt ID) pairs. The nonce selects the segments."""
     parts = [_ASKED, encode(hour), _DIGEST, nonce, _array(len(items))]
     for chunk, receipt in items:
         parts += (_ITEM, chunk, _DIGEST, receipt)
     return b"".join(parts)
+
+
+def encode_sample_request(request: SampleRequest) -> bytes:
+    """Encode a challenge on named segments of at most ITEMS_MAX replicas."""
+    return encode([VERSION, 11, request.hour, [[chunk, name, [*indexes]] for chunk, name, indexes in request.items]])
 
 
 def encode_segments(hour: int, items: list[tuple[Digest, tuple[Segment, ...]]]) -> bytes:
@@ -297,6 +314,20 @@ def _asked(hour: Value, listed: Value, nonce: Digest | None) -> ReplicaFrame:
     return SegmentsAsked(_number(hour, (1 << 64) - 1), items, nonce)
 
 
+def _read_sample_request(fields: list[Value]) -> ReplicaFrame:
+    items = []
+    for chunk, receipt, listed in _items(fields[1], ITEMS_MAX, 3):
+        if not isinstance(listed, list) or not 1 <= len(listed) <= CHALLENGED:
+            raise MalformedError(f"a storage challenge must name 1 to {CHALLENGED} segments of a replica")
+        indexes = tuple(_number(index, (1 << 32) - 1) for index in listed)
+        if [*indexes] != sorted({*indexes}):
+            raise MalformedError("a storage challenge must name its segments in ascending order")
+        items.append((Digest(_bytes(chunk, 32)), Digest(_bytes(receipt, 32)), indexes))
+    if not items or len({chunk for chunk, _, _ in items}) != len(items):
+        raise MalformedError("a storage challenge is empty or repeats a chunk")
+    return SampleRequest(_number(fields[0], (1 << 64) - 1), tuple(items))
+
+
 def _read_shown(fields: list[Value]) -> ReplicaFrame:
     items = []
     for chunk, segments in _items(fields[1], ITEMS_MAX, 2):
@@ -337,5 +368,6 @@ _READERS: Final[dict[int, tuple[int, Callable[[list[Value]], ReplicaFrame]]]] = 
     8: (1, _read_released),
     9: (3, _read_asked),
     10: (2, _read_revoked),
+    11: (2, _read_sample_request),
 }
 _REPLIES: Final = {answer: encode([VERSION, 2, int(answer)]) for answer in OfferAnswer}

@@ -52,12 +52,14 @@ from node.overlay.replicas.host_messages import (
     WithdrawChunk,
 )
 from node.overlay.replicas.inventory import Inventory
+from node.overlay.replicas.limits import Shedding
 from node.overlay.replicas.membership import Membership
 from node.overlay.replicas.offers import OfferHandler, Transfer
 from node.overlay.replicas.placement_jobs import PlacementJobs
 from node.overlay.replicas.register import PlacementRegistry
 from node.overlay.replicas.renewal import Renewals
 from node.overlay.replicas.repair import Repairs
+from node.overlay.replicas.self_check import SELF_CHECK, SelfCheck
 from node.overlay.replicas.sweep import SWEEP, Sweep
 from node.overlay.replicas.withdrawal import Withdrawals
 from node.overlay.rows import RowAccess, RowKey, TransientRows, walk
@@ -90,6 +92,7 @@ class Replicator:
         *,
         rows: RowAccess | None = None,
         is_current: Callable[[NodeId], bool] = lambda _node: True,
+        shedding: Callable[[], Shedding] = lambda: Shedding.NONE,
     ) -> None:
         """Create the component. `kept` is the "replicas" table, used without `rows`. peer.py documents the
         callables.
@@ -104,9 +107,14 @@ class Replicator:
         self._hour = 0
         custodies = self._custodies = CustodyTable(me, network, limits, rows)
         register = self._register = PlacementRegistry(network, limits, is_current)
-        watch = self._watch = ChallengeScheduler(me, network, limits, custodies, self._seeds, rng)
+        watch = self._watch = ChallengeScheduler(me, network, limits, custodies, self._seeds, rng, is_current, shedding)
+        self._self_check = SelfCheck(limits, custodies)
         placing = self._placing = PlacementJobs(me, limits, custodies, register, seed_at, next_exchange)
-        taking = self._taking = OfferHandler(me, network, limits, custodies, register, verify, seed_at, has_room)
+
+        def accepts(size: int) -> bool:
+            return shedding() is Shedding.NONE and has_room(size)
+
+        taking = self._taking = OfferHandler(me, network, limits, custodies, register, verify, seed_at, accepts)
         repairs = self._repairs = Repairs(
             me, network, limits, custodies, register, watch, placing, self._seeds, is_here
         )
@@ -126,7 +134,7 @@ class Replicator:
             self.withdrawals,
             self._on_admitted,
         )
-        self._sweep = Sweep(me, limits, custodies, register, watch, placing, repairs, self._renewals)
+        self._sweep = Sweep(me, limits, custodies, register, watch, placing, repairs, self._renewals, rng)
         self._yielding = Evictor(limits, custodies, placing, taking, repairs.release)
         self.inventory = Inventory(me, network, custodies, placing, taking, register, self._renewals.current)
         self._calls: dict[Digest, int] = {}
@@ -201,6 +209,8 @@ class Replicator:
             return self._end_step(now, self._round(now))
         if key == SWEEP:
             return self._end_step(now, self._sweep.on_timer(now))
+        if key == SELF_CHECK:
+            return self._self_check.on_timer(now)
         if key == ASKS:
             actions, failed = self._watch.on_deadline(now)
             for chunk, node in failed:
@@ -220,6 +230,7 @@ class Replicator:
             for custody in self._custodies.watched.values():
                 if len(custody.ring) != REPLICAS:
                     actions += receipt_rules.introductions(custody, self._me, self._slot())
+        actions += self._self_check.begin(now, self._hour, self._seeds[self._hour])
         return actions + self._watch.begin(now, self._hour)
 
     def on_frame(self, now: Millis, peer: NodeId, frame: bytes, exchange: int = 0) -> list[Action]:
@@ -250,7 +261,7 @@ class Replicator:
         match spoken:
             case frames.SegmentsShown():
                 return self._watch.on_shown(now, peer, spoken)
-            case frames.SegmentsAsked():
+            case frames.SegmentsAsked() | frames.SampleRequest():
                 return self._watch.on_asked(peer, spoken)
             case frames.ReceiptsNotice():
                 return self._members.on_receipts(now, peer, spoken)
@@ -290,6 +301,7 @@ class Replicator:
                 return self._end_step(now, actions if transfer is None else actions + self._on_stored(now, transfer))
             case SegmentsRead():
                 actions, damaged = self._watch.on_read(order)
+                damaged += self._self_check.on_read(order)
                 for custody in [self._custodies[chunk] for chunk in dict.fromkeys(damaged) if chunk in self._custodies]:
                     actions += [Noted(ReplicaDamaged(custody.deposit.chunk, custody.mine)), *self._release(custody)]
                 return actions

@@ -2,7 +2,7 @@
 
 Three cursors move through the rows:
 
-    sample    in each round, watches the next chunks until their holders pass a challenge or are given up
+    sample    in each round, watches the next chunks and some random ones, from which challenges draw their segments
     review    covers all chunks within an era, renewing receipts and applying sample results to a holder's replicas
     backlog   repairs under-replicated chunks, as fast as holders accept them
 
@@ -10,7 +10,7 @@ A node whose custodies are all watched does none of this.
 """
 
 from collections.abc import Iterable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from consensus.encoding import Value, encode
 from consensus.ids import Digest, Millis, NodeId
@@ -28,13 +28,18 @@ from node.overlay.replicas.renewal import Renewals
 from node.overlay.replicas.repair import Repairs
 from node.overlay.rows import RowCursor, RowKey
 
+if TYPE_CHECKING:
+    from random import Random
+
 SWEEP: Final[TimerKey] = ("replicate", "sweep")
 BATCH: Final = 128
 """Custodies in one step: about 20 ms, during which the daemon does nothing else."""
 HURRIED_MS: Final = 250
 """The interval between steps while a repair is waiting for them."""
 SAMPLED_SHARE: Final = 12
-"""Each round samples `watched_max` divided by this, which is the rate at which watched holders become overdue."""
+"""Each round watches the next `watched_max` divided by this in rotation, and half as many at random."""
+RUN: Final = 8
+"""Consecutive chunks watched from each random position. A holder could predict the rotation alone."""
 
 
 class Sweep:
@@ -50,7 +55,9 @@ class Sweep:
         placing: PlacementJobs,
         repairs: Repairs,
         renewals: Renewals,
+        rng: "Random",
     ) -> None:
+        self._rng = rng
         self._me = me
         self._limits = limits
         self._custodies = custodies
@@ -127,6 +134,7 @@ class Sweep:
             actions += self._apply_presumptions(now, custody)
             if self._suspects < self._limits.watched_max // 4 and self._is_suspect(now, custody):
                 self._suspects += self._custodies.watch(custody, now)
+                custody.recall_holders()
         return actions + self._renewals.renew(now, batch)
 
     def _apply_presumptions(self, now: Millis, custody: Custody) -> list[Action]:
@@ -207,6 +215,10 @@ class Sweep:
         wanted = min(max(1, limits.watched_max // SAMPLED_SHARE), limits.watched_max - len(custodies.watched))
         for custody in self._load(key for key, _ in (self._sample.take(wanted) if wanted > 0 else ())):
             custodies.watch(custody, now)
+        for _ in range(wanted // (2 * RUN)):
+            run = custodies.rows.page(TABLE, ("at",), ("at", self._rng.randbytes(32)), RUN)
+            for custody in self._load(key for key, _ in run):
+                custodies.watch(custody, now)
         return actions + self._save()
 
     def _is_settled(self, now: Millis, custody: Custody, *, is_yielding: bool) -> bool:
@@ -214,11 +226,9 @@ class Sweep:
         age = now - custody.watched_since
         if age >= 2 * limits.repair_ms and not _is_missing_challenges(custody):
             return True
-        if age < limits.challenge_hours * limits.hour_ms or (is_yielding and custody.mine >= 0):
+        if age < limits.challenge_hours * limits.hour_ms // 2 or (is_yielding and custody.mine >= 0):
             return False
-        return all(
-            holder.has_passed_since(0) and not holder.misses for holder in custody.holders.values() if holder.live
-        )
+        return not any(holder.recall or holder.misses for holder in custody.holders.values() if holder.live)
 
     def _save(self) -> list[Action]:
         positions = [b"" if cursor.after is None else cursor.after[1] for cursor in (self._sample, self._review)]

@@ -1,10 +1,11 @@
 """Download audits: the owner occasionally fetches a replica as a restore would, and replaces a node that fails.
 
 A challenge shows that a storage node has the bytes, not that it serves them. Each passed challenge earns credit towards
-the download of a whole replica from that node, so audits add about an eighth to the traffic of full-size challenges.
-See docs/protocol.md §4.
+the download of a whole replica from that node. All audits together stay within EPOCH_BYTES per epoch on average,
+unless one fails. See docs/protocol.md §4.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
@@ -20,10 +21,13 @@ from node.net.swarm import PeerRejectedError, Swarm
 from node.net.transfer import Replica, fetch
 from node.overlay.replicas.host_messages import Challenged, RejectReplica
 from node.overlay.replicas.inventory import Inventory
+from node.overlay.replicas.limits import ReplicateLimits, Shedding
 
 CREDIT_BYTES: Final = 64 << 10
 """The download credit that a passed challenge adds for its storage node."""
 FIRST_CREDIT_BYTES: Final = 1 << 20
+EPOCH_BYTES: Final = ReplicateLimits().download_bytes
+"""The budget of all audits for an epoch. A download may overdraw it, which delays the next."""
 RECENT: Final = 64
 """Chunks that are remembered for each storage node. After one failure all of them are downloaded."""
 AUDITS: Final = 4
@@ -51,8 +55,17 @@ class DownloadAudit:
     """The task that audits the storage nodes of one owner's chunks."""
 
     def __init__(
-        self, me: NodeId, host: Host, inventory: Inventory, swarm: Swarm, epoch_s: float, log: EventLog
+        self,
+        me: NodeId,
+        host: Host,
+        inventory: Inventory,
+        swarm: Swarm,
+        epoch_s: float,
+        log: EventLog,
+        shedding: Callable[[], Shedding],
     ) -> None:
+        self._shedding = shedding
+        self._budget = 0
         self._me = me
         self._host = host
         self._inventory = inventory
@@ -76,9 +89,12 @@ class DownloadAudit:
         """Audit until cancelled; the host is running."""
         while True:
             await trio.sleep(self._epoch_s)
+            self._budget = min(self._budget + EPOCH_BYTES, EPOCH_BYTES)
+            if self._shedding() is not Shedding.NONE:
+                continue
             audited = 0
             for node in [*self._accounts]:
-                if audited < AUDITS and await self._audit(node, self._accounts[node]):
+                if audited < AUDITS and self._budget > 0 and await self._audit(node, self._accounts[node]):
                     audited += 1
                     self._accounts[node] = self._accounts.pop(node)
 
@@ -93,6 +109,7 @@ class DownloadAudit:
             if replica is None:
                 continue
             was_due, account.credit = True, max(0, account.credit - replica.size)
+            self._budget -= 0 if has_failed else replica.size
             outcome = await self._download(node, account, replica)
             # Download twice, so that one garbled or refused transfer does not replace a node.
             if outcome is not _Outcome.FINE and await self._download(node, account, replica) is outcome:

@@ -17,6 +17,7 @@ from consensus.signing import domain
 from node.overlay.machine import Action, Finished, Noted, Persist, Rejected, Send, SetTimer
 from node.overlay.replicas.custody import HOUR_MS, ReplicateLimits
 from node.overlay.replicas.host_messages import Discard, Fetch, Fetched, Place, ReadSegments, SegmentsRead, Serve
+from node.overlay.replicas.limits import Shedding
 from node.overlay.replicas.replicate import Replicator
 
 NETWORK = Network(b"n" * 32)
@@ -63,6 +64,7 @@ class Site:
         """Accept every replica but never answer a challenge."""
         self.spoil: Callable[[bytes], bytes] = lambda data: data
         """Transforms the stored bytes that a cheating host serves and reads."""
+        self.shedding = Shedding.NONE
         self.own: dict[Digest, tuple[bytes, bytes]] = {}
         self.disk: dict[Digest, bytes] = {}
         self.serving: dict[tuple[NodeId, Digest], None] = {}
@@ -85,6 +87,8 @@ class Site:
             lambda: next(numbers),
             [(key, value) for key, value in self.rows.items()],
             lambda chunk: chunk in self.own,
+            is_current=lambda node: node not in self.world.outdated,
+            shedding=lambda: self.shedding,
         )
 
     def bytes_of(self, chunk: Digest, j: int, root: Digest) -> bytes | None:
@@ -110,6 +114,8 @@ class World:
         self.heap: list[tuple[int, int, Callable[[], None]]] = []
         self.order = count()
         self.events = 0
+        self.outdated: set[NodeId] = set()
+        """The nodes that others take for an earlier release."""
         self.sites = {node_id(number): Site(self, number) for number in range(size)}
         self.registry = tuple(sorted(Registrant(node_id(number), entities(number), 1 << 40) for number in range(size)))
         for site in self.sites.values():

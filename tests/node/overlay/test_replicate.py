@@ -17,7 +17,6 @@ from consensus.replicas.deposits import Receipt, Segment, challenge, discrepancy
 from consensus.replicas.placement import MEMBERS_MAX, Registrant
 from node.overlay.machine import Action, Channel, Noted, Persist, Rejected, Send, SetTimer, Unreadable
 from node.overlay.replicas import replica_frames as frames
-from node.overlay.replicas.challenges import is_turn
 from node.overlay.replicas.custody import HOUR_MS, Custody, live_holders, read_incoming, read_row
 from node.overlay.replicas.host_messages import (
     Challenged,
@@ -38,8 +37,16 @@ from node.overlay.replicas.host_messages import (
     Unplaced,
 )
 from node.overlay.replicas.register import ERAS_KEPT, PlacementRegistry
-from node.overlay.replicas.replica_frames import OfferAnswer, ReplicaFrame, ReplicaOffer, SegmentsAsked, SignedReceipt
+from node.overlay.replicas.replica_frames import (
+    OfferAnswer,
+    ReplicaFrame,
+    ReplicaOffer,
+    SampleRequest,
+    SegmentsAsked,
+    SignedReceipt,
+)
 from node.overlay.replicas.replicate import ROUND
+from node.overlay.replicas.self_check import FIRST_REF
 from tests.examples import examples
 from tests.node.overlay.replica_world import FAST, NETWORK, FakeSigner, Site, World, encoded, node_id, seed_of, verify
 
@@ -171,7 +178,7 @@ def test_chunk_is_placed_on_three_entities_with_verifiable_receipts() -> None:
     assert world.rejections() == []
 
 
-def test_healthy_network_challenges_each_node_every_third_epoch() -> None:
+def test_healthy_network_challenges_each_node_every_sixth_epoch() -> None:
     world, _chunk = settled()
     for site in world.sites.values():
         site.facts.clear()
@@ -179,11 +186,12 @@ def test_healthy_network_challenges_each_node_every_third_epoch() -> None:
     world.run(100)
     passes = facts(world, Challenged)
     assert all(fact.passed for fact in passes)
-    # three storage nodes, plus extra checks of any that a member was not selected for in twelve hours
-    assert 99 <= len(passes) <= 140
+    # each of three storage nodes, by the three other members
+    assert 9 * 16 <= len(passes) <= 9 * 17
     assert facts(world, RepairStarted) == world.rejections() == []
-    # One seed per node, one round for each of the four members, and three events and a deadline per challenge.
-    assert world.events - sets < (12 + 4) * 100 + 4 * 140
+    # One seed per node, one round for each of the four members, three events and a deadline per challenge,
+    # and one read for each check of a node's own disk.
+    assert world.events - sets < (12 + 4) * 100 + 4 * 9 * 17 + 100
 
 
 def test_a_node_without_chunks_has_no_timers() -> None:
@@ -344,7 +352,7 @@ def test_isolated_node_starts_no_repair() -> None:
         world.kill(node)
     world.run(72)
     assert site.facts_of(RepairStarted) == []
-    assert len([fact for fact in site.facts_of(Challenged) if not fact.passed]) > 100
+    assert len([fact for fact in site.facts_of(Challenged) if not fact.passed]) == 2 * 72 // FAST.challenge_hours
     for node in others:
         world.sites[node].alive = True
     world.run(3)
@@ -499,26 +507,21 @@ def next_round(site: Site) -> list[Action]:
     return site.machine.on_timer(site.world.now, ROUND)
 
 
-def challenged(one: Site, chunk: Digest) -> tuple[NodeId, SegmentsAsked]:
+def challenged(one: Site, chunk: Digest) -> tuple[NodeId, SampleRequest]:
     """Return the site's next challenge, advancing by as many epochs as needed."""
     for _ in range(20):
         for action in next_round(one):
             if isinstance(action, Send):
                 asked = frames.read(action.frame)
-                if isinstance(asked, SegmentsAsked):
+                if isinstance(asked, SampleRequest):
                     return action.peer, asked
     raise AssertionError("not drawn in twenty HOURs")
 
 
-def challenge_frame(asked: SegmentsAsked) -> bytes:
-    assert asked.nonce is not None
-    return frames.encode_challenge(asked.hour, asked.nonce, list(asked.items))
-
-
-def answer(one: Site, peer: NodeId, asked: SegmentsAsked) -> bytes:
+def answer(one: Site, peer: NodeId, asked: SampleRequest) -> bytes:
     """Return the correct response from the challenged site's own state machine."""
     site = one.world.sites[peer]
-    sent = site.machine.on_frame(one.world.now, one.node, challenge_frame(asked))
+    sent = site.machine.on_frame(one.world.now, one.node, frames.encode_sample_request(asked))
     (order,) = [a.fact for a in sent if isinstance(a, Noted) and isinstance(a.fact, ReadSegments)]
     found = tuple(prove_segments(site.disk[want.root], want.indexes) for want in order.wants)
     (send,) = site.machine.on_command(one.world.now, 0, SegmentsRead(order.ref, found))
@@ -587,16 +590,19 @@ def test_wrong_or_unrequested_segments_are_rejected_and_challenge_stays_open() -
     assert passed.fact.passed  # type: ignore[attr-defined]
 
 
-def test_challenge_is_unpredictable_from_epoch_or_other_challenges() -> None:
+def test_challenge_of_earlier_release_is_unpredictable_from_epoch_or_other_challenges() -> None:
     big = blake3(b"big").digest(length=64 * SEGMENT)
     world = World(6, seed=5)
     world.strike()
     chunks = [world.place(OWNER, big + bytes([number]), number) for number in range(2)]
     world.run(2)
+    world.outdated = set(world.sites)
     site = world.sites[OWNER]
     seen: dict[Digest, list[tuple[int, ...]]] = {chunk: [] for chunk in chunks}
     nonces = []
-    for _ in range(12):
+    for _ in range(36):
+        site.machine._watch.forget(chunks[0])
+        site.machine._watch.forget(chunks[1])
         for action in next_round(site):
             if isinstance(action, Send) and isinstance(asked := frames.read(action.frame), SegmentsAsked):
                 nonces.append(asked.nonce)
@@ -621,18 +627,6 @@ def test_legacy_challenge_without_nonce_is_answered() -> None:
     assert isinstance(order, ReadSegments)
     drawn = challenge(NETWORK, seed_of(hour), name, hour, len(DATA))
     assert tuple(index for want in order.wants for index in want.indexes) == drawn
-
-
-@given(st.binary(min_size=32, max_size=32), st.integers(0, 10**6), st.integers(1, 360))
-def test_chunk_is_due_exactly_once_per_interval(chunk: bytes, hour: int, every: int) -> None:
-    assert sum(is_turn(Digest(chunk), at, every) for at in range(hour, hour + every)) == 1
-
-
-def test_challenges_of_many_chunks_are_spread_over_epochs() -> None:
-    chunks = [blake3(number.to_bytes(2, "big")).digest() for number in range(3_000)]
-    counts = [sum(is_turn(Digest(chunk), hour, 3) for chunk in chunks) for hour in range(3)]
-    assert sum(counts) == 3_000
-    assert max(counts) < 1_150
 
 
 @pytest.mark.parametrize("seed", range(4))
@@ -1172,7 +1166,7 @@ def test_large_replicas_are_challenged_a_few_at_a_time_and_read_in_parts() -> No
             assert watch._asked_bytes == sum(ask.weight for ask in watch._asks.values())
             assert len(watch._reads) <= FAST.reads_max
     assert 32 * SEGMENT <= most < 600_000 + 32 * SEGMENT
-    reads = facts(world, ReadSegments)
+    reads = [read for read in facts(world, ReadSegments) if read.ref < FIRST_REF]
     assert reads
     assert max(sum(len(want.indexes) for want in read.wants) for read in reads) == 8
     assert all(fact.passed for fact in facts(world, Challenged))

@@ -72,10 +72,11 @@ def test_backlog_larger_than_memory_is_placed_then_sampled_within_bounds():
     assert_consistent(world)
 
 
-def test_every_chunk_is_challenged_and_every_receipt_is_renewed():
+def test_samples_cover_most_chunks_and_every_receipt_is_renewed():
     world, chunks = filled(4)
     run(world, CHUNKS + 20)
-    assert {fact.chunk for fact in world.sites[OWNER].facts_of(Challenged) if fact.passed} == set(chunks)
+    passed = {fact.chunk for fact in world.sites[OWNER].facts_of(Challenged) if fact.passed}
+    assert len(passed) > CHUNKS // 2 > SMALL.watched_max
     slot = world.now // SMALL.hour_ms * SMALL.hour_slots
     receipts = [one.signed.packed for chunk in chunks for one in custody(world.sites[OWNER], chunk).holders.values()]
     assert min(read_receipt(packed, NETWORK).until for packed in receipts) > slot

@@ -1,0 +1,42 @@
+"""The expected and actual traffic, as `init`, `network join` and `status` print it."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from node.config import Home
+from node.console import Console, size
+from node.health.calls import TrafficStatus
+from node.overlay.expected_traffic import monthly_bytes
+from node.overlay.replicas.limits import ReplicateLimits
+
+ASSUMED_NODES: Final = 100
+"""The network size for the estimate before the node has seen its peers. Smaller networks have less traffic."""
+SHEDDING: Final = {
+    "intake": "the rest of the limit is reserved for storage checks and consensus: accepting no replicas",
+    "proofs": "the limit is used up: accepting no replicas and earning no storage credit",
+}
+
+
+def show_expected_traffic(home: Home, console: Console) -> dict[str, object]:
+    """Print the monthly traffic that the offered disk space can cause, and return it as a JSON field."""
+    config = home.config()
+    expected, _ = monthly_bytes(ReplicateLimits(), ASSUMED_NODES, config.replicas_gb * 10**9)
+    limit = f"limit {config.traffic_gb_per_month} GB" if config.traffic_gb_per_month else "no limit"
+    console.say(f"  traffic   about {size(expected)} a month in and out once that space is full, plus Tor's overhead")
+    console.say(f"            {limit} (network.traffic_gb_per_month in config.toml)")
+    return {"traffic_bytes_per_month": expected}
+
+
+def traffic_lines(traffic: TrafficStatus) -> Iterator[str]:
+    """Yield the lines of `status` about this month's traffic."""
+    limit = f"limit {size(traffic['limit'])}" if traffic["limit"] else "no limit"
+    yield (
+        f"           {size(traffic['received'])} in, {size(traffic['sent'])} out in {traffic['month']}, "
+        f"without Tor's overhead; {limit}"
+    )
+    yield (
+        f"           expected per month: {size(traffic['expected'])} in and out, "
+        f"{size(traffic['expected_when_full'])} once the offered space is full"
+    )
+    if traffic["shedding"] in SHEDDING:
+        yield f"           {SHEDDING[traffic['shedding']]}"

@@ -1,0 +1,115 @@
+"""The node's traffic in the current calendar month (UTC), and what it sheds to keep to the monthly limit.
+
+The count covers both directions of all peer connections, as the daemon hands them to tor. It is saved every minute and
+when the daemon stops, as the line `YYYY-MM RECEIVED SENT`.
+"""
+
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import trio
+
+from node.log import EventLog
+from node.overlay.expected_traffic import MONTH_MS
+from node.overlay.replicas.limits import Shedding
+from pipeline import durable
+
+POLL_S: Final = 5
+SAVED_POLLS: Final = 12
+REMEDY: Final = "raise traffic_gb_per_month under [network] in config.toml, or offer less disk space"
+
+
+class MonthlyTraffic(NamedTuple):
+    """The bytes received and sent in one month."""
+
+    month: str
+    received: int = 0
+    sent: int = 0
+
+
+class TrafficMeter:
+    """Counts the month's traffic across restarts.
+
+    `limit` is in bytes, or 0 for none. `carried` returns the bytes received and sent by this process, `steady` the
+    bytes per month that continue when no replicas are accepted, and `now` the time in ms.
+    """
+
+    def __init__(
+        self,
+        file: Path,
+        limit: int,
+        carried: Callable[[], tuple[int, int]],
+        steady: Callable[[], int],
+        now: Callable[[], int],
+        log: EventLog,
+    ) -> None:
+        self._file = file
+        self.limit = limit
+        self._carried = carried
+        self._steady = steady
+        self._now = now
+        self._log = log
+        self._counted = carried()
+        self._used = self._saved = _load(file)
+        self.shedding = Shedding.NONE
+
+    def poll(self) -> MonthlyTraffic:
+        """Return the month's traffic so far, and update `shedding`."""
+        now = datetime.fromtimestamp(self._now() / 1000, UTC)
+        month = f"{now:%Y-%m}"
+        next_month = _next_month(now)
+        # A computer without a clock battery boots in the past, which must not reset the count. A count from further
+        # ahead was made with a wrong clock, and would otherwise never end.
+        if not month <= self._used.month <= f"{next_month:%Y-%m}":
+            self._used = MonthlyTraffic(month)
+        (received, sent), before = self._carried(), self._counted
+        self._counted = received, sent
+        used = self._used = self._used._replace(
+            received=self._used.received + received - before[0], sent=self._used.sent + sent - before[1]
+        )
+        level = self._level(used.received + used.sent, (next_month - now) / timedelta(milliseconds=MONTH_MS))
+        if level > self.shedding:
+            self._log.warning("traffic.limited", used=used.received + used.sent, limit=self.limit, mend=REMEDY)
+        self.shedding = level
+        return used
+
+    def _level(self, used: int, months_left: float) -> Shedding:
+        """Shed early enough that the traffic which cannot stop still fits into the limit."""
+        if not self.limit:
+            return Shedding.NONE
+        if used >= self.limit:
+            return Shedding.PROOFS
+        return Shedding.INTAKE if used + months_left * self._steady() >= self.limit else Shedding.NONE
+
+    async def run(self) -> None:
+        """Count and save until cancelled."""
+        try:
+            while True:
+                for _ in range(SAVED_POLLS):
+                    self.poll()
+                    await trio.sleep(POLL_S)
+                await trio.to_thread.run_sync(self._save, self.poll())
+        finally:
+            self._save(self.poll())
+
+    def _save(self, used: MonthlyTraffic) -> None:
+        if used != self._saved:
+            with suppress(OSError):  # a full or failing disk has its own alerts, and the count continues in memory
+                durable.replace(self._file, f"{used.month} {used.received} {used.sent}\n".encode())
+                self._saved = used
+
+
+def _next_month(now: datetime) -> datetime:
+    return datetime(now.year + now.month // 12, now.month % 12 + 1, 1, tzinfo=UTC)
+
+
+def _load(file: Path) -> MonthlyTraffic:
+    """Read the saved count. A missing or damaged file counts as no traffic."""
+    with suppress(OSError):
+        if found := re.fullmatch(rb"(\d{4}-\d\d) (\d{1,20}) (\d{1,20})\n", file.read_bytes()):
+            return MonthlyTraffic(found[1].decode(), int(found[2]), int(found[3]))
+    return MonthlyTraffic("")

@@ -1,0 +1,95 @@
+"""The traffic that a node can expect, calculated from the protocol's own frames and budgets.
+
+`status`, `network join` and the simulator's forecast all use these functions. A node sends the bytes that they return,
+and on average receives as many. Tor's own overhead is not included.
+
+Source: docs/protocol.md §4.
+"""
+
+from typing import Final, NamedTuple
+
+from consensus.ids import Digest
+from consensus.merkle import SEGMENT
+from consensus.params import WITNESSES
+from consensus.replicas.deposits import DEPOSIT_BYTES_MAX, RECEIPT_BYTES_MAX, Segment, segment_count
+from consensus.replicas.placement import REPLICAS
+from node.overlay.consensus import witness_frames as witness
+from node.overlay.replicas import replica_frames, sampling
+from node.overlay.replicas.limits import ReplicateLimits
+
+CHUNK_BYTES: Final = 12_000_000
+"""The size of a typical sealed chunk."""
+MONTH_MS: Final = 365 * 86_400_000 // 12
+TURNOVER: Final = 0.56
+"""The share of its stored data that a node receives each month as new and repaired replicas.
+
+This and OTHER_BYTES are the results for the default network of `lucid-netsim what-if` (docs/simulations.md).
+"""
+OTHER_BYTES: Final = 700_000_000
+"""A month of consensus, gossip and lookups."""
+_DIGEST: Final = Digest(bytes(32))
+
+
+class AuditTraffic(NamedTuple):
+    """The bytes that a node sends per epoch to check storage and to have it checked."""
+
+    challenges: float
+    """The samples that each member of a chunk requests from its holders."""
+    first_challenges: float
+    """One segment of each new replica, for each other member."""
+    downloads: float
+    witnesses: float
+
+
+def _segment(size: int) -> Segment:
+    count = segment_count(size)
+    return Segment(count - 1, bytes(min(SEGMENT, size)), (_DIGEST,) * (count - 1).bit_length())
+
+
+def challenge_bytes(size: int) -> int:
+    """Return the bytes of a request and its response for one segment of a replica of this size."""
+    segment = _segment(size)
+    request = replica_frames.SampleRequest(0, ((_DIGEST, _DIGEST, (segment.number,)),))
+    return len(
+        replica_frames.encode_sample_request(request) + replica_frames.encode_segments(0, [(_DIGEST, (segment,))])
+    )
+
+
+def _witness_bytes(replicas: int, size: int) -> float:
+    """Return the bytes of a node's claim and storage proofs for one witness."""
+    claimed = min(replicas, witness.ENTRIES_MAX)
+    if not claimed:
+        return 0
+    segments = (witness.ShownSegment(*_segment(size)),) * min(witness.SEGMENTS, segment_count(size))
+    shown = witness.ShownReplica(bytes(RECEIPT_BYTES_MAX), bytes(64), bytes(DEPOSIT_BYTES_MAX), bytes(64), segments)
+    distinct = claimed * (1 - (1 - 1 / claimed) ** witness.SAMPLED)
+    claim = witness.write_witness(witness.Claim(_DIGEST * claimed, (size,) * claimed))
+    return len(claim) + distinct * len(witness.write_witness(witness.WitnessSample((shown,))))
+
+
+def audit_traffic(
+    limits: ReplicateLimits, nodes: int, replicas: int, arriving: float, size: int = CHUNK_BYTES
+) -> AuditTraffic:
+    """Return the audit traffic of each of `nodes` alike nodes that hold `replicas` and receive `arriving` per epoch."""
+    others = max(0, nodes - 1)
+    peers = min(others, REPLICAS * replicas)
+    share = sampling.segments_per_holder(limits, peers)
+    turns = min(peers / limits.challenge_hours, sampling.holders_per_epoch(limits, peers))
+    return AuditTraffic(
+        turns * share * challenge_bytes(size),
+        arriving * min(others, REPLICAS) * challenge_bytes(size),
+        limits.download_bytes if peers else 0,
+        min(WITNESSES, others) * _witness_bytes(replicas, size),
+    )
+
+
+def monthly_bytes(limits: ReplicateLimits, nodes: int, stored: int) -> tuple[int, int]:
+    """Return the bytes that a node which stores `stored` bytes sends and receives in a month, both directions together.
+
+    The first number is the total, and the second the part that remains if the node accepts no further replicas.
+    """
+    epochs = MONTH_MS / limits.hour_ms
+    replicas = -(-stored // CHUNK_BYTES)
+    steady = sum(audit_traffic(limits, nodes, replicas, 0)) * epochs + OTHER_BYTES
+    audits = sum(audit_traffic(limits, nodes, replicas, TURNOVER * replicas / epochs)) * epochs
+    return round(2 * (audits + OTHER_BYTES + TURNOVER * stored)), round(2 * steady)

@@ -1,0 +1,64 @@
+"""The monthly traffic count and its limit."""
+
+from datetime import UTC, datetime
+from io import StringIO
+
+import pytest
+import trio
+
+from node.log import EventLog
+from node.net.traffic import MonthlyTraffic, TrafficMeter
+from node.overlay.replicas.limits import Shedding
+
+
+class Line:
+    """A clock and a byte counter for a meter."""
+
+    def __init__(self, file, limit=0, steady=0):
+        self.carried, self.now, self.log = (0, 0), datetime(2027, 12, 16, tzinfo=UTC), StringIO()
+        self.meter = TrafficMeter(
+            file,
+            limit,
+            lambda: self.carried,
+            lambda: steady,
+            lambda: int(self.now.timestamp() * 1000),
+            EventLog(out=self.log),
+        )
+
+
+async def test_count_survives_a_stop_and_a_crash(tmp_path, autojump_clock):
+    first = Line(tmp_path / "traffic")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(first.meter.run)
+        first.carried = (5, 7)
+        await trio.sleep(30)
+        nursery.cancel_scope.cancel()
+    second = Line(tmp_path / "traffic")
+    second.carried = (10, 10)
+    assert second.meter.poll() == MonthlyTraffic("2027-12", 15, 17)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(second.meter.run)
+        while Line(tmp_path / "traffic").meter.poll().sent != 17:
+            await trio.sleep(1)
+        nursery.cancel_scope.cancel()
+
+
+def test_limit_sheds_in_two_steps_and_ends_with_the_month(tmp_path):
+    line = Line(tmp_path / "traffic", limit=1000, steady=400)
+    levels = []
+    for carried in ((400, 300), (400, 400), (500, 500)):
+        line.carried = carried
+        line.meter.poll()
+        levels.append(line.meter.shedding)
+    assert levels == [Shedding.NONE, Shedding.INTAKE, Shedding.PROOFS]
+    assert line.log.getvalue().count("traffic.limited") == 2
+    line.now = datetime(2028, 1, 1, tzinfo=UTC)
+    assert (line.meter.poll(), line.meter.shedding) == (MonthlyTraffic("2028-01"), Shedding.NONE)
+
+
+@pytest.mark.parametrize(
+    ("saved", "counted"), [("2028-01 1 2\n", 2), ("2031-01 1 2\n", 0), ("2027-11 1 2\n", 0), ("2027-12 x", 0)]
+)
+def test_only_a_plausible_count_is_resumed(tmp_path, saved, counted):
+    (tmp_path / "traffic").write_text(saved)
+    assert Line(tmp_path / "traffic").meter.poll().sent == counted
