@@ -437,6 +437,11 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
                     {"share": 20, "identities": 10},
                 ),
                 (
+                    "poot-overclaim",
+                    "an operator claims up to 20 per cent more storage than it has",
+                    {"share": 20},
+                ),
+                (
                     "poot-withhold",
                     "an operator withholds blocks to bias the next leader election, with one identity and with several",
                     {"share": 20, "identities": 20},

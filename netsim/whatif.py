@@ -4,27 +4,31 @@
 
 This module simulates nothing itself. It runs durability, agree-churn, churn and poot-baseline with suitable options and
 combines their measurements. Values that no simulation covers (session traffic, other replica counts, block payloads)
-are calculated from those measurements and from netsim.blocks. Each estimate states its source.
+are calculated from those measurements and from netsim.blocks, and audit traffic by the daemon's own estimate. Each
+estimate states its source.
 """
 
 import tomllib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, fields, replace
+from math import ceil
 from pathlib import Path
 from typing import Annotated, Any, Final, NamedTuple, get_type_hints
 
+from consensus.merkle import SEGMENT
 from consensus.params import MAINNET, LeaderRule
+from consensus.replicas.deposits import CHALLENGED
 from consensus.replicas.placement import REPLICAS
 from netsim.blocks import BLOCK_BYTES, CALL_BYTES, PAYLOAD_BYTES, calls_of, share_of_block
 from netsim.consensus.checks import LAG_HOURS
-from netsim.network_rules import NETWORK_FILE, epoch_ms, options_of, params_from_options, validate_options
+from netsim.network_rules import NETWORK_FILE, epoch_ms, limits_of, options_of, params_from_options, validate_options
 from netsim.replicas.census import YEAR_MS, poisson_bounds
-from netsim.replicas.durability_report import CHALLENGE_MB
 from netsim.replicas.population import lifetime_ms
 from netsim.results.batch import figures
 from netsim.results.significance import Estimate, estimate
 from netsim.scenarios import FILE_BYTES_MAX, UnknownScenarioError
 from node.input_files import read_input
+from node.overlay.expected_traffic import audit_traffic, challenge_bytes
 from node.overlay.replicas.custody import HOUR_MS, ReplicateLimits
 from node.value_parsers import decode_text
 
@@ -33,6 +37,10 @@ HOUR_S: Final = 3_600
 DURABLE: Final = 1e-3
 """The acceptable number of lost chunks per chunk-year."""
 ANSWER_S: Final = ReplicateLimits().answer_ms / 1_000
+DIAL_S: Final = 45
+"""The time that a first contact over Tor can take."""
+HOLDERS_LEAST: Final = 2 * REPLICAS
+"""The fewest storage nodes of the durability simulation. It needs spare ones to measure the repair time."""
 HOUR_LEAST_MS: Final = HOUR_MS // 4
 """The shortest epoch that the forecast's durability simulation supports. For shorter ones it uses mainnet's."""
 RULES: Final = {rule.name.lower(): rule for rule in LeaderRule}
@@ -50,11 +58,11 @@ class FieldRange(NamedTuple):
 class NetworkDescription:
     """An operator's description of a network."""
 
-    nodes: Annotated[int, FieldRange(10, 100_000, "number of registered nodes")] = 100
+    nodes: Annotated[int, FieldRange(2, 100_000, "number of registered nodes")] = 100
     availability: Annotated[int, FieldRange(50, 100, "percentage of the time that a node is online")] = 95
     departure: Annotated[int, FieldRange(0, 90, "percentage of nodes that leave permanently each month")] = 20
     disk_gb: Annotated[int, FieldRange(1, 100_000, "median disk space that a node offers, in GB")] = 50
-    bandwidth_kb_s: Annotated[int, FieldRange(1, 1_000_000, "rate of one transfer between two nodes, in kB/s")] = 50
+    bandwidth_kb_s: Annotated[int, FieldRange(1, 1_000_000, "rate of one transfer between two nodes, in kB/s")] = 300
     line_kb_s: Annotated[
         int, FieldRange(1, 1_000_000, "bandwidth per node and direction that Lucid may use for all transfers, in kB/s")
     ] = 500
@@ -62,7 +70,7 @@ class NetworkDescription:
     replicas: Annotated[int, FieldRange(2, 6, "copies of each chunk; Lucid itself always stores three")] = REPLICAS
     repair_hours: Annotated[int, FieldRange(2, 720, "hours without a response before a storage node is replaced")] = 24
     challenge_hours: Annotated[
-        int, FieldRange(1, 360, "hours between challenges of a copy, at most half of repair_hours")
+        int, FieldRange(1, 360, "hours between challenges of a storage node, at most half of repair_hours")
     ] = ReplicateLimits().challenge_hours
     disk_failure: Annotated[
         int, FieldRange(0, 90, "percentage of disks that fail each year while their node keeps running")
@@ -88,9 +96,14 @@ class NetworkDescription:
         return {**file_options, **slot, "rank_ms": self.slot_timeout_ms, "rule": RULES[self.leader_rule]}
 
     @property
+    def copies(self) -> int:
+        """The copies of each chunk. A small network has only as many as the owner has other members."""
+        return min(self.replicas, self.nodes - 1)
+
+    @property
     def stored_gb(self) -> float:
         """The GB of replicas that a node stores for others in the steady state."""
-        return self.sessions / 100 * self.session_mb * self.replicas * 24 * self.kept_days / 1_000
+        return self.sessions / 100 * self.session_mb * self.copies * 24 * self.kept_days / 1_000
 
 
 class Part(NamedTuple):
@@ -182,14 +195,18 @@ def _of_file(file: Path) -> dict[str, Any]:
 def deviations(network: NetworkDescription) -> list[str]:
     """Return one message for each way in which the simulations deviate from the description."""
     hour = epoch_ms(network.rules)
-    if hour >= HOUR_LEAST_MS:
-        return []
-    return [
-        (
+    found = []
+    if hour < HOUR_LEAST_MS:
+        found.append(
             f"durability uses mainnet's epoch length: with epochs of {hour / 1000:g} s, "
             "simulating three months would take days"
         )
-    ]
+    if network.nodes < HOLDERS_LEAST:
+        found.append(
+            f"durability uses {HOLDERS_LEAST} storage nodes: it assumes that a member who leaves is replaced at once, "
+            "and losses are higher until you have invited a new one"
+        )
+    return found
 
 
 def parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
@@ -198,6 +215,7 @@ def parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
 
     def part(name: str, scenario: str, minutes: int, **options: int) -> Part:
         count = network.nodes if whole else min(network.nodes, WHOLE[name])
+        count = max(count, HOLDERS_LEAST) if name == "durability" else count
         words = [scenario, "--nodes", str(count), "--minutes", str(minutes)]
         for key, value in options.items():
             words += ["--option", f"{key}={value}"]
@@ -207,7 +225,8 @@ def parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
     rules = network.rules
     slots = {name: value for name, value in rules.items() if name not in {"rank_ms", "rule"}}
     hour = epoch_ms(rules) / HOUR_MS
-    watched = 1.0 if deviations(network) else hour
+    is_short = epoch_ms(rules) < HOUR_LEAST_MS
+    watched = 1.0 if is_short else hour
     return [
         part(
             "durability",
@@ -222,7 +241,7 @@ def parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
             away=away,
             disks=network.disk_failure,
             target_ppm=0,
-            **({} if deviations(network) else slots),
+            **({} if is_short else slots),
         ),
         part(
             "consensus",
@@ -253,7 +272,7 @@ def lost_by_formula(network: NetworkDescription, repair_h: float) -> float:
     mean_ms = lifetime_ms(network.departure)
     if mean_ms is None:
         return 0.0
-    return network.replicas * YEAR_MS / mean_ms * (repair_h * 3_600_000 / mean_ms) ** (network.replicas - 1)
+    return network.copies * YEAR_MS / mean_ms * (repair_h * 3_600_000 / mean_ms) ** (network.copies - 1)
 
 
 def answers(network: NetworkDescription, runs: Mapping[str, Sequence[Mapping[str, Any]]]) -> list[Answer]:
@@ -281,20 +300,17 @@ def _sum(ones: Sequence[Estimate]) -> Estimate:
 
 def _durability(network: NetworkDescription, runs: Sequence[Mapping[str, Any]]) -> list[Answer]:
     unread = estimate([(1 - run["readable_share"]) * 24 * 365 for run in runs])
-    found = [
-        Answer(
-            "a chunk cannot be read, and is not lost",
-            "hours a year",
-            unread,
-            "durability: all of its storage nodes are offline",
-        )
-    ]
+    source = "durability: all of its storage nodes are offline"
+    if network.copies != REPLICAS:
+        unread = estimate([(1 - network.availability / 100) ** network.copies * 24 * 365])
+        source = f"the chance that its storage nodes ({network.copies}) are all offline"
+    found = [Answer("a chunk cannot be read, and is not lost", "hours a year", unread, source)]
     years = sum(run["chunk_years"] for run in runs)
     lost = sum(run["lost"] for run in runs)
     low, high = poisson_bounds(lost)
     counted = Estimate(len(runs), lost / years, low / years, high / years, lost / years, lost / years)
     repairs = [run["repair_h"]["mean"] for run in runs if run["repair_h"]]
-    if network.replicas == REPLICAS:
+    if network.copies == REPLICAS:
         if network.departure:
             expected = _over(runs, "lost_a_year_expected")
             verdict = f"above the target of {DURABLE:g}" if expected.mean > DURABLE else ""
@@ -304,8 +320,8 @@ def _durability(network: NetworkDescription, runs: Sequence[Mapping[str, Any]]) 
         )
     if repairs:
         reckoned = estimate([lost_by_formula(network, hours) for hours in repairs])
-        verdict = f"above the target of {DURABLE:g}" if reckoned.mean > DURABLE and network.replicas != REPLICAS else ""
-        how = f"R·λ·(λT)^(R-1) with R = {network.replicas}, T from the durability run with R = {REPLICAS}"
+        verdict = f"above the target of {DURABLE:g}" if reckoned.mean > DURABLE and network.copies != REPLICAS else ""
+        how = f"R·λ·(λT)^(R-1) with R = {network.copies}, T from the durability run with R = {REPLICAS}"
         found.append(Answer("chunks lost, by formula", "a chunk-year", reckoned, how, verdict))
         found.append(Answer("time to a new copy", "hours", estimate(repairs), "durability"))
     return found
@@ -336,7 +352,7 @@ def _costs(network: NetworkDescription, runs: Mapping[str, Sequence[Mapping[str,
     taken = share_of_block(calls) * sessions_a_year / blocks_a_year
     room = Estimate(1, *(100 * taken,) * 5)
     narrow = f"blocks have space for only {network.sessions / taken:,.3g} sessions" if taken > 1 else ""
-    taken_in = network.sessions / 100 * network.session_mb * network.replicas * 24 * 365 / 1_000
+    taken_in = network.sessions / 100 * network.session_mb * network.copies * 24 * 365 / 1_000
     executed = (blocks_a_year * BLOCK_BYTES + calls_a_year * CALL_BYTES) / 1e9
     chain = _scaled(
         _over(runs["consensus"], "disk_bytes_per_hour", YEAR_S * 1_000 / epoch_ms(network.rules) / 1e9), 1, executed
@@ -344,17 +360,11 @@ def _costs(network: NetworkDescription, runs: Mapping[str, Sequence[Mapping[str,
     travels = 2 * calls_a_year * PAYLOAD_BYTES / 1e9
     disk = _scaled(chain, 1, network.stored_gb)
     full = f"above the {network.disk_gb} GB that a node offers" if disk.mean > network.disk_gb else ""
-    proofs = estimate([_challenged(run) for run in runs["durability"]])
     repairs = estimate([run["copies_made"] / run["chunk_years"] / REPLICAS for run in runs["durability"]])
     lucid = estimate([_lucid_a_year(run, "everybody", run["nodes"]) for run in runs["credits"]])
     middle = estimate([_lucid_a_year(run, "median node", 1) for run in runs["credits"]])
-    takes_s = 1_000 * CHALLENGE_MB / network.bandwidth_kb_s
-    late = (
-        f"a challenge takes {takes_s:.0f} s at {network.bandwidth_kb_s} kB/s, but the timeout is {ANSWER_S:.0f} s"
-        if takes_s > ANSWER_S
-        else ""
-    )
     rule = f"{network.sessions} sessions of {network.session_mb} MB per hour and 100 nodes"
+    audits = _audits(network, chunk_mb, 1_000 * taken_in / chunk_mb + repairs.mean * copies)
     traffic = [
         Answer(
             "traffic of gossip, look-ups, directory",
@@ -372,7 +382,7 @@ def _costs(network: NetworkDescription, runs: Mapping[str, Sequence[Mapping[str,
             "traffic of sessions taken in",
             "GB in a node-year",
             estimate([taken_in]),
-            f"{rule}, {network.replicas} copies",
+            f"{rule}, {network.copies} copies",
         ),
         Answer(
             "traffic of repairs",
@@ -380,20 +390,20 @@ def _costs(network: NetworkDescription, runs: Mapping[str, Sequence[Mapping[str,
             _scaled(repairs, copies * chunk_mb / 1_000),
             "durability: yearly repairs per copy, times the copies on a node",
         ),
-        Answer(
-            "traffic of challenges",
-            "GB in a node-year",
-            _scaled(proofs, copies / 1_000),
-            f"durability: yearly challenges per copy, {CHALLENGE_MB:.2f} MB each",
-            late,
-        ),
+        *audits,
     ]
     whole = _sum([one.value for one in traffic])
     kb_s = _scaled(whole, 1e6 / YEAR_S)
     crowded = f"above a node's bandwidth of {network.line_kb_s:,} kB/s" if kb_s.mean > network.line_kb_s else ""
     return [
         *traffic,
-        Answer("traffic in all", "GB in a node-year", whole, "the sum of the five rows above"),
+        Answer("audit traffic in all", "GB in a node-year", _sum([one.value for one in audits]), "the last three rows"),
+        Answer(
+            "traffic in all",
+            "GB in a node-year",
+            whole,
+            "the sum of the rows above; a node sends this much, and receives as much",
+        ),
         Answer("traffic in all, in the mean", "kB/s a node", kb_s, "the same total", crowded),
         Answer(
             "disk of replicas and the chain",
@@ -416,10 +426,35 @@ def _costs(network: NetworkDescription, runs: Mapping[str, Sequence[Mapping[str,
     ]
 
 
-def _challenged(run: Mapping[str, Any]) -> float:
-    """Return the MB that the challenges of one copy transfer in a year."""
-    copy_years = sum(int(copies) * years for copies, years in run["years_with_copies"].items())
-    return float(run["challenges"]["passed"] * CHALLENGE_MB / copy_years)  # a node that does not respond sends nothing
+def _audits(network: NetworkDescription, chunk_mb: int, arriving: float) -> list[Answer]:
+    """Return the traffic of all storage checks for a node that receives `arriving` replicas a year."""
+    hours = epoch_ms(network.rules) / HOUR_MS
+    limits = limits_of(
+        params_from_options(network.rules),
+        challenge_hours=max(1, round(network.challenge_hours / hours)),
+        repair_hours=max(2, round(network.repair_hours / hours)),
+    )
+    epochs = YEAR_MS / limits.hour_ms
+    size = chunk_mb * 1_000_000
+    sent = audit_traffic(limits, network.nodes, ceil(1e9 * network.stored_gb / size), arriving / epochs, size)
+    in_flight = min(limits.holder_segments, limits.asked_bytes // SEGMENT + CHALLENGED) * challenge_bytes(size)
+    takes_s = DIAL_S + in_flight / 1_000 / network.bandwidth_kb_s
+    late = (
+        f"a challenge takes {takes_s:.0f} s at {network.bandwidth_kb_s} kB/s, but the timeout is {ANSWER_S:.0f} s"
+        if takes_s > ANSWER_S
+        else ""
+    )
+    rows = (
+        ("challenges", sent.challenges + sent.first_challenges, "samples, and one segment of each new replica", late),
+        ("download audits", sent.downloads, "an owner's budget", ""),
+        ("witness checks", sent.witnesses, "claims and storage proofs", ""),
+    )
+    return [
+        Answer(
+            f"traffic of {name}", "GB in a node-year", estimate([each * epochs / 1e9]), f"the daemon: {how}", verdict
+        )
+        for name, each, how, verdict in rows
+    ]
 
 
 def _lucid_a_year(run: Mapping[str, Any], row: str, of: int) -> float:

@@ -21,6 +21,7 @@ LABELS: Final[Mapping[str, str]] = {
     "blocks by the Server": "blocks by the fallback proposer",
     "traffic of gossip, look-ups, directory": "traffic of gossip, lookups, peer directory",
     "traffic of sessions taken in": "traffic of incoming replicas",
+    "audit traffic in all": "all audit and witness traffic",
     "traffic in all": "total traffic",
     "traffic in all, in the mean": "mean traffic rate",
     "room in blocks that sessions take": "block space used by sessions",

@@ -4,13 +4,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from typing import Any, Final
 
+from consensus.replicas.placement import REPLICAS
 from netsim.replicas.census import CLAIMED, LEFT, LYING, SPARE, UNREAD, Census
 from netsim.replicas.durability import DurabilityStage, challenge_hours
 from netsim.results.chart import Axis, Figure, Panel, Series, cumulative
 from netsim.results.run import Run, capitalise, common_fields, outcome
+from node.overlay.expected_traffic import audit_traffic
 from node.overlay.replicas.custody import HOUR_MS
-
-CHALLENGE_MB: Final = 32 * 16384 / 1e6
 
 
 def result(stage: DurabilityStage, run: Run) -> dict[str, Any]:
@@ -25,7 +25,7 @@ def result(stage: DurabilityStage, run: Run) -> dict[str, Any]:
         **numbers,
         "moved_gb": {
             "copies": round(census.made.total() * stage.population.options["chunk_mb"] / 1000, 3),
-            "challenges": round(shown * CHALLENGE_MB / 1000, 3),
+            "challenges": round(_challenge_bytes(stage, numbers) / 1e9, 3),
         },
         "challenges": {"passed": shown, "failed": census.answers[False]},
         "network": dict(sorted(world.counts.items())),
@@ -33,6 +33,17 @@ def result(stage: DurabilityStage, run: Run) -> dict[str, Any]:
         "rejected": dict(census.rejections.most_common(20)),
         "command": run.command,
     }
+
+
+def _challenge_bytes(stage: DurabilityStage, numbers: Mapping[str, Any]) -> float:
+    """Return the bytes that the run's challenges would take with replicas of full size, by the daemon's estimate."""
+    population = stage.population
+    nodes = max(1, len(population.holders))
+    epochs = (stage.world.now - stage.measures.begun) / population.limits.hour_ms
+    replicas = -(-REPLICAS * numbers["chunks"] // nodes)
+    arriving = numbers["copies_made"] / nodes / max(1, epochs)
+    sent = audit_traffic(population.limits, nodes, replicas, arriving, max(1, population.options["chunk_mb"] * 10**6))
+    return (sent.challenges + sent.first_challenges) * nodes * epochs
 
 
 def tables(stage: DurabilityStage) -> dict[str, list[dict[str, Any]]]:

@@ -25,7 +25,7 @@ from netsim.network_rules import params_from_options
 from netsim.results.significance import at_least
 from netsim.rewards.economy import Economy
 from netsim.rewards.operators import AWAY, STORED_MB, Operator, Rig, rig_with_rate, rigs, share_of
-from netsim.rewards.strategies import HONEST, Censor, Collude, Strategy, Withhold
+from netsim.rewards.strategies import HONEST, Censor, Collude, Overclaim, Strategy, Withhold
 
 ADVERSARIES_MAX: Final = 20
 """The percentage of the work or of the identities up to which the bound is checked."""
@@ -40,6 +40,7 @@ SESSIONS_MAX: Final = 15_000
 
 SPLITS: Final = (1, 2, 5, 10, 20, 50)
 CARTELS: Final = (5, 10, 20, 33)
+OVERCLAIMS: Final = (0, 2, 5, 20)
 WASHERS: Final = (0, 10, 100)
 
 Nodes = frozenset[NodeId]
@@ -336,6 +337,12 @@ def _censor(recipe: Recipe, options: Options) -> list[Case]:
     ]
 
 
+def _overclaim(recipe: Recipe, options: Options) -> list[Case]:
+    share = options["share"]
+    strategies = [Overclaim(percent) for percent in OVERCLAIMS]
+    return [Case(strategy.name, 1, share, _versus(recipe, share, 1, strategy)) for strategy in strategies]
+
+
 def _withhold(recipe: Recipe, options: Options) -> list[Case]:
     share = options["share"]
     made = []
@@ -353,6 +360,7 @@ CASES: Final[Mapping[str, Callable[[Recipe, Options], list[Case]]]] = {
     "poot-collude": _collude,
     "poot-wash": _wash,
     "poot-censor": _censor,
+    "poot-overclaim": _overclaim,
     "poot-withhold": _withhold,
 }
 

@@ -45,6 +45,7 @@ from consensus.rewards.reward import (
 from netsim.engine.seeds import derive
 from netsim.rewards.operators import Operator, Persona, attendance, create_identities, work_of
 from netsim.rewards.strategies import HONEST, Strategy
+from node.overlay.consensus.witness_frames import SAMPLED
 
 NETWORK: Final = Network(blake3(b"economy").digest())
 ERROR: Final = 0.1
@@ -199,7 +200,7 @@ class Economy:
             fellow = operator == own
             if strategy is HONEST:
                 if rng.random() < shares[rig] * (1 - UNSEEN):
-                    stated.append((_measure(rng, truth), fellow))
+                    stated.append((_sample(rng, _measure(rng, truth), operators[own].strategy.overclaim), fellow))
             elif shares[rig] and (statement := strategy.state(_measure(rng, truth), fellow=fellow)) is not None:
                 stated.append(
                     (Work(min(MB_MAX, statement.storage), min(MB_MAX, statement.relay), statement.uptime), fellow)
@@ -383,6 +384,14 @@ def _measure(rng: Random, truth: Work) -> Work:
     size = 1 - ERROR + 2 * ERROR * rng.random()
     time = 1 - ERROR + 2 * ERROR * rng.random()
     return Work(int(truth.storage * size), int(truth.relay * size), min(PER_MILLE, int(truth.uptime * time)))
+
+
+def _sample(rng: Random, seen: Work, overclaim: int) -> Work:
+    """Return a witness's statement on a claim that is `overclaim` per cent too large: all of it, or no storage."""
+    if not overclaim:
+        return seen
+    is_caught = any(rng.randrange(100 + overclaim) < overclaim for _ in range(SAMPLED))
+    return seen._replace(storage=0 if is_caught else seen.storage * (100 + overclaim) // 100)
 
 
 def _session(slot: int, turn: int, owner: bytes, size: int, holders: Sequence[bytes]) -> ClosedSession:

@@ -30,6 +30,8 @@ class Strategy:
     name = "honest"
     late_header = False
     """Whether the operator publishes the header of a withheld block late, so that the slot does not count as missed."""
+    overclaim = 0
+    """The storage that the operator claims without having it, as a percentage of its real storage."""
 
     def state(self, seen: Work, *, fellow: bool) -> Work | None:
         """Return the work that the operator attests as the witness of a node, or None to attest nothing.
@@ -83,6 +85,14 @@ class Collude(Strategy):
         fellows = [work for work, fellow in stated if fellow]
         others = sorted((work for work, fellow in stated if not fellow), reverse=True)
         return fellows + others[: max(0, quorum(witnesses) - len(fellows))]
+
+
+class Overclaim(Strategy):
+    """A storage node that keeps claiming replicas which it has deleted, and hopes that its witnesses sample others."""
+
+    def __init__(self, percent: int) -> None:
+        self.name = f"claims {percent} % more"
+        self.overclaim = percent
 
 
 class Censor(Strategy):

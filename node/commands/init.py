@@ -7,6 +7,7 @@ from node import value_parsers
 from node.commands.keys import print_keys, write_new_file
 from node.commands.network import advise_admission, choose_quota, open_source, text_of
 from node.commands.options import CommandParser
+from node.commands.traffic_text import show_expected_traffic
 from node.config import Home
 from node.console import Console
 from node.exits import DONE
@@ -59,6 +60,7 @@ def init(args: argparse.Namespace, home: Home, console: Console) -> int:
     if quota is not None:
         console.say(f"  disk      {quota} GB for your own chunks, {quota} GB for other nodes' chunks (config.toml)")
     more: dict[str, object] = {"network": network[1].network if network else None, "quota_gb": quota}
+    more |= show_expected_traffic(home, console) if network else {}
     if pair is not None:
         pair.end(console)
         more["paired_with"] = pair.offer.origin

@@ -15,6 +15,7 @@ from consensus.records import pack
 from node import value_parsers
 from node.commands import upgrade, voters
 from node.commands.options import CommandParser
+from node.commands.traffic_text import show_expected_traffic
 from node.config import Home
 from node.console import Console, format_time, shell_word
 from node.exits import DONE, CommandError, UsageError
@@ -85,7 +86,7 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
     console.say(f"Wrote {out}, the network file. Auditors need it to verify this network's proofs.")
     facts: dict[str, object] = {"out": str(out), "joined": _join_created(signed, terms, args, home, console)}
     if facts["joined"]:
-        facts["replicas_gb"] = _report_joined(terms, home, console)
+        facts |= _report_joined(terms, home, console)
     _show(signed, terms, console, facts)
     if facts["joined"]:
         console.say("Start this node with `lucid-node run`, then invite others with `lucid-node network invite`.")
@@ -213,17 +214,17 @@ def join(args: argparse.Namespace, home: Home, console: Console) -> int:
             console.say(f"The members have a newer network file: `lucid-node network update {shell_word(args.file)}`")
         _show(*load(home.network), console, {"replicas_gb": home.config().replicas_gb})
         return DONE
-    _show(signed, terms, console, {"replicas_gb": _report_joined(terms, home, console)})
+    _show(signed, terms, console, _report_joined(terms, home, console))
     advise_admission(terms, home, console)
     return DONE
 
 
-def _report_joined(terms: NetworkTerms, home: Home, console: Console) -> int:
-    """Print that this node has joined, and return the gigabytes that it offers."""
+def _report_joined(terms: NetworkTerms, home: Home, console: Console) -> dict[str, object]:
+    """Print that this node has joined, and return its offer and expected traffic as JSON fields."""
     offered = home.config().replicas_gb
     console.say(f"{home.path} has joined {terms.genesis.name}. Sessions recorded from now on belong to it.")
     console.say(f"  disk      {offered} GB for other nodes' chunks (store.replicas_gb in config.toml)")
-    return offered
+    return {"replicas_gb": offered, **show_expected_traffic(home, console)}
 
 
 def advise_admission(terms: NetworkTerms, home: Home, console: Console) -> None:

@@ -31,7 +31,7 @@ def test_example_shows_default_values() -> None:
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        ("nodes = 9", "nodes is 9: must be a whole number from 10 to 100,000"),
+        ("nodes = 1", "nodes is 1: must be a whole number from 2 to 100,000"),
         ('nodes = "many"', "nodes is 'many'"),
         ("nodes = 50.5", "nodes is 50.5"),
         ("departure = true", "departure is True"),
@@ -40,7 +40,7 @@ def test_example_shows_default_values() -> None:
         ("slot_timeout_ms = 8000", "from 1,000 to 7,400"),
         ("challenge_hours = 20", "two challenges must fit into repair_hours (24)"),
         ("nodes 9", "is not TOML"),
-        ("nodes = 9\nreplicas = 9", "replicas is 9"),
+        ("nodes = 1\nreplicas = 9", "replicas is 9"),
     ],
 )
 def test_invalid_description_is_rejected_with_every_error(text: str, says: str, tmp_path: Path) -> None:
@@ -53,7 +53,7 @@ def test_invalid_description_is_rejected_with_every_error(text: str, says: str, 
 
 def test_default_challenge_interval_follows_repair_time(tmp_path: Path) -> None:
     file = tmp_path / "n.toml"
-    for hours, every in ((2, 1), (4, 2), (6, 3), (24, 3)):
+    for hours, every in ((2, 1), (4, 2), (6, 3), (24, 6)):
         file.write_text(f"repair_hours = {hours}\n")
         assert read(file).challenge_hours == every
 
@@ -99,6 +99,13 @@ def test_stored_size_covers_sessions_within_retention() -> None:
     assert replace(network, kept_days=10).stored_gb == 720
 
 
+def test_club_has_only_as_many_copies_as_other_members() -> None:
+    two, three, four = (NetworkDescription(nodes=nodes) for nodes in (2, 3, 4))
+    assert 3 * two.stored_gb == pytest.approx(four.stored_gb)
+    assert lost_by_formula(two, 22) > lost_by_formula(three, 22) > lost_by_formula(four, 22)
+    assert "replaced at once" in deviations(two)[0]
+
+
 def shortened_parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
     """Return the parts, shortened to a month of durability, six hours of consensus and two days of credits."""
     minutes = {"durability": 30 * 24 * 60, "consensus": 6 * 60, "credits": 2 * 24 * 60}
@@ -131,7 +138,7 @@ def test_command_reports_intervals_and_shortfalls(
     assert "chunks lost" not in found  # the simulation uses three replicas, so it does not apply to two
     assert "above the 1 GB" in found["disk of replicas and the chain"]["verdict"]
     moved = [one["value"]["mean"] for name, one in found.items() if name.startswith("traffic of")]
-    assert len(moved) == 5
+    assert len(moved) == 7
     assert found["traffic in all"]["value"]["mean"] == pytest.approx(sum(moved))
     kb_s = found["traffic in all, in the mean"]
     assert kb_s["value"]["mean"] == pytest.approx(sum(moved) * 1e6 / (365 * 86_400))

@@ -22,7 +22,7 @@ MAINNET = ReplicateLimits()
 
 
 class Metered(World):
-    """A world that counts its frames, and in which a cheater can leave requests for missing segments unanswered."""
+    """A world that counts its challenges, and in which a cheater can leave requests for missing segments unanswered."""
 
     def __init__(self, size, chunks, segments=1, **options):
         self.bytes, self.kinds, self.dropped = 0, set(), {}
@@ -33,8 +33,9 @@ class Metered(World):
         self.bytes = 0
 
     def post(self, site, peer, frame, exchange):
-        self.bytes += len(frame)
-        self.kinds.add((peer, type(frames.read(frame))))
+        kind = type(frames.read(frame))
+        self.bytes += len(frame) if kind in {frames.SampleRequest, frames.SegmentsShown} else 0
+        self.kinds.add((peer, kind))
         super().post(site, peer, frame, exchange)
 
     def host(self, site, fact):
@@ -51,8 +52,10 @@ class Metered(World):
 
 def test_traffic_is_the_same_for_ten_times_the_data_and_matches_the_estimate():
     limits = replace(FAST, holder_segments=4)
-    for chunks in (12, 120):
+    for chunks in (6, 60):
         world = Metered(3, chunks, segments=2, limits=limits)
+        world.run(8)  # until the storage nodes know each other and have challenged each new replica
+        world.bytes = 0
         world.run(2 * limits.challenge_hours)
         pairs = 4  # two storage nodes, each challenged by the owner and the other
         expected = 2 * pairs * limits.holder_segments * challenge_bytes(2 * SEGMENT)
@@ -148,8 +151,9 @@ def test_node_at_its_traffic_limit_accepts_nothing_but_answers_and_places_its_ow
     world = Metered(2, 10)
     (holder,) = world.holders(world.chunks[0])
     world.sites[holder].shedding = Shedding.PROOFS
-    theirs, own = world.place(OWNER, b"refused"), world.place(holder, b"placed")
     world.run(30)
+    theirs, own = world.place(OWNER, b"refused"), world.place(holder, b"placed")
+    world.run(2)
     assert (len(world.holders(theirs)), len(world.holders(own)), world.counted()) == (0, 1, {1})
     world.sites[holder].shedding = Shedding.NONE
     world.run(2)
