@@ -164,6 +164,15 @@ groups:
         annotations:
           summary: "{{ $labels.node }}: recordings are under-replicated"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: TrafficLimited
+        expr: max without (code) (lucid_finding{code=~"traffic[.]limited"}) > 0
+        for: 0m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: the monthly traffic limit is nearly used up"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: ReplicasUncredited
         expr: max without (code) (lucid_finding{code=~"replicas[.]uncredited"}) > 0
         for: 0m

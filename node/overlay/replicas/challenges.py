@@ -132,7 +132,8 @@ class ChallengeScheduler:
                     self._queue.setdefault(node, {})[chunk] = 1
                 if holding.live:
                     shared.setdefault(node, []).append(custody.deposit)
-                    failing.update([node] if holding.misses else [])
+                    if holding.misses:
+                        failing.add(node)
         self._sample(shared, failing)
         for node, chunk in self._reported:
             self._queue.setdefault(node, {})[chunk] = CHALLENGED
