@@ -18,7 +18,7 @@ from node.control.client import NoDaemonError, ask
 from node.exits import DONE, NO, CheckFailedError, CommandError, UsageError
 from node.network_spec.calls import RELOAD_NETWORK
 from node.network_spec.membership import joined_network, save_network_file
-from node.network_spec.network_file import NetworkTerms, seal_terms
+from node.network_spec.network_file import NetworkTerms, newer, seal_terms
 from node.network_spec.timeline import calendar_of, era_start
 from node.output_files import output
 from node.wallet.passphrases import unlock
@@ -112,8 +112,9 @@ def check_revision(home: Home, held: NetworkTerms, terms: NetworkTerms, name: st
 def check_revisable(home: Home, terms: NetworkTerms, name: str) -> None:
     """Raise UsageError if a revision of this file would lose the upgrade that the author's own node has."""
     held = joined_network(home)
-    is_older = held is not None and held.network == terms.network and held.sequence > terms.sequence
-    if held is not None and is_older and held.adoption_era != terms.adoption_era:
+    if held is None or held.network != terms.network or newer(terms, held):
+        return
+    if held.adoption_era != terms.adoption_era:
         raise UsageError(f"{name} predates the upgrade to rules 2: revise {shell_word(home.network)} instead")
 
 

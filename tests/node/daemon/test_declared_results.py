@@ -32,7 +32,7 @@ async def test_the_results_of_a_running_daemon_are_as_declared(tmp_path: Path) -
         assert status["account"]
         assert status["newest"]
         assert (await call("sessions"))["sessions"]
-        for name in ("leaks", "explain", "anchors", "devices", "rewards", "leave", "desks", "collect"):
+        for name in ("leaks", "explain", "members", "anchors", "devices", "rewards", "leave", "desks", "collect"):
             await call(name)
         assert (await call("governance"))["parameters"]
         assert (await call("holdings", times=[made.opening.started]))["holdings"]
