@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final
 
+from consensus.replicas.placement import REPLICAS
 from node.alerts import Alert, AlertState
 from node.alerts.anomalies import PastSession
 from node.alerts.rules import RULES
@@ -26,7 +27,7 @@ class NodeWeek:
     """The sessions that started and ended in the period."""
     session_bytes: int
     safe: int
-    """How many of these sessions are replicated on three other nodes."""
+    """How many of these sessions are replicated."""
     is_alone: bool
     """Whether the node has joined no network."""
     held_bytes: int
@@ -38,6 +39,8 @@ class NodeWeek:
     told: Sequence[Alert]
     wanted: Sequence[str]
     """The current problems, most severe first."""
+    copies: int = REPLICAS
+    """The number of other nodes that store a replicated session."""
 
 
 def report(week: NodeWeek) -> str:
@@ -66,7 +69,8 @@ def _describe_sessions(week: NodeWeek) -> Iterator[str]:
         which = "It is" if count == 1 else f"{waits} of them {'is' if waits == 1 else 'are'}"
         yield f"{whole} {which} not fully replicated yet."
     else:
-        yield f"{whole} {'Each of them is' if count > 1 else 'It is'} replicated on three other nodes."
+        nodes = {1: "one other node", 2: "two other nodes"}.get(week.copies, "three other nodes")
+        yield f"{whole} {'Each of them is' if count > 1 else 'It is'} replicated on {nodes}."
     if cut := sum(not session.complete for session in week.sessions):
         yield f"{format_count(cut, 'recording')} ended unexpectedly; everything recorded until then is kept."
 

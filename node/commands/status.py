@@ -4,6 +4,7 @@ import argparse
 from collections.abc import Iterator
 from typing import Final
 
+from consensus.replicas.placement import REPLICAS
 from node.alerts.findings import DUPLICATE_IDENTITY
 from node.commands.epochs import EpochFormatter, epoch_number, joined_epoch_formatter
 from node.commands.options import CommandParser
@@ -157,6 +158,12 @@ def _replica_lines(facts: NodeStatus) -> Iterator[str]:
 def _sessions(facts: NodeStatus) -> Iterator[str]:
     missing = f", {facts['sessions_missing']} not restored yet" if facts["sessions_missing"] else ""
     yield f"sessions   {facts['sessions']}, {facts['sessions_replicated']} of them replicated{missing}"
+    wanted = facts.get("copies_wanted", REPLICAS)  # a daemon that was started before an update does not report it
+    if wanted < REPLICAS:
+        yield (
+            f"copies     {wanted} of each session, one on each other member that offers disk space; "
+            f"up to {REPLICAS} as more members join"
+        )
     if facts["replicas_owed"]:
         yield (
             f"pending    {format_count(facts['replicas_owed'], 'replica')} of "

@@ -166,7 +166,7 @@ class StatusApi:
             "replicas_leaving": daemon.peer.replicate.withdrawals.waiting(),
             **await daemon.storage.review.totals(),
             "sessions_missing": daemon.storage.restoration.unrestored,
-            "index": daemon.storage.catalog.status(),
+            "index": daemon.storage.catalog.status(daemon.storage.replication.copies_wanted()),
             "newest": (await daemon.sessions.progress(most=NEWEST))[::-1],
             "queues": _queues(daemon),
             "offsets": {log.name.lower(): _offset(daemon, log) for log in LogName},

@@ -99,6 +99,7 @@ _METRICS: Final[tuple[tuple[str, str, str, Callable[[DaemonStatus], float | None
         "Sessions that have not been restored yet.",
         lambda facts: facts["sessions_missing"],
     ),
+    ("lucid_copies_wanted", "gauge", "Copies that make a session replicated.", lambda facts: facts["copies_wanted"]),
     ("lucid_chunks_owed", "gauge", "Under-replicated chunks.", lambda facts: facts["chunks_owed"]),
     (
         "lucid_replicas_owed",

@@ -19,6 +19,7 @@ import trio
 
 from consensus.errors import LucidError
 from consensus.ids import Millis
+from consensus.replicas.placement import REPLICAS
 from node.alerts import Alert, AlertState, Severity, queue_alert
 from node.alerts.channels import channels_of
 from node.alerts.findings import Check, Finding
@@ -35,7 +36,7 @@ from node.health.calls import ChainStatus
 from node.health.check_sessions import held_bytes, session_alerts
 from node.health.finality import adoption_findings, explain_stall
 from node.health.report_data import collect_report_data
-from node.health.status import NodeStatus, status_of
+from node.health.status import NodeStatus, RunningStatus, status_of
 from node.log import EventLog
 from node.net.leaks import forbid_leaks
 from node.network_spec.membership import joined_network
@@ -179,13 +180,33 @@ def _daemon(status: NodeStatus, before: Mapping[str, int], now: Millis, home: Ho
             "part.failed",
             f"components failed and were restarted ({parts}): search the node's log for `part.failed` to see why",
         )
+    yield from check_replicas_owed(
+        status, now, backs_up_chunks=status["backup"] is not None and home.config().backup_chunks
+    )
+
+
+def check_replicas_owed(status: RunningStatus, now: Millis, *, backs_up_chunks: bool) -> Iterator[Finding]:
+    """Warn about recordings that have had too few copies for days.
+
+    Without any other storage node there is nothing to wait for, so a backup of the recordings ends the warning.
+    """
     since = status["owed_since"]
-    if since and now - since > OWED_MS:
+    if not since or now - since <= OWED_MS:
+        return
+    chunks = f"{format_count(status['chunks_owed'], 'chunk is', 'chunks are')} under-replicated"
+    oldest = f"the oldest from {span(now - since)} ago"
+    if status["holders_current"] + status["holders_outdated"]:
         yield Finding(
             "replicas.owed",
-            f"{format_count(status['chunks_owed'], 'chunk is', 'chunks are')} under-replicated, the oldest for "
-            f"{span(now - since)}: the network has too little space or too few nodes; "
+            f"{chunks}, {oldest}: each needs {format_count(status.get('copies_wanted', REPLICAS), 'copy', 'copies')}, "
+            "but a storage node is offline or has too little space; "
             "run `lucid-node backup --chunks` to protect them meanwhile",
+        )
+    elif not backs_up_chunks:
+        yield Finding(
+            "replicas.owed",
+            f"{chunks}, {oldest}: no other member offers disk space; ask one to, "
+            "or back up your recordings with `chunks = true` under [backup] in config.toml",
         )
 
 

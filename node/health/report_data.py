@@ -4,6 +4,7 @@ from contextlib import suppress
 from typing import Final
 
 from consensus.ids import Millis
+from consensus.replicas.placement import REPLICAS
 from node.accounts.calls import REWARDS, RewardsArguments
 from node.accounts.monthly_earnings import fetch_rewards
 from node.alerts import Severity, load_alerts
@@ -68,6 +69,7 @@ def collect_report_data(home: Home, now: Millis, days: int = 7) -> NodeWeek:
         sessions=sessions,
         session_bytes=taken,
         safe=safe,
+        copies=status.get("copies_wanted", REPLICAS),
         is_alone=status["network"] is None,
         held_bytes=status["replica_bytes"],
         offered_bytes=status["replica_bytes_most"],

@@ -244,7 +244,8 @@ class SessionLifecycle:
         filed = await self._library.store.get(DOSSIERS, (session,))
         deletion = await self._library.store.get(DELETIONS, (session,))
         dossier = None if filed is None else unpack(Placement, filed).chunk
-        row = session_replication(of, dossier, self._replication.copies, self._library.chunks.has)
+        wanted = self._replication.copies_wanted()
+        row = session_replication(of, dossier, self._replication.copies, self._library.chunks.has, wanted)
         return adjust_for_deletion(row, None if deletion is None else read_deletion(deletion))
 
     async def _summary(self, session: SessionId) -> Summary:

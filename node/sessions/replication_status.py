@@ -5,6 +5,7 @@ standing   "session", started, session    Standing
 standing   "owed", started, session       empty: it is under-replicated
 standing   "stale", started, session      empty: it was deleted since its row was written
 standing   "totals"                       the sum of all Standings
+standing   "wanted"                       CopiesWanted (node/sessions/replicas/placement)
 
 The daemon maintains them (review.py). They are derived: a session without a row is simply read.
 """
@@ -24,11 +25,10 @@ from node.sessions import summaries
 from node.sessions.calls import ReplicationSummary
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.records import RowSource, load, newest
-from node.sessions.replicas.placement import DOSSIERS, Placement
+from node.sessions.replicas.placement import DOSSIERS, STANDING, Placement, read_copies_wanted
 from node.sessions.summaries import Summary, read_row
 from node.store import Delete, Key, Put
 
-STANDING: Final = "standing"
 TOTALS: Final[Key] = ("totals",)
 RECENT: Final = 32
 """The newest sessions, among which a recorder may have continued one since the daemon stopped."""
@@ -48,7 +48,7 @@ class ReplicationTally(NamedTuple):
         """Return the sum after one session's counts have changed."""
         return ReplicationTally(*(total - before + after for total, before, after in zip(self, old, new, strict=True)))
 
-    def to_json(self, owed_since: int) -> ReplicationSummary:
+    def to_json(self, owed_since: int, copies_wanted: int = REPLICAS) -> ReplicationSummary:
         """Return the fields of `status`."""
         return {
             "sessions": self.sessions,
@@ -56,6 +56,7 @@ class ReplicationTally(NamedTuple):
             "chunks_owed": self.chunks_owed,
             "replicas_owed": self.replicas_owed,
             "owed_since": owed_since,
+            "copies_wanted": copies_wanted,
         }
 
 
@@ -65,12 +66,14 @@ def read_standing(row: bytes | None) -> ReplicationTally:
     return ReplicationTally(*numbers) if len(numbers) == len(ReplicationTally._fields) else ReplicationTally()
 
 
-def standing_of(summary: Summary, dossier: Digest | None, copies: Callable[[Digest], int]) -> ReplicationTally:
+def standing_of(
+    summary: Summary, dossier: Digest | None, copies: Callable[[Digest], int], wanted: int = REPLICAS
+) -> ReplicationTally:
     """Return the counts of a session that is not deleted, consistent with node/sessions/replicas/placement."""
-    held = [min(REPLICAS, copies(file)) for file in summary.files]
-    short = len(held) - held.count(REPLICAS)
-    is_replicated = summary.complete is not None and not short and dossier is not None and copies(dossier) >= REPLICAS
-    return ReplicationTally(1, int(is_replicated), short, len(held) * REPLICAS - sum(held))
+    held = [min(wanted, copies(file)) for file in summary.files]
+    short = len(held) - held.count(wanted)
+    is_replicated = summary.complete is not None and not short and dossier is not None and copies(dossier) >= wanted
+    return ReplicationTally(1, int(is_replicated), short, len(held) * wanted - sum(held))
 
 
 def standing_rows(started: Millis, session: SessionId, standing: ReplicationTally) -> list[Put | Delete]:
@@ -93,6 +96,7 @@ def read_totals(reader: RowSource) -> ReplicationSummary:
     """Return the totals without a daemon: the stored ones, corrected for sessions recorded or deleted since."""
     totals = read_standing(reader.get(STANDING, TOTALS))
     has_custodies = any(True for _ in reader.scan(CUSTODIES, ("at",), limit=1))
+    wanted = read_copies_wanted(reader.get).copies
     owed_since = list[int]()
 
     def copies(chunk: Digest) -> int:
@@ -104,13 +108,13 @@ def read_totals(reader: RowSource) -> ReplicationSummary:
         filed = reader.get(DOSSIERS, (summary.session,)) if has_custodies else None
         new = ReplicationTally(sessions=1)
         if reader.get(DELETIONS, (summary.session,)) is None:
-            new = standing_of(summary, None if filed is None else unpack(Placement, filed).chunk, copies)
+            new = standing_of(summary, None if filed is None else unpack(Placement, filed).chunk, copies, wanted)
         old = reader.get(STANDING, ("session", summary.started, summary.session)) if totals.sessions else None
         totals = totals.replacing(read_standing(old), new)
         recounted.add(summary.session)
         owed_since += [summary.started] if new.replicas_owed else []
     stored = (int(key[1]) for key, _ in reader.scan(STANDING, ("owed",)) if key[2] not in recounted)
-    return totals.to_json(min([*owed_since, *islice(stored, 1)], default=0))
+    return totals.to_json(min([*owed_since, *islice(stored, 1)], default=0), wanted)
 
 
 def _changed(reader: RowSource, counted: int) -> Iterator[Summary]:

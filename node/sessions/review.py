@@ -1,6 +1,7 @@
 """The daemon's review of the owner's sessions, one at a time: it recounts each and resumes unfinished work.
 
     a record, replica or deletion changes a session ──→ it is recounted, and its storage nodes go into the catalog
+    the number of copies wanted changes ──────────────→ all sessions are recounted
     at startup: sessions without a row, or unsettled ─┐
     always, a few per epoch: all sessions in turn ────┴→ the same, and unfinished work goes to the task responsible
 
@@ -31,10 +32,9 @@ from node.sessions.index.pointer import write_pointer
 from node.sessions.index.superseded import retire_metadata_archives
 from node.sessions.library import SessionLibrary
 from node.sessions.records import load_one, opened_at
-from node.sessions.replicas.placement import DOSSIERS, Placement
+from node.sessions.replicas.placement import DOSSIERS, STANDING, WANTED, CopiesWanted, Placement, read_copies_wanted
 from node.sessions.replicas.replication import Replication
 from node.sessions.replication_status import (
-    STANDING,
     TOTALS,
     ReplicationTally,
     read_standing,
@@ -85,6 +85,7 @@ class SessionReview:
         self.is_stale = False
         """Whether an older release has run since the rows were written, so that all sessions need a review."""
         self._totals = read_standing(library.store.peek(STANDING, TOTALS))
+        self._wanted = read_copies_wanted(library.store.peek)
         self._changed: dict[SessionId, bool] = {}
         """The sessions to review, each with whether to resume its unfinished work."""
         self._long: dict[SessionId, float] = {}
@@ -113,13 +114,14 @@ class SessionReview:
     async def totals(self) -> ReplicationSummary:
         """Return the counts of `status`. While thousands of sessions wait for review, only `sessions` is exact."""
         await self._stock_taken.wait()
+        await self._follow_copies_wanted()
         for key, _ in self._store.peek_rows(STANDING, ("stale",), None, FRESH):
             self.note(SessionId(bytes(key[2])))  # type: ignore[arg-type]
         if len(self._changed) <= FRESH:
             for _ in range(FRESH // BATCH):
                 await self._review_batch()
         oldest = self._store.peek_rows(STANDING, ("owed",), None, 1)
-        counts = self._totals.to_json(int(oldest[0][0][1]) if oldest else 0)
+        counts = self._totals.to_json(int(oldest[0][0][1]) if oldest else 0, self._wanted.copies)
         return {**counts, "sessions": self._store.count(summaries.TABLE)} if self._changed else counts
 
     async def run(self) -> None:
@@ -135,14 +137,37 @@ class SessionReview:
             self._stirred = trio.Event()
             async for key, _ in self._store.scan(STANDING, ("stale",)):
                 self.note(SessionId(bytes(key[2])))  # type: ignore[arg-type]
+            await self._follow_copies_wanted()
             while self._changed:
                 await self._review_batch()
+            await self._finish_recount()
             with trio.move_on_at(routine_at):
                 await self._stirred.wait()
                 await trio.sleep(GATHER_S)
             if trio.current_time() >= routine_at:
                 has_more = await self._note_next_in_turn()
                 routine_at = trio.current_time() + (pause_s if has_more else rest_s)
+
+    async def _follow_copies_wanted(self) -> None:
+        """Queue all sessions for a recount if storage nodes have joined or left a small network."""
+        if self._replication.copies_wanted() == self._wanted.copies:
+            return
+        async with self._lock:
+            with trio.CancelScope(shield=True):  # a cancelled call must not leave the queue incomplete
+                await self._store_wanted(CopiesWanted(self._replication.copies_wanted(), is_counted=False))
+                async for key, _ in self._store.scan(summaries.TABLE):
+                    self.note(SessionId(bytes(key[1])))  # type: ignore[arg-type]
+                self._stirred.set()
+
+    async def _finish_recount(self) -> None:
+        """Record the end of a recount, which a restart would otherwise repeat."""
+        async with self._lock:
+            if not self._wanted.is_counted and not self._changed:
+                await self._store_wanted(self._wanted._replace(is_counted=True))
+
+    async def _store_wanted(self, wanted: CopiesWanted) -> None:
+        await self._store.commit([Put(STANDING, WANTED, encode(wanted))])
+        self._wanted = wanted
 
     async def _load_totals(self) -> None:
         """Add up the rows, and note the sessions that have none or are unsettled. Reads two short rows for each
@@ -152,7 +177,7 @@ class SessionReview:
         async for key, _ in self._store.scan(summaries.TABLE):
             standing = read_standing(self._store.peek(STANDING, ("session", *key)))
             totals = totals.replacing(ReplicationTally(), standing)
-            if not standing.sessions or standing.unsettled or self.is_stale:
+            if not standing.sessions or standing.unsettled or self.is_stale or not self._wanted.is_counted:
                 self.note(SessionId(bytes(key[1])), resume=True)  # type: ignore[arg-type]
         async for key, _ in self._store.scan(summaries.TABLE, reverse=True, limit=BATCH):  # a crash may have hit these
             self.note(SessionId(bytes(key[1])), resume=True)  # type: ignore[arg-type]
@@ -230,7 +255,7 @@ class SessionReview:
         if dossier is not None and weakest is not None:
             rows += self._catalog.queue(self._index_bodies(dossier, copies))
             is_settled &= await self._retire(session, copies.keys(), copies[weakest] or 0)
-        standing = standing_of(summary, weakest, lambda file: copies[file] or 0)
+        standing = standing_of(summary, weakest, lambda file: copies[file] or 0, self._wanted.copies)
         return standing._replace(unsettled=int(not is_settled))
 
     async def _summary(self, started: Millis, session: SessionId) -> Summary:

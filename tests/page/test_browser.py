@@ -8,11 +8,13 @@ import trio
 
 from consensus.ids import Millis
 from node.exits import UnavailableError
+from node.sessions.onchain.voter_list import format_voter_list
 from node.sessions.proof_page import page_with
 from pipeline.proofs.manifest import Incident
 from tests.browser import Browser, browser
 from tests.node.sharing.test_viewer import visit
 from tests.page.build import PAGE
+from tests.page.test_trusted_voters import SHORT, VOTERS
 from tests.pipeline.sessions import archived, retold, small
 from tests.system.waiting import awaited
 from tests.vectors.stored import FOLDER
@@ -55,6 +57,12 @@ async def test_page_shows_verdict_loads_no_resources_and_escapes_html(tmp_path: 
         text = await wait_for_result(page, "bundle.tar")
         assert text.startswith("Intact")
         assert "that the session was closed with this manifest in slot 21 and has not changed since" in text
+        (tmp_path / "short.tar").write_bytes(SHORT)
+        await page.choose("#file", tmp_path / "short.tar")
+        assert "The timestamps have not been verified" in await wait_for_result(page, "short.tar")
+        (tmp_path / "club.voters").write_text(format_voter_list([(3, VOTERS)], ()))
+        await page.choose("#file", tmp_path / "club.voters")
+        await wait_for_result(page, "who are on your list")
         await page.choose("#file", carrying)
         text = await wait_for_result(page, "carrying.html")
         assert text.startswith("Intact")

@@ -149,6 +149,11 @@ class Inventory:
         count = sum(len(custody.ring) <= REPLICAS and not self.is_placing(custody.deposit.chunk) for custody in held)
         return self.totals.held if held and count == len(held) else count
 
+    def count_storage_nodes(self) -> int:
+        """Count the other nodes that offer storage in the newest registry, whether or not they are online."""
+        nodes = self._register.entities
+        return len(nodes) - (self._me in nodes)
+
     def is_placing(self, chunk: Digest) -> bool:
         """Return whether a holder is being sought for a chunk."""
         return self._placing.under_way(chunk)

@@ -143,7 +143,7 @@ class Catalog:
         """Return whether every index update is in a page that at least one storage node stores."""
         return not self._is_spooling() and all(self._inventory.copies(name) for name in self._live())
 
-    def status(self) -> IndexSummary:
+    def status(self, copies_wanted: int = REPLICAS) -> IndexSummary:
         """Return the size of the catalog, and the fewest storage nodes of any page: all, and those that can list it."""
         holders = [self._inventory.holders(name) for name in self._live()]
         return {
@@ -151,7 +151,7 @@ class Catalog:
             "bytes": sum(self._pages[name].size for name in self._live()),
             "copies": min((len(nodes) for nodes in holders), default=0),
             "durable_copies": min((sum(map(self._is_current, nodes)) for nodes in holders), default=0),
-            "copies_wanted": REPLICAS,
+            "copies_wanted": copies_wanted,
         }
 
     def encode_replica(self, name: Digest, j: int) -> Readable | None:

@@ -3,6 +3,7 @@
     table        key             value
     placements   chunk           Placement
     dossiers     session         the Placement of its published metadata archive; removed if a file is placed again
+    standing     "wanted"        the copies that make a session replicated, and whether all sessions are counted so
     replicas     "at", chunk     the nodes that hold it, kept by the state machine (node/overlay/replicas/custody)
 
 Placements are stored independently of the state machine. Without them the replica roots would have to be recomputed,
@@ -11,7 +12,7 @@ and the owner's commitments would be unknown after a crash.
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Annotated, ClassVar, Final
+from typing import Annotated, ClassVar, Final, NamedTuple
 
 from consensus.ids import Digest, SessionId
 from consensus.records import Between, Most, Size, unpack
@@ -19,6 +20,7 @@ from consensus.replicas.deposits import REPLICA_BYTES_MAX
 from consensus.replicas.placement import REPLICAS
 from node.overlay.replicas.custody import TABLE as CUSTODIES
 from node.overlay.replicas.custody import live_holders
+from node.overlay.replicas.custody_index import read_fields
 from node.overlay.replicas.host_messages import Place
 from node.sessions.calls import SessionRow
 from node.sessions.summaries import Summary
@@ -26,6 +28,8 @@ from node.store import Key
 
 PLACEMENTS: Final = "placements"
 DOSSIERS: Final = "dossiers"
+STANDING: Final = "standing"
+WANTED: Final[Key] = ("wanted",)
 NO_SEED: Final = Digest(bytes(32))
 """The placeholder seed of a placement whose storage nodes are not selected yet."""
 NEWEST: Final = 7
@@ -58,35 +62,59 @@ class Placement:
         return Place(self.chunk, self.size, self.roots, self.opened, self.seed)
 
 
+class CopiesWanted(NamedTuple):
+    """The number of copies that make a session replicated: one on each other storage node, at least 1 and at most R.
+
+    It decides only what is reported. Placement always seeks R copies, and no deletion depends on it.
+    """
+
+    copies: int = REPLICAS
+    is_counted: bool = True
+    """Whether the stored counts of all sessions were computed with it."""
+
+
+def read_copies_wanted(get: Callable[[str, Key], bytes | None]) -> CopiesWanted:
+    """Return the number of copies that the daemon last wanted, or R if it has stored none."""
+    match read_fields(get(STANDING, WANTED)):
+        case [int(copies), bool(is_counted)] if 1 <= copies <= REPLICAS:
+            return CopiesWanted(copies, is_counted)
+        case _:
+            return CopiesWanted()
+
+
 def session_replication(
-    of: Summary, dossier: Digest | None, copies: Callable[[Digest], int], here: Callable[[Digest], bool]
+    of: Summary,
+    dossier: Digest | None,
+    copies: Callable[[Digest], int],
+    here: Callable[[Digest], bool],
+    wanted: int = REPLICAS,
 ) -> SessionRow:
     """Return the replication status of a session, from the state of its chunks and its published metadata archive.
 
         here, missing   the number of chunks that are and are not stored locally
-        replicated      the number of chunks with R replicas
-        copies          the lowest replica count of any chunk, at most R
+        replicated      the number of chunks with `wanted` replicas
+        copies          the lowest replica count of any chunk, at most `wanted`
         owed            the number of replicas still to be placed
 
     A session counts as replicated only when its metadata archive is too.
     """
-    held = [min(REPLICAS, copies(file)) for file in of.files]
+    held = [min(wanted, copies(file)) for file in of.files]
     present = sum(map(here, of.files))
-    filed = dossier is not None and copies(dossier) >= REPLICAS
+    filed = dossier is not None and copies(dossier) >= wanted
     state = "open" if of.complete is None else "sealed" if of.complete else "incomplete"
-    least = min(held, default=REPLICAS)
+    least = min(held, default=wanted)
     return {
         "session": of.session.hex(),
         "started": of.started,
-        "state": "replicated" if of.complete is not None and filed and least == REPLICAS else state,
+        "state": "replicated" if of.complete is not None and filed and least == wanted else state,
         "complete": of.complete,
         "chunks": len(held),
         "here": present,
         "missing": len(held) - present,
-        "replicated": held.count(REPLICAS),
+        "replicated": held.count(wanted),
         "copies": least if held else 0,
-        "copies_wanted": REPLICAS,
-        "owed": len(held) * REPLICAS - sum(held),
+        "copies_wanted": wanted,
+        "owed": len(held) * wanted - sum(held),
         "filed": filed,
     }
 
@@ -101,4 +129,5 @@ def stored_replication(
         return 0 if row is None else live_holders(row)
 
     filed = get(DOSSIERS, (of.session,))
-    return session_replication(of, None if filed is None else unpack(Placement, filed).chunk, copies, here)
+    dossier = None if filed is None else unpack(Placement, filed).chunk
+    return session_replication(of, dossier, copies, here, read_copies_wanted(get).copies)

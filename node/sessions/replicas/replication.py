@@ -27,7 +27,7 @@ from node.overlay.replicas.host_messages import Untimely
 from node.overlay.replicas.inventory import Inventory
 from node.sessions.index.metadata_archive_parts import files_of
 from node.sessions.records import Row
-from node.sessions.replicas.placement import DOSSIERS, NO_SEED, PLACEMENTS, Placement
+from node.sessions.replicas.placement import DOSSIERS, NO_SEED, PLACEMENTS, Placement, read_copies_wanted
 from node.sessions.replicas.placement_seed import PlacementSeed, SeedSource
 from node.store import ABSENT, CommitConflictError, Delete, Put, Store
 from node.store.files import ChunkFiles
@@ -81,6 +81,7 @@ class Replication:
         self._is_surveyed = False
         self._resumed: dict[SessionId, None] = {}
         self._untimely: dict[Digest, None] = {}
+        self._copies_wanted = read_copies_wanted(store.peek).copies
         host.on_fact(Untimely, self._on_untimely)
 
     def resume(self, session: SessionId, files: Iterable[Digest]) -> None:
@@ -151,6 +152,14 @@ class Replication:
     def copies(self, chunk: Digest) -> int:
         """Return the number of storage nodes that count for a chunk, at most R."""
         return min(REPLICAS, self._inventory.copies(chunk) or 0)
+
+    def copies_wanted(self) -> int:
+        """Return the number of copies that make a session replicated: one on each other storage node, at most R.
+
+        While no other storage node is known, as at startup or after a long absence, the last number applies.
+        """
+        self._copies_wanted = min(REPLICAS, self._inventory.count_storage_nodes()) or self._copies_wanted
+        return self._copies_wanted
 
     def _on_untimely(self, fact: Untimely) -> None:
         self._untimely[fact.chunk] = None

@@ -4,7 +4,6 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from consensus.ids import Digest
-from consensus.replicas.placement import REPLICAS
 from node.config import Home
 from node.control.client import ask
 from node.overlay.replicas.custody import TABLE as CUSTODIES
@@ -45,7 +44,7 @@ def session(home: Home, wanted: str) -> dict[str, Any]:
                 "last": chunk.last,
                 "size": chunk.size,
                 "here": files.has(chunk.file),
-                "copies": _copies(reader, chunk.file),
+                "copies": min(safety["copies_wanted"], _copies(reader, chunk.file)),
             }
             for chunk in kept.chunks[:CHUNKS_SHOWN]
         ]
@@ -83,7 +82,7 @@ def recorded_spans(chunks: Iterable[Chunk], unit_ms: int) -> list[dict[str, int]
 
 def _copies(reader: Reader, file: Digest) -> int:
     row = reader.get(CUSTODIES, ("at", file))
-    return 0 if row is None else min(REPLICAS, live_holders(row))
+    return 0 if row is None else live_holders(row)
 
 
 def _policy(kept: SessionRecords) -> list[str]:

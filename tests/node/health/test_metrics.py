@@ -27,6 +27,7 @@ FACTS = {
     "sessions": 2,
     "sessions_replicated": 1,
     "sessions_missing": 0,
+    "copies_wanted": 3,
     "chunks_owed": 9,
     "replicas_owed": 20,
     "disk_free": 10**10,
@@ -37,7 +38,7 @@ FACTS = {
 def test_prometheus_parses_the_metrics_with_their_labels() -> None:
     families = {family.name: family for family in text_string_to_metric_families(format_metrics(FACTS))}
     assert families.pop("lucid_build_info").samples[0].labels["version"] == version("lucid-node")
-    assert len(families) == 19
+    assert len(families) == 20
     for family in families.values():
         assert family.documentation, family.name
         (sample,) = family.samples
@@ -63,7 +64,7 @@ def test_names_follow_prometheus_conventions_and_former_names_remain() -> None:
 def test_chain_adds_six_metrics() -> None:
     chain = {"slot": 40, "head_slot": 39, "final_hour": 8, "voters": 5, "clock_offset_ms": -12}
     families = {one.name: one for one in text_string_to_metric_families(format_metrics({**FACTS, "chain": chain}))}
-    assert len(families) == 26
+    assert len(families) == 27
     told = {f"lucid_{name}": value for name, value in chain.items()} | {"lucid_clock_offset_seconds": -0.012}
     assert {name: families[name].samples[0].value for name in told} == told
     without = {one.name for one in text_string_to_metric_families(format_metrics({**FACTS, "chain": None}))}

@@ -1,0 +1,95 @@
+"""With fewer than four nodes, a session is replicated once every other storage node has it."""
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from consensus.encoding import encode
+from consensus.ids import Millis
+from node.daemon.wiring import Daemon
+from node.health.monitor import OWED_MS, check_replicas_owed
+from node.sessions.records import load_one
+from node.sessions.replicas.placement import CopiesWanted, read_copies_wanted, stored_replication
+from node.wallet.vault import Secrets
+from tests.node.sessions.test_network import Network, record, restore_chunks, until
+from tests.pipeline.sessions import small
+
+pytestmark = pytest.mark.component
+
+
+async def wait_until_replicated(owner: Daemon, copies: int) -> None:
+    """Wait until the totals, the session's row and the session index all show this number of copies."""
+    with trio.fail_after(240):
+        while True:
+            totals, (row,) = await owner.storage.review.totals(), await owner.sessions.progress()
+            index = owner.storage.catalog.status(totals["copies_wanted"])
+            found = totals["copies_wanted"], totals["sessions_replicated"], row["copies"], row["state"]
+            if (
+                found == (copies, 1, copies, "replicated")
+                and index["copies"] >= copies
+                and owner.storage.catalog.is_safe()
+            ):
+                break
+            await trio.sleep(0.1)
+    assert (totals["replicas_owed"], totals["owed_since"], row["owed"], row["filed"]) == (0, 0, 0, True)
+
+
+@pytest.mark.parametrize("others", [1, 2])
+async def test_session_is_restorable_from_every_other_member(tmp_path: Path, others: int) -> None:
+    network, owner, made = Network(tmp_path), Secrets.generate(), small()
+    async with network.node(network.server), network.node(Secrets.generate(), replicas_gb=others - 1):
+        async with network.node(owner) as first:
+            await record(first, made)
+            await wait_until_replicated(first, others)
+            before = await load_one(first.opened.store, made.opening.session)
+            stored = stored_replication(first.opened.store.peek, before.summary(), first.opened.chunks.has)
+            assert (stored["state"], stored["copies_wanted"]) == ("replicated", others)
+        async with network.node(owner) as again:  # with a new disk
+            await until(lambda: again.opened.store.peek("manifests", (made.opening.session,)) is not None)
+            assert await load_one(again.opened.store, made.opening.session) == before
+            assert await restore_chunks(again, made.opening.session) == len(made.chunks)
+
+
+async def test_copies_follow_members_that_join_sleep_and_withdraw(tmp_path: Path) -> None:
+    network, made = Network(tmp_path), small()
+    async with network.node(network.server) as owner:
+        await record(owner, made)
+        assert (await owner.storage.review.totals())["sessions_replicated"] == 0
+        async with network.node(Secrets.generate()) as second:
+            await wait_until_replicated(owner, 1)
+            async with network.node(Secrets.generate()) as third:
+                await wait_until_replicated(owner, 2)
+            await until(lambda: third.me not in owner.peer.connected)
+            assert (await owner.storage.review.totals())["copies_wanted"] == 2
+            second.presence.advertise(replace(dict(second.presence.adverts())[second.me], capacity=0))
+            await wait_until_replicated(owner, 1)
+            await until(lambda: read_copies_wanted(owner.opened.store.peek) == CopiesWanted(1, is_counted=True))
+
+
+@pytest.mark.parametrize("row", [None, b"", encode([0, True]), encode([4, True])])
+def test_missing_or_damaged_row_means_three_copies(row: bytes | None) -> None:
+    assert read_copies_wanted(lambda _table, _key: row).copies == 3
+
+
+@pytest.mark.parametrize(
+    ("others", "backs_up", "age_ms", "text"),
+    [
+        (2, True, OWED_MS + 1, "each needs 2 copies"),
+        (2, False, OWED_MS, None),
+        (0, False, OWED_MS + 1, "no other member offers disk space"),
+        (0, True, OWED_MS + 1, None),
+    ],
+)
+def test_alert_names_its_cause_and_can_be_resolved(others: int, backs_up: bool, age_ms: int, text: str | None) -> None:
+    status: Any = {
+        "owed_since": 1,
+        "chunks_owed": 4,
+        "copies_wanted": 2,
+        "holders_current": others,
+        "holders_outdated": 0,
+    }
+    found = [*check_replicas_owed(status, Millis(1 + age_ms), backs_up_chunks=backs_up)]
+    assert [text in str(finding) for finding in found] == ([] if text is None else [True])
