@@ -129,7 +129,7 @@ def _format_own_state(facts: PoolOverview) -> Iterator[str]:
     yield f"In this era, this node works for {_name(facts['works_for'])}."
     following = facts["names_next"] if facts["has_registered"] else joined
     if following != facts["works_for"] or following != joined:
-        yield f"From the next era ({start}), it works for {_name(following)}."
+        yield f"From the next era ({start}), it is due to work for {_name(following)}."
     if following != joined:
         yield f"It has already registered for that era, so it works for {_name(joined)} from the era after."
     if joined and joined != facts["works_for"]:
