@@ -424,7 +424,10 @@ class Config:
         _between(0, 3650),
     )
     tor_allow_outdated: bool = _setting(
-        "tor.allow_outdated", default=False, description="Accept a tor older than 0.4.9.11 on a public network."
+        "tor.allow_outdated",
+        default=False,
+        description="Accept a tor older than 0.4.9.11 on a public network. A version before 0.4.9 may still be "
+        "unable to connect, because the Tor network no longer supports it.",
     )
     tor_bridges: str = _setting(
         "tor.bridges",

@@ -57,7 +57,7 @@ from node.tron.worker_client import Tron, create_client
 from pipeline import durable
 
 SEED_BYTES = 32
-PRIVATE: Final = TorLimits(answer_s=5, quiet_s=5)
+PRIVATE: Final = TorLimits(answer_s=5, quiet_s=5, dial_s=45, slow_s=5)
 """Limits for a private network, whose machines are lightly loaded. A frozen tor is killed within 25 s instead of 45."""
 
 

@@ -40,7 +40,7 @@ class SwarmLimits:
     handshake_ms: int = 30_000
     dials: int = 8
     """Concurrent dials. Each builds a circuit."""
-    dial_ms: int = 90_000
+    dial_ms: int = 150_000
     """Timeout per address, including the handshake. The transport's own timeout is shorter."""
     addresses: int = 4
     """Addresses tried per peer."""

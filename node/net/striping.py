@@ -28,7 +28,7 @@ BLOCK: Final = 64
 IDLE_S: Final = 5
 """Idle time after which a node duplicates another's remaining range."""
 QUIET_S: Final = 50
-"""Silence after which a node loses its stripe. A dial over Tor alone can take 45 s."""
+"""Silence after which a node loses its stripe. A dial over Tor alone can take most of that."""
 
 
 class Source(NamedTuple):

@@ -63,25 +63,34 @@ class OnionDialer:
 
         tor may be waiting on introduction points from before the peer's tor restarted. It keeps waiting even after it
         learns of newer ones, or after the peer returns to the old ones, so only a new attempt can succeed.
+
+        Only the oldest and the newest attempt run. Each needs two circuits, and a node's eight concurrent dials must
+        fit into the 32 that tor builds at a time (MaxClientCircuitsPending).
         """
         won: list[trio.SocketStream] = []
         failed: list[DialFailedError] = []
-        begun = 0
+        running: list[trio.CancelScope] = []
 
-        async def attempt() -> None:
-            try:
-                won.append(await self._once(onion, port, isolation, deadline))
-            except DialFailedError as error:
-                failed.append(error)
-            if won or len(failed) == begun:
+        async def attempt(scope: trio.CancelScope) -> None:
+            with scope:
+                try:
+                    won.append(await self._once(onion, port, isolation, deadline))
+                except DialFailedError as error:
+                    failed.append(error)
+            running.remove(scope)
+            if won or (failed and not running):
                 nursery.cancel_scope.cancel()
 
+        pause = self._limits.slow_s
         try:
             async with bare_nursery() as nursery:
                 while True:
-                    begun += 1
-                    nursery.start_soon(attempt)
-                    await trio.sleep(self._limits.slow_s)
+                    for replaced in running[1:]:
+                        replaced.cancel()
+                    running.append(trio.CancelScope())
+                    nursery.start_soon(attempt, running[-1])
+                    await trio.sleep(min(pause, max(0, deadline - trio.current_time())))
+                    pause *= 2
                     if trio.current_time() + self._limits.slow_s >= deadline:
                         break
                     await self._renew(onion)

@@ -4,8 +4,9 @@ tor never reports the first, and reports the others late or only once. After a n
 connections stay open but dead. tor trusts them for many minutes, while its onion services are unreachable.
 
 An active connection carries a padding cell at least every ten seconds, so silence triggers a probe: a one-hop circuit,
-which a live relay completes. tor's count of bytes read includes the data we give it to send. That share is reported per
-circuit and is subtracted here.
+which a live relay completes. tor's count of bytes read (`traffic/read`) leaves out private addresses and Unix sockets.
+With CountPrivateBandwidth it includes them, and thus the data that we give it to send. That share is reported per
+circuit and is always subtracted here, which at worst causes a needless probe.
 
 Source: padding-spec, "Connection-level padding"; control-spec, EXTENDCIRCUIT, CIRC_BW and CLOCK_SKEW.
 """
@@ -77,8 +78,12 @@ class Heartbeat:
                 self._received += int(fields.get("READ", 0))
                 self._sent += int(fields.get("WRITTEN", 0))
 
-    async def probe_relays(self, control: TorControl) -> bool:
-        """Return whether any connected relay completes a one-hop circuit."""
+    async def is_connecting(self, control: TorControl) -> bool:
+        """Return whether tor has or is opening any connection to a relay."""
+        return bool((await control.info("orconn-status")).strip())
+
+    async def probe_relays(self, control: TorControl, deadline_s: float) -> bool:
+        """Return whether any connected relay completes a one-hop circuit in time."""
         lines = (await control.info("orconn-status")).splitlines()
         relays = [line.split()[0].partition("~")[0] for line in lines if line.endswith(" CONNECTED")]
         asked = set[str]()
@@ -87,7 +92,7 @@ class Heartbeat:
             for relay in relays:
                 with suppress(TorCommandError):  # the relay connection has just closed
                     asked.add(await control.begin_circuit([relay]))
-            with trio.move_on_after(self._limits.relay_s if asked else 0):
+            with trio.move_on_after(deadline_s if asked else 0):
                 async for event in events:
                     if heard := event.words[1:2] == ["BUILT"] and event.words[0] in asked:
                         break

@@ -24,6 +24,8 @@ from node.tor.onion import Onion
 
 VERSION_PUBLIC: Final = (0, 4, 9, 11)
 VERSION_PRIVATE: Final = (0, 4, 8)
+VERSION_SERVED: Final = (0, 4, 9)
+"""The Tor Project announced that the public network would stop serving older versions in September 2026."""
 SYSTEM_SOCKS: Final = Path("/run/tor/socks")
 """The SOCKS socket of Debian's tor service."""
 
@@ -159,8 +161,8 @@ class TorLimits:
     """Timeouts and limits. The defaults suit the public network, and a private one can use shorter timeouts."""
 
     allow_outdated: bool = False
-    dial_s: float = 45.0
-    slow_s: float = 10.0  # a slower dial is raced by another attempt with a refreshed descriptor
+    dial_s: float = 120.0  # tor's own SocksTimeout
+    slow_s: float = 10.0  # a slower dial is raced by another attempt, which is replaced at doubling intervals
     uploads: int = 4  # minimum descriptor uploads, with none outstanding; after only one, a third of first dials failed
     settle_s: float = 10.0  # how long to wait for further uploads after the first
     publish_s: float = 120.0  # timeout before publishing again
@@ -170,6 +172,7 @@ class TorLimits:
     heartbeat_s: float = 5.0
     quiet_s: float = 10.0  # longer than a live relay is ever silent; the relays are then probed
     relay_s: float = 5.0  # timeout for a one-hop probe of a relay
+    reconnect_s: float = 30.0  # time for tor to connect to a relay before it is made to start over
     answer_s: float = 10.0  # heartbeat timeout; tor normally replies within milliseconds
     silences: int = 4  # missed heartbeats before a managed tor is killed
     probe_s: float = 600.0
@@ -192,7 +195,7 @@ def ensure_version(version: str, *, private: bool, allow_outdated: bool) -> None
     """Raise TorOutdatedError if `version` (such as "0.4.8.10") is too old for the network.
 
     A private network has no untrusted relays, so the version in Ubuntu 24.04 is accepted there. On the public network
-    it is accepted only with `allow_outdated`.
+    it is accepted only with `allow_outdated`, which the error suggests only for versions that the relays still serve.
     """
     found = re.match(r"(\d+)\.(\d+)\.(\d+)(?:\.(\d+))?", version)
     number = tuple(int(part or 0) for part in found.groups()) if found else (0,)
@@ -204,5 +207,5 @@ def ensure_version(version: str, *, private: bool, allow_outdated: bool) -> None
                 f"tor {version} is too old; this network needs {wanted} or newer, which prevents impersonation of "
                 "onion services: upgrade tor with `lucid-node install-tor`"
             )
-            + ("" if private or allow_outdated else ", or set tor.allow_outdated to accept the risk")
+            + ("" if number < VERSION_SERVED else ", or set tor.allow_outdated to accept the risk")
         )

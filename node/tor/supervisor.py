@@ -46,6 +46,7 @@ from node.tor.process import NoTorProcessError, TorProcess
 from node.tor.serving import HostedOnions, OnionUnreachableError
 from node.tor.wire import ControlProtocolError, TorEvent
 
+_PATIENCE_MOST: Final = 4
 NOT_STARTED: Final = "tor has not been started yet"
 LOST: Final = (
     TorUnreachableError,
@@ -81,6 +82,10 @@ class SupervisedTor:
         self._woken = trio.Event()
         """Set after a suspend to trigger an immediate heartbeat."""
         self._cut_off = False
+        self._reset_at = 0.0
+        """When tor was last made to close its connections, on the trio clock."""
+        self._patience = 1
+        """The factor on the timeouts for reaching a relay. It doubles each time that they were not enough."""
         self._session: tuple[TorControl, trio.Nursery] | None = None
         self._wrong: dict[str, str] = {}
         self._status = LatestStatus(TorStatus(TorState.DOWN, NOT_STARTED))
@@ -255,12 +260,14 @@ class SupervisedTor:
     async def _check_relays(self, control: TorControl) -> None:
         """Probe the relays and reconnect if none responds, as after a network change, a suspend or an outage."""
         try:
-            is_heard = await self._heart.probe_relays(control)
+            is_heard = await self._heart.probe_relays(control, self._limits.relay_s * self._patience)
+            is_connecting = not is_heard and await self._heart.is_connecting(control)
         except TorUnresponsiveError:
             return  # the next heartbeat reports it
         cut_off = self._cut_off
         self._cut_off = not is_heard
         if not self._cut_off:
+            self._patience = 1
             self._set_problem(RELAYS, "")
             if cut_off and self._process is None:
                 self._ours.republish()  # tor has reconnected but still relies on its old introduction points
@@ -268,9 +275,15 @@ class SupervisedTor:
         self._set_problem(
             RELAYS, "no relay responds to tor, so this node is unreachable: check this machine's network connection"
         )
-        if self._process is not None:
-            await control.command("SETCONF DisableNetwork=1")
-            await control.command("SETCONF DisableNetwork=0")
+        if self._process is None:
+            return
+        if cut_off and is_connecting:  # these connections date from after the last reset, and may merely be slow
+            if trio.current_time() - self._reset_at < self._limits.reconnect_s * self._patience:
+                return
+            self._patience = min(2 * self._patience, _PATIENCE_MOST)
+        self._reset_at = trio.current_time()
+        await control.command("SETCONF DisableNetwork=1")
+        await control.command("SETCONF DisableNetwork=0")
 
     # --- Status
 

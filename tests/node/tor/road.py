@@ -27,6 +27,8 @@ class NetworkProxy:
         self.torrc = f"HTTPSProxy 127.0.0.1:{port}\n"
         self.open = True
         """If false, new connections hang, as on a machine without a network."""
+        self.delay_s = 0.0
+        """How long a new connection takes to open."""
         self._torn = trio.Event()
 
     def leave(self) -> None:
@@ -44,6 +46,7 @@ class NetworkProxy:
                     if not part:
                         return
                     request += part
+                await trio.sleep(self.delay_s)
                 while not self.open:
                     await trio.sleep(0.1)
                 host, _, port = request.split()[1].decode().rpartition(":")

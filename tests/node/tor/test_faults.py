@@ -1,5 +1,6 @@
 """A real tor on the private network that is killed, frozen, misconfigured or externally managed."""
 
+import math
 import os
 import secrets
 import signal
@@ -15,6 +16,7 @@ import pytest
 import trio
 
 from node.tor.control import open_control
+from node.tor.heartbeat import Heartbeat
 from node.tor.interface import (
     ExternalOnion,
     ManagedTor,
@@ -39,6 +41,7 @@ WITHOUT_INTERFACES: Final = (
     "test_interface.py::test_every_tor_serves_and_dials",
     "test_rotation.py::test_old_and_new_onion_answer_during_the_overlap",
 )
+SENT: Final = 5_000
 LIMITS = TorLimits(dial_s=30, heartbeat_s=0.5, answer_s=0.5, silences=6)
 
 
@@ -143,6 +146,53 @@ async def test_onion_is_reachable_again_after_silent_network_change(
             assert await echoed(stream) == b"hello"
             way.leave()
             await wait_for_echo(client, onion)
+
+
+async def test_tor_returns_over_a_link_that_takes_several_heartbeats_to_connect(private_tor: PrivateTor) -> None:
+    limits = TorLimits(heartbeat_s=0.5, quiet_s=1, relay_s=1)
+    async with road() as way, managed_tor(private_tor, way.torrc, limits) as (tor, _):
+        await tor.serve(OnionService(secrets.token_bytes(32), {80: private_tor.folder / "unused"}))
+        way.delay_s = 3
+        way.leave()
+        await until(tor, lambda status: "no relay responds" in status.reason)
+        await until(tor, lambda status: status.state is TorState.UP)
+
+
+async def test_byte_count_shows_relay_traffic_as_on_the_public_network(private_tor: PrivateTor) -> None:
+    """tor counts the bytes of relays at private addresses only with CountPrivateBandwidth."""
+    heart = Heartbeat(TorLimits(), lambda _subject, _problem: None)
+    async with (
+        echo_at(private_tor.folder / "f5") as target,
+        road() as way,
+        managed_tor(private_tor, f"{way.torrc}CountPrivateBandwidth 1\n", TorLimits(quiet_s=math.inf)) as (tor, folder),
+        peer(private_tor) as server,
+    ):
+        onion = await server.serve(OnionService(secrets.token_bytes(32), {80: target}))
+        await until(tor, lambda status: status.state is TorState.UP)
+        async with open_control(folder / "control") as control, await tor.dial(onion, 80, "a") as stream:
+
+            async def hears_relay() -> bool:
+                before = heart._heard
+                assert await heart.check_responsive(control)
+                return heart._heard != before
+
+            await hears_relay()
+            assert await echoed(stream) == b"hello"
+            assert await hears_relay(), "circuit events are not counted yet, so only the byte count shows it"
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(heart.count, control)
+                way.open = False
+                way.leave()
+                assert not await heart.probe_relays(control, 2)
+                await hears_relay()
+                read = heart._bytes
+                await stream.send_all(bytes(SENT))
+                with trio.fail_after(PATIENCE_S):
+                    while heart._sent < SENT:
+                        await trio.sleep(0.1)
+                assert not await hears_relay(), "our own data is no sign of a relay"
+                assert heart._bytes - read >= SENT
+                nursery.cancel_scope.cancel()
 
 
 async def test_tor_startup_failure_is_reported_with_its_output(private_tor: PrivateTor) -> None:

@@ -154,5 +154,6 @@ def test_tor_version_vulnerable_to_onion_impersonation_is_rejected(
     if fine:
         ensure_version(version, private=private, allow_outdated=allowed)
     else:
-        with pytest.raises(TorOutdatedError, match="upgrade tor with `lucid-node install-tor`"):
+        with pytest.raises(TorOutdatedError, match="upgrade tor with `lucid-node install-tor`") as refusal:
             ensure_version(version, private=private, allow_outdated=allowed)
+        assert ("allow_outdated" in str(refusal.value)) is (version == "0.4.9.10")

@@ -11,7 +11,7 @@ import pytest
 import trio
 import trio.testing
 
-from node.tor import heartbeat
+from node.tor import dials, heartbeat
 from node.tor.interface import (
     ManagedTor,
     OnionService,
@@ -436,10 +436,30 @@ async def test_slow_dial_is_raced_by_new_attempts_with_fresh_descriptor(
                 DialFailedError, match="introduction"
             ):  # the error of the second attempt, which arrives first
                 await tor.dial(peer, 80, "a")
-            assert (trio.current_time() - started, len(asked)) == (45, 6)  # attempts at 0, 10, 20 and 30 s
+            assert (trio.current_time() - started, len(asked)) == (45, 5)  # attempts at 0, 10 and 30 s
             with trio.move_on_after(5):
                 await tor.dial(peer, 80, "a")
-            assert len(asked) == 7
+            assert len(asked) == 6
+
+
+async def test_slow_dial_runs_only_its_oldest_and_newest_attempt(
+    autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    started = trio.current_time()
+    attempts = list[tuple[float, float]]()
+
+    async def hang(*_arguments: object, deadline_s: float) -> None:
+        began = trio.current_time()
+        try:
+            await trio.sleep(deadline_s)
+        finally:
+            attempts.append((began - started, trio.current_time() - started))
+        raise DialFailedError("peer", "timed out", code=None, retry=True)
+
+    monkeypatch.setattr(dials, "dial_onion", hang)
+    with pytest.raises(DialFailedError):
+        await dials.OnionDialer(NOWHERE, TorLimits()).dial(onion_of(bytes(32)), 80, "a")
+    assert sorted(attempts) == [(0, 120), (10, 30), (30, 70), (70, 120)]
 
 
 async def test_dial_does_not_reuse_circuits_of_previous_dial(autojump_clock: trio.testing.MockClock) -> None:
