@@ -92,7 +92,7 @@ def _running_lines(facts: RunningStatus, when: EpochFormatter) -> Iterator[str]:
     yield from _attention_lines(facts)
     if failures := facts.get("failures"):
         parts = ", ".join(f"{part} {count}" for part, count in failures.items())
-        yield f"failed     {parts}: restarted each time; see `part.failed` in the node's log for the cause"
+        yield f"failed     {parts}: restarted each time; see `part.failed` or `request.failed` in the node's log"
 
 
 def _chain(chain: ChainStatus, when: EpochFormatter = epoch_number) -> Iterator[str]:

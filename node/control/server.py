@@ -23,7 +23,7 @@ from node.control.declaration import DaemonCall
 from node.control.schema import check_arguments
 from node.exits import CommandError, UnavailableError, UsageError
 from node.log import EventLog
-from node.net.serving import ConnectionServer
+from node.net.serving import HANG_UPS, ConnectionServer
 
 REQUEST_BYTES_MAX: Final = 64 << 20
 """Large enough for the largest manifest that a recorder can produce, in hex."""
@@ -149,7 +149,8 @@ class ControlServer:
 
     async def _handle_request(self, connection: trio.socket.SocketType) -> None:
         async def progress(facts: Mapping[str, Any]) -> None:
-            await _send(connection, _encode_line({"progress": facts}))
+            with suppress(*HANG_UPS):  # the call is about to be cancelled, and must not take this for its own failure
+                await _send(connection, _encode_line({"progress": facts}))
 
         line = b""
         fd = None

@@ -11,10 +11,12 @@ import trio
 from node.log import EventLog, error_location
 
 BACKLOG: Final = 64
+HANG_UPS: Final = (trio.BrokenResourceError, BrokenPipeError, ConnectionResetError)
+"""The errors of a stream or socket whose other end has gone."""
 
 
 class ConnectionServer:
-    """Handles up to `most` connections concurrently. `failures` counts unexpected errors."""
+    """Handles up to `most` connections concurrently. `failures` counts unexpected errors, but no hang-ups."""
 
     def __init__(self, log: EventLog, most: int) -> None:
         self._log = log
@@ -43,7 +45,10 @@ class ConnectionServer:
         async def one(stream: trio.SocketStream) -> None:
             async with room:
                 try:
-                    await answer(stream)
+                    try:
+                        await answer(stream)
+                    except* HANG_UPS:
+                        pass
                 except Exception as error:
                     self.report_failure("a connection", error)
 

@@ -8,6 +8,7 @@ from fastapi import Depends, FastAPI, Request
 from fastapi.exceptions import RequestValidationError
 from fastapi.responses import JSONResponse, Response
 from starlette.exceptions import HTTPException
+from starlette.requests import ClientDisconnect
 from starlette.staticfiles import StaticFiles
 
 from node.config import Home
@@ -52,6 +53,7 @@ def make_app(home: Home) -> App:
     app.add_exception_handler(CommandError, _render_error)
     app.add_exception_handler(RequestValidationError, _handle_invalid_arguments)
     app.add_exception_handler(HTTPException, _handle_http_error)
+    app.add_exception_handler(ClientDisconnect, _handle_disconnect)
     app.add_exception_handler(Exception, _handle_crash)
     return SecurityMiddleware(app)
 
@@ -88,6 +90,11 @@ async def _handle_http_error(request: Request, error: Exception) -> Response:
     if request.url.path.startswith("/api/"):
         return JSONResponse({"error": f"{sentence}: /openapi.json lists all routes"}, error.status_code)
     return page(request, "error.html", status=error.status_code, sentence=sentence)
+
+
+async def _handle_disconnect(_request: Request, _error: Exception) -> Response:
+    """End a request whose client left while sending it. Nobody reads the response, and there is nothing to log."""
+    return Response(status_code=400)
 
 
 async def _handle_crash(request: Request, _error: Exception) -> Response:

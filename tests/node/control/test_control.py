@@ -67,6 +67,27 @@ async def test_errors_reach_the_client_with_their_type(tmp_path: Path, kind: typ
             await ask_in_thread(tmp_path, "other")
 
 
+@pytest.mark.parametrize("reports_progress", [False, True])
+async def test_client_that_hangs_up_is_no_failure(tmp_path: Path, reports_progress: bool) -> None:
+    calls = 0
+
+    async def works(request: Request) -> dict[str, Any]:
+        nonlocal calls
+        calls += 1
+        if reports_progress:
+            await request.progress({"done": 1})
+        return {}
+
+    async with served(tmp_path, works=works) as control:
+        for _ in range(20):  # the response and the notice of the hang-up race each other
+            with socket.socket(socket.AF_UNIX) as gone:
+                gone.connect(str(control.place))
+                gone.sendall(b'{"call": "works"}\n')
+        await ask_in_thread(tmp_path, "works")
+        await trio.testing.wait_all_tasks_blocked()
+    assert (calls, control.serving.failures) == (21, 0)
+
+
 async def test_progress_comes_before_the_result(tmp_path: Path) -> None:
     async def works(request: Request) -> dict[str, Any]:
         await request.progress({"done": 1})
