@@ -29,7 +29,8 @@ RENEWED_MS: Final = 86_400_000
 TWIN_MS: Final = 10_000
 """An entry under our key that we did not write, dated this long after startup, means another process has our key."""
 TWIN_S: Final = 600
-"""Minimum time between our adverts in that case, because each one makes the other process write its own."""
+"""The longest pause between our adverts in that case, because each one makes the other process write its own. The
+pauses start at TWIN_MS, so that a process that has only just started soon sees an advert that is late enough."""
 REGISTRY_MS: Final = 10_000
 """The delay before a peer directory change reaches the registry. It is shorter on networks with short epochs."""
 
@@ -116,15 +117,17 @@ class Presence:
             self._book.set_signed(item.author, advert.addresses if advert is not None else ())
 
     async def _keep_listed(self) -> None:
+        twin_pause_s = TWIN_MS / 1000
         while True:
             await self._changed.wait()
             self._changed = trio.Event()
             if self._advert is None:
                 continue
-            expiry = Millis(self._host.clock.now() + LIFE_MS)
+            expiry = self._peer.logs.expiry_after(self._host.clock.now(), LogName.DIRECTORY, LIFE_MS)
             await self._host.request(Append(LogName.DIRECTORY, write_advert(self._advert), expiry))
             if self.has_twin:
-                await trio.sleep(TWIN_S)
+                await trio.sleep(twin_pause_s)
+                twin_pause_s = min(2 * twin_pause_s, TWIN_S)
             with trio.move_on_after(RENEWED_MS / 1000):
                 await self._changed.wait()
             self._changed.set()

@@ -419,6 +419,12 @@ CODES: Final = {
             "Set the clock.",
         ),
         (
+            "clock.off",
+            WARN,
+            "Most members disagree with the clock, or half do and it may be ahead. The node signs no blocks or votes.",
+            "Set the clock. If only half disagree, also check the members that the message names.",
+        ),
+        (
             "clock.unsynchronised",
             WARN,
             "The clock is not synchronised, and recordings carry its time.",

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from node.control.client import answers
+from node.net.presence import TWIN_MS
 from tests.node.test_beside import Recorder
 from tests.node.tor.road import no_network
 from tests.system.crash import answer, lucid
@@ -141,6 +142,20 @@ async def test_unexpected_exception_restarts_component_and_recording_survives(tm
     log = (homes.path(0) / "log").read_text()
     assert "part.failed part=presence" in log
     assert log.count("node.up") == 3
+
+
+async def test_copy_that_starts_later_and_the_original_both_notice_through_a_third_node(tmp_path: Path) -> None:
+    homes = Homes(tmp_path)
+    homes.make([0, 1], "slot_s=1", "rank_ms=100", "vote_ms=601", "hour_slots=4")
+    shutil.copytree(homes.path(1), homes.path(2))
+    async with homes.daemon(0), homes.daemon(1):
+        await homes.met([0, 1])
+        first = (await homes.until(1, lambda facts: True))[-1]["chain"]["slot"]
+        await homes.until(1, lambda facts: facts["chain"]["slot"] > first + TWIN_MS // 1000)
+        async with homes.daemon(2):
+            for number in (1, 2):
+                facts = (await homes.until(number, lambda facts: facts["identity_twice"]))[-1]
+                assert facts["chain"]["voters"] == 1
 
 
 async def test_duplicate_identity_is_reported_by_both_nodes(tmp_path: Path) -> None:

@@ -4,7 +4,7 @@ Every entry from gossip or anti-entropy passes through `check`, which has no sid
 state depends only on the set of entries seen (see entries.py), unless a local limit is reached: the number of peer
 directory authors, or disk space for indexes. These limits only reject new authors.
 
-Time matters in two ways. An entry that expires beyond LIFETIME is rejected. Expired entries are deleted on the hour, so
+Time matters in two ways. An entry that expires beyond LIFETIME is ignored. Expired entries are deleted on the hour, so
 that nodes with different clocks compare equal in between, but they are hidden from readers immediately. An author never
 lowers its expiry, so a replaced entry always expires first and no tombstones are needed: appending an empty body
 deletes. An index entry lives until its expiry, and the author advances its base before the oldest entry expires.
@@ -225,6 +225,10 @@ class Logs:
         """Return the generation of our next entry. If it is higher than the stored one, the entry replaces that log."""
         return self._pen.epoch(log)
 
+    def expiry_after(self, now: Millis, log: LogName, life_ms: int) -> Millis:
+        """Return the expiry for our next entry: after `life_ms`, or later if the clock has been set back."""
+        return Millis(max(now + life_ms, self._pen.lowest_expiry(now, log)))
+
     @property
     def keeps_others(self) -> bool:
         """Whether this node stores any other owner's session index."""
@@ -321,7 +325,8 @@ class Logs:
         if item.expiry <= now - now % self._limits.sweep_ms:
             return EntryCheck(Acceptance.IGNORE, alone, "expired")
         if item.expiry > now + LIFETIME + self._limits.slack_ms:
-            return EntryCheck(Acceptance.REJECT, alone, "the expiry is too far in the future")
+            # No penalty: either clock may be wrong, and a ban would outlast its correction.
+            return EntryCheck(Acceptance.IGNORE, alone, "the expiry is too far in the future")
         if author != self.me:
             if not self._admitted(author):
                 return EntryCheck(Acceptance.IGNORE, alone, _UNADMITTED)

@@ -103,12 +103,20 @@ class OwnLogWriter:
         """Return the generation of our next log entry. A new generation replaces all earlier entries."""
         return self._next[log].epoch
 
+    def lowest_expiry(self, now: Millis, log: LogName) -> Millis:
+        """Return the earliest expiry that our next entry may have. It lies unusually far ahead if our clock did.
+
+        An advert that was too far ahead for any peer to accept does not count, or the node could never be listed again.
+        """
+        last = self._next[log].expiry
+        return Millis(0) if log is LogName.DIRECTORY and last > now + LIFETIME else last
+
     def refusal(self, now: Millis, chain: Chain, order: Append) -> str:
         """Return why an Append would create an invalid entry, or "" if it is valid."""
         own = self._next[order.log]
         if not now < order.expiry <= now + LIFETIME:
             return "an entry must expire in the future, within 400 days"
-        if order.expiry < own.expiry:
+        if order.expiry < self.lowest_expiry(now, order.log):
             return "an author never lowers its expiry: the replaced entries would outlive this one"
         if order.log is LogName.DIRECTORY:
             long = len(order.body) > DIRECTORY_BODY_MAX

@@ -22,8 +22,8 @@ Rules beyond the specification:
   once. The validators, which know when their records expire, must reject it.
 * On an active topic, opportunistic grafting judges mesh peers by their deliveries and not by their time in the mesh,
   which a free rider earns by doing nothing.
-* Our sequence numbers are Unix nanoseconds, so they increase across restarts. If the clock is set back by more than
-  `seen_ms` between runs, our messages are ignored until it has caught up.
+* Our sequence numbers are Unix nanoseconds, so they increase across restarts. While our clock is behind that of an
+  earlier run by more than `seen_ms`, our messages are ignored, unless it was the earlier clock that was wrong.
 
 Source: gossipsub-v1.0.md, gossipsub-v1.1.md, gossipsub-v1.2.md, pubsub/README.md in libp2p/specs; docs/architecture.md.
 """

@@ -45,9 +45,12 @@ class SeenCache:
             self._forget()
 
     def _forget(self) -> None:
-        _, message_id = self._ends.popleft()
+        end, message_id = self._ends.popleft()
         del self.ids[message_id]
-        self._authors.raise_floor(author_of(message_id), message_id[-SEQNO_BYTES:])
+        seqno = message_id[-SEQNO_BYTES:]
+        # A sequence number is a time in ns. One from the future would mute its author after it has set its clock back.
+        if int.from_bytes(seqno, "big") <= end * 1_000_000:
+            self._authors.raise_floor(author_of(message_id), seqno)
 
 
 class Cache:

@@ -82,11 +82,11 @@ class IndexLog:
         return [expanded for body in held.bodies for expanded in expand_snapshot(body)]
 
     async def append(self, *bodies: bytes) -> None:
-        """Wait until the log is `ready`, then append bodies durably and start sending them to peers.
+        """Wait until the log is `ready` and the clock is trusted, then append bodies durably and start sending them.
 
         Raises IndexLogWriteError.
         """
-        while not self.ready:  # noqa: ASYNC110 - it depends on what many exchanges bring
+        while not (self.ready and self._is_clock_trusted()):  # noqa: ASYNC110 - it depends on what many exchanges bring
             await trio.sleep(POLL_S)
         async with self._lock:
             for at, body in enumerate(bodies):
@@ -100,7 +100,7 @@ class IndexLog:
     async def renew(self) -> None:
         """Rewrite the log if its entries are half-way to their expiry, so that it outlives any pause in recording."""
         async with self._lock:
-            if self._is_half_expired():
+            if self._is_half_expired() and self._is_clock_trusted():
                 await self._write_snapshot(())
 
     async def _write_snapshot(self, added: Sequence[bytes]) -> None:
@@ -125,7 +125,11 @@ class IndexLog:
         return self._due or self._is_half_expired() or chain[0].epoch != self._peer.logs.next_epoch(LogName.INDEX)
 
     def _expiry(self) -> Millis:
-        return Millis(self._host.clock.now() + LIFE_MS)
+        return self._peer.logs.expiry_after(self._host.clock.now(), LogName.INDEX, LIFE_MS)
+
+    def _is_clock_trusted(self) -> bool:
+        """Return whether entries may be dated. An expiry that is years ahead would block the log until then."""
+        return self._peer.agreement is None or self._peer.agreement.participant.is_on_time
 
 
 def newest_that_fit(bodies: Sequence[bytes], size: int) -> list[bytes]:

@@ -698,6 +698,14 @@ def test_replay_is_refused_after_seen_cache_expires() -> None:
     assert facts(rig.get(rig.peers[1], Rpc(publish=(message(b"new", 6),))))
 
 
+def test_author_is_heard_again_after_setting_back_a_clock_that_was_ahead() -> None:
+    rig = Rig(2)
+    rig.get(rig.peers[0], Rpc(publish=(message(b"an hour early", (rig.now + 3_600_000) * 1_000_000),)))
+    rig.now = Millis(rig.now + GossipLimits().seen_ms)
+    rig.beat()
+    assert facts(rig.get(rig.peers[1], Rpc(publish=(message(b"on time", rig.now * 1_000_000),))))
+
+
 def test_seen_cache_overflow_admits_no_replay() -> None:
     rig = Rig(2, limits=GossipLimits(seen_max=4))
     sent = [message(b"x", seqno) for seqno in range(1, 11)]

@@ -209,8 +209,6 @@ BAD = {
     "an index body of 4,097 B": resigned(GOOD, log=2, body=bytes(BODY_MAX + 1)),
     "out of its window": resigned(GOOD, log=2, seq=WINDOW, base=0),
     "based in the future": resigned(GOOD, log=2, seq=3, base=4),
-    "absurd expiry": entry(1, DIRECTORY, 4, expiry=NOW + LIFETIME + DAY + 1),
-    "beyond all": resigned(GOOD, expiry=(1 << 64) - 1),
     "negative": resigned(GOOD, seq=-1, base=-1),
 }
 
@@ -640,3 +638,21 @@ def test_malformed_entry_cannot_be_signed() -> None:
         check_form(LogEntry(IDS[1], DIRECTORY, 0, 1, 0, 0, 0, ZEROS, LATER, b""))
     with pytest.raises(MalformedError):
         sign_entry(LogEntry(IDS[1], INDEX, 0, 1, 2, 0, 0, ZEROS, LATER, b""), KEYS[1], NETWORK)
+
+
+@pytest.mark.parametrize("expiry", [NOW + LIFETIME + DAY + 1, (1 << 64) - 1])
+def test_entry_from_the_far_future_is_neither_stored_nor_penalised(expiry: int) -> None:
+    assert make_logs(0).on_gossip(NOW, PEER, entry(1, DIRECTORY, 4, expiry=expiry)) == ("ignore", [])
+
+
+@pytest.mark.parametrize(("lead", "is_kept"), [(3_600_000, True), (3 * LIFETIME, False)])
+def test_node_whose_clock_was_ahead_can_advertise_at_once(lead: int, is_kept: bool) -> None:
+    logs = make_logs(0)
+    life = LATER - NOW
+    logs.on_command(Millis(NOW + lead), 1, Append(DIRECTORY, b"early", Millis(LATER + lead)))
+    expiry = logs.expiry_after(NOW, DIRECTORY, life)
+    assert expiry == LATER + lead * is_kept
+    logs.on_command(NOW, 2, Append(DIRECTORY, b"corrected", expiry))
+    (item,) = logs.directory.chain(IDS[0])
+    assert (item.seq, item.expiry) == (1, expiry)
+    assert make_logs(1).on_gossip(NOW, IDS[0], item.raw)[0] == "accept"

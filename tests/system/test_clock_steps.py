@@ -1,0 +1,45 @@
+"""Running daemons whose system clock is set wrongly and then corrected."""
+
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.node.test_beside import Recorder
+from tests.system.chaos import CLOCK
+from tests.system.homes import Homes, typed
+
+pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
+
+HOUR_S = 3_600
+YEAR_S = 365 * 24 * HOUR_S
+
+
+@pytest.mark.parametrize(
+    "steps", [(HOUR_S,), pytest.param((3 * YEAR_S, -3 * YEAR_S, -HOUR_S), marks=pytest.mark.long)], ids=str
+)
+async def test_founder_with_a_wrong_clock_is_blamed_and_recovers(tmp_path: Path, steps: tuple[int, ...]) -> None:
+    homes = Homes(tmp_path)
+    homes.make([0, 1, 2], "slot_s=1", "rank_ms=100", "vote_ms=601", "hour_slots=4", "era_hours=3")
+    seconds = tmp_path / "seconds"
+    (tmp_path / "sitecustomize.py").write_text(CLOCK.format(file=str(seconds)))
+    async with AsyncExitStack() as stack:
+        await stack.enter_async_context(homes.daemon(0, ["env", f"PYTHONPATH={tmp_path}"]))
+        for number in (1, 2):
+            await stack.enter_async_context(homes.daemon(number))
+        founder = (await homes.until(0, lambda facts: facts["chain"]["registered"] == 3))[-1]["node"]
+        await homes.met([0, 1, 2])
+        recorder = stack.enter_context(Recorder(homes.path(0)))
+        for step in steps:
+            seconds.write_text(str(step))
+            recorder.give(200_000)
+            await homes.until(0, lambda facts: facts["chain"]["clock_verdict"] == "outvoted")
+            seen = await homes.until(1, lambda facts: founder in facts["chain"]["clock_dissenters"])
+            assert seen[-1]["chain"]["on_time"]
+            seconds.write_text("0")
+            now = (await homes.until(0, lambda facts: facts["chain"]["on_time"]))[-1]["hour"]
+            # The founder is the only voter, so finality shows that its journal holds no future vote.
+            await homes.until(1, lambda facts, now=now: facts["chain"]["final_hour"] >= now)  # type: ignore[misc]
+        assert recorder.end() == 0
+        assert (await typed(homes.path(0), "verify", recorder.session))["complete"]
+        assert (await homes.until(0, lambda facts: True))[-1]["failures"] == {}
