@@ -2,7 +2,7 @@
 
 Membership is permanent, with one exception. `network create` joins provisionally, because scripts follow it with
 `network join`, for that network or for another. The marker HOME/network.provisional lets one later join succeed: always
-for the same network, and for another one as long as the first has not been used.
+for the same file, and for another one as long as the network has not been used.
 """
 
 from contextlib import suppress
@@ -25,7 +25,7 @@ def check_can_join(home: Home, terms: NetworkTerms) -> None:
     if not home.network.exists():
         return
     held = joined_network(home) if home.provisional.exists() else None
-    if held is None or (held.network != terms.network and _was_used(home, held)):
+    if held is None or (held != terms and _was_used(home, held)):
         raise UsageError(f"{home.path} has joined a network already: use another data directory with --home")
 
 

@@ -13,7 +13,9 @@ import trio
 from node.commands.run import _announce, wait_for_network
 from node.config import Home
 from node.console import Console
+from node.joining.link import JoinLink
 from node.log import EventLog
+from node.net import loopback
 from node.network_spec.network_file import TIMINGS, Carrier, Mode
 from node.settings import INITIAL_SETTINGS
 from node.testbed.devnet import create_nodes
@@ -73,6 +75,10 @@ async def test_node_without_network_joins_one_in_web_ui(tmp_path: Path) -> None:
             csrf = re.search(r'name="csrf" value="(\w+)"', first)
             assert csrf is not None
             assert "Welcome to your node" in first
+            local = JoinLink(bytes(20), Carrier.LOOPBACK, (loopback.address(free_port()),)).text()
+            for link, words in (("", "paste an invitation"), (local[:-3], "incomplete"), (local, "does not use Tor")):
+                answer = await person.post("join", data={"csrf": csrf[1], "gb": "7", "invitation": link})
+                assert (answer.status_code, words in answer.text) == (400, True)
             for data, status, words in (
                 (b"rubbish", 400, "get a new copy"),
                 (file.read_bytes(), 200, "You have joined devnet"),
