@@ -52,6 +52,7 @@ async def test_new_node_syncs_from_checkpoint_file() -> None:
 
         (first / "config.toml").write_text(settings)  # otherwise pruning could overtake a slow new node
         async with homes.daemon(0) as running:
+            await homes.until(0, lambda _facts: True)  # it holds the store from here on
             tried = list[Facts]()
 
             def saves() -> bool:
@@ -74,7 +75,7 @@ async def test_new_node_syncs_from_checkpoint_file() -> None:
             await typed(first, "export", session, "--out", bundle, "--anchored", "--from-genesis")
             await typed(newcomer, "verify", bundle, "--trusted-voters", str(voters), "--require", "final")
             assert {**shown, "file": ""} == {**saved, "file": ""}
-            assert shown["trust"] == "server"  # a single-node network
+            assert (shown["trust"], shown["fewest_liars"]) == ("genesis", 1)  # a single-node network
             loaded = await typed(newcomer, "checkpoint", "load", str(file), "--json")
             assert loaded["block"] == saved["block"]
             await typed(newcomer, "checkpoint", "load", str(file), "--json", expected=1)
