@@ -176,11 +176,16 @@ class PoolSigner:
                 return self._register(state, (peer, signature))
             case SecretWanted(name, key) if (name, key) in shared and (secret := self._secret(name, key)):
                 return self._broadcast((peer,), SecretGiven(name, secret))
-            case SecretGiven(name, secret) if (name, key := vrf.public_key(secret)) in shared:
-                if self._secret(name, key) is None:
-                    stored = StoredSecret(name, key, mask_secret(self._identity, key, secret))
-                    return [self._store(replace(self.membership, secrets=(*self.membership.secrets, stored)))]
+            case SecretGiven(name, secret) if (name, vrf.public_key(secret)) in shared:
+                return self._store_secret(name, secret)
         return []
+
+    def _store_secret(self, name: bytes, secret: bytes) -> list[ConsensusAction]:
+        key = vrf.public_key(secret)
+        if self._secret(name, key) is not None:
+            return []
+        stored = StoredSecret(name, key, mask_secret(self._identity, key, secret))
+        return [self._store(replace(self.membership, secrets=(*self.membership.secrets, stored)))]
 
     def _secret(self, name: bytes, vrf_key: bytes) -> bytes | None:
         """Return the secret of a pool's VRF key, if this node created the pool or was given the secret."""
