@@ -25,6 +25,7 @@ GET read:sessions status
 GET read:sessions explain node
 GET read:sessions annotations
 GET read:sessions governance
+GET read:sessions members
 GET read:sessions pools
 GET read:sessions desks
 GET read:proofs anchors sessions
