@@ -19,8 +19,8 @@ from node.network_spec.timeline import calendar_of, era_start
 from node.wallet.vault import open_vault
 from tests.released.archives import CLOCK_SHIFT, unpack_data, unpack_program
 from tests.reservations import free_port
-from tests.system.homes import Facts, Homes, typed
-from tests.system.waiting import awaited
+from tests.system.homes import TOGETHER_S, Facts, Homes, typed
+from tests.system.waiting import within
 
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
 
@@ -108,18 +108,17 @@ async def test_stored_network_upgrades_and_outlives_its_founder(folder: Path, mo
     async with AsyncExitStack() as until:
         running = [await until.enter_async_context(homes.daemon(number)) for number in range(3)]
         await homes.met(range(3))
+        await homes.until(1, lambda facts: facts["directory"] == 3)
         ids = [(await homes.until(number, bool))[-1]["node"] for number in range(3)]
-        assert "finality.founder" in await awaited("finding", lambda: findings(prompt))
+        assert "finality.founder" in await findings(prompt)
         await typed(founder, "network", "upgrade", "--yes", "--era", str(era), "--out", upgraded)
         await typed(prompt, "network", "update", upgraded)
         words = [*released, "--home", str(late), "network", "update", upgraded]
         refused = await trio.run_process(words, capture_stderr=True, check=False)
         assert (refused.returncode, b"lucid-network 1" in refused.stderr) == (USAGE, True)
-        print(refused.stderr)
 
         await homes.until(1, lambda facts: finality(facts)["rules"] == 2)
         left_behind = (await homes.until(2, bool))[-1]
-        print(left_behind, (late / "log").read_text())
         assert left_behind["chain"]["final_hour"] < era * terms.genesis.timing.era_hours
         running[2].signal(signal.SIGTERM)
         await running[2].wait()
@@ -134,8 +133,12 @@ async def test_stored_network_upgrades_and_outlives_its_founder(folder: Path, mo
         (folder / "input").write_bytes(bytes(10_000))
         session = (await typed(late, "record", "--input", f"{folder}/input"))["session"]
         hour = (await homes.until(2, bool))[-1]["hour"]
-        await homes.until(2, lambda facts: facts["chain"]["final_hour"] > hour + 1)
-        await typed(late, "export", session, "--out", f"{folder}/new.tar")
+        await homes.until(2, lambda facts: facts["chain"]["final_hour"] > hour)
+        verdict: Facts = {}
+        with within(lambda: f"the new session is not final: {verdict}", TOGETHER_S):
+            while (verdict := await typed(late, "verify", session))["anchored"] != "final":
+                await trio.sleep(5)
+        await typed(late, "export", session, "--anchored", "--out", f"{folder}/new.tar")
 
     for bundle in (folder / "owner" / "anchored.tar", folder / "new.tar"):
         for file in (str(first), upgraded):
