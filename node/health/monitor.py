@@ -38,6 +38,7 @@ from node.health.finality import adoption_findings, explain_stall
 from node.health.report_data import collect_report_data
 from node.health.status import NodeStatus, RunningStatus, status_of
 from node.log import EventLog
+from node.net.contacts import read_contacts
 from node.net.leaks import forbid_leaks
 from node.network_spec.membership import joined_network
 from node.network_spec.timeline import calendar_of
@@ -168,7 +169,10 @@ def _daemon(status: NodeStatus, before: Mapping[str, int], now: Millis, home: Ho
     with connect(home.path, PATIENCE_S) as sock:
         yield from check_exposure.leaks(peer_pid(sock))
     if not status["peers"] and (status["directory"] > 1 or _knows_others(home, status["node"])):
-        remedy = "check this machine's internet connection, and that `lucid-node status` shows tor as up"
+        remedy = (
+            "check this machine's internet connection, and that `lucid-node status` shows tor as up; "
+            "if the others are online, get an invitation from one of them and run `lucid-node network join LINK`"
+        )
         yield Finding("peers.none", f"none of {status['directory']} known nodes is connected: {remedy}")
     if (chain := status["chain"]) is not None:
         yield from _chain(home, chain, status["hour"], before)
@@ -223,7 +227,8 @@ def check_uncredited(held: int) -> Iterator[Finding]:
 
 def _knows_others(home: Home, me: str) -> bool:
     terms = joined_network(home)
-    return terms is not None and any(one.node.hex() != me for one in terms.bootstrap)
+    names_others = terms is not None and any(one.node.hex() != me for one in terms.bootstrap)
+    return names_others or bool(read_contacts(home.contacts))
 
 
 def _chain(home: Home, chain: ChainStatus, hour: int, before: Mapping[str, int]) -> Iterator[Finding]:
