@@ -93,7 +93,7 @@ async def test_anchoring_survives_kills_and_verifies_with_network_file() -> None
         shutil.copyfile(home / "network", network)
         auditor = folder / "auditor"
         checked = await typed(auditor, "verify", str(bundle), "--network", str(network), "--require", "final")
-        assert (checked["anchored"], checked["trust"], checked["opened"]["slot"] > 0) == ("final", "server", True)
+        assert (checked["anchored"], checked["trust"], checked["opened"]["slot"] > 0) == ("final", "genesis", True)
         unchecked = await typed(auditor, "verify", str(bundle))
         assert (unchecked["valid"], unchecked["anchored"]) == (True, "unchecked")
 
