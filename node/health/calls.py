@@ -1,6 +1,6 @@
 """Declarations of the daemon calls that report the node's status."""
 
-from typing import Annotated, Final, TypedDict
+from typing import Annotated, Final, NotRequired, TypedDict
 
 from node.control.declaration import Amount, DaemonCall, Hex, HttpRoute, NoFields
 from node.network_spec.calls import FinalityStatus
@@ -128,7 +128,7 @@ class DaemonStatus(ReplicaCounts, DiskSpace, ReplicationSummary):
     peers: Annotated[list[Hex], "Connected peers."]
     bytes_in: Annotated[int, "Bytes received on open connections."]
     bytes_out: Annotated[int, "Bytes sent on open connections."]
-    traffic: TrafficStatus
+    traffic: NotRequired[TrafficStatus]
     contacts: Annotated[int, "Contacts in the DHT routing table."]
     mesh: Annotated[int, "Peers in the gossip mesh of the peer directory."]
     directory: Annotated[int, "Nodes in the peer directory."]

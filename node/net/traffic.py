@@ -56,6 +56,7 @@ class TrafficMeter:
         self._counted = carried()
         self._used = self._saved = _load(file)
         self.shedding = Shedding.NONE
+        self._warned = "", Shedding.NONE
 
     def poll(self) -> MonthlyTraffic:
         """Return the month's traffic so far, and update `shedding`."""
@@ -72,7 +73,8 @@ class TrafficMeter:
             received=self._used.received + received - before[0], sent=self._used.sent + sent - before[1]
         )
         level = self._level(used.received + used.sent, (next_month - now) / timedelta(milliseconds=MONTH_MS))
-        if level > self.shedding:
+        if level and self._warned < (month, level):  # near the threshold, the level changes often
+            self._warned = month, level
             self._log.warning("traffic.limited", used=used.received + used.sent, limit=self.limit, mend=REMEDY)
         self.shedding = level
         return used
