@@ -6,6 +6,7 @@ from node.console import format_count, span
 from node.health.calls import ChainStatus
 
 NAMED_MAX: Final = 3
+"""The number of disagreeing members that a message names. It counts the others."""
 _SILENT: Final = "this node neither proposes nor votes"
 
 
