@@ -31,6 +31,7 @@ from consensus.rewards.governed import STABILISER, parameter_ranges
 from node.chain.contract_calls import Order, VoterEntry, enrol_voters, mint
 from node.chain.engine import Engine
 from node.chain.execution.evm import Attributes, Grant
+from node.chain.execution.genesis import ContractSet
 from node.chain.execution.transactions import sign
 from node.chain.executor import Executor
 from node.chain.governance_api import GovernanceApi
@@ -294,3 +295,10 @@ def test_change_arguments_are_parsed_in_any_form_or_rejected(monkeypatch: pytest
 def test_every_parameter_is_described_and_either_governed_or_fixed() -> None:
     keys = {key.rstrip(b"\0").decode() for key in World().ask("ParamRegistry", "keys")}
     assert keys | {STABILISER} == set(_DESCRIPTIONS) == {*parameter_ranges(MAINNET), *FIXED}
+
+
+async def test_network_with_new_contracts_refuses_a_value_without_effect() -> None:
+    hall = Hall(ME)
+    hall.executor.law = hall.executor.law._replace(contracts=ContractSet.RULES_2)
+    with pytest.raises(UsageError, match="dMinPpm must be between 50000 and 999999"):
+        await Voter(hall).does(do="propose", parameter="dMinPpm", value=1_000_000, look=True)
