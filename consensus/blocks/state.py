@@ -17,10 +17,10 @@ from consensus.blocks.checkpoint import (
     EpochChanges,
     digest_of_parts,
     genesis_checkpoint,
-    next_checkpoint,
     part_digest,
     part_digests,
 )
+from consensus.blocks.epoch_transition import next_checkpoint
 from consensus.blocks.finality import Point
 from consensus.encoding import Value
 from consensus.ids import Address, Digest, NodeId

@@ -34,7 +34,7 @@ class Decision(NamedTuple):
     hour: int
 
 
-class Presence(NamedTuple):
+class LastSeen(NamedTuple):
     """The traces that a node has left on a branch. An epoch of 0 means that there is none."""
 
     signed_by: int = 0
@@ -58,7 +58,7 @@ class Roster:
     decisions: Mapping[NodeId, Decision]
     ballots: Mapping[Ballot, int] = field(default_factory=dict)
     """The endorsements that have no quorum yet, each with its epoch."""
-    presence: Mapping[NodeId, Presence] = field(default_factory=dict)
+    presence: Mapping[NodeId, LastSeen] = field(default_factory=dict)
     """For the voters, their successors and the admitted nodes."""
 
     @property
@@ -71,9 +71,9 @@ class Roster:
         """Return whether the voters have barred a node from voting."""
         return node in self.decisions and not self.decisions[node].admitted
 
-    def presence_of(self, node: NodeId) -> Presence:
+    def presence_of(self, node: NodeId) -> LastSeen:
         """Return the traces of a node, which are empty unless it is a voter or admitted."""
-        return self.presence.get(node, Presence())
+        return self.presence.get(node, LastSeen())
 
     def is_awake(self, node: NodeId, hour: int) -> bool:
         """Return whether a node was online shortly before an epoch."""
@@ -126,7 +126,7 @@ def record_presence(
         last_signed = max(before.signed_by, signed_by.get(node, 0))
         last_seen = max(before.seen_by, last_signed, seen_by.get(node, 0))
         is_back = last_signed > before.signed_by if node in voters else last_seen > before.seen_by
-        presence[node] = Presence(last_signed, last_seen, 0 if is_back else before.missed + has_finalised)
+        presence[node] = LastSeen(last_signed, last_seen, 0 if is_back else before.missed + has_finalised)
     return replace(roster, presence=presence)
 
 
@@ -151,5 +151,5 @@ def read_roster(value: Any) -> Roster:
         successors_rules,
         {node: Decision(*decision) for node, *decision in decisions},
         {Ballot(*ballot): hour for *ballot, hour in ballots},
-        {node: Presence(*traces) for node, *traces in presence},
+        {node: LastSeen(*traces) for node, *traces in presence},
     )

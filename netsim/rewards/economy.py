@@ -22,7 +22,8 @@ from typing import Final
 from blake3 import blake3
 
 from consensus.blocks.block import REPORTS_MAX, next_seed
-from consensus.blocks.checkpoint import ConsensusConfig, EpochChanges, IncludedReport, next_checkpoint
+from consensus.blocks.checkpoint import ConsensusConfig, EpochChanges, IncludedReport
+from consensus.blocks.epoch_transition import next_checkpoint
 from consensus.blocks.finality import vote_slot
 from consensus.blocks.state import RECENT, State, genesis_state, leaders
 from consensus.ids import MB, Digest, Network, NodeId, SessionId

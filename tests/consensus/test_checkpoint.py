@@ -15,14 +15,14 @@ from consensus.blocks.checkpoint import (
     EpochChanges,
     IncludedReport,
     active_voters,
-    candidates,
     checkpoint_digest,
     genesis_checkpoint,
-    next_checkpoint,
     part_digests,
     votes_per_mille,
 )
+from consensus.blocks.epoch_transition import next_checkpoint
 from consensus.blocks.finality import Candidate, Point, Voter
+from consensus.blocks.membership import candidates
 from consensus.ids import Address, Digest, NodeId
 from consensus.members.admission import PoolRegistration, Registration
 from consensus.members.registry import Pool, genesis_registry
@@ -30,6 +30,7 @@ from consensus.members.roster import first_roster
 from consensus.members.tally import Credit, EpochCredits, Work, recompute
 from consensus.params import DEVNET, PPM, RULES_2, settled_hours
 from consensus.rewards.electorate import Electorate
+from consensus.rewards.governed import GovernedValues
 from tests.consensus.worlds import NETWORK, key, named
 
 A, B, C, D, E = (NodeId(named(number)) for number in range(1, 6))
@@ -451,7 +452,13 @@ DEEPER: list[tuple[str, Any]] = [
 
 
 def test_every_checkpoint_field_is_digested_or_derived() -> None:
-    assert {field.name for field in fields(Checkpoint)} == CHANGES.keys() | DERIVED.keys()
+    assert {field.name for field in fields(Checkpoint)} == CHANGES.keys() | DERIVED.keys() | {"governed"}
+
+
+def test_governed_values_are_digested_under_rules_2() -> None:
+    plain = replace(FULL_CHECKPOINT, roster=CHANGES["roster"])
+    governed = replace(plain, governed=GovernedValues({"cooldownSlots": 8}))
+    assert checkpoint_digest(LAW, governed) != checkpoint_digest(LAW, plain)
 
 
 @pytest.mark.parametrize(("name", "value"), [*CHANGES.items(), *DEEPER], ids=lambda value: str(value)[:20])

@@ -29,7 +29,8 @@ from consensus.blocks.actions import (
     Wake,
 )
 from consensus.blocks.block import Block, BlockBody, block_id, read_block, sign_header
-from consensus.blocks.checkpoint import Checkpoint, ConsensusConfig, next_checkpoint
+from consensus.blocks.checkpoint import Checkpoint, ConsensusConfig
+from consensus.blocks.epoch_transition import next_checkpoint
 from consensus.blocks.finality import SignedVote, read_vote, sign_vote
 from consensus.blocks.inclusion import Rules
 from consensus.blocks.payload import payload_attributes

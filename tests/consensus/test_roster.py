@@ -18,7 +18,7 @@ from consensus.members.roster import (
     BALLOTS_MAX,
     DECISIONS_MAX,
     Decision,
-    Presence,
+    LastSeen,
     count_ballots,
     first_roster,
     read_roster,
@@ -71,9 +71,9 @@ def test_a_full_roster_changes_only_known_nodes():
 def test_only_finalised_epochs_count_against_a_voter_and_only_signatures_excuse_it():
     roster = replace(ROSTER, decisions={**ROSTER.decisions, D: Decision(True, 0)})
     halted = record_presence(roster, VOTERS, [], [], has_finalised=False)
-    assert {*halted.presence.values()} == {Presence()}
+    assert {*halted.presence.values()} == {LastSeen()}
     after = record_presence(halted, VOTERS, [(5, A), (4, A)], [(5, B), (5, D)], has_finalised=True)
-    assert after.presence == {A: Presence(6, 6, 0), B: Presence(0, 6, 1), C: Presence(0, 0, 1), D: Presence(0, 6, 0)}
+    assert after.presence == {A: LastSeen(6, 6, 0), B: LastSeen(0, 6, 1), C: LastSeen(0, 0, 1), D: LastSeen(0, 6, 0)}
     assert [after.is_awake(A, hour) for hour in (9, 10)] == [True, False]
     assert not after.is_awake(C, 1)
     whole = replace(after, ballots={Ballot(D, False, A): 3})

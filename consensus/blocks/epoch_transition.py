@@ -1,0 +1,170 @@
+"""The transition from one checkpoint to the next.
+
+    checkpoint h − 1 + changes made by the blocks of epoch h − 1 ──→ checkpoint h
+
+Source: docs/protocol.md §2, §4.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from consensus.blocks.checkpoint import (
+    INCLUDER_SHARE,
+    VOTED_MASK,
+    Checkpoint,
+    ConsensusConfig,
+    Duty,
+    EpochChanges,
+    IncludedReport,
+    compute_weights,
+    credits_digest,
+    votes_per_mille,
+)
+from consensus.blocks.membership import complete_handover, follow_roster, next_roster, start_era
+from consensus.ids import Digest, NodeId
+from consensus.members.admission import FRESH_HOURS
+from consensus.members.roster import Roster
+from consensus.members.tally import (
+    Credit,
+    EpochCredits,
+    Tally,
+    advance,
+    credit,
+    sum_credits,
+    usual_work,
+)
+from consensus.params import (
+    Params,
+    settled_hours,
+    usual_hours,
+)
+from consensus.rewards.electorate import (
+    Electorate,
+    add_uptimes,
+    enfranchise,
+)
+from consensus.rewards.facts import NOBODY
+from consensus.rewards.governed import activate, params_in_force, schedule
+
+
+def next_checkpoint(
+    law: ConsensusConfig,
+    recent: Sequence[Checkpoint],
+    at_final: Checkpoint,
+    happened: EpochChanges,
+    block: Digest,
+    seed: Digest,
+) -> Checkpoint:
+    """Return the checkpoint that follows `recent[-1]`, given the changes made during its epoch. Costs O(nodes).
+
+    `recent` holds the latest checkpoints of the branch and `at_final` its last final checkpoint. `block` and `seed` are
+    the last block and seed before the new epoch.
+    """
+    before = recent[-1]
+    params = law.params
+    hour = before.hour + 1
+    expelled = dict(before.expelled) | dict.fromkeys(happened.expelled, before.hour)
+    reports = {x: dict(kept) for x, kept in before.reports.items()}
+    for (x, node), seen in happened.reports.items():
+        reports.setdefault(x, {})[node] = seen
+    duties = _duties(before, happened)
+    past = hour - settled_hours(params)
+    credits_of = _settle(law, reports.pop(past, {}), duties, before.tally, past)
+    governed = activate(schedule(before.governed, happened.parameters, before.hour, params), hour // params.era_hours)
+    tally = advance(before.tally, credits_of, params_in_force(params, governed).window_hours)
+    first = hour - params.miss_hours
+    misses = _append_epochs(before.misses, happened.misses, before.hour, first)
+    led = _append_epochs(before.led, happened.led, before.hour, first)
+    joining = dict(before.joining) | dict(happened.registrations)
+    made = replace(
+        before,
+        hour=hour,
+        block=block,
+        seed=seed,
+        justified={at: one for at, one in happened.justified.items() if at >= happened.final.hour},
+        final=happened.final,
+        joining=joining,
+        joining_pools=dict(before.joining_pools) | dict(happened.pools),
+        newcomers=before.newcomers + sum(node not in before.registry.members for node in happened.registrations),
+        tally=tally,
+        credit_digests=(*before.credit_digests, credits_digest(law, credits_of))[-len(tally.hours) :],
+        reports=reports,
+        duties=duties,
+        misses=misses,
+        led=led,
+        expelled=expelled,
+        points=(*before.points, block)[-FRESH_HOURS - 1 :],
+        electorate=_update_electorate(before, happened, credits_of, params),
+        governed=governed,
+    )
+    if made.final.hour >= made.named:
+        made = complete_handover(made)
+    made = replace(made, roster=next_roster(law, before, made, happened))
+    if hour % params.era_hours == 0:
+        made = start_era(law, made, recent, at_final)
+    if made.roster is not None:
+        made = _enfranchise_admitted(follow_roster(law, made, made.roster, at_final), made.roster)
+    return replace(made, weights=compute_weights(made))
+
+
+def _update_electorate(
+    before: Checkpoint, happened: EpochChanges, settled_hour: EpochCredits, params: Params
+) -> Electorate:
+    known = before.electorate
+    if happened.paid:
+        known = replace(known, paid=known.paid | happened.paid)
+    return add_uptimes(known, settled_hour, before.registry, params.month_hours)
+
+
+def _enfranchise_admitted(made: Checkpoint, roster: Roster) -> Checkpoint:
+    """Let the accounts of the admitted nodes vote on proposals. A laptop never reaches the uptime that others need."""
+    accounts = []
+    for node in roster.admitted:
+        member = made.registry.members.get(node)
+        if member is not None and not {node, member.entity} & made.expelled.keys():
+            # In the first era, a founder's account is only in its registration for the next one.
+            is_unnamed = member.address == NOBODY and node in made.joining
+            accounts.append(made.joining[node].address if is_unnamed else member.address)
+    return replace(made, electorate=enfranchise(made.electorate, accounts))
+
+
+def _duties(before: Checkpoint, happened: EpochChanges) -> dict[NodeId, Duty]:
+    """Update each voter's participation for the epoch that just ended. Late votes count for their own epoch."""
+    current, late = (any(at == hour for at, _ in happened.votes) for hour in (before.hour, before.hour - 1))
+    made = {}
+    for voter in before.voters:
+        voted, due = before.duties.get(voter.node, Duty(0, 0))
+        voted |= (before.hour - 1, voter.node) in happened.votes
+        due |= late and voter.node in before.duties
+        bit = (before.hour, voter.node) in happened.votes
+        made[voter.node] = Duty((voted << 1 | bit) & VOTED_MASK, (due << 1 | current) & VOTED_MASK)
+    return made
+
+
+def _settle(
+    law: ConsensusConfig, seen: Mapping[NodeId, IncludedReport], duties: Mapping[NodeId, Duty], tally: Tally, hour: int
+) -> EpochCredits:
+    """Compute each node's credit (its accepted work in MB) for an epoch whose reports can no longer be included.
+
+    The proposer that included a report earns a share of its credit. `tally` holds the credits of the preceding epochs.
+    """
+    earned: list[tuple[bytes, Credit]] = []
+    used_to = usual_work(tally, usual_hours(law.params)) if seen else {}
+    for node, (work, includer) in seen.items():
+        made = credit(work, votes_per_mille(duties, node), law.params.cap_mb, used_to.get(node, 0))
+        earned.append((node, made))
+        if made.work >= INCLUDER_SHARE:
+            earned.append((includer, Credit(made.work // INCLUDER_SHARE, 0)))
+    return sum_credits(hour, earned)
+
+
+def _append_epochs(
+    known: Mapping[bytes, tuple[int, ...]], more: Mapping[bytes, int], hour: int, first: int
+) -> dict[bytes, tuple[int, ...]]:
+    """Append epoch `hour` to each node's or pool's list as often as `more` specifies, and drop epochs before
+    `first`.
+    """
+    made = {entity: tuple(at for at in hours if at >= first) for entity, hours in known.items()}
+    for entity, count in more.items():
+        made[entity] = made.get(entity, ()) + (hour,) * count
+    return {entity: hours for entity, hours in made.items() if hours}

@@ -1,0 +1,172 @@
+"""The changes of membership at a checkpoint: the registry of a new era, the roster and the handovers of voters.
+
+A registry contains the nodes that had registered two epochs before the era began. The next voters take over once the
+current voters have finalised a checkpoint that lists them. Two branches therefore cannot each finalise with their own
+voters, and anyone who knows one set of voters can verify the next. Under rules 2 a handover can start in any epoch, and
+an admitted node joins the registry at once.
+
+Source: docs/protocol.md §3, §7.
+"""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+
+from consensus.blocks.checkpoint import (
+    Checkpoint,
+    ConsensusConfig,
+    Duty,
+    EpochChanges,
+)
+from consensus.blocks.finality import (
+    Candidate,
+    Voter,
+    eligible_voters,
+    next_electors,
+    quorum_size,
+    select_era_voters,
+)
+from consensus.blocks.voter_changes import VOTERS_MAX, VOTERS_MIN, next_voters
+from consensus.ids import NodeId
+from consensus.members.admission import retarget
+from consensus.members.registry import enrol_early, next_registry
+from consensus.members.roster import AWAKE_HOURS, Roster, count_ballots, first_roster, record_presence
+from consensus.members.tally import (
+    Credit,
+)
+from consensus.params import (
+    RULES_1,
+    RULES_2,
+    STATE_HOURS,
+    absent_hours,
+    settled_hours,
+)
+from consensus.rewards.electorate import (
+    update_voters,
+)
+
+
+def complete_handover(made: Checkpoint) -> Checkpoint:
+    """Let the successors take over, with their quorum rule."""
+    roster = made.roster and replace(made.roster, voters_rules=made.successors_rules)
+    return replace(made, voters=made.successors, roster=roster)
+
+
+def next_roster(law: ConsensusConfig, before: Checkpoint, made: Checkpoint, happened: EpochChanges) -> Roster | None:
+    """Apply an epoch's endorsements and signs of life to the roster, or create it when rules 2 take effect."""
+    if made.roster is None and (law.rules_2_era is None or made.hour < law.rules_2_era * law.params.era_hours):
+        return None
+    voters = {voter.node for voter in made.voters}
+    roster = made.roster or first_roster(voters, made.hour, RULES_1)
+    roster = count_ballots(roster, happened.ballots, voters - made.expelled.keys(), quorum_size(len(voters)), made.hour)
+    return record_presence(
+        roster,
+        voters | {successor.node for successor in made.successors},
+        [*happened.votes, *((before.hour, proposer) for proposer in happened.proposers)],
+        [*happened.reports, *((before.hour, node) for node in happened.registrations)],
+        has_finalised=made.final.hour > before.final.hour,
+    )
+
+
+def start_era(law: ConsensusConfig, made: Checkpoint, recent: Sequence[Checkpoint], at_final: Checkpoint) -> Checkpoint:
+    """Set the registry and the voters for a new era. If no node registered in time, the previous ones remain."""
+    past = recent[-STATE_HOURS]  # still in the era that is ending, since an era has at least three epochs
+    registry = next_registry(made.registry, past.joining, past.joining_pools, made.hour, *_staying(law, made))
+    keys = {node: member.era_key for node, member in registry.members.items()}
+    settled_to = made.hour - settled_hours(law.params)
+    made = replace(
+        made,
+        registry=registry,
+        electorate=update_voters(made.electorate, registry, made.expelled, settled_to, law.params.month_hours),
+        joining={},
+        joining_pools={},
+        newcomers=0,
+        difficulty=retarget(made.difficulty, made.newcomers, law.newcomers_wanted, law.difficulty),
+    )
+    if made.voters != made.successors or made.voters_rules == RULES_2:  # pending, or left to `follow_roster`
+        return made
+    if made.roster is not None and (renewed := _renew_keys(made, made.key_of)) != made.voters:
+        # The quorum rule changes on its own, so that old and new quorums overlap, and only if the new one can be met.
+        recent_voters = sum(bool(made.duties.get(voter.node, Duty(0, 0)).voted) for voter in made.voters)
+        if recent_voters >= quorum_size(len(renewed)):
+            return _name(replace(made, roster=replace(made.roster, successors_rules=RULES_2)), renewed, renewed)
+    able = eligible_voters(candidates(at_final, made.hour), law.founders, law.params)
+    electors = next_electors(made.electors, able, keys, made.expelled)
+    return _name(made, electors, select_era_voters(electors, law.network, made.seed))
+
+
+def _staying(law: ConsensusConfig, made: Checkpoint) -> list[NodeId]:
+    """Return the nodes that stay registered without registering again, so that some node can always propose."""
+    roster = made.roster
+    if roster is None:
+        return [law.server]
+    present = [node for node in roster.admitted if roster.presence_of(node).missed < absent_hours(law.params)]
+    return [*(voter.node for voter in (*made.voters, *made.successors)), *present]
+
+
+def _renew_keys(made: Checkpoint, nodes: Iterable[NodeId]) -> tuple[Voter, ...]:
+    """Return the nodes as voters with their registered keys. A voter that is not registered keeps its key."""
+    members = made.registry.members
+    known = made.key_of
+    return tuple(Voter(node, members[node].era_key if node in members else known[node]) for node in sorted(nodes))
+
+
+def _name(made: Checkpoint, electors: tuple[Voter, ...], successors: tuple[Voter, ...]) -> Checkpoint:
+    """Start a handover to `successors`."""
+    nodes = {voter.node for voter in (*electors, *made.voters)}
+    duties = {node: duty for node, duty in made.duties.items() if node in nodes}
+    return replace(made, electors=electors, successors=successors, named=made.hour, duties=duties)
+
+
+def follow_roster(law: ConsensusConfig, made: Checkpoint, roster: Roster, at_final: Checkpoint) -> Checkpoint:
+    """Register the admitted nodes that have asked for it, and start a handover if voters or their keys must change."""
+    asking = (made.joining[node] for node in roster.admitted if node in made.joining)
+    made = replace(made, registry=enrol_early(made.registry, asking, made.hour))
+    if made.voters != made.successors or made.voters_rules == RULES_1:
+        return made
+    # Without recent finality the branch may be one side of a partition, which cannot judge who is absent.
+    is_current = made.final.hour >= made.hour - AWAKE_HOURS
+    successors = _renew_keys(made, _choose_voters(law, made, roster, at_final) if is_current else made.key_of)
+    return made if successors == made.voters else _name(made, successors, successors)
+
+
+def _choose_voters(law: ConsensusConfig, made: Checkpoint, roster: Roster, at_final: Checkpoint) -> set[NodeId]:
+    """Return the next voters. Admitted nodes come and go in any epoch, and those that qualify by work once per era."""
+    voters = {*made.key_of}
+    admitted = roster.admitted
+    is_new_era = made.hour % law.params.era_hours == 0
+    able = eligible_voters(candidates(at_final, made.hour), (), law.params) if is_new_era else []
+
+    def is_barred(node: NodeId) -> bool:
+        return node in made.expelled or roster.is_dismissed(node)
+
+    def can_join(node: NodeId) -> bool:
+        return node in made.registry.members and node not in voters and not is_barred(node)
+
+    lapsed = [node for node in sorted(voters) if roster.presence_of(node).missed >= absent_hours(law.params)]
+    if is_new_era:
+        lapsed += sorted(voters - {*admitted, *able}) + sorted(voters)[VOTERS_MAX:]
+    invited = [node for node in admitted if can_join(node) and roster.is_awake(node, made.hour)]
+    qualified = [node for node in able if can_join(node) and node not in roster.decisions]
+    if len(voters) + len(invited) + len(qualified) <= VOTERS_MIN:
+        qualified = []  # a second voter halts finality if it leaves, so only the first voter may choose that risk
+    return next_voters(
+        voters,
+        [*filter(is_barred, sorted(voters))],
+        lapsed,
+        invited + qualified,
+        lambda node: node in qualified or (roster.is_awake(node, made.hour) and node not in made.expelled),
+    )
+
+
+def candidates(at: Checkpoint, hour: int) -> list[Candidate]:
+    """Return the members of a checkpoint's registry with their uptime and work, for a term that starts at epoch
+    `hour`.
+    """
+    made = []
+    settled_to = at.tally.hours[-1].hour + 1 if at.tally.hours else 0
+    for node, member in at.registry.members.items():
+        known = at.tally.sums.get(node, Credit(0, 0))
+        hours = min(settled_to - member.since, len(at.tally.hours))
+        uptime = known.uptime // hours if hours > 0 else 0  # an epoch without a report counts as zero uptime
+        made.append(Candidate(node, member.era_key, hour - member.since, uptime, known.work))
+    return made
