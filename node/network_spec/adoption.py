@@ -34,7 +34,7 @@ class StoredChain:
         return unchanged if terms.adoption_era and self.has_passed(unchanged, terms.adoption_era) else terms
 
     def has_passed(self, terms: NetworkTerms, era: int) -> bool:
-        """Return whether a quorum has voted in an era or later, on stored blocks that are valid under `terms`.
+        """Return whether a quorum has voted for a stored block of an era, or a later one, that is valid under `terms`.
 
         This replays the blocks since the last snapshot, but only once the era has begun.
         """
@@ -48,4 +48,8 @@ class StoredChain:
         if terms.rules_2_era is None and participant.finalised.root.checkpoint.rules != RULES_1:
             return False  # the snapshot shows that the chain has left rules 1
         participant.start(now)
-        return participant.head().justified.hour >= era * calendar.era_hours
+        head = participant.head()
+        first = era * calendar.era_hours
+        # The era's first checkpoint is the same block under both rules, so votes for it say nothing about them.
+        justified = participant.tree.state(head.justified.block)
+        return head.final.hour >= first or (justified is not None and justified.slot >= first * calendar.hour_slots)
