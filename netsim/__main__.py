@@ -21,6 +21,7 @@ from netsim import explain as explaining
 from netsim import fuzz, network_rules, whatif, whatif_report
 from netsim.arguments import parser
 from netsim.catalogue import SCENARIOS, Scenario, UnknownScenarioError, named
+from netsim.consensus.safety import run_clubs
 from netsim.engine import replay as tape
 from netsim.engine.checks import Broken, FaultsTook
 from netsim.engine.faults import (
@@ -86,7 +87,7 @@ def run(args: argparse.Namespace) -> int:
     base, table, more = _load_scenario(args.scenario)
     settings = _network_options(base, args.network, table.get("network"), Path(args.scenario).parent)
     settings |= {str(key): str(value) for key, value in table.get("options", {}).items()} | dict(args.option)
-    nodes = args.nodes or int(table.get("nodes", 100))
+    nodes = args.nodes or int(table.get("nodes", base.nodes))
     seed = args.seed if args.seed is not None else int(table.get("seed", 1))
     minutes = args.minutes or table.get("minutes")
     what = recipe(base, nodes, seed, minutes, settings, more)
@@ -143,7 +144,10 @@ def _network_options(base: Scenario, asked: str | None, written: str | None, bes
             f"{base.name} does not simulate consensus, so the parameters in {file} have no effect: "
             "omit the network file"
         )
-    return {key: str(value) for key, value in network_rules.options_of(file).items()}
+    options = network_rules.options_of(file)
+    if "rules" in base.options:
+        options |= network_rules.version_options_of(file)
+    return {key: str(value) for key, value in options.items()}
 
 
 def _run_seeds(args: argparse.Namespace, out: Path | None) -> int:
@@ -371,6 +375,34 @@ def hunt(args: argparse.Namespace) -> int:
     return BROKE if found else HELD
 
 
+def safety(args: argparse.Namespace) -> int:
+    """Run random clubs (`lucid-netsim safety`). The exit code is 1 if an invariant was violated."""
+    out = Path(args.out) if args.out else None
+    if out is not None:
+        _writable(out)
+
+    def report_result(result: fuzz.FuzzResult) -> None:
+        done = result.world - args.seed + 1
+        overwrite(f"{done} of {args.runs} clubs" if done < args.runs and result.broken is None else "")
+        if result.broken is not None:
+            saved = (
+                "" if out is None else f". To reproduce: lucid-netsim replay {fuzz.save_failure(result, build, out)[0]}"
+            )
+            print(f"seed {result.world}: {result.broken.check}: {result.broken.sentence}{saved}", file=sys.stderr)
+
+    failed, happened = run_clubs(range(args.seed, args.seed + args.runs), report_result, args.lies_from)
+    if args.json:
+        broken = {str(result.world): result.broken._asdict() for result in failed if result.broken}
+        print(
+            json.dumps({"seed": args.seed, "runs": args.runs, "ok": not failed, "broken": broken, "happened": happened})
+        )
+    else:
+        outcome = f"{len(failed)} BROKEN" if failed else "every invariant held"
+        print(f"{args.runs:,} clubs from seed {args.seed}: {outcome}")
+        print("\n".join(f"  {count:>7,} {what}" for what, count in happened.items()))
+    return BROKE if failed else HELD
+
+
 def rehearse(args: argparse.Namespace) -> int:
     """Run real hosts on virtual time (`lucid-netsim rehearse`). The exit code is 1 if an invariant was violated."""
     from netsim import rehearsal  # only this command needs trio, which takes a third of the start-up time
@@ -429,6 +461,7 @@ HANDLERS: Final = {
     "explain": explain,
     "what-if": what_if,
     "hunt": hunt,
+    "safety": safety,
     "rehearse": rehearse,
     "replay": replay,
     "compare": compare,

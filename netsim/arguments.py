@@ -17,6 +17,7 @@ EXAMPLES: Final[Mapping[str, tuple[str, ...]]] = {
     "explain": ("explain gossip-cold-boot",),
     "what-if": ("what-if --example > network.toml", "what-if network.toml --out forecast"),
     "hunt": ("hunt --minutes 10 --out failures",),
+    "safety": ("safety --runs 1000 --out failures", "safety --runs 100 --lies-from 3"),
     "rehearse": ("rehearse --nodes 20 --minutes 60",),
     "replay": ("replay bootstrap-7.tape --out report",),
     "compare": ("compare before after --out comparison",),
@@ -69,6 +70,7 @@ def parser(does: Handlers) -> argparse.ArgumentParser:
     commands = top.add_subparsers(metavar="COMMAND", required=True)
     _add_run_commands(commands, does)
     _add_analysis_commands(commands, does)
+    _add_safety_command(commands, does)
     _add_result_commands(commands, does)
     return top
 
@@ -105,9 +107,11 @@ def _add_run_commands(commands: Subparsers, does: Handlers) -> None:
     command.add_argument(
         "--network",
         metavar="FILE",
-        help="use the consensus parameters of this network file (default: those of mainnet)",
+        help="use the consensus parameters and rules of this network file (default: mainnet's parameters)",
     )
-    command.add_argument("--nodes", type=_count, metavar="N", help="number of nodes (default: 100)")
+    command.add_argument(
+        "--nodes", type=_count, metavar="N", help="number of nodes (default: 100, and fewer for clubs)"
+    )
     command.add_argument("--seed", type=int, metavar="S", help="random seed (default: 1)")
     command.add_argument(
         "--seeds", type=_count, metavar="K", help="run K seeds starting at S and report statistics over them"
@@ -211,6 +215,29 @@ def _add_analysis_commands(commands: Subparsers, does: Handlers) -> None:
         help="random seed, which also determines task scheduling (default: 1)",
     )
     command.add_argument("--seeds", type=_count, default=1, metavar="K", help="run K seeds starting at S (default: 1)")
+    command.add_argument("--json", action="store_true", help="print the result as JSON")
+
+
+def _add_safety_command(commands: Subparsers, does: Handlers) -> None:
+    """Add the command safety."""
+    command = _add_command(
+        commands, does, "safety", "check that clubs of 2 to 9 nodes never finalise two histories under random faults"
+    )
+    command.add_argument("--runs", type=_count, default=100, metavar="K", help="number of clubs (default: 100)")
+    command.add_argument("--seed", type=_count, default=1, metavar="S", help="seed of the first club (default: 1)")
+    command.add_argument(
+        "--lies-from",
+        type=partial(_count, least=3),
+        default=4,
+        metavar="N",
+        help="let one voter lie among N or more voters; with 3, expect forks (default: 4)",
+    )
+    command.add_argument(
+        "--out",
+        type=_directory,
+        metavar="DIR",
+        help="write a replay file with a minimised fault plan to DIR for each failure",
+    )
     command.add_argument("--json", action="store_true", help="print the result as JSON")
 
 

@@ -11,7 +11,7 @@ from random import Random
 from typing import Final
 
 from consensus.errors import LucidError
-from consensus.params import MAINNET
+from consensus.params import MAINNET, RULES_1, RULES_2
 from consensus.signing import KeyPair
 from netsim.engine.fault_types import Churn, Crash, Cut, Fault, Gone
 from netsim.engine.links import LOSSY, TOR, LinkModel
@@ -61,6 +61,8 @@ class Scenario:
     """Whether the adversaries search for keys whose IDs are close to one honest node or content key."""
     links: Callable[[Options], LinkModel] = lambda _options: TOR
     """Returns the link model for the given options."""
+    nodes: int = 100
+    """The default number of nodes."""
 
 
 def keys_of(seed: int, number: int) -> KeyPair:
@@ -163,6 +165,10 @@ def _desktops(measures: OverlayMetrics, until: int, options: Options) -> None:
 
 _COMMON: Final = {"join_s": 60, "messages": 60, "look_ups": 200}
 _SIEGE: Final = {"sybils": 400, "links": 100, "rate": 200, "latency_ms": 25, "spread": 0, "least": 1_000, "flood": 0}
+_AGREE: Final = {"rules": RULES_1, "adoption_era": 0}
+_CLUB: Final = {"rules": RULES_2, "adoption_era": 0}
+_SHORT_ERAS: Final = {"hour_slots": 3, "era_hours": 3, "report_slots": 6}
+"""The shortest epochs and eras, so that voters change within a short run."""
 
 SCENARIOS: Final[Mapping[str, Scenario]] = {
     scenario.name: scenario
@@ -361,13 +367,13 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
             )
         ),
         *(
-            Scenario(name, shows, 12 * 60, options, _nothing, _no_work, settle_min=0, kind="agreement")
+            Scenario(name, shows, 12 * 60, {**options, **_AGREE}, _nothing, _no_work, settle_min=0, kind="agreement")
             for name, shows, options in (
-                ("agree-steady", "consensus without faults", {}),
+                ("agree-steady", "consensus in which every node votes", {}),
                 (
                     "agree-partition",
                     (
-                        "`share` per cent of the nodes, including the fallback proposer, "
+                        "`share` per cent of the nodes, including the founder, "
                         "are cut off for a third of the run in `times` intervals"
                     ),
                     {"share": 30, "times": 1},
@@ -376,7 +382,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
                 ("agree-attrition", "`lost` per cent of the nodes leave permanently, one at a time", {"lost": 10}),
                 (
                     "agree-churn",
-                    "every node except the fallback proposer is offline for `down` per cent of the time",
+                    "every node, except the founder under rules 1, is offline for `down` per cent of the time",
                     {"down": 10, "latency_ms": 0, "rank_ms": MAINNET.rank_ms, "rule": int(MAINNET.leader_rule)},
                 ),
                 (
@@ -395,6 +401,49 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
                     {"crooked": 20},
                 ),
                 ("agree-leaderless", "the first leader of every slot is killed just before the slot", {}),
+            )
+        ),
+        *(
+            Scenario(
+                name, shows, 60 * hours, {**options, **_CLUB}, _nothing, _no_work, 0, kind="agreement", nodes=nodes
+            )
+            for name, shows, nodes, hours, options in (
+                (
+                    "club-nights",
+                    "`sleepers` nodes, starting with the founder, are off for `sleep_h` hours every day",
+                    3,
+                    48,
+                    {"sleepers": 1, "sleep_h": 8, "apart_h": 0},
+                ),
+                ("club-founder-leaves", "the founder leaves permanently after `after_h` hours", 3, 48, {"after_h": 10}),
+                (
+                    "club-clocks",
+                    "`wrong` nodes, starting with the founder, reboot with a clock error that is corrected later",
+                    3,
+                    24,
+                    {"wrong": 1, "error_s": 3_600, "ahead": 0},
+                ),
+                (
+                    "club-grows",
+                    "a network grows from `founders` nodes; some newcomers are admitted, the others qualify by work",
+                    100,
+                    6,
+                    {"founders": 1, "admitted": 8, **_SHORT_ERAS},
+                ),
+                (
+                    "club-liar",
+                    "the last node votes and proposes on both sides of a partition (with three nodes, the chain forks)",
+                    4,
+                    18,
+                    {"lies_from": 3},
+                ),
+                (
+                    "club-changes",
+                    "the voters admit `guests` nodes and dismiss `dismissed` founders; `safety` adds random faults",
+                    5,
+                    5,
+                    {"guests": 2, "dismissed": 1, "lies_from": 0, "reports": 1, "clock_check": 1, **_SHORT_ERAS},
+                ),
             )
         ),
         *(

@@ -12,28 +12,39 @@ from netsim.network_rules import RULES, params_from_options
 from netsim.scenario_kinds import KINDS
 
 OPTIONS: Final[Mapping[str, str]] = {
+    "admitted": "number of newcomers that the voters admit",
+    "adoption_era": "era in which a network under rules 1 adopts rules 2 (0: never)",
     "adversaries": "number of adversaries per 1,000 nodes",
+    "after_h": "hours until the founder leaves",
+    "ahead": "1: the wrong clocks are ahead; 0: they are behind",
+    "apart_h": "hours by which each sleeper's night starts later than the previous one's",
     "away": "median percentage of the time that a computer is offline",
     "burst_ms": "duration of the message burst, in ms",
     "challenge_h": "hours between a member's challenges of a storage node (0: a quarter of repair_h)",
     "chunk_mb": "chunk size in MB",
     "chunks": "number of chunks to store",
     "churn_min": "duration of the churn, in minutes",
+    "clock_check": "1: nodes compare clocks as the daemon does; 0: they always sign",
     "crooked": "percentage of nodes that sign conflicting votes and blocks",
     "cut_min": "duration of the partition, in minutes",
     "dead": "percentage of nodes that fail after one epoch",
     "departures": "percentage of storage nodes that leave permanently each month",
     "desktops": "number of sessions shared with a guest during the run",
     "disks": "percentage of disks that fail each year while their node keeps running",
+    "dismissed": "number of founders that the voters dismiss",
     "doubled": "frames per 1,000 that are duplicated",
     "down": "percentage of the time that each node is offline",
+    "error_s": "error of the wrong clocks, in seconds",
     "flood": "1: honest nodes flood every new message to all peers, as a baseline",
+    "founders": "number of nodes at the genesis",
+    "guests": "number of nodes that become voters by admission",
     "identities": "number of identities of the operator under test",
     "join_s": "period over which the nodes start, in seconds",
     "kb_s": "transfer rate per link, in kB/s",
     "latency_ms": "median one-way latency in ms",
     "least": "deliveries per 1,000 that must succeed",
     "liars": "percentage of storage nodes that sign receipts but keep no valid replica",
+    "lies_from": "the last founder joins both sides of a partition if there are this many voters or more (0: never)",
     "links": "number of connections per Sybil",
     "look_ups": "number of lookups",
     "loss": "frames per 1,000 that are lost",
@@ -44,12 +55,16 @@ OPTIONS: Final[Mapping[str, str]] = {
     "owners": "number of accounts that open sessions (0: one row each for 0, 10 and 100)",
     "owners_online": "percentage of owners that stay online and can re-encode replicas",
     "real": "percentage of its claimed work that a colluding node really does",
+    "reports": "1: nodes report their work, so leaders are elected by it; 0: no reports",
     "rot": "replicas per 10,000 that are damaged each year",
     "repair_h": "hours without a passed challenge before a storage node is replaced",
     "rank_ms": "slot timeout: ms until the next rank may publish",
     "rule": "leader rule: 1 sortition, 2 rank, 3 bands",
+    "rules": "version of the consensus rules, 1 or 2",
     "sessions": "sessions closed per epoch and 100 nodes",
     "skew": "clock error in seconds",
+    "sleep_h": "hours per day for which a sleeper is off",
+    "sleepers": "number of nodes that are off every night",
     "sought": "number of lookups for the hidden node or content",
     "spread": "sigma of the log-normal latencies, in thousandths",
     "stay_min": "mean length of a guest's visit, in minutes",
@@ -57,6 +72,7 @@ OPTIONS: Final[Mapping[str, str]] = {
     "sybils": "number of Sybils per 100 honest nodes",
     "target_ppm": "acceptable number of lost chunks per million chunk-years",
     "withholders": "percentage of storage nodes that pass challenges but serve corrupt data",
+    "wrong": "number of nodes with a wrong clock",
 }
 
 MEANS_IN: Final[Mapping[str, Mapping[str, str]]] = {
@@ -87,7 +103,7 @@ def example(scenario: Scenario) -> str:
     lines = [
         "# A scenario file for `lucid-netsim run FILE.toml`. Every line is optional and shows the default.",
         f'base = "{scenario.name}"',
-        "nodes = 100",
+        f"nodes = {scenario.nodes}",
         f"minutes = {scenario.minutes}",
         "seed = 1",
         "",
@@ -132,6 +148,7 @@ def describe_scenario(scenario: Scenario) -> dict[str, Any]:
         "shows": scenario.shows,
         "kind": scenario.kind,
         "minutes": scenario.minutes,
+        "nodes": scenario.nodes,
         "options": {
             key: {"default": value, "means": describe_option(scenario, key)} for key, value in scenario.options.items()
         },
@@ -165,7 +182,7 @@ def format_description(description: Mapping[str, Any]) -> Iterator[str]:
         yield f"{title}:"
         yield from (f"  - {sentence}" for sentence in description[name])
     yield ""
-    yield f"Default duration: {description['minutes']:,} virtual minutes. Options:"
+    yield f"Default size: {description['nodes']} nodes for {description['minutes']:,} virtual minutes. Options:"
     width = max((len(name) for name in description["options"]), default=0)
     for name, option in description["options"].items():
         yield f"  {name:<{width}} = {option['default']:<6} {option['means']}"

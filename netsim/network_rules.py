@@ -10,7 +10,7 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final
 
-from consensus.params import MAINNET, RANKS, LeaderRule, Params, validate_params
+from consensus.params import MAINNET, RANKS, RULES_1, RULES_2, LeaderRule, Params, validate_params
 from node.network_spec.consensus_rules import params_of
 from node.network_spec.membership import load
 from node.overlay.replicas.custody import ReplicateLimits
@@ -41,6 +41,12 @@ def options_of(file: Path) -> dict[str, int]:
     # otherwise they would be shortened
     of_slots = {"vote_ms", "rank_ms"} if law["slot_ms"] != usual["slot_ms"] else set()
     return {name: int(law[name]) for name in RULES if law[name] != usual[name] or name in of_slots}
+
+
+def version_options_of(file: Path) -> dict[str, int]:
+    """Return the options that select a network file's version of the rules. Raise UsageError or UnavailableError."""
+    era = load(file)[1].rules_2_era
+    return {"rules": RULES_2} if era == 0 else {"rules": RULES_1, "adoption_era": era or 0}
 
 
 def params_from_options(options: Mapping[str, int]) -> Params:

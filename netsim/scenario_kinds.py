@@ -86,7 +86,9 @@ def _downtime_counters(recipe: Recipe) -> set[str]:
     return {"crashes", "restarts"} if dict(recipe.options)["away"] else set()
 
 
-_FAULTS: Final = {name: fault for name, fault in fault_types.KINDS.items() if fault not in fault_types.OF_CHUNKS}
+def _faults_except(*omitted: type[fault_types.Fault]) -> dict[str, type[fault_types.Fault]]:
+    return {name: fault for name, fault in fault_types.KINDS.items() if fault not in omitted}
+
 
 KINDS: Final[Mapping[str, WorldKind]] = {
     "overlay": WorldKind(
@@ -104,7 +106,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
                 "signatures: really created, and verified once for all nodes (by every node with --real-signatures)",
             ),
             (
-                "Tor circuits: median one-way latency 250 ms, 500 kB/s, 4 s to connect, mean lifetime 4 hours",
+                "Tor circuits: median one-way latency 250 ms, 300 kB/s, 4 s to connect, mean lifetime 4 hours",
                 "these values follow published measurements; only a private Tor network was measured",
                 "disks: persisted data survives a restart, unless a fault specifies otherwise",
                 "shared desktop video: measured rates with an estimated usage mix; it uses no link capacity",
@@ -130,7 +132,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             "bytes_per_node_s": "received",
         },
         means={"rate": "percentage of nodes that go offline each hour", "share": "percentage of nodes that restart"},
-        faults=_FAULTS,
+        faults=_faults_except(*fault_types.OF_CHUNKS, fault_types.Restore),
         travels=AnimatedItem(
             "directory entry", "directory entries", {Learned: lambda fact: bytes(fact.item.digest)}, _intruders
         ),
@@ -168,7 +170,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             "copies_made": "since the initial placement",
         },
         means={"away": "percentage of the time that a storage node is offline, for two hours on average"},
-        faults=fault_types.KINDS,
+        faults=_faults_except(fault_types.Restore),
         own_counters=_downtime_counters,
         travels=AnimatedItem(
             "chunk", "chunks", {Stored: lambda fact: bytes(fact.chunk)}, lambda made: made.measures.liars
@@ -183,15 +185,21 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             (
                 (
                     "the daemon's consensus: leader election, blocks, votes, fork choice, finality, reports, credits, "
-                    "journals and restarts"
+                    "admissions, journals and restarts"
                 ),
+                "the daemon's clock check, which decides whether a node may sign",
             ),
             (
                 "gossip: every record is sent once to every other node, with a latency of a few round trips",
-                "witnesses: reports are signed with their real keys, but no challenges are sent",
+                "witnesses: those connected to a node when it reports sign with their real keys, without challenges",
                 "payloads: empty, and valid if they match their header",
+                "newcomers: they need no proof of work and no waiting period, and sync all blocks from the genesis",
             ),
-            ("Kademlia, replicas and the execution layer", "CPU time: a block is validated instantly"),
+            (
+                "Kademlia, replicas and the execution layer",
+                "CPU time: a block is validated instantly",
+                "the daemon's slewing towards its peers' time, by half a second per minute at most",
+            ),
             (
                 "no two final checkpoints conflict",
                 "enough slots have a block, and finality has recovered by the end",
@@ -201,11 +209,12 @@ KINDS: Final[Mapping[str, WorldKind]] = {
         {
             "filled": "share of slots that have a block",
             "forked": "blocks on other branches",
-            "final_lag_hours.max": "epochs until a checkpoint is final",
-            "server_share_blocks": "share of blocks by the fallback proposer",
+            "final_lag_hours.max": "longest wait of a checkpoint for finality, in epochs",
+            "checkpoints_overdue": "should be final at the end, and are not",
+            "server_share_blocks": "share of blocks by the first founder",
             "spread_ms.p99": "99th percentile of the block propagation time",
         },
-        faults=_FAULTS,
+        faults=_faults_except(*fault_types.OF_CHUNKS),
         own_counters=lambda recipe: possible_counters(scenarios.own_faults(recipe)),
         travels=AnimatedItem(
             "block", "blocks", {NewBlock: lambda fact: bytes(fact.block)}, lambda made: made.measures.crooked

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from netsim.catalogue import MINUTE, SCENARIOS, Scenario, UnknownScenarioError, keys_of, named
-from netsim.engine.fault_types import EVIDENCE, OF_CHUNKS
+from netsim.engine.fault_types import EVIDENCE, OF_CHUNKS, Restore
 from netsim.engine.faults import (
     InvalidPlanError,
     Plan,
@@ -130,6 +130,8 @@ def recipe(
         raise InvalidPlanError(
             f"{scenario.name} does not simulate chunk disks: use disk faults with the durability scenario"
         )
+    if Restore not in kind.faults.values() and any(isinstance(fault, Restore) for fault in plan.faults):
+        raise InvalidPlanError(f"{scenario.name} does not simulate restores: use a consensus scenario as the base")
     built = Recipe(scenario.name, seed, nodes, length, tuple(sorted(chosen.items())), plan)
     _check_late_faults(built)
     return built

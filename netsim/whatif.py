@@ -16,12 +16,20 @@ from pathlib import Path
 from typing import Annotated, Any, Final, NamedTuple, get_type_hints
 
 from consensus.merkle import SEGMENT
-from consensus.params import MAINNET, LeaderRule
+from consensus.params import MAINNET, RULES_2, LeaderRule
 from consensus.replicas.deposits import CHALLENGED
 from consensus.replicas.placement import REPLICAS
 from netsim.blocks import BLOCK_BYTES, CALL_BYTES, PAYLOAD_BYTES, calls_of, share_of_block
 from netsim.consensus.checks import LAG_HOURS
-from netsim.network_rules import NETWORK_FILE, epoch_ms, limits_of, options_of, params_from_options, validate_options
+from netsim.network_rules import (
+    NETWORK_FILE,
+    epoch_ms,
+    limits_of,
+    options_of,
+    params_from_options,
+    validate_options,
+    version_options_of,
+)
 from netsim.replicas.census import YEAR_MS, poisson_bounds
 from netsim.replicas.population import lifetime_ms
 from netsim.results.batch import figures
@@ -250,6 +258,7 @@ def parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
             down=away,
             latency_ms=network.latency_ms,
             **rules,
+            **(version_options_of(Path(network.network)) if network.network else {"rules": RULES_2}),
         ),
         part("overlay", "churn" if away else "bootstrap", 60, **churn),
         part(

@@ -5,17 +5,18 @@ to every other node. The overlay is omitted. The link latency stands in for the 
 lost records are not resent. This makes a day with 200 nodes feasible. One scenario also runs on full peers and must
 reach the same result.
 
-Every node is assumed to serve its storage. Its epoch report is signed with its witnesses' real keys, but no challenges
-are sent. The subject here is who may propose and vote, and how that changes.
+Every node is assumed to serve its storage. Its epoch report is signed with the real keys of the witnesses that it is
+connected to, but no challenges are sent. The subject here is who may propose and vote, and how that changes.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
+from random import Random
+from typing import Any, Final, NamedTuple
 
 from consensus import vrf
-from consensus.blocks.actions import Topic
+from consensus.blocks.actions import Spread, Topic
 from consensus.blocks.checkpoint import ConsensusConfig
-from consensus.blocks.inclusion import Rules
+from consensus.blocks.inclusion import Rules, check_report
 from consensus.blocks.state import State, checkpoint_at_epoch, genesis_state
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.machine.participant import ConsensusParticipant
@@ -23,17 +24,20 @@ from consensus.machine.signatory import EraKeys, LocalKeys
 from consensus.members.registry import genesis_registry
 from consensus.members.report import SignedReport, assemble, report_signable, sign_statement, witnesses
 from consensus.members.tally import Work
-from consensus.params import Params
-from consensus.reasons import Acceptance
+from consensus.params import PER_MILLE, Params
+from consensus.reasons import Acceptance, Reason
 from consensus.signing import KeyPair
 from netsim.engine.seeds import derive
 from netsim.engine.verify import CachedVerify
 from netsim.engine.world import EPOCH
+from node.net.clock import JUMP_MS
 from node.overlay.consensus.agreement import READ_LATER, Agreement, StubExecution, participant_rows
+from node.overlay.consensus.clocks import Clocks
 from node.overlay.feeds.logs import Announce, Out
 from node.overlay.machine import (
     Action,
     Channel,
+    ClockStepped,
     Event,
     Failed,
     Noted,
@@ -53,20 +57,39 @@ GREET_MS: Final = 60_000
 GREET: Final[TimerKey] = ("citizen", "greet")
 
 
+class RosterRequest(NamedTuple):
+    """The members' wish to admit or dismiss a node. From epoch `hour` on, every voter endorses it."""
+
+    hour: int
+    node: NodeId
+    admit: bool
+
+
+class ClockJumped(NamedTuple):
+    """Event: a node's clock was set by more than it can slew, so it must restart as the daemon does."""
+
+
 class SharedConsensusSetup:
     """The data that all simulated nodes share: consensus parameters, keys derived from the seed and verification
     caches.
     """
 
-    def __init__(self, seed: int, nodes: int, founders: int, params: Params) -> None:
+    def __init__(self, seed: int, nodes: int, founders: int, params: Params, rules_2_era: int | None = None) -> None:
         self.seed = seed
         self.identities = [KeyPair.from_seed(derive(seed, "identity", number).randbytes(32)) for number in range(nodes)]
         self.ids = [NodeId(identity.public) for identity in self.identities]
-        self.law = ConsensusConfig(Network(derive(seed, "network").randbytes(32)), params, tuple(self.ids[:founders]))
+        network = Network(derive(seed, "network").randbytes(32))
+        self.law = ConsensusConfig(network, params, tuple(self.ids[:founders]), rules_2_era=rules_2_era)
+        self.requests: list[RosterRequest] = []
+        self.arrivals: dict[NodeId, int] = {}
+        """The time at which each newcomer first starts. Nobody dials it earlier."""
         self.genesis = genesis_state(self.law, genesis_registry(self.ids[:founders], {}))
         self.keys: dict[bytes, EraKeys] = {
             identity.public: EraKeys(identity, identity.secret[:32]) for identity in self.identities
         }
+        self._vaults = [{identity.public: self.keys[identity.public]} for identity in self.identities]
+        """Each node's keys, which survive restarts and restores."""
+        self._have_signed = set[int]()
         self._proofs: dict[tuple[bytes, bytes, bytes], bytes | None] = {}
         self.rules = Rules(self.law, CachedVerify(), self._verify_proof, {})
 
@@ -79,7 +102,7 @@ class SharedConsensusSetup:
     def own(self, number: int) -> LocalKeys:
         """Return the identity and keys of a node."""
         me = self.identities[number]
-        ours = {me.public: self.keys[me.public]}
+        ours = self._vaults[number]
 
         def new_keys(era: int) -> EraKeys:
             made = derive(self.seed, "era keys", number, era).randbytes(64)
@@ -87,12 +110,22 @@ class SharedConsensusSetup:
             ours[keys.signing.public] = keys
             return self.keys.setdefault(keys.signing.public, keys)
 
-        return LocalKeys(self.ids[number], me, ours.get, new_keys, capacity=1 << 40)
+        def retire(named: Collection[bytes]) -> None:
+            if named:  # the moment at which the daemon notes that its keys are in use
+                self._have_signed.add(number)
 
-    def report(self, state: State, hour: int, node: NodeId, work: Work) -> SignedReport | None:
+        has_signed = number in self._have_signed
+        return LocalKeys(
+            self.ids[number], me, ours.get, new_keys, capacity=1 << 40, retire=retire, has_signed=has_signed
+        )
+
+    def report(
+        self, state: State, hour: int, node: NodeId, work: Work, reachable: Container[NodeId] | None = None
+    ) -> SignedReport | None:
         """Return a node's signed report of its work in an epoch, or None if the node is not registered.
 
-        The report includes the signatures of the nodes selected on that branch to witness the work.
+        The report includes the signatures of the nodes selected on that branch to witness the work, or of those
+        among them that are `reachable`.
         """
         at = checkpoint_at_epoch(state, hour)
         if at is None or node not in at.registry.members:
@@ -104,6 +137,7 @@ class SharedConsensusSetup:
         statements = {
             place: sign_statement(self.keys[members[one].era_key].signing, network, node, hour, root, work)
             for place, one in enumerate(drawn)
+            if reachable is None or one in reachable
         }
         made = assemble(node, hour, root, statements)
         signing = self.keys[members[node].era_key].signing
@@ -111,18 +145,27 @@ class SharedConsensusSetup:
 
 
 class ConsensusOnlyNode:
-    """A simulated node that runs only the consensus and is connected to all other nodes."""
+    """A simulated node that runs only the consensus and is connected to all other nodes.
+
+    Without `work` it makes no reports. With `clock_rng` it runs the daemon's clock check, which samples its peers.
+    """
 
     def __init__(
-        self, society: SharedConsensusSetup, number: int, records: Mapping[Any, bytes], work: Work | None
+        self,
+        society: SharedConsensusSetup,
+        number: int,
+        records: Mapping[Any, bytes],
+        work: Work | None,
+        clock_rng: Random | None = None,
     ) -> None:
         self.me = society.ids[number]
         self.society = society
         self.work = work
         self.others = [node for node in society.ids if node != self.me]
-        self._exchange = 0
+        self.exchange = 0
+        """The number of the last request sent."""
         self._up: dict[NodeId, None] = {}
-        self._hour = 0
+        self._started = 0
         self._disk = {(table, key[0]): row for (table, key), row in records.items() if table in READ_LATER}
         own = society.own(number)
         self.participant = ConsensusParticipant(
@@ -134,32 +177,49 @@ class ConsensusOnlyNode:
             lambda *row: self._disk.get(row),
         )
         self.agreement = Agreement(self.participant, StubExecution(), self._next_exchange)
+        self.clocks = None if clock_rng is None else Clocks(self.me, clock_rng, self.agreement, self._next_exchange)
 
     def _next_exchange(self) -> int:
-        self._exchange += 1
-        return self._exchange
+        self.exchange += 1
+        return self.exchange
 
     def start(self, now: Millis) -> Sequence[Action]:
         """Start the consensus and begin connecting to peers."""
-        return [SetTimer(GREET, now), *self.to_actions(self.agreement.start(now))]
+        self._started = now
+        out = self.agreement.start(now) + (self.clocks.start(now) if self.clocks else [])
+        return [SetTimer(GREET, now), *self.to_actions(out)]
 
     def handle(self, now: Millis, event: Event) -> Sequence[Action]:
         """Handle an event and return the resulting actions."""
         match event:
             case Received(peer, Channel.BLOCKS, frame, exchange):
                 return self.to_actions(self.agreement.on_frame(now, peer, frame, exchange))
+            case Received(peer, Channel.CLOCK, frame, exchange) if self.clocks:
+                return self.to_actions(self.clocks.on_frame(now, peer, frame, exchange))
             case Received(peer, _, frame, _):
                 return self._on_gossip(now, peer, frame)
+            case Failed(_, Channel.CLOCK, exchange) if self.clocks:
+                self.clocks.on_failed(exchange)
+                return []
             case Failed(_, _, exchange):
                 return self.to_actions(self.agreement.on_failed(exchange))
+            case TimerFired(key) if self.clocks and key[0] == "clocks":
+                return self.to_actions(self.clocks.on_timer(now, key))
             case TimerFired(key):
                 return self._greet(now) if key == GREET else self._timer(now, key)
             case PeerUp(peer, _):
                 self._up[peer] = None
-                return self.to_actions(self.agreement.on_peer_up(now, peer))
+                asked = self.clocks.on_peer_up(now, peer) if self.clocks else []
+                return self.to_actions(self.agreement.on_peer_up(now, peer) + asked)
             case PeerLost(peer):
                 self._up.pop(peer, None)
+                if self.clocks:
+                    self.clocks.on_peer_lost(peer)
                 return self.to_actions(self.agreement.on_peer_lost(peer))
+            case ClockStepped(delta) if abs(delta) > JUMP_MS:
+                return [Noted(ClockJumped())]
+            case ClockStepped() if self.clocks:
+                return self.to_actions(self.clocks.on_clock_stepped(now))
             case _:
                 return []
 
@@ -174,20 +234,41 @@ class ConsensusOnlyNode:
     def _timer(self, now: Millis, key: TimerKey) -> Sequence[Action]:
         out = self.agreement.on_timer(now, key)
         size = self.society.law.params.hour_slots
-        if key[1] == "slot" and self.work is not None and self.participant.slot_at(now) % size == 1:
-            out += self._report(now, self.participant.slot_at(now) // size - 1)
+        hour, slot = divmod(self.participant.slot_at(now), size)
+        if key[1] == "slot" and slot == 1:
+            out += self._report(now, hour - 1) + self._endorse(hour)
         return self.to_actions(out)
 
     def _report(self, now: Millis, hour: int) -> list[Out]:
-        """Submit this node's report for the epoch that just ended."""
-        made = None if self.work is None else self.society.report(self.participant.next()[0], hour, self.me, self.work)
-        if made is None:
+        """Submit this node's report for the epoch that just ended, if it ran then and reaches enough witnesses."""
+        params = self.society.law.params
+        ran_ms = self.participant.start_of((hour + 1) * params.hour_slots) - self._started
+        if self.work is None or ran_ms <= 0:
+            return []
+        uptime = min(self.work.uptime, PER_MILLE * ran_ms // (params.hour_slots * params.slot_ms))
+        state, slot = self.participant.next()
+        made = self.society.report(state, hour, self.me, self.work._replace(uptime=uptime), self._up)
+        if made is None or isinstance(check_report(self.society.rules, state, slot, made), Reason):
             return []
         return self.agreement.submit(now, made)
 
+    def _endorse(self, hour: int) -> list[Out]:
+        """Endorse the requests that are due, unless this node is no voter or has already done so."""
+        out: list[Out] = []
+        for request in self.society.requests:
+            if request.hour <= hour:
+                made = self.participant.endorse(request.node, admit=request.admit)
+                actions = [] if isinstance(made, Reason) else made
+                out += [Announce(action.topic.value, action.data) for action in actions if isinstance(action, Spread)]
+        return out
+
     def _greet(self, now: Millis) -> Sequence[Action]:
         """Dial every unconnected node with a higher ID. Nodes with lower IDs dial this one."""
-        missing = [node for node in self.others if node not in self._up and node > self.me]
+        missing = [
+            node
+            for node in self.others
+            if node not in self._up and node > self.me and self.society.arrivals.get(node, 0) <= now
+        ]
         return [SetTimer(GREET, Millis(now + GREET_MS)), *(Send(node, Channel.GOSSIP, b"") for node in missing)]
 
     def to_actions(self, out: Iterable[Out]) -> list[Action]:

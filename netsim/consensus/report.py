@@ -2,13 +2,17 @@
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
 from consensus.params import SERVER_RANK
+from netsim.consensus.observer import USUAL_LAG, ConsensusObserver
 from netsim.consensus.scenarios import AgreementStage
 from netsim.results.chart import Axis, Figure, Panel, Series, cumulative
 from netsim.results.lines import lines_of
 from netsim.results.run import Run, common_fields, outcome
+
+LABELS_MAX: Final = 16
+"""The most bars that have space for a label each."""
 
 
 def result(stage: AgreementStage, run: Run) -> dict[str, Any]:
@@ -24,31 +28,28 @@ def result(stage: AgreementStage, run: Run) -> dict[str, Any]:
 
 
 def tables(stage: AgreementStage) -> dict[str, list[dict[str, Any]]]:
-    """Return the rows of each CSV file: the blocks of the canonical branch."""
+    """Return the rows of each CSV file: the blocks of the canonical branch, and the samples of each epoch."""
     chain = reversed(stage.measures.canonical())
     rows = [
         {"slot": block.slot, "rank": block.rank, "entity": block.entity.hex(), "block": block.block.hex()}
         for block in chain
     ]
-    return {"blocks.csv": rows}
+    return {"blocks.csv": rows, "epochs.csv": [sample._asdict() for sample in stage.measures.samples]}
 
 
 def figures(stage: AgreementStage) -> Sequence[Figure]:
-    """Return the charts of block propagation and finality lag."""
+    """Return the charts of finality over time, block propagation and finality lag."""
     chronicle = stage.measures
     lags = Counter(chronicle.lags)
     late = chronicle.numbers()
     caption = "No block was published"
-    if chronicle.spread_ms:
+    spread_ms = chronicle.spread_ms
+    if spread_ms:
         caption = f"99 % of blocks reach a node within {late['spread_ms']['p99'] / 1000:g} s"
-    behind = "No checkpoint was finalised"
-    if lags:
-        behind = (
-            f"The finality lag is {late['final_lag_hours']['p50']:g} epoch(s) at the median and at most {max(lags)}"
-        )
     hours = range(max(lags, default=0) + 1)
     bars = Series("times", "bars", [(hour, lags[hour]) for hour in hours], tuple(f"{lags[hour]:,}" for hour in hours))
     return (
+        _timeline(chronicle),
         Figure(
             "spread",
             "Block propagation time",
@@ -57,23 +58,63 @@ def figures(stage: AgreementStage) -> Sequence[Figure]:
                 Panel(
                     Axis("seconds since the block first appeared", 0),
                     Axis("% of arrivals", 0, 100),
-                    (cumulative("arrived", (ms / 1000 for ms in chronicle.spread_ms)),),
+                    (cumulative("arrived", (ms / 1000 for ms in spread_ms)),),
                 ),
             ),
         ),
         Figure(
             "finality",
             "Finality lag",
-            behind,
+            _describe_finality(late),
             (
                 Panel(
-                    Axis("epochs", names=tuple(map(str, hours))),
-                    Axis("observations", 0),
+                    Axis("epochs until final", -0.5, len(hours) - 0.5)
+                    if len(hours) > LABELS_MAX
+                    else Axis("epochs until final", names=tuple(map(str, hours))),
+                    Axis("checkpoints", 0),
                     (bars,) if lags else (),
                 ),
             ),
         ),
     )
+
+
+def _timeline(observer: ConsensusObserver) -> Figure:
+    """Return the chart of the finality lag and the number of nodes at the end of each epoch."""
+    samples = observer.samples
+
+    def series(label: str, field: str) -> Series:
+        return Series(label, "line", [(sample.epoch, getattr(sample, field)) for sample in samples])
+
+    epochs = Axis("epoch", 0)
+    lag = Axis("epochs waiting for finality", 0, max([4, *(sample.slowest_lag for sample in samples)]))
+    counts = Axis("nodes", 0, max(4, len(observer.society.ids)))
+    stalled = [sample.epoch for sample in samples if sample.lag > USUAL_LAG]
+    caption = "Finality never fell behind"
+    if stalled:
+        caption = f"Finality was behind in {len(stalled)} of {len(samples)} epochs, first in epoch {stalled[0]}"
+    panels = (
+        Panel(epochs, lag, (series("slowest running node", "slowest_lag"), series("network", "lag"))),
+        Panel(
+            epochs,
+            counts,
+            (series("voters", "voters"), series("online", "online"), series("clock accepted", "signing")),
+        ),
+    )
+    return Figure("timeline", "Finality over time", caption, panels)
+
+
+def _describe_finality(numbers: Mapping[str, Any]) -> str:
+    """Return a sentence on how long checkpoints waited, which includes those that are still waiting."""
+    lag = numbers["final_lag_hours"]
+    if not numbers["checkpoints_final"]:
+        return "no checkpoint was finalised"
+    if overdue := numbers["checkpoints_overdue"]:
+        return (
+            f"finality is stalled: {overdue} checkpoint(s) after epoch {numbers['checkpoints_final']} are overdue, "
+            f"and the longest wait is {lag['max']} epochs so far"
+        )
+    return f"checkpoints are final a median of {lag['p50']} epoch(s) later, {lag['max']} at the most"
 
 
 def markdown(numbers: Mapping[str, Any], _run: Run, figures: Sequence[str]) -> str:
@@ -87,18 +128,9 @@ def markdown(numbers: Mapping[str, Any], _run: Run, figures: Sequence[str]) -> s
 
 def summarize(numbers: Mapping[str, Any]) -> list[str]:
     """Return the summary lines for the terminal."""
-    lag = numbers["final_lag_hours"]
     spread = numbers["spread_ms"]
     by_rank = {int(rank): count for rank, count in numbers["by_rank"].items()}
     ranks = ", ".join(f"{count} at rank {rank}" for rank, count in by_rank.items() if rank != SERVER_RANK)
-    final = (
-        "no checkpoint was finalised"
-        if lag["p50"] is None
-        else (
-            f"finalised: epoch {numbers['final_hour']} on the slowest node; median lag {lag['p50']} epoch(s), "
-            f"maximum {lag['max']}"
-        )
-    )
     lines = [
         (
             f"{numbers['scenario']}: {numbers['nodes']} nodes, seed {numbers['seed']}, "
@@ -106,15 +138,25 @@ def summarize(numbers: Mapping[str, Any]) -> list[str]:
         ),
         (
             f"{numbers['blocks']} blocks in {numbers['slots']} slots ({100 * numbers['filled']:.1f} %), "
-            f"{numbers['forked']} on other branches"
+            f"{numbers['forked']} on other branches; longest gap: {numbers['longest_gap_slots']} slot(s)"
         ),
-        f"{final}",
+        _describe_finality(numbers),
         (
-            f"published: {ranks}, {by_rank.get(SERVER_RANK, 0)} as fallback; "
-            f"the fallback proposer made {100 * numbers['server_share_blocks']:.1f} % of all blocks"
+            f"the slowest running node was up to {numbers['slowest_node_lag_hours']} epoch(s) behind, "
+            f"and ends with epoch {numbers['final_hour']} final"
         ),
-        f"block propagation: {spread['p50']} ms (p50), {spread['p99']} ms (p99)",
+        (
+            f"published: {ranks}{', ' if ranks else ''}{by_rank.get(SERVER_RANK, 0)} as fallback; "
+            f"the first founder made {100 * numbers['server_share_blocks']:.1f} % of all blocks"
+        ),
     ]
+    if spread["p50"] is not None:
+        missing = f"; {numbers['blocks_overdue']} deliveries are overdue" if numbers["blocks_overdue"] else ""
+        lines.append(f"block propagation: {spread['p50']:,} ms (p50), {spread['p99']:,} ms (p99){missing}")
+    if len({*numbers["voters"].values()}) > 1:
+        lines.append(
+            "voters: {first} at first, {last} at the end, never fewer than {least}".format(**numbers["voters"])
+        )
     if numbers["expelled"]:
         lines.append(f"expelled: nodes {', '.join(map(str, numbers['expelled']))}")
     return lines

@@ -12,88 +12,39 @@ Source: docs/protocol.md §6, §7.
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from random import Random
 from typing import Any, Final
 
-from consensus.blocks.actions import Topic
-from consensus.blocks.block import BlockBody, body_digest, read_block, sign_header
-from consensus.blocks.finality import read_vote, sign_vote
-from consensus.ids import Digest, NodeId
+from consensus.ids import NodeId
 from consensus.members.tally import Work
-from consensus.records import pack
+from consensus.params import RULES_1, RULES_2
 from netsim.catalogue import MINUTE, Options, UnknownScenarioError
+from netsim.consensus import clubs
 from netsim.consensus.checks import (
     FILLED,
     LAG_HOURS,
-    ConsensusObserver,
     CrookedCaught,
     Filled,
     Finalises,
     NobodyFaulted,
     NoConflict,
 )
-from netsim.consensus.network import TOPICS, ConsensusOnlyNode, SharedConsensusSetup
+from netsim.consensus.equivocators import Equivocator, PartitionSpan, TwoFacedVoter
+from netsim.consensus.network import ClockJumped, ConsensusOnlyNode, SharedConsensusSetup
+from netsim.consensus.observer import ConsensusObserver
 from netsim.engine.checks import Broken, Check, FaultsTook, TimeForward
-from netsim.engine.fault_types import Churn, Cut, DriftClock, Fault, Gone, Slow, StepClock
+from netsim.engine.fault_types import Churn, Cut, DriftClock, Fault, Gone, Heal, Slow, StepClock
 from netsim.engine.faults import Plan, apply
 from netsim.engine.links import TOR, LinkModel
 from netsim.engine.replay import Recipe
 from netsim.engine.seeds import derive
-from netsim.engine.world import World
+from netsim.engine.world import EPOCH, World
 from netsim.network_rules import epoch_ms, params_from_options
-from node.overlay.feeds.logs import Announce, Out
-from node.overlay.machine import Action, Channel, Machine, Send
+from node.overlay.machine import Machine
 
 LINKS: Final = replace(TOR, life_ms=0, silent=0, outbox_frames=4_096)
 """Connections never expire, so that only the scenario's faults break them."""
-
-
-class Equivocator(ConsensusOnlyNode):
-    """A node that signs two conflicting versions of each vote and block, and sends each to half of its peers."""
-
-    def to_actions(self, out: Iterable[Out]) -> list[Action]:
-        """Convert consensus output to actions, sending two versions of each of this node's own votes and blocks."""
-        done: list[Action] = []
-        for action in out:
-            other = self._other(action) if isinstance(action, Announce) else None
-            if other is None or not isinstance(action, Announce):
-                done += super().to_actions([action])
-                continue
-            tag = bytes((TOPICS.index(Topic(action.topic)),))
-            for place, peer in enumerate(self.others):
-                done.append(Send(peer, Channel.GOSSIP, tag + (action.data if place % 2 else other)))
-        return done
-
-    def _other(self, one: Announce) -> bytes | None:
-        """Return a record that conflicts with this node's own announcement, or None if there is no such record."""
-        network = self.society.law.network
-        if one.topic == Topic.VOTES:
-            vote = read_vote(one.data).vote
-            keys = self.society.keys.get(self.participant.next()[0].checkpoint.key_of.get(vote.voter, b""))
-            if vote.voter != self.me or keys is None:
-                return None
-            return pack(
-                sign_vote(
-                    replace(vote, head=vote.target if vote.head != vote.target else Digest(bytes(32))),
-                    keys.signing,
-                    network,
-                )
-            )
-        if one.topic == Topic.BLOCKS:
-            block = read_block(one.data)
-            member = self.participant.next()[0].checkpoint.registry.members.get(self.me)
-            if block.header.entity != self.me or member is None:
-                return None
-            body = BlockBody() if block.body != BlockBody() else replace(block.body, uncles=())
-            header = replace(block.header, body=body_digest(body))
-            if header == block.header:
-                return None
-            return pack(
-                replace(
-                    block, signed=sign_header(header, self.society.keys[member.era_key].signing, network), body=body
-                )
-            )
-        return None
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,8 +54,8 @@ class ConsensusScenario:
     faults: Callable[[int, int, Options], tuple[Fault, ...]] = lambda _nodes, _ms, _options: ()
     filled: int = FILLED
     kills_leaders: bool = False
-    is_final: bool = True
-    """Whether finality must have recovered by the end."""
+    membership: Callable[[SharedConsensusSetup, int, Options], None] = lambda _society, _ms, _options: None
+    """Plans the arrivals, admissions and dismissals."""
     is_of_links: bool = False
     """Whether `share` is the percentage of slow nodes, which may be 100."""
 
@@ -139,13 +90,14 @@ def _attrition(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
 
 
 def _churn(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
-    """Return churn that takes every node but the fallback proposer offline for `down` per cent of each 1.5 epochs."""
+    """Return churn that takes nodes offline for `down` per cent of each 1.5 epochs. Rules 1 spare the founder."""
     hour = epoch_ms(options)
     down = 3 * hour // 2 * options["down"] // 100
     if not down:
         return ()
     until = max(hour, ms - LAG_HOURS * hour)
-    return (Churn(hour // 2, until, 3 * hour // 2 - down, down, tuple(range(1, nodes))),)
+    first = 0 if options.get("rules") == RULES_2 else 1
+    return (Churn(hour // 2, until, 3 * hour // 2 - down, down, tuple(range(first, nodes))),)
 
 
 def _skew(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
@@ -178,6 +130,12 @@ CONSENSUS_SCENARIOS: Final[Mapping[str, ConsensusScenario]] = {
     "agree-slow": ConsensusScenario(_slow_links, is_of_links=True),
     "agree-equivocate": ConsensusScenario(filled=900),
     "agree-leaderless": ConsensusScenario(kills_leaders=True),
+    "club-nights": ConsensusScenario(clubs.nights, filled=0),
+    "club-founder-leaves": ConsensusScenario(clubs.departure),
+    "club-clocks": ConsensusScenario(clubs.wrong_clocks, filled=0),
+    "club-grows": ConsensusScenario(filled=950, membership=clubs.plan_growth),
+    "club-liar": ConsensusScenario(clubs.split_around_liar, filled=0),
+    "club-changes": ConsensusScenario(filled=0, membership=clubs.plan_changes),
 }
 
 
@@ -192,9 +150,7 @@ class AgreementStage:
 
     def behind(self) -> float:
         """Return the current finality lag in epochs."""
-        chronicle = self.measures
-        hour = (self.world.now - chronicle.begun) // chronicle.hour_ms
-        return float(hour - (chronicle.last.point.hour if chronicle.last else 0))
+        return float(self.measures.hour - self.measures.final_hour)
 
 
 def own_faults(recipe: Recipe) -> tuple[Fault, ...]:
@@ -217,37 +173,76 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
     for name in ("share", "dead", "lost", "down", "crooked"):
         if not 0 <= options.get(name, 0) < (101 if sitting.is_of_links else 100):
             raise UnknownScenarioError(f"the option {name} is {options[name]}: must be a percentage below 100")
-    society = SharedConsensusSetup(recipe.seed, nodes, nodes, law)
+    founders = clubs.count_founders(nodes, options)
+    society = SharedConsensusSetup(recipe.seed, nodes, founders, law, _rules_2_era(options))
+    sitting.membership(society, recipe.duration_ms, options)
+    plan = Plan((*own_faults(recipe), *recipe.plan.faults))
     crooked = frozenset(range(nodes - nodes * options.get("crooked", 0) // 100, nodes))
+    two_faced = frozenset({founders - 1} if options.get("lies_from") else ())
     number = {node: place for place, node in enumerate(society.ids)}
 
     def make(me: NodeId, rng: Random, records: Mapping[Any, bytes]) -> Machine:
-        del rng
         place = number[me]
-        work = Work(derive(recipe.seed, "work", place).randrange(100, 1_000_000), 0, 1_000)
-        return (Equivocator if place in crooked else ConsensusOnlyNode)(society, place, records, work)
+        stored = derive(recipe.seed, "work", place).randrange(100, 1_000_000)
+        work = Work(stored, 0, 1_000) if options.get("reports", 1) else None
+        clock_rng = rng if options.get("clock_check", 1) else None
+
+        def build(rows: Mapping[Any, bytes]) -> ConsensusOnlyNode:
+            return (Equivocator if place in crooked else ConsensusOnlyNode)(society, place, rows, work, clock_rng)
+
+        if place in two_faced:
+            return TwoFacedVoter(build, records, _splits(plan, society, recipe.duration_ms), options["lies_from"])
+        return build(records)
 
     world = World(recipe.seed, make, _links(options), recorded=recorded)
-    chronicle = ConsensusObserver(world, society, crooked)
+    chronicle = ConsensusObserver(world, society, crooked | two_faced)
     for node in society.ids:
-        world.add(node)
-    plan = Plan((*own_faults(recipe), *recipe.plan.faults))
+        world.add(node, at=society.arrivals.get(node))
     apply(world, plan)
+    world.on_fact(ClockJumped, lambda now, index, _fact: world.at(now, partial(_restart, world, index)))
     if sitting.kills_leaders:
         _kill_leaders(world, chronicle, recipe.duration_ms)
+    # Under rules 2 no node is always online, so a slot stays empty if all its proposers are down.
+    offline = 10 * options.get("down", 0) if society.law.rules_2_era is not None else 0
     checks: list[Check] = [
         TimeForward(chronicle.hour_ms),
         NoConflict(chronicle),
         NobodyFaulted(chronicle),
-        Filled(chronicle, sitting.filled),
+        Finalises(chronicle),
+        Filled(chronicle, max(0, sitting.filled - offline)),
     ]
-    if sitting.is_final:
-        checks.append(Finalises(chronicle))
     if crooked:
         checks.append(CrookedCaught(chronicle))
     if plan.faults:
         checks.append(FaultsTook(plan))
     return AgreementStage(world, chronicle, checks)
+
+
+def _rules_2_era(options: Options) -> int | None:
+    """Return the first era under rules 2, or None if the network keeps rules 1."""
+    rules = options.get("rules", RULES_1)
+    adoption = options.get("adoption_era", 0)
+    if rules not in {RULES_1, RULES_2}:
+        raise UnknownScenarioError(f"the option rules is {rules}: must be {RULES_1} or {RULES_2}")
+    if adoption and rules == RULES_2:
+        raise UnknownScenarioError("adoption_era applies only to a network under rules 1: add --option rules=1")
+    return 0 if rules == RULES_2 else adoption or None
+
+
+def _splits(plan: Plan, society: SharedConsensusSetup, duration_ms: int) -> list[PartitionSpan]:
+    """Return the partitions of a plan. Of the two cuts that make one, the first names the far side as its targets."""
+    heals = [fault for fault in plan.faults if isinstance(fault, Heal)]
+    splits = []
+    for cut in (fault for fault in plan.faults if isinstance(fault, Cut)):
+        healed = min((heal.at for heal in heals if heal.name == cut.name and heal.at >= cut.at), default=duration_ms)
+        ends = cut.at + cut.for_ms if cut.for_ms else healed
+        splits.append(PartitionSpan(EPOCH + cut.at, EPOCH + ends, frozenset(society.ids[node] for node in cut.targets)))
+    return splits
+
+
+def _restart(world: World, index: int) -> None:
+    world.stop_node(index, "its clock was set")
+    world.start(world.nodes[index])
 
 
 def _links(options: Options) -> LinkModel:

@@ -63,6 +63,13 @@ def restart(world: World, index: int) -> None:
         world.start(world.nodes[index])
 
 
+def lose_disk(world: World, index: int) -> None:
+    """Kill a node and erase its records, so that it restarts as if its keys had been restored on a new computer."""
+    crash(world, index)
+    world.nodes[index].records.clear()
+    world.counts["restores"] += 1
+
+
 def freeze(world: World, index: int, duration: int) -> None:
     """Suspend a node for `duration` milliseconds."""
     node = world.nodes[index]

@@ -27,6 +27,15 @@ class Restart:
 
 
 @dataclass(frozen=True, slots=True)
+class Restore:
+    """A node loses its disk and restarts after down_ms with nothing but its keys. Consensus scenarios only."""
+
+    node: int
+    at: int
+    down_ms: int
+
+
+@dataclass(frozen=True, slots=True)
 class Freeze:
     """A node is suspended for for_ms, then handles everything that arrived in the meantime."""
 
@@ -141,6 +150,7 @@ class Heal:
 Fault: TypeAlias = (
     Crash
     | Restart
+    | Restore
     | Freeze
     | FullDisk
     | MissingDisk
@@ -158,6 +168,7 @@ Fault: TypeAlias = (
 KINDS: Final[dict[str, type[Fault]]] = {
     "crash": Crash,
     "restart": Restart,
+    "restore": Restore,
     "freeze": Freeze,
     "full_disk": FullDisk,
     "missing_disk": MissingDisk,
@@ -176,6 +187,7 @@ KINDS: Final[dict[str, type[Fault]]] = {
 EVIDENCE: Final[dict[type, str]] = {
     Crash: "crashes",
     Restart: "restarts",
+    Restore: "restores",
     Freeze: "freezes",
     FullDisk: "full disks",
     MissingDisk: "missing disks",

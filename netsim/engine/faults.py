@@ -36,6 +36,7 @@ from netsim.engine.fault_types import (
     MassRestart,
     MissingDisk,
     Restart,
+    Restore,
     RottenDisk,
     Slow,
     StepClock,
@@ -135,8 +136,8 @@ def possible_counters(faults: Iterable[Fault]) -> set[str]:
     counters: set[str] = set()
     for fault in faults:
         counters.add(EVIDENCE[type(fault)])
-        if isinstance(fault, Crash | MassRestart | Churn) and fault.down_ms:
-            counters.add(EVIDENCE[Restart])
+        if isinstance(fault, Crash | Restore | MassRestart | Churn) and fault.down_ms:
+            counters |= {EVIDENCE[Crash], EVIDENCE[Restart]}
         elif isinstance(fault, Cut) and fault.for_ms:
             counters.add(EVIDENCE[Heal])
     return counters
@@ -217,6 +218,9 @@ def _schedule(world: World, start: int, fault: Fault) -> None:
                 world.at(at + down_ms, partial(fault_injection.restart, world, node))
         case Restart(node):
             world.at(at, partial(fault_injection.restart, world, node))
+        case Restore(node, _, down_ms):
+            world.at(at, partial(fault_injection.lose_disk, world, node))
+            world.at(at + down_ms, partial(fault_injection.restart, world, node))
         case Freeze(node, _, for_ms):
             world.at(at, partial(fault_injection.freeze, world, node, for_ms))
         case FullDisk(node, _, for_ms):
@@ -264,7 +268,7 @@ def _expand_churn(fault: Churn, node: int, seed: int) -> list[Crash]:
 
 def _end(fault: Fault) -> int:
     match fault:
-        case Crash(_, at, down_ms):
+        case Crash(_, at, down_ms) | Restore(_, at, down_ms):
             return at + down_ms
         case Freeze(_, at, for_ms) | FullDisk(_, at, for_ms) | MissingDisk(_, at, for_ms):
             return at + for_ms
@@ -307,6 +311,8 @@ def _validate_fault(fault: Fault, nodes: int) -> list[str]:
                 wrong.append("down_ms must not be negative")
             if torn not in {"", "lost", "half"}:
                 wrong.append(f'torn must be "lost", "half" or empty, not "{torn}"')
+        case Restore(_, _, down_ms) if down_ms <= 0:
+            wrong.append("down_ms must be above 0")
         case Freeze(_, _, for_ms) if for_ms <= 0:
             wrong.append("for_ms must be above 0")
         case FullDisk(_, _, for_ms) | MissingDisk(_, _, for_ms) if for_ms < 0:
@@ -344,7 +350,7 @@ def _find_contradictions(plan: Plan, nodes: int) -> list[str]:
     for fault in sorted(plan.faults, key=lambda fault: fault.at):
         at = fault.at
         match fault:
-            case Crash() | Restart() | Freeze() | Gone():
+            case Crash() | Restart() | Restore() | Freeze() | Gone():
                 for node in _nodes_of(fault):
                     again = down.get(node, -1)
                     is_down = again is None or again > at
@@ -359,7 +365,7 @@ def _find_contradictions(plan: Plan, nodes: int) -> list[str]:
                     elif is_down:
                         wrong.append(f"{_name(fault)}: node {node} is down at that time")
                     elif not isinstance(fault, Freeze):
-                        lasting = isinstance(fault, Crash) and fault.down_ms
+                        lasting = isinstance(fault, Crash | Restore) and fault.down_ms
                         down[node] = at + lasting if lasting else None
             case Cut(name, _, _, _, for_ms):
                 until = cuts.get(name, -1)

@@ -12,7 +12,8 @@ integer from a table of quantiles computed in decimal arithmetic, so the platfor
 
 Source: docs/architecture.md. Measurements of a private Tor network on loopback gave 171-312 ms for a first connection,
 round trips of 9-231 ms (median 16) and 3-9 MiB/s per circuit. The values for the public network are assumptions based
-on published figures for onion services: round trips of 0.3-1 s and connection times of 2-15 s.
+on published figures for onion services: round trips of 0.3-1 s and connection times of 2-15 s. The bandwidth
+is the median of 2.45 Mbit/s that was reported for onion services in 2020 (freedomofpress/securedrop-docs, issue 97).
 """
 
 from dataclasses import dataclass
@@ -50,7 +51,7 @@ class LinkModel:
     dial_spread: int = 500  # 95 % of dials take 1.5 to 10.7 s
     dial_failures: int = 50  # share of dials that fail although the peer is online
     dial_deadline_ms: int = 45_000  # timeout of a dial to an unreachable peer
-    bytes_per_s: int = 500_000  # per circuit and direction
+    bytes_per_s: int = 300_000  # per circuit and direction
     life_ms: int = 4 * 3_600_000  # mean of an exponential lifetime; 0 means unlimited
     silent: int = 300  # share of broken circuits and crashes that only the keepalive detects
     dead_after_ms: int = 45_000  # keepalive timeout

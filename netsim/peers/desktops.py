@@ -78,6 +78,11 @@ class _Counted:
     current.
     """
     known: int = 0
+    unfinished: int = 0
+    """The number of searches that the end of their session cut short. The next field counts those in which both nodes
+    had been online for a while.
+    """
+    unfinished_online: int = 0
     sat_ms: int = 0
     findings: list[HostFound] = field(default_factory=list)
 
@@ -126,7 +131,16 @@ class Desktops:
         visit = _Visit(host, guest, session, ends)
         self._tend(visit)
         world.at(world.now + INVITED_MS, lambda: self._lose(visit))
+        world.at(ends, lambda: self._close(visit))
         world.at(ends + AGAIN_MS, lambda: self._come_again(visit))
+
+    def _close(self, visit: _Visit) -> None:
+        """Count the guest's search if the session ends before it succeeds."""
+        if visit.since and not visit.met_at:
+            self.counted.unfinished += 1
+            both_since = max(self._began[visit.host.index], self._began[visit.guest.index])
+            is_online = visit.host.up and visit.guest.up and self.world.now - both_since > SETTLED_MS
+            self.counted.unfinished_online += is_online
 
     def _tend(self, visit: _Visit) -> None:
         """Run one periodic step of a shared session: republish the host's address if due, and update the guest's
@@ -239,6 +253,8 @@ class Desktops:
             "found_again": len(back),
             "found_again_by_directory": sum(finding.by_directory for finding in counted.findings),
             "found_again_ms": {"p50": middle(back, 0.5), "p90": middle(back, 0.9)},
+            "searches_unfinished": counted.unfinished,
+            "unfinished_both_online": counted.unfinished_online,
             "hours": round(counted.sat_ms / 3_600_000, 1),
             "picture_mb": counted.sat_ms // 1000 * byte_rate // 1_000_000,
             "came_again": counted.again,

@@ -49,7 +49,7 @@ def attack_figures(ledger: Any, began_s: float, delivery_ms: Mapping[str, int | 
     came = Panel(
         Axis("milliseconds from the publisher to a node", is_log=True),
         Axis("% of deliveries", 0, 100),
-        (cumulative("arrived", ledger.latencies),),
+        (cumulative("arrived", ledger.waits()),),
     )
     late = f"Half of all deliveries take at most {delivery_ms['p50']} ms, and 99 % at most {delivery_ms['p99']} ms"
     return (
@@ -57,7 +57,7 @@ def attack_figures(ledger: Any, began_s: float, delivery_ms: Mapping[str, int | 
         Figure(
             "delivery",
             "Message delivery time",
-            late if ledger.latencies else "Nothing arrived",
+            late if ledger.got else "Nothing arrived",
             (came,),
         ),
     )
@@ -69,14 +69,14 @@ def minutes(measures: OverlayMetrics) -> Axis:
 
 
 def _delivery(measures: OverlayMetrics) -> Figure:
-    total = sum(measures.latencies.values())
+    total = measures.waits().total()  # the curve stays below 100 % if entries are missing
     passed = 0
     points: list[tuple[float, float]] = []
     for step in sorted(measures.latencies):
         points = points or [(LATENCY_STEP_MS / 1000, 0.0)]
         passed += measures.latencies[step]
         points.append(((step + 1) * LATENCY_STEP_MS / 1000, 100 * passed / total))
-    half, most = ((measures.percentile(share) or 0) / 1000 for share in (0.5, 0.99))
+    half, most = ((ms or 0) / 1000 for ms in measures.percentiles(0.5, 0.99))
     panel = Panel(
         Axis("seconds until a node has the entry", is_log=True),
         Axis("% of deliveries", 0, 100),

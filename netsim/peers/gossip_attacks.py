@@ -85,10 +85,7 @@ class AttackObserver:
         self.victim = victim
         self.sent: dict[bytes, tuple[int, NodeId]] = {}
         self.got: Counter[bytes] = Counter()
-        self.latencies: list[int] = []
-        self.late: dict[int, list[int]] = {}
-        """The latencies, grouped by the half minute in which the message was sent."""
-        self.of_victim: list[int] = []
+        self._of_message: dict[bytes, list[int]] = {}
         self.watched: list[MeshSample] = []
         world.on_fact(Delivered, self._delivered)
         world.every(WATCHED_MS, self._watch)
@@ -98,12 +95,22 @@ class AttackObserver:
         if fact.author == node:
             self.sent[fact.message_id] = now, node
             return
-        at, author = self.sent[fact.message_id]
+        at, _ = self.sent[fact.message_id]
         self.got[fact.message_id] += 1
-        self.latencies.append(now - at)
-        self.late.setdefault((at - self.begun) // WINDOW_MS, []).append(now - at)
-        if author == self.victim:
-            self.of_victim.append(now - at)
+        self._of_message.setdefault(fact.message_id, []).append(now - at)
+
+    def waits(self, *, of_victim: bool = False, of_end: bool = False) -> list[int]:
+        """Return the latency of every delivery. A lost one counts with the time since its message was sent.
+
+        The options select the victim's messages, or those of the last half minute in which any were sent.
+        """
+        last = max(((at - self.begun) // WINDOW_MS for at, _ in self.sent.values()), default=0)
+        waits: list[int] = []
+        for message, (at, author) in self.sent.items():
+            if (not of_victim or author == self.victim) and (not of_end or (at - self.begun) // WINDOW_MS == last):
+                waits += self._of_message.get(message, ())
+                waits += [self.world.now - at] * (len(self.honest) - 1 - self.got[message])
+        return waits
 
     def _watch(self) -> None:
         places = sybils = thin = 0

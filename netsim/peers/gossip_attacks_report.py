@@ -42,13 +42,13 @@ def result(stage: GossipAttackStage, run: Run) -> dict[str, Any]:
         "copies": round(_received(stage) / max(1, ledger.wanted - ledger.lost) / BYTES, 3),
         "deliveries_wanted": ledger.wanted,
         "deliveries_lost": ledger.lost,
-        "delivery_ms": _spread(ledger.latencies),
-        "victim_delivery_ms": _spread(ledger.of_victim),
+        "delivery_ms": _spread(ledger.waits()),
+        "victim_delivery_ms": _spread(ledger.waits(of_victim=True)),
         "sybil_places_most": max((round(_share(sample), 4) for sample in under), default=0),
         "sybil_places_end": round(_share(under[-1]), 4) if under else 0,
         "thin_meshes_most": max((sample.thin for sample in under), default=0),
         "thin_meshes_end": under[-1].thin if under else 0,
-        "delivery_ms_end": _spread(ledger.late[max(ledger.late)] if ledger.late else ()),
+        "delivery_ms_end": _spread(ledger.waits(of_end=True)),
         "recovered_s": ledger.recovered_s(began_s),
         "graylisted": sum(count for kind, count in world.facts.items() if kind.__name__ == "Graylisted"),
         "network": dict(sorted(world.counts.items())),
@@ -83,7 +83,7 @@ def tables(stage: GossipAttackStage) -> dict[str, list[dict[str, Any]]]:
 
 def figures(stage: GossipAttackStage) -> Sequence[Figure]:
     """Return the charts for the report of a gossip attack."""
-    return attack_figures(stage.measures, _began_s(stage), _spread(stage.measures.latencies))
+    return attack_figures(stage.measures, _began_s(stage), _spread(stage.measures.waits()))
 
 
 def markdown(numbers: Mapping[str, Any], _run: Run, figures: Sequence[str]) -> str:

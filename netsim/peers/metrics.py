@@ -2,7 +2,7 @@
 
 A *message* is a peer directory entry that a node appends during the run. Gossip pushes it and anti-entropy delivers it
 to the nodes that gossip missed, so it must reach every running node. Its latency is the time from the append until a
-node stores it.
+node stores it. An entry that a running node still lacks at the end counts with the time that it has waited.
 """
 
 from collections import Counter
@@ -83,6 +83,8 @@ class OverlayMetrics:
     """The node that the adversaries target. Lookups for it are counted separately."""
     samples: list[Sample] = field(default_factory=list)
     look_ups: list[LookUp] = field(default_factory=list)
+    look_ups_started: int = 0
+    """All lookups, including those for the target and those that never return."""
     look_ups_lost: int = 0
     sought: list[LookUp] = field(default_factory=list)
     """The lookups for the target."""
@@ -159,6 +161,7 @@ class OverlayMetrics:
                 case _:
                     self.look_ups_lost += 1
 
+        self.look_ups_started += 1
         world.command(index, FindNode(target), done)
 
     # Workload
@@ -230,6 +233,7 @@ class OverlayMetrics:
                     self.look_ups_lost += 1
 
         if able:
+            self.look_ups_started += 1
             world.command(able[draw.randrange(len(able))], FindProviders(key), done)
 
     # Results
@@ -281,12 +285,22 @@ class OverlayMetrics:
             if not (chain := shelf.chain(author)) or chain[0].digest != item.digest
         ]
 
-    def percentile(self, share: float) -> int | None:
-        """Return the delivery latency in ms at the given quantile, or None if nothing was delivered."""
-        total = sum(self.latencies.values())
-        passed = 0
-        for step in sorted(self.latencies):
-            passed += self.latencies[step]
-            if passed >= share * total:
-                return (step + 1) * LATENCY_STEP_MS
-        return None
+    def waits(self) -> Counter[int]:
+        """Return the histogram of delivery latencies, with each missing message at the time it has waited so far."""
+        waiting = (self.world.now - self.sent[digest] for _, digest in self.missing() if digest in self.sent)
+        return self.latencies + Counter(ms // LATENCY_STEP_MS for ms in waiting)
+
+    def percentiles(self, *shares: float) -> list[int | None]:
+        """Return the delivery latency in ms at each quantile, or None if there was nothing to deliver."""
+        waits = self.waits()
+        return [_percentile(waits, share) for share in shares]
+
+
+def _percentile(waits: Counter[int], share: float) -> int | None:
+    total = waits.total()
+    passed = 0
+    for step in sorted(waits):
+        passed += waits[step]
+        if passed >= share * total:
+            return (step + 1) * LATENCY_STEP_MS
+    return None

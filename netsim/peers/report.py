@@ -33,12 +33,11 @@ def result(stage: Stage, run: Run) -> dict[str, Any]:
         "messages": sent,
         "deliveries": sum(measures.delivered.values()),
         "entries_missing": missing,
-        "delivery_ms": {
-            name: measures.percentile(share) for name, share in (("p50", 0.5), ("p90", 0.9), ("p99", 0.99))
-        },
+        "delivery_ms": dict(zip(("p50", "p90", "p99"), measures.percentiles(0.5, 0.9, 0.99), strict=True)),
         "look_ups": len(looked),
         "look_ups_found": sum(lookup.found for lookup in looked),
         "look_ups_without_answer": measures.look_ups_lost,
+        "look_ups_unfinished": measures.look_ups_started - len(looked) - len(measures.sought),
         "target_look_ups": len(measures.sought),
         "target_look_ups_found": sum(lookup.found for lookup in measures.sought),
         "adversaries": sum(isinstance(node.machine, Intruder) for node in world.nodes),
@@ -113,7 +112,8 @@ def _format_desktops(of: Mapping[str, Any]) -> str:
         f"{of['lines_broken']} connections broke, and {of['found_again']} moved hosts were found again within "
         f"{took('found_again_ms')}, {of['found_again_by_directory']} through the peer directory; {of['hours']} hours, "
         f"{of['picture_mb']} MB of video; {of['came_again_known']} of {of['came_again']} returning guests had the "
-        "address in their peer directory"
+        f"address in their peer directory; {of['searches_unfinished']} searches outlasted their session, "
+        f"{of['unfinished_both_online']} of them with both nodes online"
     )
 
 
@@ -194,6 +194,8 @@ def summarize(numbers: Mapping[str, Any]) -> list[str]:
         found += (
             f"; median {numbers['look_up_hops']} hops, {numbers['look_up_queries']} queries, {numbers['look_up_ms']} ms"
         )
+    if numbers["look_ups_unfinished"]:
+        found += f"; {numbers['look_ups_unfinished']} more never finished"
     hidden = (
         [
             (

@@ -5,23 +5,27 @@ report.html embeds all its styles, scripts and charts, and is readable without J
 
 import html
 import json
+import re
 from collections.abc import Mapping, Sequence
 from itertools import groupby
 from pathlib import Path
 from typing import Any, Final
 
-from netsim.catalogue import named
+from netsim.catalogue import MINUTE, named
 from netsim.engine.faults import without_empty_field
 from netsim.explain import describe_option, describe_scenario
 from netsim.results.batch import FILE, folder
 from netsim.results.chart import STYLE, Figure, read, svg
 from netsim.results.comparison import format_metric, leaves
 from netsim.results.lines import SummaryItem, SummaryTable
+from netsim.results.live import format_duration
 from netsim.results.run import capitalise
 from netsim.scenario_kinds import KINDS
 
 NAME: Final = "report.html"
 _HERE: Final = Path(__file__).parent
+_TIME_FIELD: Final = re.compile(r"\b(at|until|\w+(?=_ms))(?:_ms)? = (-?)(\d{4,})")
+"""Matches a field of a formatted fault that holds a second or more, in milliseconds."""
 
 
 def page(numbers: Mapping[str, Any], figures: Sequence[Figure], seen: Mapping[str, Any] | None = None) -> str:
@@ -33,20 +37,17 @@ def page(numbers: Mapping[str, Any], figures: Sequence[Figure], seen: Mapping[st
     seeds = f"seeds {numbers['seeds'][0]} to {numbers['seeds'][-1]}" if many else f"seed {numbers['seed']}"
     title = f"{numbers['scenario']}: {numbers['nodes']} nodes, {seeds}"
     options = [(name, str(value), describe_option(scenario, name)) for name, value in dict(numbers["options"]).items()]
+    faults = [_readable_fault(fault) for fault in numbers.get("faults", ())]
     parts = [
         f"<h1>{text(title)}</h1>",
-        f"<p>{text(capitalise(data['shows']))}.</p>",
+        f"<p>{text(capitalise(data['shows']))}.{_faults_note(len(faults))}</p>",
         f'<p class="answer{"" if numbers["ok"] else " broke"}">{text(answer(numbers))}</p>',
         _key_metrics(numbers, kind.decides),
         *([_player(seen)] if seen and seen["hops"] else []),
         *([f"<h2>Charts</h2>{render_chart_grid(render_charts(figures))}"] if figures else []),
         *([] if many else ["<h2>Summary</h2>", *_render_summary(kind.report.summarize(numbers)[1:])]),
-        "<h2>Options</h2>" + render_table(("option", "value", "meaning"), options),
-        *(
-            [render_list("Planned faults", list(map(without_empty_field, numbers["faults"])))]
-            if numbers.get("faults")
-            else []
-        ),
+        *(["<h2>Options</h2>" + render_table(("option", "value", "meaning"), options)] if options else []),
+        *([render_list("Planned faults", faults)] if faults else []),
         "<h2>Invariants</h2>" + _invariants(data["checks"], numbers),
         render_details("All metrics", _estimates(numbers) if many else _figures_of(numbers), is_open=many),
         render_details(
@@ -58,6 +59,26 @@ def page(numbers: Mapping[str, Any], figures: Sequence[Figure], seen: Mapping[st
         "<h2>Reproduce this run</h2>" + _render_commands(numbers),
     ]
     return document(title, parts)
+
+
+def _faults_note(count: int) -> str:
+    return f" This run has {count} planned fault{'s' if count > 1 else ''}, listed below." if count else ""
+
+
+def _readable_fault(line: str) -> str:
+    """Return a formatted fault with its times in days, hours, minutes and seconds."""
+    return _TIME_FIELD.sub(
+        lambda field: f"{field[1]} = {field[2]}{_format_ms(int(field[3]))}", without_empty_field(line)
+    )
+
+
+def _format_ms(ms: float) -> str:
+    return format_duration(round(ms)) if ms >= MINUTE else f"{ms / 1000:g} s"
+
+
+def _format_card(name: str, value: float) -> str:
+    """Format a key metric, as a duration if it is a minute or more in milliseconds."""
+    return _format_ms(value) if re.search(r"_ms\b", name) and value >= MINUTE else format_metric(value)
 
 
 def document(title: str, parts: Sequence[str]) -> str:
@@ -218,7 +239,7 @@ def _key_metrics(numbers: Mapping[str, Any], decides: Mapping[str, str]) -> str:
     cards = [
         (
             f"<div><dt>{text(name)}</dt><dd><b "
-            f'data-name="{text(name)}">{format_metric(known[name])}</b><small>{text(meaning)}</small></dd></div>'
+            f'data-name="{text(name)}">{_format_card(name, known[name])}</b><small>{text(meaning)}</small></dd></div>'
         )
         for name, meaning in decides.items()
         if name in known

@@ -45,7 +45,7 @@ def test_explain_prints_text_and_json(capsys: pytest.CaptureFixture[str]) -> Non
     assert main(["explain", "agree-slow"]) == 0
     said = capsys.readouterr().out
     assert "Not modelled:" in said
-    assert "latency_ms = 5000" in said
+    assert re.search(r"latency_ms += 5000", said)
     assert main(["explain", "agree-slow", "--json"]) == 0
     assert json.loads(capsys.readouterr().out)["options"]["latency_ms"]["default"] == 5000
     assert main(["explain", "nothing"]) == 2
@@ -59,7 +59,7 @@ def test_example_matches_scenario_and_its_faults_can_be_uncommented(scenario: Sc
     assert (base, plan) == (scenario, Plan())
     given = {key: str(value) for key, value in table["options"].items()}
     made = recipe(base, table["nodes"], table["seed"], table["minutes"], given, plan)
-    assert made == recipe(scenario, 100, 1, None, {}, Plan())
+    assert made == recipe(scenario, scenario.nodes, 1, None, {}, Plan())
     file.write_text(re.sub(r"^# (\[\[|\w+ = )", r"\1", example(scenario), flags=re.MULTILINE))
     kinds = [type(fault) for fault in from_file(file)[2].faults]
     assert kinds == [*KINDS[scenario.kind].faults.values()]

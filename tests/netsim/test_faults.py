@@ -20,6 +20,7 @@ from netsim.engine.fault_types import (
     Heal,
     MassRestart,
     Restart,
+    Restore,
     Slow,
     StepClock,
 )
@@ -163,7 +164,7 @@ def test_every_fault_happens_on_schedule() -> None:
         Crash(0, 100, 50), Crash(1, 100), Restart(1, 200), Freeze(2, 100, 100), FullDisk(3, 100, 100),
         StepClock(4, 100, 1000), DriftClock(5, 100, 1000), Cut("x", 100, (0,), (1,), 100), Cut("y", 100, (1,), (0,)),
         Heal("y", 200), MassRestart(300, 1000, 50), Churn(1000, 100_000, 5000, 5000), Gone((0,), 200_000),
-        Slow((2, 3), 100, 500, 100),
+        Slow((2, 3), 100, 500, 100), Restore(1, 160_000, 100),
     ]  # fmt: skip
     assert {type(fault) for fault in faults} == {*KINDS.values()} - {*OF_CHUNKS}
     stage = Stage(NODES)
@@ -190,8 +191,11 @@ def test_every_fault_happens_on_schedule() -> None:
     stage.world.run(150_000)
     assert [node.up for node in nodes] == [True] * NODES
     assert min(node.life for node in nodes) > 4
+    nodes[1].records["table", ()] = b"row"
+    stage.world.run(160_000)
+    assert (nodes[1].up, nodes[1].records) == (False, {})
     stage.world.run(200_000)
-    assert not nodes[0].up
+    assert (nodes[0].up, nodes[1].up) == (False, True)
 
 
 NODE, AT = st.integers(0, NODES - 1), st.integers(0, 50_000)

@@ -102,8 +102,8 @@ def test_covert_flash_sybils_drop_nothing_before_attack() -> None:
 def test_flooding_resists_sybils_but_costs_more_than_gossip() -> None:
     calm, flood, besieged = (simulate(attack_recipe(*what, nodes=20, **more)) for what, more in FLOODED)
     assert [one.broken for one in (calm, flood, besieged)] == [None] * 3
-    assert max(besieged.measures.latencies) <= max(
-        flood.measures.latencies
+    assert max(besieged.measures.waits()) <= max(
+        flood.measures.waits()
     )  # Sybils among honest neighbours have no effect
     assert all(not one.measures.watched[-1].places for one in (flood, besieged))
     received = [sum(one.world.by_id[node].bytes_in for node in one.measures.honest) for one in (calm, flood)]

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from consensus.ids import Millis, NodeId
 from consensus.params import DEVNET, MAINNET, LeaderRule, bounds, validate_params
 from consensus.signing import KeyPair
-from netsim.__main__ import HELD, main
+from netsim.__main__ import BROKE, HELD, main
 from netsim.engine.faults import Plan
 from netsim.explain import describe_option
 from netsim.network_rules import RULES, limits_of, options_of, params_from_options, validate_options
@@ -25,7 +25,12 @@ from node.overlay.replicas.custody import ReplicateLimits
 
 
 def network_file(
-    path: Path, mode: Mode = Mode.SANDBOX, rule: LeaderRule = LeaderRule.SORTITION, slot_s: int = 60
+    path: Path,
+    mode: Mode = Mode.SANDBOX,
+    rule: LeaderRule = LeaderRule.SORTITION,
+    slot_s: int = 60,
+    rules: int = 1,
+    adoption_era: int = 0,
 ) -> Path:
     """Write a network file with a custom slot length."""
     author = KeyPair.from_seed(bytes(32))
@@ -33,8 +38,15 @@ def network_file(
     vote_ms = usual.vote_ms if 3 * usual.vote_ms < 2_000 * slot_s else 600 * slot_s
     timing = replace(usual, slot_s=slot_s, vote_ms=vote_ms, rank_ms=min(usual.rank_ms, (vote_ms - 1) // 6))
     node = NodeId(author.public)
-    genesis = Genesis("ours", mode, node, Millis(1_767_225_600_000), timing, rule, (node,), 0, Carrier.TOR)
-    path.write_text(write_file(seal_terms(NetworkTerms(genesis, 0, genesis.created, ()), author), []))
+    genesis = Genesis("ours", mode, node, Millis(1_767_225_600_000), timing, rule, (node,), 0, Carrier.TOR, rules=rules)
+    path.write_text(
+        write_file(
+            seal_terms(
+                NetworkTerms(genesis, int(bool(adoption_era)), genesis.created, (), adoption_era=adoption_era), author
+            ),
+            [],
+        )
+    )
     return path
 
 
@@ -96,6 +108,15 @@ def test_network_file_configures_simulation(tmp_path: Path, capsys: pytest.Captu
     assert "--network" not in again
     assert main([*again, "--json"]) == HELD
     assert json.loads(capsys.readouterr().out)["digest"] == numbers["digest"]
+
+
+@pytest.mark.component
+@pytest.mark.parametrize(("rules", "adoption_era", "code"), [(1, 0, BROKE), (2, 0, HELD), (1, 1, HELD)])
+def test_network_file_selects_the_rules(rules: int, adoption_era: int, code: int, tmp_path: Path) -> None:
+    file = network_file(tmp_path / "ours.network", slot_s=120, rules=rules, adoption_era=adoption_era)
+    words = ["run", "club-founder-leaves", "--minutes", "120", "--network", str(file), "--out", str(tmp_path / "out")]
+    options = ("after_h=1", "hour_slots=3", "era_hours=3", "report_slots=6")
+    assert main([*words, *(word for option in options for word in ("--option", option))]) == code
 
 
 def test_invalid_or_inapplicable_network_file_is_rejected(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -119,7 +119,7 @@ async def test_comparison_shows_two_runs_on_same_axes(tmp_path: Path, capsys: py
     assert main(["compare", *map(str, runs), "--out", str(tmp_path / "both")]) == 0
     assert str(tmp_path / "both" / NAME) in capsys.readouterr().out
     seen = await inspect_report(tmp_path / "both" / NAME)
-    assert (seen["title"], seen["figures"], seen["fits"]) == ("agree-steady, side by side", 4, True)
+    assert (seen["title"], seen["figures"], seen["fits"]) == ("agree-steady, side by side", 6, True)
     assert "differs: nodes: 3 and 5" in seen["text"]
     mine, other = ({one.name: one for one in read(run)} for run in runs)
     pairs = ((mine, other), (other, mine))

@@ -31,7 +31,15 @@ KEYS = {
         "rejected",
     ),
     *("messages", "deliveries", "entries_missing", "delivery_ms", "signature_checks", "signatures_reused"),
-    *("look_ups", "look_ups_found", "look_ups_without_answer", "look_up_hops", "look_up_queries", "look_up_ms"),
+    *(
+        "look_ups",
+        "look_ups_found",
+        "look_ups_without_answer",
+        "look_ups_unfinished",
+        "look_up_hops",
+        "look_up_queries",
+        "look_up_ms",
+    ),
     *("target_look_ups", "target_look_ups_found"),
 }
 FIGURES = ("delivery", "look_ups", "hops", "replicas", "network", "traffic", "load")

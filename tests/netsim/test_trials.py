@@ -2,17 +2,17 @@
 
 import json
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 
 import pytest
 
-from consensus.machine.signatory import LocalKeys
 from netsim.__main__ import BROKE, HELD, main
 from netsim.consensus import report
 from netsim.consensus.checks import Filled, Finalises
 from netsim.consensus.scenarios import CONSENSUS_SCENARIOS, AgreementStage, stage
 from netsim.engine.checks import judge
+from netsim.engine.fault_types import Restore
+from netsim.engine.faults import Plan
 from netsim.engine.replay import Recipe
 from netsim.network_rules import epoch_ms
 from netsim.scenarios import UnknownScenarioError, named
@@ -32,9 +32,10 @@ def simulate(scenario: str, nodes: int, hours: int = 9, seed: int = 1, **options
     return made
 
 
-@pytest.mark.parametrize("scenario", CONSENSUS_SCENARIOS)
-def test_every_scenario_passes(scenario: str) -> None:
-    made = simulate(scenario, 7, 12 if scenario == "agree-partition" else 9)
+@pytest.mark.parametrize("scenario", [name for name in CONSENSUS_SCENARIOS if name.startswith("agree-")])
+@pytest.mark.parametrize("rules", [1, 2])
+def test_every_scenario_passes(scenario: str, rules: int) -> None:
+    made = simulate(scenario, 7, 12 if scenario == "agree-partition" else 9, rules=rules)
     assert made.broken is None, made.broken
     assert made.measures.last is not None
 
@@ -62,26 +63,12 @@ def test_finality_resumes_after_voters_are_restored_without_journals(
     """The voters lose their disks one by one within a four-slot epoch and are restored with the keys of every era."""
     options = {"era_hours": 4, "hour_slots": 4, "report_slots": 8}
     hour, hours = 4 * 120_000, 12 + away_hours + 8
-    made = stage(Recipe("agree-steady", 1, nodes, hours * hour, tuple(sorted(options.items()))))
-    world, society = made.world, made.measures.society
-    usual, gone = society.own, set[int]()
-
-    def own(number: int) -> LocalKeys:
-        found = usual(number)
-        for era in range(1, hours // 4 + 2):
-            found.new_keys(era)
-        return replace(found, has_signed=number in gone)
-
-    def lose(number: int) -> None:
-        gone.add(number)
-        world.end(world.nodes[number])
-        world.nodes[number].records.clear()
-
-    society.own = own  # type: ignore[method-assign]
-    for place, number in enumerate(lost):
-        at = world.now + 12 * hour + place * hour // len(lost) + 47_000
-        world.at(at, partial(lose, number))
-        world.at(at + 60_000 + away_hours * hour, partial(world.start, world.nodes[number]))
+    restores = tuple(
+        Restore(number, 12 * hour + place * hour // len(lost) + 47_000, 60_000 + away_hours * hour)
+        for place, number in enumerate(lost)
+    )
+    made = stage(Recipe("agree-steady", 1, nodes, hours * hour, tuple(sorted(options.items())), Plan(restores)))
+    world = made.world
     # these do not hold while the voters are offline
     checks = [one for one in made.checks if not isinstance(one, Filled | Finalises)]
     broken = judge(world, world.now + hours * hour, checks)

@@ -1,0 +1,106 @@
+"""The faults and membership changes of the `club-*` scenarios, which simulate networks of a few friends.
+
+Node 0 is the founder. The faults begin with it, because rules 1 depend on it.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from netsim.catalogue import MINUTE, Options, UnknownScenarioError
+from netsim.consensus.checks import LAG_HOURS
+from netsim.consensus.network import RosterRequest, SharedConsensusSetup
+from netsim.engine.fault_types import Crash, Cut, Fault, Gone, StepClock
+from netsim.engine.seeds import derive
+from netsim.engine.world import EPOCH
+from netsim.network_rules import epoch_ms
+
+HOUR_MS: Final = 60 * MINUTE
+DAY_HOURS: Final = 24
+BEDTIME_HOUR: Final = 10
+"""The hour of each simulated day at which the first node is switched off."""
+REBOOT_MS: Final = 2 * MINUTE
+
+
+def _within(options: Options, name: str, least: int, most: int) -> int:
+    """Return an option's value, or raise UnknownScenarioError if it is out of range."""
+    if not least <= options[name] <= most:
+        raise UnknownScenarioError(f"the option {name} is {options[name]}: must be from {least} to {most} in this run")
+    return options[name]
+
+
+def count_founders(nodes: int, options: Options) -> int:
+    """Return the number of nodes that are voters from the genesis on."""
+    if "founders" in options:
+        return _within(options, "founders", 1, nodes)
+    return nodes - _within(options, "guests", 0, nodes - 1) if "guests" in options else nodes
+
+
+def partition(name: str, at: int, for_ms: int, near: Sequence[int], far: Sequence[int]) -> tuple[Cut, Cut]:
+    """Return the two cuts that separate two groups of nodes."""
+    return (
+        Cut(f"{name} there", at, tuple(near), tuple(far), for_ms),
+        Cut(f"{name} back", at, tuple(far), tuple(near), for_ms),
+    )
+
+
+def nights(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
+    """Return crashes that switch nodes off every day. A night that leaves no time to recover is omitted."""
+    night = _within(options, "sleep_h", 1, DAY_HOURS - 1) * HOUR_MS
+    last = ms - LAG_HOURS * epoch_ms(options) - night
+    crashes = tuple(
+        Crash(node, at, night)
+        for node in range(_within(options, "sleepers", 0, nodes))
+        for at in range((BEDTIME_HOUR + node * options["apart_h"]) % DAY_HOURS * HOUR_MS, last + 1, DAY_HOURS * HOUR_MS)
+    )
+    if options["sleepers"] and not crashes:
+        raise UnknownScenarioError("the run ends before the first night is over: increase --minutes")
+    return crashes
+
+
+def departure(_nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
+    """Return the fault that removes the founder permanently."""
+    return (Gone((0,), _within(options, "after_h", 0, ms // HOUR_MS) * HOUR_MS),)
+
+
+def wrong_clocks(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
+    """Return faults that reboot nodes with a wrong clock after a sixth of the run, and correct it at the half."""
+    error = 1_000 * options["error_s"] * (1 if _within(options, "ahead", 0, 1) else -1)
+    return tuple(
+        fault
+        for node in range(_within(options, "wrong", 0, nodes) if error else 0)
+        for fault in (
+            Crash(node, ms // 6, REBOOT_MS),
+            StepClock(node, ms // 6 + REBOOT_MS // 2, error),
+            StepClock(node, ms // 2, -error),
+        )
+    )
+
+
+def split_around_liar(nodes: int, ms: int, _options: Options) -> tuple[Fault, ...]:
+    """Return a partition of all nodes but the last into two halves, for the middle third of the run."""
+    if nodes < 3:
+        raise UnknownScenarioError("a liar needs two other nodes to deceive: use --nodes 3 or more")
+    return partition("split", ms // 3, ms // 3, range(nodes // 2), range(nodes // 2, nodes - 1))
+
+
+def plan_growth(society: SharedConsensusSetup, ms: int, options: Options) -> None:
+    """Let the newcomers arrive within half of the run, each doubling of the network taking the same time."""
+    founders = len(society.law.founders)
+    doublings = (len(society.ids) // founders).bit_length()
+    for number, node in enumerate(society.ids[founders:], founders):
+        done = (number // founders).bit_length() - 1
+        size = founders << done
+        at = ms // 2 * (done * size + number - size) // (doublings * size)
+        society.arrivals[node] = EPOCH + at
+        if number < founders + options["admitted"]:
+            society.requests.append(RosterRequest(at // epoch_ms(options), node, admit=True))
+
+
+def plan_changes(society: SharedConsensusSetup, ms: int, options: Options) -> None:
+    """Let the voters admit each guest and dismiss some founders, at random epochs in the first half of the run."""
+    rng = derive(society.seed, "requests")
+    founders = len(society.law.founders)
+    hours = ms // 2 // epoch_ms(options)
+    dismissed = society.ids[: _within(options, "dismissed", 0, founders - 1)]
+    society.requests += [RosterRequest(rng.randrange(hours), node, admit=True) for node in society.ids[founders:]]
+    society.requests += [RosterRequest(rng.randrange(hours), node, admit=False) for node in dismissed]
