@@ -458,7 +458,7 @@ def test_every_checkpoint_field_is_digested_or_derived() -> None:
 def test_governed_values_are_digested_under_rules_2() -> None:
     plain = replace(FULL_CHECKPOINT, roster=CHANGES["roster"])
     governed = replace(plain, governed=GovernedValues({"cooldownSlots": 8}))
-    assert checkpoint_digest(LAW, governed) != checkpoint_digest(LAW, plain)
+    assert checkpoint_digest(LONG_ERA_CONFIG, governed) != checkpoint_digest(LONG_ERA_CONFIG, plain)
 
 
 @pytest.mark.parametrize(("name", "value"), [*CHANGES.items(), *DEEPER], ids=lambda value: str(value)[:20])
