@@ -565,6 +565,7 @@ class ConsensusParticipant:
         self._head = None
         self._orphans.forget(self.tree.parent(final.block).slot)
         self._full.difference_update(gone)
+        self._known.forget_blocks(gone)
         self._bytes = {name: data for name, data in self._bytes.items() if name not in gone}
         return [Notify(NewFinal(final)), *rows]
 

@@ -7,7 +7,7 @@ Progress through the empty epochs after a block is retained for longer. After a 
 thousand of them to process, and a devnet half a million. `approach` processes them in batches.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -97,6 +97,11 @@ class StateCache:
             return found
         known: Deduced = self._known[key]
         return known
+
+    def forget_blocks(self, blocks: Iterable[Digest]) -> None:
+        """Drop the progress after blocks that have left the block tree. Each entry keeps several checkpoints alive."""
+        for block in blocks:
+            self._followed.pop(block, None)
 
     def forget(self) -> None:
         """Clear the cache, unless it is shared."""

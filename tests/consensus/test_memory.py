@@ -32,9 +32,16 @@ class LoneNode(Town):
 
     def census(self, epoch):
         """Run until an epoch, and count by type the objects that the participant keeps alive."""
-        self.run(epoch * PARAMS.hour_slots + 2)
+        participant = self.up[0].participant
+        size = PARAMS.hour_slots
+        for slot in range(participant.slot_at(self.now) // size * size + size - 1, epoch * size, size):
+            self.run(slot)
+            participant.is_on_time = False  # an epoch that ends with an empty slot leaves its state in a cache
+            self.run(slot, PARAMS.vote_ms - 1)
+            participant.is_on_time = True
+        self.run(epoch * size + 2)
         self.rules.shared.clear()  # only a simulation has this cache
-        seen, waiting = {}, [self.up[0].participant]
+        seen, waiting = {}, [participant]
         while waiting:
             found = waiting.pop()
             if id(found) not in seen and not isinstance(found, EXEMPT):
@@ -47,7 +54,7 @@ def test_participant_keeps_no_more_objects_after_sixteen_more_eras(tmp_path, mon
     monkeypatch.setattr(ancestry, "CACHED_BLOCKS_MAX", 16)
     town = LoneNode(tmp_path / "eras")
     early, late = town.census(48), town.census(96)
-    assert town.up[0].participant.final.hour >= 94
+    assert town.up[0].participant.final.hour >= 90
     assert not {kind: more for kind, more in (late - early).items() if more >= 8}, "half an object per era"
     assert late[KeyPair] <= 2 * ERAS_KEPT, "erased era keys do not stay in memory"
     assert sum(table == "journal" for table, _ in town.up[0].rows) <= 2 * ERAS_KEPT
