@@ -167,6 +167,7 @@ class ConsensusParticipant:
     def _on_slot(self, now: Millis, slot: int) -> list[ConsensusAction]:
         """Start a slot, and possibly an epoch, and schedule this node's duties in it."""
         self._slot = max(slot, self.slot_at(now))
+        self._building.clear()  # a payload is of no use after its slot
         following = self._slot + 1
         out: list[ConsensusAction] = [Wake(("slot", following), self.start_of(following))]
         if self._slot != slot:
@@ -261,13 +262,19 @@ class ConsensusParticipant:
         """
         self.pools.transactions_wait = not is_empty
 
+    def awaits_payload(self, call: int) -> bool:
+        """Return whether the payload of a `BuildPayload` action is still needed. If not, the host can skip it."""
+        return call in self._building
+
     def on_payload_built(self, now: Millis, call: int, name: Digest, payload: bytes) -> list[ConsensusAction]:
         """Complete a proposal with its transactions: sign the header, persist the signing journal and broadcast the
         block.
         """
+        if not self.awaits_payload(call):
+            return []  # its slot is over
         state, slot, rank, entity = self._building.pop(call)
-        if self.signatory is None or self.head().id != state.id or slot != self._slot:
-            return []  # the payload is too late, or another block arrived first
+        if self.signatory is None or self.head().id != state.id:
+            return []  # another block arrived first
         if self.pool_signer is not None and entity != self.signatory.own.node:
             block, out = self.pool_signer.propose(state, slot, rank, entity, name, payload)
         else:

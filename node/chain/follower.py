@@ -132,7 +132,7 @@ class Chain:
         async for asked in self._asks:
             if isinstance(asked, ExecutePayload):
                 await self._validate_payload(asked)
-            else:
+            elif self.participant.awaits_payload(asked.call):  # late ones would keep a slow node from catching up
                 await self._build(asked)
 
     async def _validate_payload(self, asked: ExecutePayload) -> None:

@@ -364,7 +364,7 @@ def test_payload_built_after_other_block_or_after_slot_is_not_signed() -> None:
     assert me.head().slot == 5
     assert me.on_payload_built(town.now, first, Digest(EMPTY), b"") == []
     assert me.wake(town.now, ("propose", 5, SERVER_RANK)) == []
-    me._building[first] = me.next()[0], 5, SERVER_RANK
+    me._building[first] = me.next()[0], 5, SERVER_RANK, me.own.node
     me.wake(Millis(BEGAN + 6 * SLOT), ("slot", 6))
     assert (
         me.on_payload_built(town.now, second, Digest(EMPTY), b"")
@@ -1228,7 +1228,7 @@ def test_observer_builds_no_blocks() -> None:
     town = Town(1)
     town.run(5)
     me = observer(town)
-    me._building[9] = me.head(), 5, 0
+    me._building[9] = me.head(), 5, 0, me.head().id
     assert me.on_payload_built(town.now, 9, Digest(EMPTY), b"") == []
     assert not me.is_doubled
 
