@@ -131,7 +131,8 @@ def adoption_findings(home: Home, status: DaemonStatus) -> Iterator[Finding]:
         if chain is None or terms is None or not terms.adoption_era:
             return
         adoption = era_start(terms, terms.adoption_era)
-        if "finality" not in chain or chain["finality"]["adoption"] != adoption:
+        facts: FinalityStatus | None = chain.get("finality")  # absent from a daemon of an earlier release
+        if facts is None or facts["adoption"] != adoption:
             yield Finding(
                 "upgrade.missed",
                 f"the network file adopts rules 2 at {format_time(adoption)}, but the running node does not: restart "
