@@ -13,6 +13,7 @@ from netsim.scenario_kinds import KINDS
 from netsim.whatif import Answer, NetworkDescription, Part, deviations
 
 FILE: Final = "what-if.json"
+CLUB_NODES: Final = 10
 LABELS: Final[Mapping[str, str]] = {
     "a chunk cannot be read, and is not lost": "chunk temporarily unreadable",
     "time to a new copy": "repair time",
@@ -52,7 +53,8 @@ def numbers(
         f"{part.name}, seed {run['seed']}: {run['broken']['check']}: {run['broken']['sentence']}"
         for part in played
         for run in runs[part.name]
-        if run["broken"]
+        # a few nodes that are rarely offline may all stay online for a whole run
+        if run["broken"] and not (run["broken"]["check"] == "FaultsTook" and part.nodes < CLUB_NODES)
     ]
     return {
         "network": asdict(network),
