@@ -28,7 +28,7 @@ SAMPLES: Final = 16
 """The most replicas that a witness may sample, as earlier releases do."""
 
 SAMPLED: Final = 8
-"""Replicas that a witness samples. Claiming data that is not stored soon loses more than it gains (docs/simulations.md)."""
+"""Replicas that a witness samples. Claiming 5 % more than is stored loses more than it gains."""
 
 SEGMENTS: Final = 2
 """Segments per sampled replica. With nine witnesses that makes 144 per epoch."""
