@@ -211,7 +211,6 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             "forked": "blocks on other branches",
             "final_lag_hours.max": "longest wait of a checkpoint for finality, in epochs",
             "checkpoints_overdue": "should be final at the end, and are not",
-            "server_share_blocks": "share of blocks by the first founder",
             "spread_ms.p99": "99th percentile of the block propagation time",
         },
         faults=_faults_except(*fault_types.OF_CHUNKS),

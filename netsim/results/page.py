@@ -40,7 +40,7 @@ def page(numbers: Mapping[str, Any], figures: Sequence[Figure], seen: Mapping[st
     faults = [_readable_fault(fault) for fault in numbers.get("faults", ())]
     parts = [
         f"<h1>{text(title)}</h1>",
-        f"<p>{text(capitalise(data['shows']))}.{_faults_note(len(faults))}</p>",
+        f"<p>{_mark_code(text(capitalise(data['shows'])))}.{_faults_note(len(faults))}</p>",
         f'<p class="answer{"" if numbers["ok"] else " broke"}">{text(answer(numbers))}</p>',
         _key_metrics(numbers, kind.decides),
         *([_player(seen)] if seen and seen["hops"] else []),
@@ -59,6 +59,10 @@ def page(numbers: Mapping[str, Any], figures: Sequence[Figure], seen: Mapping[st
         "<h2>Reproduce this run</h2>" + _render_commands(numbers),
     ]
     return document(title, parts)
+
+
+def _mark_code(escaped: str) -> str:
+    return re.sub(r"`(\w+)`", r"<code>\1</code>", escaped)
 
 
 def _faults_note(count: int) -> str:

@@ -60,6 +60,16 @@ def test_no_message_is_lost_under_published_attacks(name: str) -> None:
     assert (places > 0) == (name != "gossip-calm")
 
 
+def test_lost_deliveries_count_with_the_time_that_they_have_waited() -> None:
+    found = stage(attack_recipe("gossip-calm"))
+    world, ledger = found.world, found.measures
+    world.run(ledger.begun + 60_000)
+    world.stop_node(NODES - 1, "the test stops it")
+    world.run(ledger.begun + 120_000)
+    assert len(ledger.waits()) == ledger.wanted
+    assert max(ledger.waits()) > 50_000
+
+
 def test_sybils_join_at_time_and_target_of_their_attack() -> None:
     for name, joined_by in (("gossip-cold-boot", 5), ("gossip-eclipse-net", 65)):
         found = stage(attack_recipe(name, sybils=50))

@@ -161,6 +161,17 @@ def test_report_states_failure_or_interruption_and_escapes_text(
     assert not re.search(r"</metadata><script>|<b>|<i>|<u>|not ours", drawn)
 
 
+def test_report_mentions_planned_faults_and_shows_long_times_with_units(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["run", "bootstrap", *QUICK, "--json"]) == 0
+    numbers: dict[str, Any] = json.loads(capsys.readouterr().out)
+    crash = "crash: node = 0, at = 43200000, down_ms = 2500, torn = "
+    made = page({**numbers, "faults": [crash], "options": {}, "look_up_ms": 14_281_489}, [])
+    assert "This run has 1 planned fault, listed below." in made
+    assert "<li>crash: node = 0, at = 12 h 0 m, down = 2.5 s</li>" in made
+    assert 'data-name="look_up_ms">3 h 58 m</b>' in made
+    assert "<h2>Options</h2>" not in made
+
+
 def test_terminal_table_matches_html_table(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["run", "poot-baseline", "--nodes", "20", "--minutes", "1800", "--out", str(tmp_path)]) == 0
     shown = next(line for line in capsys.readouterr().out.splitlines() if line.startswith("  upper tenth  "))

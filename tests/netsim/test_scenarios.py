@@ -84,6 +84,7 @@ def test_guests_find_moved_hosts_and_check_fails_otherwise() -> None:
     assert (told["sessions"], told["came_again_known"]) == (30, told["came_again"])
     assert told["found"] >= 27
     assert told["found_again"] > 0
+    assert told["searches_unfinished"] > told["unfinished_both_online"] == 0
     desktops.counted.resolved -= desktops.counted.settled // 10
     found = judge(made.world, made.world.now, [HostsFound(desktops)])
     assert found is not None
@@ -125,7 +126,8 @@ def test_known_nodes_rejoin_without_bootstrap_nodes() -> None:
 def test_permanently_partitioned_node_fails_directory_check() -> None:
     rest = tuple(range(3)) + tuple(range(4, 12))
     plan = Plan((Cut("in", 150_000, rest, (3,)), Cut("out", 150_000, (3,), rest)))
-    _, broken = play("bootstrap", nodes=12, more=plan)
+    made, broken = play("bootstrap", nodes=12, more=plan)
+    assert (made.measures.percentiles(0.99)[0] or 0) > 600_000  # the messages that never arrived count too
     assert broken is not None
     assert broken.check == "Directories"
     assert "entries are missing" in broken.sentence
