@@ -377,7 +377,8 @@ class ChallengeScheduler:
         actions: list[Action] = []
         stale = []
         wants: list[tuple[Digest, Want]] = []
-        for at, (chunk, receipt, *_) in enumerate(frame.items):
+        for at in range(len(frame.items)):
+            chunk, receipt = frame.items[at][0], frame.items[at][1]
             custody = self._custodies.get(chunk)
             if custody is None or custody.signed is None:
                 actions.append(Send(peer, Channel.REPLICAS, frames.encode_released(chunk)))
@@ -411,8 +412,8 @@ class ChallengeScheduler:
         if spent > self._limits.items_peer_max:
             return "too many challenges in one epoch"
         parts = 0
-        for at, (chunk, *_) in enumerate(frame.items):
-            custody = self._custodies.get(chunk)
+        for at in range(len(frame.items)):
+            custody = self._custodies.get(frame.items[at][0])
             if custody is None or custody.signed is None:
                 continue
             if custody.asked.get(peer, -1) >= frame.hour:
@@ -466,4 +467,6 @@ def _read_owed(row: bytes | None) -> dict[tuple[NodeId, Digest], tuple[int, ...]
         match entry:
             case [bytes(node), bytes(chunk), *indexes]:
                 owed[NodeId(node), Digest(chunk)] = tuple(index for index in indexes if isinstance(index, int))
+            case _:
+                pass
     return owed
