@@ -14,7 +14,7 @@ from consensus import vrf
 from consensus.blocks.block import DoubleProposal, SignedHeader, header_signable, headers_conflict, vrf_input
 from consensus.blocks.checkpoint import ConsensusConfig, IncludedReport
 from consensus.blocks.finality import DoubleVote, Point, SignedVote, vote_signable, votes_conflict
-from consensus.blocks.state import State, checkpoint_at_epoch, proposer
+from consensus.blocks.state import State, checkpoint_at_epoch, fallback_proposers, proposer
 from consensus.errors import LucidError
 from consensus.ids import Digest, NodeId
 from consensus.members.admission import (
@@ -67,6 +67,10 @@ def check_header(rules: Rules, state: State, signed: SignedHeader, drawn: tuple[
     by = proposer(law, state, header)
     if by is None:
         raise InvalidBlockError("block proposer is not registered")
+    if header.rank == SERVER_RANK and header.entity not in fallback_proposers(
+        law, state.checkpoint, header.slot, drawn
+    ):
+        raise InvalidBlockError(f"the last rank of slot {header.slot} belongs to other proposers")
     if not are_signed(signed.signatures, by.keys, by.threshold, header_signable(header, law.network), rules.verify):
         raise InvalidBlockError("block has an invalid proposer signature")
     output = rules.verify_proof(by.vrf_key, vrf_input(law.network, seed, header.slot), header.proof)

@@ -6,7 +6,7 @@ branch's own blocks alone, and never from a clock, a peer or a node's local view
 Source: docs/protocol.md §2, §5, §6.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple, TypeAlias
 
@@ -229,16 +229,20 @@ def leaders(law: ConsensusConfig, state: State, slot: int) -> tuple[bytes, ...]:
     return ranks(law.params.leader_rule, law.network, state.seed, slot, weights, resting)
 
 
-def fallback_proposers(law: ConsensusConfig, at: Checkpoint, slot: int) -> tuple[NodeId, ...]:
-    """Return the nodes that publish in turn if no leader does, given the checkpoint of the slot's epoch.
+def fallback_proposers(law: ConsensusConfig, at: Checkpoint, slot: int, drawn: Sequence[bytes]) -> tuple[bytes, ...]:
+    """Return the entities that publish in turn at the last rank, given the epoch's checkpoint and the slot's leaders.
 
-    Under rules 2 the duty rotates among the voters and the admitted nodes, so any one of them keeps the chain going.
+    Under rules 2 the first leader comes first, so that idle slots follow the work and not the number of identities.
+    The other turns rotate among the voters and the admitted nodes, so any one of them keeps the chain going. They also
+    have the first slot of each epoch to themselves, in which a node without work can show that it is online.
     """
     if at.roster is None:
         return (law.server,)
     nodes = sorted(({*at.key_of, *at.roster.admitted} & at.registry.members.keys()) - at.expelled.keys())
     first = int.from_bytes(at.seed[:8], "big") + slot
-    return tuple(nodes[(first + turn) % len(nodes)] for turn in range(min(FALLBACKS, len(nodes))))
+    rotation = [nodes[(first + turn) % len(nodes)] for turn in range(min(FALLBACKS, len(nodes)))]
+    leader = drawn[:1] if slot % law.params.hour_slots else ()
+    return tuple(dict.fromkeys([*leader, *rotation]))[:FALLBACKS]
 
 
 def weights_checkpoint(state: State) -> Checkpoint:
@@ -268,7 +272,7 @@ def proposer(law: ConsensusConfig, state: State, header: BlockHeader) -> Propose
     at = checkpoint_at_epoch(state, header.slot // law.params.hour_slots)
     if at is None or header.entity in state.checkpoint.expelled:
         return None
-    if header.rank == SERVER_RANK and header.entity not in fallback_proposers(law, at, header.slot):
+    if header.rank == SERVER_RANK and at.roster is None and header.entity != law.server:
         return None
     pool = at.registry.pools.get(header.entity)
     if pool is not None:

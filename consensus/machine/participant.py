@@ -229,7 +229,7 @@ class ConsensusParticipant:
     def _entitled(self, state: State, slot: int, rank: int) -> tuple[bytes, ...]:
         """Return the entities that may publish at a rank, in the order of their turns."""
         if rank == SERVER_RANK:
-            return fallback_proposers(self.law, state.checkpoint, slot)
+            return fallback_proposers(self.law, state.checkpoint, slot, self.leaders(state, slot))
         return self.leaders(state, slot)[rank : rank + 1]
 
     def _builds(self, state: State, slot: int, entity: bytes) -> bool:
@@ -480,7 +480,8 @@ class ConsensusParticipant:
         state = self._known.after(parent, block, name)
         if isinstance(state, InvalidBlockError):
             return self._refuse(Topic.BLOCKS, str(state))
-        turn = self._entitled(state, header.slot, header.rank).index(header.entity) if header.rank == SERVER_RANK else 0
+        before = self._known.at(parent, header.slot)
+        turn = self._entitled(before, header.slot, header.rank).index(header.entity)
         params = params_in_force(self.params, state.checkpoint.governed)
         due = Millis(self.start_of(header.slot) + turn_ms(params, header.rank, turn))
         if due > now + EARLY_MS:
@@ -488,7 +489,7 @@ class ConsensusParticipant:
             return Acceptance.IGNORE, [] if again is None else [Wake(("early",), again)]
         self._call += 1
         self._executing[self._call] = block, data, state, now > due + LATE_MS
-        terms = payload_attributes(self._known.at(parent, header.slot), header.slot, header.entity)
+        terms = payload_attributes(before, header.slot, header.entity)
         return Acceptance.ACCEPT, [ExecutePayload(self._call, block, terms)]
 
     def _is_third(self, header: BlockHeader, peer: NodeId | None) -> bool:

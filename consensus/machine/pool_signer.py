@@ -33,7 +33,7 @@ from consensus.machine.pools import RecordPools
 from consensus.machine.signatory import Signatory
 from consensus.members.admission import PoolRegistration, SignatureList, SignedPool, pool_id, pool_signable
 from consensus.members.registry import Pool
-from consensus.params import STATE_HOURS
+from consensus.params import SERVER_RANK, STATE_HOURS
 from consensus.records import pack, unpack
 
 STANDBY_AHEAD: Final = 2
@@ -262,7 +262,7 @@ class PoolSigner:
         pool = state.checkpoint.registry.pools[entity]
         secret = self._secret(entity, pool.vrf_key)
         body = self._waiting.body(self._rules, state, slot, payload)
-        if secret is None or not body.is_busy:
+        if secret is None or (rank < SERVER_RANK and not body.is_busy):
             return None, []
         proof = vrf.prove(secret, vrf_input(self._network, state.seed, slot))
         header = BlockHeader(slot, rank, state.id, entity, proof, body_digest(body), name, state.state)

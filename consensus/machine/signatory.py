@@ -159,7 +159,8 @@ class Signatory:
         me = self.own.node
         at = state.checkpoint
         turns = [(rank, 0) for rank, entity in enumerate(drawn) if entity == me]
-        turns += [(SERVER_RANK, turn) for turn, node in enumerate(fallback_proposers(self.law, at, slot)) if node == me]
+        if me in (fallbacks := fallback_proposers(self.law, at, slot, drawn)):
+            turns.append((SERVER_RANK, fallbacks.index(me)))
         out: list[ConsensusAction] = [
             Wake(("propose", slot, rank), Millis(start + turn_ms(params, rank, turn))) for rank, turn in turns
         ]

@@ -189,7 +189,7 @@ def test_signer_signs_one_valid_header_per_slot_even_after_a_restart():
     for wrong in (
         replace(header, slot=header.slot - 1),
         replace(header, slot=header.slot + 2),
-        replace(header, rank=header.rank + 1),
+        replace(header, rank=header.rank % 6 + 1),
         replace(header, parent=Digest(bytes(32))),
     ):
         assert not town.tell(builder, signer, wrong)
