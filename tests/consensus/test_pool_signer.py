@@ -98,7 +98,7 @@ class PoolTown(Town):
         self.messages.clear()
         first = self.slot + 1
         for slot in range(first, first + 2 * ERA):
-            for rank in range(RANKS):
+            for rank in range(RANKS + 1):
                 self.run(slot, rank * DEVNET.rank_ms)
                 if found := [sent for sent in self.messages if isinstance(sent[2], BlockHeader)]:
                     return found[0]
