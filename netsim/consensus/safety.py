@@ -3,8 +3,9 @@
     seed ──→ size, rules, guests, dismissals, liar, faults ──→ `club-changes` under its checks ──→ what happened
 
 The faults stay within what the protocol promises to tolerate (docs/protocol.md §7). The liar is active only among four
-or more voters. Only one node per run loses its disk, because voters that all lose their copies of a history cannot
-defend it. Under rules 1, that node is not the founder.
+or more voters, and dismissals leave that many, since a liar that is one of two voters can halt finality. Only one node
+per run loses its disk, because voters that all lose their copies of a history cannot defend it. Under rules 1, that
+node is not the founder.
 """
 
 from collections import Counter
@@ -59,7 +60,7 @@ def club_recipe(seed: int, lies_from: int = LIAR_FROM) -> Recipe:
         "rules": RULES_1 if adopts else RULES_2,
         "adoption_era": rng.randint(1, 4) if adopts else 0,
         "guests": nodes - founders,
-        "dismissed": rng.randint(0, min(2, founders - 2)),
+        "dismissed": min(rng.randint(0, 2), founders - (lies_from if has_liar else 2)),
         "lies_from": lies_from if has_liar else 0,
         "reports": int(is_detailed),
         "clock_check": int(is_detailed),
