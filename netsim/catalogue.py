@@ -427,8 +427,9 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
                     "club-grows",
                     "a network grows from `founders` nodes; some newcomers are admitted, the others qualify by work",
                     100,
-                    6,
-                    {"founders": 1, "admitted": 8, **_SHORT_ERAS},
+                    5,
+                    # A block holds four registrations, so an era needs this many epochs to register 100 nodes.
+                    {"founders": 1, "admitted": 8, **_SHORT_ERAS, "era_hours": 12},
                 ),
                 (
                     "club-liar",

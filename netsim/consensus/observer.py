@@ -208,6 +208,9 @@ class ConsensusObserver:
             "spread_ms": {"p50": _percentile(spread, 50), "p99": _percentile(spread, 99)},
             "blocks_overdue": len(self._overdue_blocks()),
             "voters": {"first": voters[0], "least": min(voters), "last": voters[-1]},
+            "registered": min(
+                (len(node.participant.head().checkpoint.registry.members) for node in self.honest), default=0
+            ),
             "bytes_per_node_s": round(self.world.rate(self.begun, lambda node: node.bytes_in), 1),
             "disk_bytes_per_hour": round(grown),
             "expelled": self.expelled(),

@@ -93,7 +93,9 @@ def test_founder_with_a_wrong_clock_signs_nothing_until_it_is_corrected(ahead: i
 
 
 def test_growing_network_gains_voters_by_admission_and_by_work() -> None:
-    assert held(simulate("club-grows", 8, 30, admitted=3))["voters"]["last"] > 1 + 3
+    numbers = held(simulate("club-grows", 8, 30, admitted=3, era_hours=3))
+    assert numbers["voters"]["last"] > 1 + 3
+    assert numbers["registered"] == 8
 
 
 def test_liar_forks_three_voters_and_leaves_evidence() -> None:
