@@ -354,7 +354,6 @@ HOSTILE = {
     "no entry": raw_frame(4, [1]),
     "a malformed entry": raw_frame(4, [b""]),
     "one bad of two": write_frame(PushEntries((entry(1, DIRECTORY, 0), entry(2, DIRECTORY, 0)[:-1] + b"\x00"))),
-    "an absurd expiry": write_frame(PushEntries((entry(1, DIRECTORY, 0, expiry=NOW + 500 * DAY),))),
 }
 
 
@@ -367,6 +366,15 @@ def test_invalid_request_is_rejected_once_without_state_change(frame: bytes) -> 
     out = part.on_frame(NOW, IDS[1], frame, -1)
     assert [type(one) for one in out] == [Noted]
     assert [one.peer for one in facts(out, Rejected)] == [IDS[1]]
+    assert state(part) == before
+
+
+def test_entry_that_expires_too_late_is_dropped_without_blaming_the_sender() -> None:
+    part = machine(make_logs(0))
+    part.on_peer_up(NOW, IDS[1], False)
+    before = state(part)
+    out = part.on_frame(NOW, IDS[1], write_frame(PushEntries((entry(1, DIRECTORY, 0, expiry=NOW + 500 * DAY),))), -1)
+    assert [one.frame for one in out] == [write_frame(TookEntries(0))]
     assert state(part) == before
 
 
