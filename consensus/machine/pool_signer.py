@@ -148,7 +148,7 @@ class PoolSigner:
     # Between blocks
 
     def prepare(self, state: State, slot: int, *, is_on_time: bool) -> list[ConsensusAction]:
-        """Tell the other signers what this node can do in the next slot, and what it needs."""
+        """Announce to the other signers what this node can do in the next slot, and what it needs."""
         duties = self._duties(state)
         wanted = {(name, pool.vrf_key) for name, pool in duties}
         secrets = tuple(one for one in self.membership.secrets if (one.pool, one.vrf_key) in wanted)

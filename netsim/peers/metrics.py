@@ -2,7 +2,7 @@
 
 A *message* is a peer directory entry that a node appends during the run. Gossip pushes it and anti-entropy delivers it
 to the nodes that gossip missed, so it must reach every running node. Its latency is the time from the append until a
-node stores it. An entry that a running node still lacks at the end counts with the time that it has waited.
+node stores it. An entry that a running node is still missing at the end counts with the time that it has waited.
 """
 
 from collections import Counter

@@ -260,7 +260,7 @@ def _define_resume(parser: CommandParser) -> None:
     parser.describe(
         resume_voting,
         "A restored voter has forgotten its votes, so it waits until enough other voters have signed on its chain. "
-        "Use this only if those voters will never return. If the node's chain lacks blocks that it once helped to "
+        "Use this only if those voters will never return. If the node's chain is missing blocks that it once helped to "
         "finalise, voting can finalise a second history and get the node expelled.",
         examples=["lucid-node network resume-voting"],
     )
