@@ -265,6 +265,19 @@ class Census:
         repairs = len(self.repairs_ms)
         self.samples.append(Copies(day, up, none, one, two, three, more, repairs, self.last_copy_ms))
 
+    def unreplaced_ms(self) -> list[int]:
+        """Return how long each copy that was not replaced has been missing: until now, or until its chunk was lost."""
+        ended = {chunk: at for at, chunk in self.losses}
+        return [ended.get(chunk, self.world.now) - at for chunk, times in self.gone.items() for at in times]
+
+    def repair_times_ms(self) -> list[int]:
+        """Return the times of the finished repairs, and of the unfinished ones that have taken longer than their mean.
+
+        A shorter wait says little about the time that its repair will take, and would make repairs look faster.
+        """
+        usual = sum(self.repairs_ms) / max(1, len(self.repairs_ms))
+        return [*self.repairs_ms, *(waited for waited in self.unreplaced_ms() if waited > usual)]
+
     def numbers(self) -> dict[str, Any]:
         """Return the measurements as JSON data. Years are chunk-years."""
         for chunk in self.holders:
@@ -274,6 +287,7 @@ class Census:
         low, high = poisson_bounds(lost)
         whole = sum(self.spent.values())
         unread = sum(not self.readable(chunk) and bool(held) for chunk, held in self.holders.items())
+        repair_times = self.repair_times_ms()
         numbers: dict[str, Any] = {
             "chunks": len(self.holders),
             "chunk_years": round(years, 3),
@@ -287,7 +301,8 @@ class Census:
             "copies_made_for": {place: self.made[place] for place in (LEFT, UNREAD, CLAIMED, SPARE, LYING)},
             "lies": {name: self.world.counts[name] for name in (THROWN, SHOWN, SERVED)},
             "repairs": len(self.repairs_ms),
-            "repair_h": quantiles(self.repairs_ms),
+            "repair_h": quantiles(repair_times),
+            "copies_unreplaced": len(self.unreplaced_ms()),
             "repairs_started": self.searches["begun"],
             "repaired": self.searches["found"],
             "unplaced": self.searches["nobody"],
@@ -299,8 +314,8 @@ class Census:
             numbers["lost_expected"] = round(expected, 4)
             numbers["lost_a_year_expected"] = _rate(expected, years)
             numbers["lost_a_year_expected_error"] = _rate(error, years)
-            if self.repairs_ms:
-                mean = sum(self.repairs_ms) / len(self.repairs_ms)
+            if repair_times:
+                mean = sum(repair_times) / len(repair_times)
                 numbers["lost_a_year_closed_form"] = float(f"{closed_form(self.mean_ms, mean):.3g}")
         return numbers
 

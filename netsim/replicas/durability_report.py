@@ -5,7 +5,7 @@ from dataclasses import asdict
 from typing import Any, Final
 
 from consensus.replicas.placement import REPLICAS
-from netsim.replicas.census import CLAIMED, LEFT, LYING, SPARE, UNREAD, Census
+from netsim.replicas.census import CLAIMED, LEFT, LYING, SPARE, UNREAD, Census, quantiles
 from netsim.replicas.durability import DurabilityStage, challenge_hours
 from netsim.results.chart import Axis, Figure, Panel, Series, cumulative
 from netsim.results.run import Run, capitalise, common_fields, outcome
@@ -83,10 +83,11 @@ def _repaired(census: Census) -> Figure:
         (cumulative("replaced", (ms / HOUR_MS for ms in census.repairs_ms)),),
         empty="no copy was replaced in this run",
     )
-    hours = census.numbers()["repair_h"]
     caption = "No copy was replaced"
-    if hours is not None:
-        caption = f"Half of the lost copies are replaced within {hours['p50']} hours, and 99 % within {hours['p99']}"
+    if (hours := quantiles(census.repairs_ms)) is not None:
+        caption = f"Half of the finished repairs took at most {hours['p50']} hours, and 99 % at most {hours['p99']}"
+    if unreplaced := census.unreplaced_ms():
+        caption += f". Copies not replaced: {len(unreplaced)}, missing for up to {max(unreplaced) / HOUR_MS:.1f} hours"
     return Figure("repairs", "Repair time", caption, (panel,))
 
 
@@ -169,9 +170,12 @@ def _searches(numbers: Mapping[str, Any]) -> str:
 
 
 def _repairs(numbers: Mapping[str, Any]) -> str:
-    if (hours := numbers["repair_h"]) is None:
-        return "no lost copy was replaced"
-    return f"repair time: {hours['p50']} h (p50), {hours['p99']} h (p99), {hours['mean']} h (mean)"
+    """Format the repair times and the number of copies that are still missing."""
+    missing = f"; copies not replaced: {numbers['copies_unreplaced']}" if numbers["copies_unreplaced"] else ""
+    if not numbers["repairs"]:
+        return f"no lost copy was replaced{missing}"
+    hours = numbers["repair_h"]
+    return f"repair time: {hours['p50']} h (p50), {hours['p99']} h (p99), {hours['mean']} h (mean){missing}"
 
 
 def _unread(numbers: Mapping[str, Any]) -> str:

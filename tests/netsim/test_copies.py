@@ -14,7 +14,7 @@ from netsim.engine.fault_types import Churn, Crash, Cut, Fault, Freeze, Gone, Mi
 from netsim.engine.faults import InvalidPlanError, Plan
 from netsim.peers.report import LOST, result
 from netsim.peers.setup import stage as overlay_stage
-from netsim.replicas.census import Census
+from netsim.replicas.census import Census, quantiles
 from netsim.replicas.durability import DurabilityStage, stage
 from netsim.results.run import Run
 from netsim.scenarios import MINUTE, named, recipe
@@ -160,6 +160,23 @@ def test_nodes_restarting_twice_a_day_still_replace_departed_node() -> None:
     hours = done.measures.numbers()["repair_h"]
     assert hours is not None
     assert hours["max"] < 36
+
+
+def test_repair_time_includes_repairs_that_never_finish() -> None:
+    """The last node has nobody to copy to, so two copies of each of its chunks stay missing for the last two days."""
+    done = simulate(4, Gone(MOST, 2 * DAY_MS))
+    numbers = done.measures.numbers()
+    assert numbers["repairs"] == 0
+    assert numbers["copies_unreplaced"] == 20 * REPLICAS - chunks_on_last_node()
+    assert numbers["repair_h"]["mean"] == pytest.approx(48, abs=0.1)
+
+
+def test_recent_departure_does_not_shorten_repair_time() -> None:
+    census = simulate(4, Gone((3,), 2 * DAY_MS), Gone((NODES - 1,), 4 * DAY_MS - HOUR_MS)).measures
+    numbers = census.numbers()
+    assert numbers["repairs"] > 0
+    assert numbers["copies_unreplaced"] >= chunks_on_last_node()
+    assert numbers["repair_h"] == quantiles(census.repairs_ms)
 
 
 def test_disk_faults_require_durability_scenario() -> None:
