@@ -166,6 +166,7 @@ def _desktops(measures: OverlayMetrics, until: int, options: Options) -> None:
 _COMMON: Final = {"join_s": 60, "messages": 60, "look_ups": 200}
 _SIEGE: Final = {"sybils": 400, "links": 100, "rate": 200, "latency_ms": 25, "spread": 0, "least": 1_000, "flood": 0}
 _AGREE: Final = {"rules": RULES_1, "adoption_era": 0}
+_ECONOMY: Final = {"sessions": 60, **_AGREE}
 _CLUB: Final = {"rules": RULES_2, "adoption_era": 0}
 _SHORT_ERAS: Final = {"hour_slots": 3, "era_hours": 3, "report_slots": 6}
 """The shortest epochs and eras, so that voters change within a short run."""
@@ -448,7 +449,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
             )
         ),
         *(
-            Scenario(name, shows, WEEK, {"sessions": 60, **options}, _nothing, _no_work, settle_min=0, kind="economy")
+            Scenario(name, shows, WEEK, {**_ECONOMY, **options}, _nothing, _no_work, settle_min=0, kind="economy")
             for name, shows, options in (
                 (
                     "poot-baseline",
@@ -490,6 +491,11 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
                     "poot-overclaim",
                     "an operator claims up to 20 per cent more storage than it has",
                     {"share": 20},
+                ),
+                (
+                    "poot-preempt",
+                    "an operator publishes in every idle slot in which it is a leader of any rank",
+                    {"share": 10, "identities": 1},
                 ),
                 (
                     "poot-withhold",

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from consensus.params import MAINNET, RANKS, RULES_1, RULES_2, LeaderRule, Params, validate_params
+from netsim.catalogue import UnknownScenarioError
 from node.network_spec.consensus_rules import params_of
 from node.network_spec.membership import load
 from node.overlay.replicas.custody import ReplicateLimits
@@ -47,6 +48,17 @@ def version_options_of(file: Path) -> dict[str, int]:
     """Return the options that select a network file's version of the rules. Raise UsageError or UnavailableError."""
     era = load(file)[1].rules_2_era
     return {"rules": RULES_2} if era == 0 else {"rules": RULES_1, "adoption_era": era or 0}
+
+
+def rules_2_era_of(options: Mapping[str, int]) -> int | None:
+    """Return the first era under rules 2, or None if the network keeps rules 1."""
+    rules = options.get("rules", RULES_1)
+    adoption = options.get("adoption_era", 0)
+    if rules not in {RULES_1, RULES_2}:
+        raise UnknownScenarioError(f"the option rules is {rules}: must be {RULES_1} or {RULES_2}")
+    if adoption and rules == RULES_2:
+        raise UnknownScenarioError("adoption_era applies only to a network under rules 1: add --option rules=1")
+    return 0 if rules == RULES_2 else adoption or None
 
 
 def params_from_options(options: Mapping[str, int]) -> Params:

@@ -166,7 +166,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             "lost": "chunks",
             "lost_a_year_expected": "per chunk-year, estimated from time on a single copy",
             "readable_share": "share of the time that surviving chunks are readable",
-            "repair_h.mean": "mean time to replace a lost copy",
+            "repair_h.mean": "mean time to replace a lost copy, including overdue repairs",
             "copies_made": "since the initial placement",
         },
         means={"away": "percentage of the time that a storage node is offline, for two hours on average"},
@@ -229,6 +229,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             (
                 "storage and relay: log-normal with a median of 50 GB and sigma 1; a tenth is relayed",
                 "computers: offline for a median of 5 % of the time, two hours at a time",
+                "voters: every identity is one, so under rules 2 each takes turns as a fallback proposer",
                 "sessions: closed at random times, and stored and challenged as the rules require",
             ),
             (
@@ -243,7 +244,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             ),
         ),
         {
-            "server_share_blocks": "share of blocks by the fallback proposer",
+            "server_share_blocks": "share of blocks by the first founder",
             "ever_led": "share of nodes that led at least once",
         },
         means={"share": "percentage of the work that the operator does"},

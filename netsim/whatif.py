@@ -231,6 +231,7 @@ def parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
 
     churn = {"rate": 600 * away // network.availability} if away else {}
     rules = network.rules
+    version = version_options_of(Path(network.network)) if network.network else {"rules": RULES_2}
     slots = {name: value for name, value in rules.items() if name not in {"rank_ms", "rule"}}
     hour = epoch_ms(rules) / HOUR_MS
     is_short = epoch_ms(rules) < HOUR_LEAST_MS
@@ -258,7 +259,7 @@ def parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
             down=away,
             latency_ms=network.latency_ms,
             **rules,
-            **(version_options_of(Path(network.network)) if network.network else {"rules": RULES_2}),
+            **version,
         ),
         part("overlay", "churn" if away else "bootstrap", 60, **churn),
         part(
@@ -266,6 +267,7 @@ def parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
             "poot-baseline",
             max(60, round(7 * 24 * 60 * hour)),
             **{name: value for name, value in rules.items() if name != "rank_ms"},
+            **version,
             stored_gb=network.disk_gb,
             away=away,
             sessions=max(1, round(network.sessions * hour)),

@@ -19,7 +19,7 @@ LABELS: Final[Mapping[str, str]] = {
     "time to a new copy": "repair time",
     "finality behind": "finality lag",
     "finality behind, at the most": "finality lag, maximum",
-    "blocks by the Server": "blocks by the fallback proposer",
+    "blocks by the Server": "blocks by the first founder",
     "traffic of gossip, look-ups, directory": "traffic of gossip, lookups, peer directory",
     "traffic of sessions taken in": "traffic of incoming replicas",
     "audit traffic in all": "all audit and witness traffic",

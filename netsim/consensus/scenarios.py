@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from consensus.ids import NodeId
 from consensus.members.tally import Work
-from consensus.params import RULES_1, RULES_2
+from consensus.params import RULES_2
 from netsim.catalogue import MINUTE, Options, UnknownScenarioError
 from netsim.consensus import clubs
 from netsim.consensus.checks import (
@@ -40,7 +40,7 @@ from netsim.engine.links import TOR, LinkModel
 from netsim.engine.replay import Recipe
 from netsim.engine.seeds import derive
 from netsim.engine.world import EPOCH, World
-from netsim.network_rules import epoch_ms, params_from_options
+from netsim.network_rules import epoch_ms, params_from_options, rules_2_era_of
 from node.overlay.machine import Machine
 
 LINKS: Final = replace(TOR, life_ms=0, silent=0, outbox_frames=4_096)
@@ -174,7 +174,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
         if not 0 <= options.get(name, 0) < (101 if sitting.is_of_links else 100):
             raise UnknownScenarioError(f"the option {name} is {options[name]}: must be a percentage below 100")
     founders = clubs.count_founders(nodes, options)
-    society = SharedConsensusSetup(recipe.seed, nodes, founders, law, _rules_2_era(options))
+    society = SharedConsensusSetup(recipe.seed, nodes, founders, law, rules_2_era_of(options))
     sitting.membership(society, recipe.duration_ms, options)
     plan = Plan((*own_faults(recipe), *recipe.plan.faults))
     crooked = frozenset(range(nodes - nodes * options.get("crooked", 0) // 100, nodes))
@@ -216,17 +216,6 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
     if plan.faults:
         checks.append(FaultsTook(plan))
     return AgreementStage(world, chronicle, checks)
-
-
-def _rules_2_era(options: Options) -> int | None:
-    """Return the first era under rules 2, or None if the network keeps rules 1."""
-    rules = options.get("rules", RULES_1)
-    adoption = options.get("adoption_era", 0)
-    if rules not in {RULES_1, RULES_2}:
-        raise UnknownScenarioError(f"the option rules is {rules}: must be {RULES_1} or {RULES_2}")
-    if adoption and rules == RULES_2:
-        raise UnknownScenarioError("adoption_era applies only to a network under rules 1: add --option rules=1")
-    return 0 if rules == RULES_2 else adoption or None
 
 
 def _splits(plan: Plan, society: SharedConsensusSetup, duration_ms: int) -> list[PartitionSpan]:

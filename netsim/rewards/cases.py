@@ -21,11 +21,11 @@ from consensus.ids import NodeId
 from consensus.params import PER_MILLE, LeaderRule
 from netsim.catalogue import MINUTE, Options, UnknownScenarioError
 from netsim.engine.replay import Recipe
-from netsim.network_rules import params_from_options
+from netsim.network_rules import params_from_options, rules_2_era_of
 from netsim.results.significance import at_least
 from netsim.rewards.economy import Economy
 from netsim.rewards.operators import AWAY, STORED_MB, Operator, Rig, rig_with_rate, rigs, share_of
-from netsim.rewards.strategies import HONEST, Censor, Collude, Overclaim, Strategy, Withhold
+from netsim.rewards.strategies import HONEST, Censor, Collude, Overclaim, Preempt, Strategy, Withhold
 
 ADVERSARIES_MAX: Final = 20
 """The percentage of the work or of the identities up to which the bound is checked."""
@@ -86,7 +86,7 @@ class Share:
     server_share_blocks: float
     server_share_lucid: float
     fallbacks: int
-    """The number of slots that the fallback proposer published because no leader did."""
+    """The number of slots that a fallback proposer published because no leader did."""
     gini_work: float
     gini_slots: float
     correlation: float
@@ -149,7 +149,9 @@ class EconomyStage:
     def __init__(self, recipe: Recipe, cases: Sequence[Case]) -> None:
         self.recipe = recipe
         self.cases = cases
-        self.law = params_from_options({key: int(value) for key, value in recipe.options})
+        options = {key: int(value) for key, value in recipe.options}
+        self.law = params_from_options(options)
+        self.rules_2_era = rules_2_era_of(options)
         self.slots = recipe.duration_ms // self.law.slot_ms
         self.begins = Economy(recipe.seed, cases[0].operators, self.law, 1, 1).begins
         """The first slot whose leaders are selected by work. Counting starts here."""
@@ -166,7 +168,7 @@ class EconomyStage:
         load = int(dict(self.recipe.options)["sessions"]) * self.recipe.nodes // 100
         for case in self.cases[self.played :]:
             law = replace(self.law, leader_rule=case.rule)
-            economy = Economy(self.recipe.seed, case.operators, law, self.slots, load)
+            economy = Economy(self.recipe.seed, case.operators, law, self.slots, load, rules_2_era=self.rules_2_era)
             try:
                 for until in range(0, self.slots + law.hour_slots, law.hour_slots):
                     economy.run(min(until, self.slots))
@@ -259,7 +261,7 @@ def _share(case: Case, economy: Economy, name: str, own: Nodes) -> Share:
 def _others(
     recipe: Recipe, count: int, stored_mb: int = STORED_MB, away: float = AWAY
 ) -> tuple[tuple[Operator, ...], list[Rig]]:
-    """Return `count` operators with one computer and one identity. The first is the always-online fallback proposer."""
+    """Return `count` operators with one computer and one identity. The first is the always-online first founder."""
     found = rigs(recipe.seed, count, stored_mb, away)
     found[0] = found[0]._replace(up=PER_MILLE)
     return tuple(Operator("server" if not number else f"{number}", (rig,)) for number, rig in enumerate(found)), found
@@ -343,6 +345,12 @@ def _overclaim(recipe: Recipe, options: Options) -> list[Case]:
     return [Case(strategy.name, 1, share, _versus(recipe, share, 1, strategy)) for strategy in strategies]
 
 
+def _preempt(recipe: Recipe, options: Options) -> list[Case]:
+    share = options["share"]
+    n = options["identities"]
+    return [Case(strategy.name, n, share, _versus(recipe, share, n, strategy)) for strategy in (HONEST, Preempt())]
+
+
 def _withhold(recipe: Recipe, options: Options) -> list[Case]:
     share = options["share"]
     made = []
@@ -361,6 +369,7 @@ CASES: Final[Mapping[str, Callable[[Recipe, Options], list[Case]]]] = {
     "poot-wash": _wash,
     "poot-censor": _censor,
     "poot-overclaim": _overclaim,
+    "poot-preempt": _preempt,
     "poot-withhold": _withhold,
 }
 

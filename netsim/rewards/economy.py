@@ -6,7 +6,8 @@
 
 There are no frames, signatures or forks. Every node sees every block, and the VRF output is replaced by BLAKE3 of the
 proposer, slot and seed. Each modelling assumption is documented at its constant. All nodes are founders and separate
-entities, and the fallback proposer is one of them that is always online. Votes only serve to make a slot busy.
+entities, and the first is always online. Under rules 1 it is the fallback proposer. Under rules 2 every node is a voter
+and takes turns as one, which is the best case for an operator with many identities. Votes only make a slot busy.
 
 Source: docs/protocol.md §4 to §8.
 """
@@ -21,16 +22,25 @@ from typing import Final
 
 from blake3 import blake3
 
-from consensus.blocks.block import REPORTS_MAX, next_seed
+from consensus.blocks.block import REPORTS_MAX, next_seed, skipped_seed
 from consensus.blocks.checkpoint import ConsensusConfig, EpochChanges, IncludedReport
 from consensus.blocks.epoch_transition import next_checkpoint
 from consensus.blocks.finality import vote_slot
-from consensus.blocks.state import RECENT, State, genesis_state, leaders
+from consensus.blocks.state import RECENT, State, fallback_proposers, genesis_state, leaders
 from consensus.ids import MB, Digest, Network, NodeId, SessionId
 from consensus.members.registry import genesis_registry
 from consensus.members.report import MB_MAX, witnesses
 from consensus.members.tally import Work, median
-from consensus.params import PER_MILLE, SERVER_RANK, STATE_HOURS, UNCLE_SLOTS, Params, settled_hours, usual_hours
+from consensus.params import (
+    PER_MILLE,
+    RULES_1,
+    SERVER_RANK,
+    STATE_HOURS,
+    UNCLE_SLOTS,
+    Params,
+    settled_hours,
+    usual_hours,
+)
 from consensus.rewards.reward import (
     BASE_BYTES,
     OWNER_HOURS,
@@ -75,10 +85,17 @@ WASH_MB: Final = 12
 class Economy:
     """The state of an economy simulation. Slot 0 is the genesis. It is determined by seed, operators and parameters."""
 
-    def __init__(self, seed: int, operators: Sequence[Operator], params: Params, slots: int, sessions: int) -> None:
-        """Create an economy. The first identity is the fallback proposer, and `sessions` is the mean number per
-        epoch.
-        """
+    def __init__(
+        self,
+        seed: int,
+        operators: Sequence[Operator],
+        params: Params,
+        slots: int,
+        sessions: int,
+        *,
+        rules_2_era: int | None = None,
+    ) -> None:
+        """Create an economy. The first identity is the first founder, and `sessions` is the mean number per epoch."""
         self.seed = seed
         self.operators = operators
         self.params = params
@@ -89,7 +106,7 @@ class Economy:
         nodes = [identity.node for identity in self.identities]
         everything = [rig for operator in operators for rig in operator.rigs]
         self.up = [attendance(seed, number, one.up, slots + 1) for number, one in enumerate(everything)]
-        self.law = ConsensusConfig(NETWORK, params, tuple(nodes))
+        self.law = ConsensusConfig(NETWORK, params, tuple(nodes), rules_2_era=rules_2_era)
         self.state: State = genesis_state(self.law, genesis_registry(nodes, {}))
         self.server = nodes[0]
         self.begins = params.hour_slots * (usual_hours(params) // 2 + 1 + settled_hours(params) + STATE_HOURS)
@@ -216,9 +233,12 @@ class Economy:
         self._close(slot)
         busy = bool(self.pending or self.voting[slot] or self.closed[slot])
         drawn = leaders(self.law, self.state, slot)
-        rank = self._rank(drawn) if busy else SERVER_RANK
-        publisher = drawn[rank] if rank < SERVER_RANK else self.server
-        if busy:
+        rank = self._rank(drawn) if busy else self._preempting_rank(drawn)
+        publisher = drawn[rank] if rank < SERVER_RANK else self._fallback(slot, drawn)
+        if publisher is None:
+            self.state = replace(self.state, slot=slot, seed=skipped_seed(NETWORK, self.state.seed, slot))
+            return
+        if busy or rank < SERVER_RANK:
             late = (one for one in drawn[:rank] if not (self.is_up(one) and self._strategy(one).late_header))
             self.due.append((slot, drawn[rank : rank + 1], tuple(late)))
         while self.due and self.due[0][0] < slot - UNCLE_SLOTS:
@@ -234,10 +254,21 @@ class Economy:
     def _strategy(self, entity: bytes) -> Strategy:
         return self.operators[self.by_node[NodeId(entity)].operator].strategy
 
+    def _preempting_rank(self, drawn: Sequence[bytes]) -> int:
+        """Return the position of the first leader that publishes in an idle slot, with content of its own."""
+        eager = (rank for rank, one in enumerate(drawn) if self._strategy(one).preempts and self.is_up(one))
+        return next(eager, SERVER_RANK)
+
+    def _fallback(self, slot: int, drawn: Sequence[bytes]) -> bytes | None:
+        """Return the fallback proposer that publishes, or None if the slot stays empty."""
+        if self.state.checkpoint.rules == RULES_1:
+            return self.server
+        turns = fallback_proposers(self.law, self.state.checkpoint, slot, drawn)
+        turn = self._rank(turns)
+        return turns[turn] if turn < len(turns) else None
+
     def _rank(self, drawn: Sequence[bytes]) -> int:
-        """Return the position of the slot's leader that publishes: the first that is online and does not withhold its
-        block.
-        """
+        """Return the position of the first proposer that is online and does not withhold its block, or SERVER_RANK."""
         decided: dict[int, bytes | None] = {}
         for rank, entity in enumerate(drawn):
             operator = self.by_node[NodeId(entity)].operator
@@ -340,7 +371,8 @@ class Economy:
         tally = self.state.recent[max(0, len(self.state.recent) - 1 - STATE_HOURS)].tally
         # The sessions' own epoch is settled two epochs after this slot, so use the latest settled one instead.
         entities = tally.hours[-1].count if tally.hours else 0
-        amount = reward(work_done(kept, entities), self.minted, BASE_BYTES, to_server=publisher == self.server)
+        has_bonus = publisher == self.server and self.state.checkpoint.rules == RULES_1
+        amount = reward(work_done(kept, entities), self.minted, BASE_BYTES, to_server=has_bonus)
         self.minted += amount
         if self.counts:
             self.led[publisher] += 1

@@ -121,7 +121,7 @@ def summarize(numbers: Mapping[str, Any]) -> list[SummaryItem]:
         "LUCID",
         "misses",
         "ever led",
-        "% fallback",
+        "% founder",
     )
     cells = [heads]
     for row in numbers["table"]:

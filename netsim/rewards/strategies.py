@@ -30,6 +30,8 @@ class Strategy:
     name = "honest"
     late_header = False
     """Whether the operator publishes the header of a withheld block late, so that the slot does not count as missed."""
+    preempts = False
+    """Whether the operator publishes in an idle slot at any rank that it holds, before the fallback proposers' turn."""
     overclaim = 0
     """The storage that the operator claims without having it, as a percentage of its real storage."""
 
@@ -103,6 +105,13 @@ class Censor(Strategy):
     def includes(self, *, fellow: bool) -> bool:
         """Include only the operator's own reports."""
         return fellow
+
+
+class Preempt(Strategy):
+    """A leader that fills idle slots with a transaction of its own, which the leaders before it have not seen."""
+
+    name = "takes idle slots"
+    preempts = True
 
 
 class Withhold(Strategy):

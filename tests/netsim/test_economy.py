@@ -9,6 +9,7 @@ import pytest
 
 from consensus.ids import NodeId
 from consensus.params import MAINNET, STATE_HOURS, LeaderRule, settled_hours
+from consensus.rewards.reward import IDLE
 from netsim.__main__ import main
 from netsim.engine.faults import Plan
 from netsim.rewards import cases
@@ -232,6 +233,36 @@ def test_sessions_without_enough_storage_nodes_earn_nothing() -> None:
         found[count] = economy.minted
     assert found[2] <= 2 * 1_200 < found[3]
     assert found[3] == pytest.approx(found[6], rel=0.5)
+
+
+def test_idle_slots_go_to_the_founder_under_rules_1_and_follow_work_under_rules_2() -> None:
+    old, new = (rows("poot-split", 4, 3 * DAY, share=20, n=2, rules=rules)[0] for rules in (1, 2))
+    assert min(old.fallbacks, new.fallbacks) > old.slots / 2
+    assert old.server_share_blocks > old.fallbacks / old.slots
+    assert old.ratio < 0.5
+    assert new.ratio == pytest.approx(1, abs=0.2)
+
+
+@pytest.mark.parametrize(("rules_2_era", "bonus"), [(None, True), (0, False)])
+def test_founder_has_a_bonus_only_under_rules_1(rules_2_era: int | None, *, bonus: bool) -> None:
+    operators = [Operator(f"{number}", (Rig(50_000, 5_000, 1_000),)) for number in range(3)]
+    economy = Economy(1, operators, MAINNET, 100, 0, rules_2_era=rules_2_era)
+    economy.run(100)
+    assert (economy.minted > 100 * IDLE) == bonus
+
+
+def test_slot_stays_empty_under_rules_2_if_its_proposers_are_offline() -> None:
+    operators = [Operator(f"{number}", (Rig(50_000, 5_000, 300),)) for number in range(3)]
+    economy = Economy(1, operators, MAINNET, 1_000, 0, rules_2_era=0)
+    economy.run(1_000)
+    attended = sum(any(up[slot] for up in economy.up) for slot in range(1, 1_001))
+    assert economy.minted == attended * IDLE < 1_000 * IDLE
+
+
+def test_leader_that_takes_idle_slots_exceeds_the_bound_in_a_club() -> None:
+    honest, eager = rows("poot-preempt", 4, 2 * DAY, rules=2)
+    assert honest.is_within
+    assert not eager.is_within
 
 
 def test_too_few_slots_are_always_inconclusive(capsys: pytest.CaptureFixture[str]) -> None:

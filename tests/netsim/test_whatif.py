@@ -178,6 +178,8 @@ def test_network_file_supplies_values_missing_from_description(tmp_path: Path) -
     assert (network.slot_s, network.slot_timeout_ms, network.leader_rule) == (60, 4_000, "rank")
     words = {part.name: part.words for part in parts(network, whole=False)}
     assert {"slot_ms=60000", "rank_ms=4000", "rule=2"} <= {*words["consensus"]}
+    assert "rules=1" in words["credits"]
+    assert "rules=2" in parts(NetworkDescription(), whole=False)[-1].words
     assert {"slot_ms=60000", "repair_h=48"} <= {*words["durability"]}  # a day is 48 epochs of thirty minutes
     assert asdict(read(tmp_path / "ours.network")) == asdict(network) | {"slot_timeout_ms": 5_000}
     file.write_text("slot_s = 20\nslot_timeout_ms = 4000\n")
