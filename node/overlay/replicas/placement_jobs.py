@@ -97,6 +97,8 @@ class PlacementJobs:
         self._jobs: dict[JobKey, _Job] = {}
         self._waiting: dict[JobKey, NodeId | None] = {}
         self._exchanges: dict[int, JobKey] = {}
+        self._cancelled: dict[int, NodeId | None] = {}
+        """The unanswered requests of removed jobs, with their recipients, whose replies are no offence."""
         self._queue_ms = max(limits.accept_ms, limits.hour_ms // 4)
         """How long a job waits behind others, and so how long a stuck transfer can delay them."""
         self._declined: dict[Digest, None] = {}
@@ -286,9 +288,13 @@ class PlacementJobs:
 
     def on_reply(self, now: Millis, peer: NodeId, exchange: int, answer: OfferAnswer) -> list[Action]:
         """Handle a node's reply to our replica offer, or the owner's reply to our report of a missing storage node."""
+        if self._cancelled.get(exchange) == peer:
+            del self._cancelled[exchange]
+            return []
         key = self._exchanges.get(exchange)
         if key is None or self._jobs[key].candidate != peer:
             return [Noted(Rejected(peer, "an unsolicited reply"))]
+        del self._exchanges[exchange]
         job = self._jobs[key]
         custody = self._custodies[key[0]]
         if job.stage is _Stage.ASKING and answer in {OfferAnswer.YES, OfferAnswer.HELD}:
@@ -299,7 +305,6 @@ class PlacementJobs:
             return [Noted(DepositRefused(*key, peer, answer)), *self._next(now, key)]
         if answer is OfferAnswer.HELD:
             self._claimed.setdefault(key[0], now)
-            del self._exchanges[exchange]
             job.stage, job.offered, job.deadline = _Stage.CLAIMED, Millis(0), Millis(now + RECEIPT_MS)
             return self._pump(now)
         if job.stage is _Stage.ASKING or answer is not OfferAnswer.YES:
@@ -324,6 +329,7 @@ class PlacementJobs:
 
     def on_failed(self, now: Millis, exchange: int) -> list[Action]:
         """Handle a failed exchange, if it belongs to a job."""
+        self._cancelled.pop(exchange, None)
         key = self._exchanges.get(exchange)
         return [] if key is None else self._skip_unresponsive(now, key)
 
@@ -374,7 +380,8 @@ class PlacementJobs:
         self._claimed.pop(key[0], None)
         job = self._jobs.pop(key, None)
         if job is not None:
-            self._exchanges.pop(job.exchange, None)
+            if self._exchanges.pop(job.exchange, None) is not None:
+                self._cancelled[job.exchange] = job.candidate
             self._custodies[key[0]].copying.pop(key[1], None)
 
     def finish(self, now: Millis, key: JobKey) -> list[Action]:
