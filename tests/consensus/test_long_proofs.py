@@ -49,6 +49,7 @@ def test_long_proof_is_shortened_and_verifies_only_from_trusted_voters(monkeypat
     with pytest.raises(InvalidProofError, match="does not start at the trust point"):
         check(short, history.genesis, verify_as_is)
     sets = [fingerprint for _, fingerprint in voter_sets(whole, history.genesis)]
+    assert [fingerprint for _, fingerprint in voter_sets(short, history.genesis)] == sets[7:]
     assert start_at_trusted(short, history.genesis, sets[:7]) is None
     assert start_at_trusted(whole, history.genesis, sets[:1]) == (whole, history.genesis)
     for known, left in ((8, 2), (10, 0)):

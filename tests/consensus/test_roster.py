@@ -10,6 +10,7 @@ from consensus.blocks.inclusion import InvalidBlockError, check_endorsement
 from consensus.blocks.state import fallback_proposers, leaders
 from consensus.encoding import MalformedError, decode, encode
 from consensus.machine.intake import validate_record
+from consensus.machine.participant import ConsensusParticipant
 from consensus.machine.pools import RecordPools
 from consensus.members.admission import FRESH_HOURS
 from consensus.members.endorsement import Ballot, Endorsement, read_endorsement, sign_endorsement
@@ -28,7 +29,7 @@ from consensus.members.roster import (
 from consensus.params import RULES_2, SERVER_RANK
 from consensus.reasons import Acceptance, Reason
 from consensus.records import pack, to_value, unpack
-from tests.consensus.towns import LASTING
+from tests.consensus.towns import BEGAN, LASTING
 from tests.consensus.worlds import NETWORK, Village, key, named
 
 V = Village(3, LASTING, rules_2_era=0, guests=1)
@@ -128,6 +129,8 @@ def test_gossip_accepts_an_endorsement_once_and_blames_a_forged_one():
     forged = replace(endorsed(1), signature=bytes(64))
     heard = [hear(signed) for signed in (endorsed(0), endorsed(0), endorsed(3), forged)]
     assert heard == [Acceptance.ACCEPT, Acceptance.IGNORE, Acceptance.IGNORE, Reason.ENDORSEMENT_UNSIGNED]
+    observer = ConsensusParticipant(V.rules, V.genesis, BEGAN, None, {})
+    assert observer.endorse(D, admit=True) is Reason.ENDORSER_NO_VOTER
     with pytest.raises(MalformedError, match="too long"):
         read_endorsement(bytes(1_000))
 

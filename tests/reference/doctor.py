@@ -326,6 +326,12 @@ CODES: Final = {
             "Restart it. If the finding remains, the founder must run `lucid-node network upgrade` again.",
         ),
         (
+            "traffic.limited",
+            WARN,
+            "The node is near its monthly traffic limit and accepts no replicas.",
+            "Raise `network.traffic_gb_per_month`, or offer less disk space.",
+        ),
+        (
             "identity.twice",
             FAIL,
             (
