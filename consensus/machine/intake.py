@@ -51,8 +51,7 @@ def validate_record(
             endorsement = read_endorsement(data)
             if wrong := check_endorsement(rules, coming()[0], endorsement):
                 return _reject_or_ignore(wrong)
-            if not pools.add_endorsement(endorsement):
-                return Acceptance.IGNORE
+            return Acceptance.ACCEPT if pools.add_endorsement(endorsement) else Acceptance.IGNORE
         case _:
             node = read_registration(data)
             known = (node.registration.era, node.registration.node) in pools.registrations
