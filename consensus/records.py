@@ -11,7 +11,7 @@ The auditor's page (pipeline/proofs/page/records.mjs) reports the same decoding 
 """
 
 import types
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, fields
 from enum import IntEnum
 from functools import cache
@@ -59,6 +59,20 @@ def pack(record: Any) -> bytes:
 def unpack(kind: type[Record], data: bytes) -> Record:
     """Decode a record of type `kind`. Raise MalformedError unless `data` is its canonical encoding."""
     return from_value(kind, decode(data))
+
+
+def pack_tagged(kinds: Sequence[type], record: Any) -> bytes:
+    """Encode a record after one byte for the position of its type in `kinds`."""
+    return bytes((kinds.index(type(record)),)) + pack(record)
+
+
+def unpack_tagged(kinds: Sequence[type], data: bytes, most: int, name: str) -> Any:
+    """Decode the result of `pack_tagged`, of at most `most` bytes. Raise MalformedError, which calls it `name`."""
+    if len(data) > most:
+        raise MalformedError(f"{name} exceeds the limit of {most} bytes")
+    if not data or data[0] >= len(kinds):
+        raise MalformedError(f"not {name}")
+    return unpack(kinds[data[0]], data[1:])
 
 
 def to_value(record: Any) -> Value:

@@ -9,8 +9,7 @@ from dataclasses import dataclass
 from typing import Annotated, ClassVar, Final, TypeAlias
 
 from consensus.blocks.block import BlockHeader
-from consensus.encoding import MalformedError
-from consensus.records import Size, pack, unpack
+from consensus.records import Size, pack_tagged, unpack_tagged
 
 POOL_MESSAGE_BYTES_MAX: Final = 512
 
@@ -72,13 +71,10 @@ _KINDS: Final[tuple[type[PoolMessage], ...]] = (
 
 def write_pool_message(message: PoolMessage) -> bytes:
     """Encode a message."""
-    return bytes((_KINDS.index(type(message)),)) + pack(message)
+    return pack_tagged(_KINDS, message)
 
 
 def read_pool_message(data: bytes) -> PoolMessage:
     """Decode a message, or raise MalformedError."""
-    if len(data) > POOL_MESSAGE_BYTES_MAX:
-        raise MalformedError(f"pool message exceeds the limit of {POOL_MESSAGE_BYTES_MAX} bytes")
-    if not data or data[0] >= len(_KINDS):
-        raise MalformedError("unknown kind of pool message")
-    return unpack(_KINDS[data[0]], data[1:])
+    message: PoolMessage = unpack_tagged(_KINDS, data, POOL_MESSAGE_BYTES_MAX, "a pool message")
+    return message

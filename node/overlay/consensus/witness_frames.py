@@ -17,7 +17,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, Network
 from consensus.merkle import SEGMENT
 from consensus.params import WITNESSES
-from consensus.records import Between, Most, Size, pack, unpack
+from consensus.records import Between, Most, Size, pack, pack_tagged, unpack_tagged
 from consensus.replicas.deposits import DEPOSIT_BYTES_MAX, RECEIPT_BYTES_MAX
 from consensus.signing import digest
 
@@ -138,16 +138,12 @@ KINDS: Final = (ClaimAsked, Claim, SampleAsked, WitnessSample, NextAsked, Next, 
 
 def write_witness(record: Any) -> bytes:
     """Encode a witness's request, or the checked node's response, as a network frame."""
-    return bytes((KINDS.index(type(record)),)) + pack(record)
+    return pack_tagged(KINDS, record)
 
 
 def read_witness(frame: bytes) -> Any:
     """Decode a frame. Raises MalformedError for invalid bytes or an ill-formed claim or request."""
-    if len(frame) > FRAME_BYTES_MAX:
-        raise MalformedError(f"a witness frame exceeds the limit of {FRAME_BYTES_MAX} bytes")
-    if not frame or frame[0] >= len(KINDS):
-        raise MalformedError("not a witness frame")
-    record: Any = unpack(KINDS[frame[0]], frame[1:])
+    record = unpack_tagged(KINDS, frame, FRAME_BYTES_MAX, "a witness frame")
     if isinstance(record, Claim) and not (len(record.names) == 32 * len(record.sizes) and _ascend(record.entries)):
         raise MalformedError("a storage claim must list its replicas in ascending order, with one size each")
     if isinstance(record, SampleAsked) and not _ascend(record.names):
