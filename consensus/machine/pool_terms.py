@@ -76,8 +76,8 @@ def check_terms(terms: PoolRegistration) -> None:
     check_pool_shape(terms)
     if not {*terms.keys} <= {*terms.members}:
         raise MalformedError("every signer must be a member")
-    if not all(map(vrf.valid_key, (terms.vrf_key, *terms.members))):
-        raise MalformedError("a node ID or the VRF key is not a valid public key")
+    if wrong := [key for key in (*terms.members, terms.vrf_key) if not vrf.valid_key(key)]:
+        raise MalformedError(f"{wrong[0].hex()} is not a valid public key, so no node can have it: check it for typos")
     if not any(terms.address):
         raise MalformedError("the account 0x00…0 cannot receive rewards")
 

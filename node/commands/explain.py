@@ -4,18 +4,22 @@ import argparse
 from collections.abc import Iterator, Sequence
 
 from node.commands.epochs import EpochFormatter, joined_epoch_formatter
+from node.commands.member_ids import PREFIX_DIGITS, find_member, id_prefix
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
 from node.control.client import ask
 from node.exits import DONE, NO
-from node.network_spec.calls import EXPLAIN, CreditBreakdown, ExplainArguments
+from node.network_spec.calls import EXPLAIN, MEMBERS, CreditBreakdown, ExplainArguments
 
 
 def explain(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print how a node's weight in leader election was calculated. Exit with 1 if the node is not registered."""
     home.check()
-    facts = ask(home.path, EXPLAIN, None if args.node is None else ExplainArguments(node=args.node))
+    node = args.node
+    if node is not None and len(node) < 64:  # a whole ID may name a node that is no longer known
+        node = find_member(ask(home.path, MEMBERS), node)["node"]
+    facts = ask(home.path, EXPLAIN, None if node is None else ExplainArguments(node=node))
     for line in _format_explanation(facts, joined_epoch_formatter(home)):
         console.say(line)
     console.result(facts)
@@ -63,4 +67,10 @@ def _format_misses(hours: Sequence[int], when: EpochFormatter) -> str:
 def define_explain(parser: CommandParser) -> None:
     """Define `lucid-node explain`."""
     parser.describe(explain, "Exits with 1 if the node is not registered.", examples=["lucid-node explain"])
-    parser.add_argument("node", metavar="NODE", nargs="?", help="a node ID of 64 hex digits (default: this node)")
+    parser.add_argument(
+        "node",
+        metavar="ID",
+        type=id_prefix,
+        nargs="?",
+        help=f"a node ID, or at least its first {PREFIX_DIGITS} digits (default: this node)",
+    )

@@ -4,6 +4,7 @@ import argparse
 from collections.abc import Iterator
 from typing import Final
 
+from consensus.members.admission import POOL_KEYS_MAX
 from node import value_parsers
 from node.chain.pool_calls import (
     CREATE_POOL,
@@ -15,22 +16,29 @@ from node.chain.pool_calls import (
     JoinPoolArguments,
     PoolOverview,
 )
+from node.commands.member_ids import PREFIX_DIGITS, find_member, id_prefix
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, format_time
 from node.control.client import ask
 from node.exits import DONE, NO
+from node.health.finality import ID_DIGITS
+from node.network_spec.calls import MEMBERS
 
 _CONSEQUENCES: Final = (
     "All rewards of a pool go to its account, and Lucid does not divide them among the members. "
-    "A pool counts as one storage node: its members do not store replicas for each other."
+    "Members still store replicas for each other, but those replicas earn nothing."
 )
 
 
 def create(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Create a pool, join it, and print the code for the other members."""
     home.check()
-    wanted = CreatePoolArguments(signers=args.signers, members=args.member)
+    known = ask(home.path, MEMBERS)
+    wanted = CreatePoolArguments(
+        signers=[find_member(known, prefix)["node"] for prefix in args.signers],
+        members=[find_member(known, prefix)["node"] for prefix in args.member],
+    )
     if args.threshold is not None:
         wanted["threshold"] = args.threshold
     if args.account is not None:
@@ -101,13 +109,13 @@ def list_all(_args: argparse.Namespace, home: Home, console: Console) -> int:
 def _format_terms(pool: JoinedPool) -> Iterator[str]:
     yield f"pool       {pool['pool']}"
     yield f"account    0x{pool['account']}"
-    yield f"threshold  {pool['threshold']} of {len(pool['signers'])} signers"
+    yield f"threshold  {pool['threshold']} of {len(pool['signers'])} signers must sign each block"
     for node in pool["members"]:
         yield f"{'signer' if node in pool['signers'] else 'member':<11}{node}"
 
 
 def _format_code(pool: JoinedPool) -> Iterator[str]:
-    yield "Each of the other members joins with:"
+    yield "Each of the other members must run this command once:"
     yield f"  lucid-node pool join {pool['code']}"
 
 
@@ -115,29 +123,49 @@ def _format_pool_state(facts: PoolOverview, pool: JoinedPool) -> Iterator[str]:
     if pool["expelled"]:
         yield "The pool was expelled for signing two blocks for one slot. Leave it with `lucid-node pool leave`."
         return
-    now = "registered" if any(one["pool"] == pool["pool"] for one in facts["pools"]) else "not registered"
-    yield f"The pool is {now} for this era, and {'' if pool['registered_next'] else 'not yet '}registered for the next."
+    start = format_time(facts["next_era"])
+    is_active = any(one["pool"] == pool["pool"] for one in facts["pools"])
+    enough = f"{pool['threshold']} of its signers"
+    if is_active and pool["registered_next"]:
+        yield f"The pool is active, and is renewed for the era that starts at {start}."
+    elif is_active:
+        yield f"The pool is active until {start}. It renews itself while {enough} are online."
+    elif pool["registered_next"]:
+        yield f"The pool becomes active at {start}."
+    else:
+        yield f"The pool is not active. Once {enough} have joined and are online, it starts at {start} or an era later."
     if facts["node"] in pool["signers"]:
-        ready = ", ".join(node[:8] for node in pool["on_standby"]) or "none"
+        ready = ", ".join(node[:ID_DIGITS] for node in pool["on_standby"]) or "none"
         yield f"Signers that can sign now: {ready} ({pool['threshold']} needed)."
 
 
 def _format_own_state(facts: PoolOverview) -> Iterator[str]:
     """Describe for whom this node's work counts in this era, and when a change takes effect."""
     joined = facts["joined"] and facts["joined"]["pool"]
-    start = format_time(facts["next_era"])
-    yield f"In this era, this node works for {_name(facts['works_for'])}."
+    current = facts["works_for"]
     following = facts["names_next"] if facts["has_registered"] else joined
-    if following != facts["works_for"] or following != joined:
-        yield f"From the next era ({start}), it is due to work for {_name(following)}."
+    if not (joined or current or following):
+        yield "This node is not in a pool: it earns its own rewards."
+        return
+    start = format_time(facts["next_era"])
+    if current == following == joined:
+        yield f"This node works for {_name(current)}."
+    elif current == following:
+        yield f"This node works for {_name(current)}, and has registered to do so in the era that starts at {start}."
+    else:
+        yield f"This node works for {_name(current)} until {start}, and then for {_name(following)}."
     if following != joined:
-        yield f"It has already registered for that era, so it works for {_name(joined)} from the era after."
-    if joined and joined != facts["works_for"]:
-        yield "The pool starts once enough of its signers have joined and are online."
+        yield f"After that era, it works for {_name(joined)}."
+    if joined and joined != current:
+        yield "It works for itself whenever the pool is not active."
 
 
 def _name(pool: str | None) -> str:
     return "itself" if pool is None else f"the pool {pool[:8]}"
+
+
+def _threshold(text: str) -> int:
+    return value_parsers.integer(text, 1, POOL_KEYS_MAX, "a number of signers")
 
 
 def define_pool(parser: CommandParser) -> None:
@@ -153,23 +181,30 @@ def define_pool(parser: CommandParser) -> None:
 def _define_create(parser: CommandParser) -> None:
     parser.describe(
         create,
-        "This node is always a signer. The signers and the threshold identify the pool. To change its members or its "
+        "This node is always a signer, and `lucid-node network members` must list the other nodes. "
+        "The signers and the threshold identify the pool. To change its members or its "
         "account, create it again with the same signers, and have all members join with the new code.",
-        examples=["lucid-node pool create " + "3f" * 32],
+        examples=["lucid-node pool create 3f9a61c2e07b 8d04b7e1a95c"],
     )
-    parser.add_argument("signers", metavar="NODE", nargs="*", type=value_parsers.key, help="the ID of another signer")
+    parser.add_argument(
+        "signers",
+        metavar="ID",
+        nargs="*",
+        type=id_prefix,
+        help=f"the ID of another signer, or at least its first {PREFIX_DIGITS} digits",
+    )
     parser.add_argument(
         "--member",
-        metavar="NODE",
+        metavar="ID",
         action="append",
         default=[],
-        type=value_parsers.key,
+        type=id_prefix,
         help="the ID of a member that does not sign; can be repeated",
     )
     parser.add_argument(
         "--threshold",
         metavar="N",
-        type=value_parsers.count,
+        type=_threshold,
         help="how many signers must sign each block; more than half (default: the smallest majority)",
     )
     parser.add_argument(

@@ -1,18 +1,17 @@
 """The `network` commands about voters: members, admit, dismiss and resume-voting."""
 
 import argparse
-import re
 import time
 from collections.abc import Sequence
 from typing import Final
 
 from consensus.params import RULES_1
-from node import value_parsers
+from node.commands.member_ids import PREFIX_DIGITS, find_member, id_prefix
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, format_count, format_time
 from node.control.client import ask
-from node.exits import DONE, NO, CheckFailedError, UnavailableError, UsageError
+from node.exits import DONE, NO, CheckFailedError, UnavailableError
 from node.health.finality import ID_DIGITS, describe_finality, describe_tolerance, tolerance
 from node.network_spec.calls import (
     ENDORSE,
@@ -26,8 +25,6 @@ from node.network_spec.calls import (
 from node.network_spec.membership import joined_network
 from node.network_spec.timeline import calendar_of
 
-PREFIX_DIGITS: Final = 8
-"""The shortest ID prefix that names a node. A shorter one could match a stranger's node by chance."""
 POLL_INTERVAL_S: Final = 0.5
 WAIT_SLOTS: Final = 10
 WAIT_S_MIN: Final = 120
@@ -85,7 +82,7 @@ def dismiss(args: argparse.Namespace, home: Home, console: Console) -> int:
 def _endorse(args: argparse.Namespace, home: Home, console: Console, *, admit: bool) -> int:
     home.check()
     facts = ask(home.path, MEMBERS)
-    rows = [*{row["node"]: row for row in (_find(facts, prefix) for prefix in args.nodes)}.values()]
+    rows = [*{row["node"]: row for row in (find_member(facts, prefix) for prefix in args.nodes)}.values()]
     if (warning := _warning(facts, rows, admit=admit)) is not None:
         console.warn(f"warning: {warning}")
         if not console.confirm("Continue?", "nothing was endorsed", yes=args.yes):
@@ -99,19 +96,6 @@ def _endorse(args: argparse.Namespace, home: Home, console: Console, *, admit: b
         console.say(_describe_result(result, admit=admit))
     console.result({"endorsements": results})
     return DONE
-
-
-def _find(facts: MemberList, prefix: str) -> MemberRow:
-    """Return the one known node whose ID starts with a prefix, or raise UsageError."""
-    found = [row for row in facts["members"] if row["node"].startswith(prefix)]
-    if not found:
-        raise UsageError(
-            f"no known node has the ID {prefix}: check it for typos, and that the node is running and "
-            "listed by `lucid-node network members`"
-        )
-    if len(found) > 1:
-        raise UsageError(f"{len(found)} nodes have an ID that starts with {prefix}: ask its operator for the whole ID")
-    return found[0]
 
 
 def _warning(facts: MemberList, rows: Sequence[MemberRow], *, admit: bool) -> str | None:
@@ -197,17 +181,6 @@ def resume_voting(args: argparse.Namespace, home: Home, console: Console) -> int
     return DONE
 
 
-def _id_prefix(text: str) -> str:
-    """Parse a node ID or a prefix of one."""
-    digits = value_parsers.line(text).lower().removeprefix("0x")
-    if not re.fullmatch(f"[0-9a-f]{{{PREFIX_DIGITS},64}}", digits):
-        raise argparse.ArgumentTypeError(
-            f"{text!r} is not a node ID: copy at least {PREFIX_DIGITS} of its 64 hex digits "
-            "from `lucid-node network members`"
-        )
-    return digits
-
-
 def add_commands(parser: CommandParser) -> None:
     """Add the commands about voters to `lucid-node network`."""
     parser.add_command("members", "list the network's nodes and voters", _define_members)
@@ -248,7 +221,7 @@ def _add_endorsement_arguments(parser: CommandParser, count: int | str) -> None:
     parser.add_argument(
         "nodes",
         metavar="ID",
-        type=_id_prefix,
+        type=id_prefix,
         nargs=count,
         help=f"the ID of a known node, or at least its first {PREFIX_DIGITS} digits",
     )

@@ -1,0 +1,39 @@
+"""Node IDs as users type them: whole, or shortened as `network members` prints them."""
+
+import argparse
+import re
+from contextlib import suppress
+from typing import Final
+
+from node import value_parsers
+from node.exits import UsageError
+from node.network_spec.calls import MemberList, MemberRow
+
+PREFIX_DIGITS: Final = 8
+"""The shortest ID prefix that names a node. A shorter one could match a stranger's node by chance."""
+
+
+def id_prefix(text: str) -> str:
+    """Parse a node ID or a prefix of one."""
+    with suppress(argparse.ArgumentTypeError):
+        return value_parsers.key(text)  # a whole ID may be grouped or have a label
+    digits = value_parsers.line(text).lower().removeprefix("0x")
+    if not re.fullmatch(f"[0-9a-f]{{{PREFIX_DIGITS},64}}", digits):
+        raise argparse.ArgumentTypeError(
+            f"{text!r} is not a node ID: copy at least {PREFIX_DIGITS} of its 64 hex digits "
+            "from `lucid-node network members`"
+        )
+    return digits
+
+
+def find_member(facts: MemberList, prefix: str) -> MemberRow:
+    """Return the one known node whose ID starts with a prefix, or raise UsageError."""
+    found = [row for row in facts["members"] if row["node"].startswith(prefix)]
+    if not found:
+        raise UsageError(
+            f"no known node has the ID {prefix}: check it for typos, and that the node is running and "
+            "listed by `lucid-node network members`"
+        )
+    if len(found) > 1:
+        raise UsageError(f"{len(found)} nodes have an ID that starts with {prefix}: ask its operator for the whole ID")
+    return found[0]
