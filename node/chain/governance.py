@@ -155,9 +155,9 @@ async def periods_of(views: ContractViews, head: Digest) -> Periods:
     return Periods(*(number_of(found or b"") for found in await views.calls(head, PLACES["Governance"], asked)))
 
 
-async def proposals(chain: LogSource, height: int, periods: Periods) -> list[Proposal]:
-    """Return all proposals that can still be voted on or executed, or could be until recently, oldest first."""
-    first = max(0, height - sum(periods))
+async def proposals(chain: LogSource, height: int, blocks: int) -> list[Proposal]:
+    """Return the proposals that were made at most `blocks` blocks before `height`, oldest first."""
+    first = max(0, height - blocks)
     wanted = {
         "address": "0x" + PLACES["Governance"].hex(),
         "topics": ["0x" + topic("Governance", "ProposalMade").hex()],

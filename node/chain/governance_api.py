@@ -7,6 +7,7 @@ Repeating a request while its transaction is pending waits for that transaction 
 Source: docs/protocol.md §12.
 """
 
+import json
 from collections.abc import Callable, Sequence
 from itertools import accumulate
 from typing import Any, Final, NamedTuple, cast
@@ -46,6 +47,7 @@ from node.chain.governance_calls import (
 )
 from node.chain.governed_parameters import describe_parameters, find_parameter, value_problem
 from node.chain.outbox import IN_BLOCK, CallState, Outbox
+from node.console import format_time
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
@@ -54,6 +56,8 @@ GOVERNANCE: Final = "governance"
 """The prefix of the outbox keys of these transactions. The rest of the key is the hash of the call data."""
 WORDS_MAX: Final = 2_000
 """The maximum length of a proposal's description, in characters."""
+EXPIRED_BLOCKS: Final = 21_600
+"""How long an expired proposal is found by its ID, so that a refusal can say when it ended: 30 days on mainnet."""
 _TIMED: Final = (ProposalState.ACTIVE, ProposalState.LOCKED, ProposalState.READY)
 """The states that last for the three periods, in order."""
 
@@ -64,6 +68,14 @@ class _Outlook(NamedTuple):
     height: int
     periods: Periods
     parameters: Sequence[GovernedParameter]
+
+
+class _Call(NamedTuple):
+    """A checked request: its proposal, the call data, and why a proposed value would have no effect."""
+
+    proposal: Proposal
+    data: bytes
+    problem: str | None = None
 
 
 class GovernanceApi:
@@ -87,7 +99,7 @@ class GovernanceApi:
         height = await self._height()
         periods = await periods_of(executor, head)
         rows = await self._parameters()
-        listed = await proposals(self._chain, height, periods)
+        listed = await proposals(self._chain, height, sum(periods))
         counts = await tallies(executor, head, listed, account)
         eligible, may_vote = await voters(executor, head, height, account)
         return {
@@ -117,16 +129,18 @@ class GovernanceApi:
         _, block_number, *_ = await self._chain.rpc("eth_blockNumber", "[]")
         return int(block_number.strip('"'), 16)
 
+    def _earliest(self, block: int, height: int) -> int:
+        """Return the earliest time of a future block, given that a slot has at most one."""
+        return self._now() + 1_000 * self._chain.executor.law.slot_s * max(0, block - height)
+
     def _format_proposal(
         self, proposal: Proposal, count: BallotCount, electorate: tuple[int, bool], outlook: _Outlook
     ) -> ProposalRow:
-        """Describe a proposal. `until` is the earliest time its state can end, since a slot has at most one block."""
+        """Describe a proposal. `until` is the earliest time at which its state can end."""
         eligible, may_vote = electorate
         height, periods, rows = outlook
-        ends = dict(zip(_TIMED, accumulate(periods), strict=True))
-        last = proposal.snapshot + ends[count.state] if count.state in ends else None
+        last = _last_blocks(proposal, periods).get(count.state)
         change = cast(ProposedChange, change_of(proposal.target, proposal.data))
-        ahead_ms = 0 if last is None else 1_000 * self._chain.executor.law.slot_s * max(0, last - height)
         return {
             "proposal": proposal.name.hex(),
             "proposer": proposal.proposer.hex(),
@@ -135,7 +149,7 @@ class GovernanceApi:
             "problem": None if "signers" in change else value_problem(rows, change["parameter"], change["value"]),
             "state": count.state.name.lower(),
             "until_block": last,
-            "until": None if last is None else self._now() + ahead_ms,
+            "until": None if last is None else self._earliest(last, height),
             "for": count.in_favour,
             "against": count.against,
             "abstain": count.abstaining,
@@ -149,23 +163,23 @@ class GovernanceApi:
 
     async def _govern(self, request: Request[GovernArguments]) -> GovernResult:
         """Propose, vote or execute, and wait for finality. With `look`, only report the cost."""
-        name, data = await self._build_call(request)
+        call = await self._build_call(request)
         account = self._outbox.address
-        key = (GOVERNANCE, keccak256(data))
+        key = (GOVERNANCE, keccak256(call.data))
         status = self._outbox.status(key)
         if status is not None and status.state in (CallState.FINAL, CallState.FAILED):
             await self._outbox.delete_finished(key)  # check the request against the contracts' current state
             status = None
         facts: GovernResult = {
-            "proposal": name.hex(),
+            "proposal": call.proposal.name.hex(),
             "account": account.hex(),
             "takes": None,
             "block": None,
             "final": False,
-            "problem": await self._parameter_problem(request),
+            "problem": call.problem,
         }
         if status is None:
-            order = await self._dry_run(data)
+            order = await self._dry_run(call)
             facts["takes"] = str(order.gas * FEE_WEI)
             await request.progress(facts)
             if request.args.get("look") is True:
@@ -184,78 +198,124 @@ class GovernanceApi:
                 break
         return facts
 
-    async def _build_call(self, request: Request[GovernArguments]) -> tuple[Digest, bytes]:
-        """Return the proposal ID and the contract call data for a request. Raises UsageError."""
+    async def _build_call(self, request: Request[GovernArguments]) -> _Call:
+        """Return the contract call for a request. Raises UsageError."""
         match request.args["do"]:
             case "propose":
-                (target, data), words = await self._change(request), _check_description(request.text("description", ""))
-                made = Proposal(Digest(b""), self._outbox.address, target, data, words.encode(), 0)
-                name = await proposal_id(self._chain.executor, self._chain.head, made)
-                return name, calldata("Governance", "propose", target, data, words)
+                target, data, problem = await self._change(request)
+                words = _check_description(request.text("description", ""))
+                made = Proposal(Digest(b""), self._outbox.address, target, data, words.encode(), await self._height())
+                made = made._replace(name=await proposal_id(self._chain.executor, self._chain.head, made))
+                return _Call(made, calldata("Governance", "propose", target, data, words), problem)
             case "vote":
                 support = Support.__members__.get(request.text("support").upper())
                 if support is None:
                     raise UsageError("a vote must be for, against or abstain")
-                name = (await self._find_proposal(request)).name
-                return name, calldata("Governance", "vote", name, support)
+                found = await self._find_proposal(request)
+                return _Call(found, calldata("Governance", "vote", found.name, support))
             case "execute":
                 found = await self._find_proposal(request)
-                return found.name, execution_of(found)
+                return _Call(found, execution_of(found))
             case _:
                 raise UsageError("the argument do must be propose, vote or execute")
 
-    async def _change(self, request: Request[GovernArguments]) -> tuple[Address, bytes]:
-        """Return the proposed change after a dry run on its target, so that no vote is held on an impossible change."""
+    async def _change(self, request: Request[GovernArguments]) -> tuple[Address, bytes, str | None]:
+        """Return the target and data of the proposed change, and why it would have no effect.
+
+        The change is tried on its target first, so that no vote is held on an impossible one.
+        """
         signers = request.args.get("signers")
         value = request.args.get("value")
+        problem = None
         if signers is not None and len(signers) == 3:
             change = rotate_signers([*map(_address, signers)])
         elif value is not None and 0 <= value < 1 << 256:
-            change = set_parameter(find_parameter(await self._parameters(), request.text("parameter"))["name"], value)
+            rows = await self._parameters()
+            name = find_parameter(rows, request.text("parameter"))["name"]
+            change, problem = set_parameter(name, value), value_problem(rows, name, value)
         else:
             raise UsageError("a proposal requires either a parameter and its value, or three signers")
         # Releases 0.1.0 and 0.2.0 propose any value that their contract accepts, so there it is only a warning.
-        is_released = self._chain.executor.law.contracts is ContractSet.RULES_1
-        if not is_released and (problem := await self._parameter_problem(request)):
+        if problem and self._chain.executor.law.contracts is not ContractSet.RULES_1:
             raise UsageError(problem)
         made = await self._chain.executor.simulate(self._chain.head, *change, PLACES["Governance"])
         if not made.ok:
             raise UsageError(_explain_refusal(*decode_revert(made)))
-        return change
-
-    async def _parameter_problem(self, request: Request[GovernArguments]) -> str | None:
-        """Return why the value that a request proposes would not take effect, or None."""
-        value = request.args.get("value")
-        if request.args["do"] != "propose" or value is None or request.args.get("signers"):
-            return None
-        rows = await self._parameters()
-        return value_problem(rows, find_parameter(rows, request.text("parameter"))["name"], value)
+        return *change, problem
 
     async def _find_proposal(self, request: Request[GovernArguments]) -> Proposal:
         """Find a proposal by ID prefix. Raises UsageError."""
         begins = request.text("proposal").lower()
         periods = await periods_of(self._chain.executor, self._chain.head)
-        listed = await proposals(self._chain, await self._height(), periods)
+        listed = await proposals(self._chain, await self._height(), sum(periods) + EXPIRED_BLOCKS)
         found = [proposal for proposal in listed if begins and proposal.name.hex().startswith(begins)]
         if len(found) != 1:
             many = "several proposal IDs start" if found else "no proposal ID starts"
             raise UsageError(f"{many} with {begins!r}: run `lucid-node governance list` to list them")
         return found[0]
 
-    async def _dry_run(self, data: bytes) -> Order:
+    async def _dry_run(self, call: _Call) -> Order:
         """Dry-run a contract call and return it with its gas limit. Raises CheckFailedError or UnavailableError."""
-        account = self._outbox.address
+        account, data = self._outbox.address, call.data
         made = await self._chain.executor.simulate(self._chain.head, PLACES["Governance"], data, account)
         if not made.ok:
-            raise CheckFailedError(_explain_refusal(*decode_revert(made)))
+            raise CheckFailedError(await self._explain(call.proposal, *decode_revert(made)))
         order = Order(PLACES["Governance"], data, intrinsic_gas(data) + made.gas_used * 3 // 2)
         _, wei = await self._chain.account_of(account)
         if wei < order.gas * FEE_WEI:
             raise UnavailableError(
                 f"the account 0x{account.hex()} has {wei / 10**18:.6g} coins, but this costs up to "
-                f"{order.gas * FEE_WEI / 10**18:.6g}: a node receives coins for each era in which it registers"
+                f"{order.gas * FEE_WEI / 10**18:.6g}: "
+                "a node receives coins for each era in which it registers, so keep it running and try again then"
             )
         return order
+
+    async def _explain(self, proposal: Proposal, error: str, arguments: Sequence[Any]) -> str:
+        """Translate a contract error into a message, with the facts from the chain that it lacks."""
+        match error, arguments:
+            case "NotEligible", _:
+                return await self._explain_ineligible()
+            case (("NotActive" | "NotReady"), (_, state)):
+                wanted = "voted on" if error == "NotActive" else "executed"
+                return f"this proposal cannot be {wanted} now: {await self._explain_state(proposal, state)}"
+            case _:
+                return _explain_refusal(error, arguments)
+
+    async def _explain_ineligible(self) -> str:
+        _, may_vote = await voters(self._chain.executor, self._chain.head, await self._height(), self._outbox.address)
+        if may_vote:
+            return _TOO_LATE
+        participant = self._chain.participant
+        roster = participant.next()[0].checkpoint.roster
+        is_admitted = roster is not None and participant.own is not None and participant.own.node in roster.admitted
+        return _NOT_YET if is_admitted else _MAY_NOT
+
+    async def _explain_state(self, proposal: Proposal, state: int) -> str:
+        """Describe a proposal's state, with the times at which voting and execution start or ended."""
+        ends = _last_blocks(proposal, await periods_of(self._chain.executor, self._chain.head))
+        height = await self._height()
+        voting, timelock, execution = [await self._describe_block(ends[timed], height) for timed in _TIMED]
+        return {
+            ProposalState.ACTIVE: f"voting is open until {voting}; if it passes, it can be executed after {timelock}",
+            ProposalState.DEFEATED: f"it was defeated when voting ended with {voting}",
+            ProposalState.LOCKED: f"it passed when voting ended with {voting}, and can be executed after {timelock}",
+            ProposalState.READY: f"it passed when voting ended with {voting}, and can be executed until {execution}",
+            ProposalState.EXECUTED: "it has already been executed",
+            ProposalState.EXPIRED: f"it passed, but expired after {execution}; propose the change again",
+        }[ProposalState(state)]
+
+    async def _describe_block(self, number: int, height: int) -> str:
+        """Return a block's number with its time, or with its earliest time if it is still to come."""
+        if number > height:
+            return f"block {number} ({format_time(self._earliest(number, height))} at the earliest)"
+        code, found, *_ = await self._chain.rpc("eth_getBlockByNumber", json.dumps([hex(number), False]))
+        block = None if code else json.loads(found)  # it may have been pruned
+        return f"block {number}" + (f" ({format_time(1_000 * int(block['timestamp'], 16))})" if block else "")
+
+
+def _last_blocks(proposal: Proposal, periods: Periods) -> dict[ProposalState, int]:
+    """Return the last block of each of a proposal's timed states."""
+    return {state: proposal.snapshot + end for state, end in zip(_TIMED, accumulate(periods), strict=True)}
 
 
 def _address(text: str) -> Address:
@@ -275,17 +335,24 @@ def _check_description(text: str) -> str:
 
 
 _MAY_NOT: Final = (
-    "this account may not vote: its node must have been admitted by the voters (under consensus rules 2), or else be "
-    "registered for three complete payout periods, be online for 80 % of that time and have earned LUCID by publishing "
-    "blocks; a vote requires that from before the proposal"
+    "this account may not propose or vote: its node must be admitted by the voters (under consensus rules 2), which "
+    "takes effect in the epoch after the last endorsement, or else be registered for three complete payout periods, be "
+    "online for 80 % of that time and have earned LUCID by publishing blocks"
+)
+_NOT_YET: Final = (
+    "this node is admitted, but its account is not eligible yet, which usually takes a few epochs: "
+    "keep the node running until `lucid-node governance list` shows it as eligible; "
+    "it can vote on proposals made after that"
+)
+_TOO_LATE: Final = (
+    "this account became eligible only after this proposal was made, so it cannot vote on it: "
+    "it can make proposals, and vote on all later ones"
 )
 
 
 def _explain_refusal(error: str, arguments: Sequence[Any]) -> str:
     """Translate a contract error into a message with its cause and fix."""
     match error, arguments:
-        case "NotEligible", _:
-            return _MAY_NOT
         case "OpenAlready", (other,):
             return (
                 f"this account's proposal {other.hex()[:8]} is still open: "
@@ -295,9 +362,6 @@ def _explain_refusal(error: str, arguments: Sequence[Any]) -> str:
             return "this account has already made the same proposal with the same description: change the description"
         case "VotedAlready", _:
             return "this account has already voted on this proposal, and votes cannot be changed"
-        case (("NotActive" | "NotReady"), (_, state)):
-            wanted = "voted on" if error == "NotActive" else "executed"
-            return f"this proposal cannot be {wanted} now: it is {ProposalState(state).name.lower()}"
         case "OutOfBounds", (key, value, low, high):
             return f"{key.rstrip(bytes(1)).decode()} must be between {low} and {high}, not {value}"
         case "NoSigner", _:

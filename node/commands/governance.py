@@ -32,6 +32,7 @@ _DESCRIPTIONS: Final = {
     "maxChunkBytes": "maximum chunk size, in bytes",
     "policyTimeoutMs": "time to wait for a response to a session's policy, in ms",
 }
+_ACTIONS: Final = {"propose": "Submitting", "vote": "Voting on", "execute": "Executing"}
 DIGITS_MAX: Final = 78
 """The number of decimal digits of the largest uint256."""
 _LATER: Final = (
@@ -104,8 +105,10 @@ def _submit(args: argparse.Namespace, home: Home, console: Console, action: Gove
                 "Ctrl-C only stops the wait."
             )
         else:
-            coins = f"at most {int(facts['takes']) / 10**18:.6g} coins"
-            console.say(f"Proposal {facts['proposal'][:8]}: the account 0x{facts['account']} may do this, for {coins}.")
+            console.say(
+                f"{_ACTIONS[action['do']]} proposal {facts['proposal'][:8]} costs at most "
+                f"{int(facts['takes']) / 10**18:.6g} coins, paid by this node's account 0x{facts['account']}."
+            )
             if facts.get("problem"):
                 console.warn(f"warning: this proposal will have no effect: {facts['problem']}")
 
@@ -113,7 +116,7 @@ def _submit(args: argparse.Namespace, home: Home, console: Console, action: Gove
     if remark and not facts.get("problem"):
         console.say(remark)
     if args.dry_run:
-        console.say("Nothing was sent.")
+        console.say("The contracts would accept this. Nothing was sent.")
     console.result(facts)
     return DONE
 

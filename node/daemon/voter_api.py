@@ -129,6 +129,11 @@ class VoterApi:
         if sent is not None and sent.endorsement.hour == hour:
             return
         found = self._participant.endorse(ballot.node, admit=ballot.admit)
+        if found is Reason.ENDORSER_NO_VOTER and is_admitted(self._participant.next()[0].checkpoint, self._context.me):
+            raise CheckFailedError(
+                "this node is admitted, but is not a voter yet, which takes a few epochs online: "
+                "try again when `lucid-node network members` lists it as a voter"
+            )
         if isinstance(found, Reason):
             raise CheckFailedError(_REFUSALS.get(found, f"the endorsement was refused ({found}): try again"))
         self._context.host.submit(Endorsed(tuple(found)))

@@ -4,9 +4,11 @@ import argparse
 import io
 import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from itertools import accumulate
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -28,19 +30,21 @@ from consensus.rewards.facts import (
     voters_entries,
 )
 from consensus.rewards.governed import STABILISER, parameter_ranges
-from node.chain.contract_calls import Order, VoterEntry, enrol_voters, mint
+from node.chain import governance_api
+from node.chain.contract_calls import Order, VoterEntry, calldata, enrol_voters, mint
 from node.chain.engine import Engine
 from node.chain.execution.evm import Attributes, Grant
-from node.chain.execution.genesis import ContractSet
+from node.chain.execution.genesis import PLACES, ContractSet
 from node.chain.execution.transactions import sign
 from node.chain.executor import Executor
+from node.chain.governance import periods_of, set_parameter
 from node.chain.governance_api import GovernanceApi
 from node.chain.governed_parameters import FIXED
 from node.chain.outbox import Outbox
 from node.commands import governance
 from node.commands.governance import _DESCRIPTIONS, _format_overview
 from node.config import Home
-from node.console import Console
+from node.console import Console, format_time
 from node.exits import CheckFailedError, UsageError
 from node.log import EventLog
 from node.secp256k1 import address_of
@@ -48,6 +52,7 @@ from node.store.memory import MemoryStore
 from node.tron.addresses import format_address
 from tests.consensus.worlds import Village, named
 from tests.contracts.world import World
+from tests.node.chain import test_outbox
 from tests.node.chain.test_outbox import LAW, LEADER, ME, SECRET, Branches
 from tests.node.control.declared import checked_call, control_of
 from tests.system.waiting import PATIENCE_S
@@ -77,10 +82,10 @@ class Hall(Branches):
         self.executor = Direct(Engine(self.evm, LAW))
         self.grant(Grant(address_of(OTHER), 10**8))
         if eligible:
-            self._enrol(eligible)
+            self.enrol(eligible)
             self.block()
 
-    def _enrol(self, accounts: Sequence[Address]) -> None:
+    def enrol(self, accounts: Sequence[Address]) -> None:
         entries = voters_entries(dict.fromkeys(accounts, True))
         listed = ListCommitment(1, list_root(entries), len(entries))
         facts = Facts(named(1), NOTHING, NOBODY_LISTED, listed)
@@ -115,7 +120,7 @@ class Voter:
     def __init__(self, hall: Hall, rules_2_era: int | None = 0) -> None:
         self.hall = hall
         village = Village(1, rules_2_era=rules_2_era)
-        hall.participant = SimpleNamespace(law=village.law, next=lambda: (village.genesis, 1))
+        hall.participant = SimpleNamespace(law=village.law, next=lambda: (village.genesis, 1), own=None)
         self.outbox = Outbox(MemoryStore(), hall, SECRET, LAW.chain_id, EventLog(level="error"))
         self.governing = GovernanceApi(hall, self.outbox, lambda: Millis(1_000 * LAW.began_s))
         self.said: list[Mapping[str, Any]] = []
@@ -190,7 +195,7 @@ async def test_proposal_is_created_voted_on_and_listed() -> None:
     assert (listed["for"], listed["carries"], listed["voted"]) == (1, True, True)
     for wrong, why, args in (
         (CheckFailedError, "votes cannot be changed", {"do": "vote", "proposal": begins, "support": "against"}),
-        (CheckFailedError, "cannot be executed now: it is active", {"do": "execute", "proposal": begins}),
+        (CheckFailedError, "executed now: voting is open until block", {"do": "execute", "proposal": begins}),
         (CheckFailedError, "one open proposal at a time", {"do": "propose", "parameter": "dMinPpm", "value": 50_000}),
         (
             UsageError,
@@ -302,3 +307,65 @@ async def test_network_with_new_contracts_refuses_a_value_without_effect() -> No
     hall.executor.law = hall.executor.law._replace(contracts=ContractSet.RULES_2)
     with pytest.raises(UsageError, match="dMinPpm must be between 50000 and 999999"):
         await Voter(hall).does(do="propose", parameter="dMinPpm", value=1_000_000, look=True)
+
+
+async def test_refusals_give_the_times_of_a_proposal(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(test_outbox, "LAW", LAW._replace(contracts=ContractSet.DEVNET))
+    hall = Hall(ME)
+    voter = Voter(hall)
+    made = await voter.does(do="propose", parameter="cooldownSlots", value=24)
+    await voter.does(do="vote", proposal=made["proposal"], support="for")
+    periods = await periods_of(hall.executor, hall.head)
+    voting, timelock, execution = (made["block"] - 1 + end for end in accumulate(periods))
+
+    async def refusal(height: int, **args: str) -> str:
+        while hall.slot < height:  # every slot has a block
+            hall.block()
+        with pytest.raises(CheckFailedError) as refused:
+            await voter.does(proposal=made["proposal"][:8], **args)
+        return str(refused.value)
+
+    def time_of(slots: int) -> str:
+        """The voter's clock stands at slot 0."""
+        return format_time(1_000 * (LAW.began_s + 5 * slots))
+
+    earliest = f"executed after block {timelock} ({time_of(timelock - voting + 1)} at the earliest)"
+    assert f"if it passes, it can be {earliest}" in await refusal(voting - 1, do="execute")
+    earliest = f"executed after block {timelock} ({time_of(1)} at the earliest)"
+    assert earliest in await refusal(timelock - 1, do="execute")
+    ended = f"voting ended with block {voting} ({time_of(voting)})"
+    assert ended in await refusal(timelock, do="vote", support="against")
+    assert f"expired after block {execution} ({time_of(execution)})" in await refusal(execution + 3, do="execute")
+    assert (await voter.listed())["proposals"] == []
+
+
+async def test_new_voter_learns_why_it_cannot_vote_yet() -> None:
+    hall = Hall(address_of(OTHER))
+    change = calldata("Governance", "propose", *set_parameter("cooldownSlots", 24), "")
+    nonce, _ = await hall.account_of(address_of(OTHER))
+    hall.block(sign(OTHER, LAW.chain_id, nonce, PLACES["Governance"], change, 500_000))
+    voter = Voter(hall)
+    (listed,) = (await voter.listed())["proposals"]
+    hall.participant.own = SimpleNamespace(node=hall.participant.next()[0].checkpoint.roster.admitted[0])
+    with pytest.raises(CheckFailedError, match="is admitted, but its account is not eligible yet"):
+        await voter.does(do="propose", parameter="cooldownSlots", value=24)
+    hall.enrol([ME])
+    with pytest.raises(CheckFailedError, match="eligible only after this proposal was made"):
+        await voter.does(do="vote", proposal=listed["proposal"], support="for")
+
+
+async def test_propose_reads_the_parameters_once_and_prints_the_cost(monkeypatch: pytest.MonkeyPatch) -> None:
+    reads = AsyncMock(wraps=governance_api.parameters)
+    monkeypatch.setattr(governance_api, "parameters", reads)
+    hall = Hall(ME)
+    hall.executor.law = hall.executor.law._replace(contracts=ContractSet.RULES_2)
+    facts = await Voter(hall).does(do="propose", parameter="cooldownSlots", value=24, look=True)
+    assert reads.await_count == 1
+
+    monkeypatch.setattr(Home, "check", lambda _: None)
+    monkeypatch.setattr(governance, "ask", lambda *_, progress: progress(facts) or facts)
+    args, out = argparse.Namespace(change=["cooldownSlots", "24"], why="", dry_run=True), io.StringIO()
+    governance.propose(args, Home(Path("nowhere")), Console(out=out))
+    assert re.match(
+        rf"Submitting proposal {facts['proposal'][:8]} costs at most [\d.e-]+ coins, paid by", out.getvalue()
+    )
