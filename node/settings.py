@@ -82,11 +82,12 @@ class SettingSpec:
         raise ArgumentTypeError(f"is {text!r} and must be {self.accepted}")
 
 
-_PARSERS: Final[Mapping[type, Callable[[str], Any]]] = {
-    str: value_parsers.line,
-    bool: value_parsers.flag,
-    int: partial(value_parsers.integer, low=-(10**15), high=10**15, what="a whole number"),
-}
+def _parser(name: str, default: object, accepts: range | TextFormat | None) -> Callable[[str], Any]:
+    """Return the parser for a setting that is written as text. Every number has a range, which its errors name."""
+    if isinstance(accepts, range):
+        unit = "gb" if "gb" in name.split("_") else ""
+        return partial(value_parsers.integer, low=accepts[0], high=accepts[-1], what="a valid value", unit=unit)
+    return value_parsers.flag if isinstance(default, bool) else value_parsers.line
 
 
 def _setting(
@@ -100,7 +101,9 @@ def _setting(
 ) -> _Value:
     """Declare a field of `Config`. `path` is its SECTION.NAME in the file."""
     section, name = path.split(".")
-    spec = SettingSpec(section, name, default, description, accepts, parse or _PARSERS[type(default)], separator)
+    spec = SettingSpec(
+        section, name, default, description, accepts, parse or _parser(name, default, accepts), separator
+    )
     return field(default=default, metadata={"spec": spec})
 
 

@@ -175,13 +175,20 @@ _BYTES: Final = {"": 1, "b": 1, "byte": 1, "bytes": 1} | {
 }
 
 
-def size(text: str, bare: str = "b") -> int:
-    """Parse a size into bytes: 16000000, 16 MB or 16MiB. `bare` is the unit of a number that has none."""
+def _size(text: str, bare: str) -> int | None:
+    """Return the bytes of a size, or None if the text is not one. `bare` is the unit of a number that has none."""
     match _parts(line(text).replace("_", "")):
         case [(number, unit)] if (unit or bare) in _BYTES:
             return round(number * _BYTES[unit or bare])
         case _:
-            raise ArgumentTypeError(f"{text!r} is not a size: write 16 MB, 50 GB or 1.5 TB")
+            return None
+
+
+def size(text: str, bare: str = "b") -> int:
+    """Parse a size into bytes: 16000000, 16 MB or 16MiB. `bare` is the unit of a number that has none."""
+    if (found := _size(text, bare)) is None:
+        raise ArgumentTypeError(f"{text!r} is not a size: write 16 MB, 50 GB or 1.5 TB")
+    return found
 
 
 def chunk_bytes(text: str) -> tuple[int, int]:
@@ -197,10 +204,10 @@ def chunk_bytes(text: str) -> tuple[int, int]:
 
 def quota(text: str) -> int:
     """Parse a disk quota in whole gigabytes, with or without a unit."""
-    count = size(text, "gb") / 1_000_000_000
-    if count != int(count) or not 0 <= count <= 1_000_000:
+    found = _size(text, "gb")
+    if found is None or found % 10**9 or found // 10**9 > 1_000_000:
         raise ArgumentTypeError(f"{text!r} is not a valid disk quota: write whole gigabytes, 0 to 1000000")
-    return int(count)
+    return found // 10**9
 
 
 def screen(text: str) -> tuple[int, int]:

@@ -6,7 +6,7 @@ import pytest
 
 from node.config import Home
 from node.exits import UsageError
-from node.settings import Config, set_values, template
+from node.settings import SETTINGS, Config, set_values, template
 
 WANTED = Config(fps=30, encoder="libx264", audit=False, quota_gb=50, transport="tor", rpc="127.0.0.1:8545")
 PLAIN = """\
@@ -112,3 +112,15 @@ def test_set_values_writes_to_right_section_and_changes_no_other(tmp_path: Path)
         '[web]\nlisten = "unix:/a"\n[store]\nquota_gb=1',
     ):
         assert read(tmp_path, set_values(chosen, text)) == wanted, text
+
+
+@pytest.mark.parametrize("key", [key for key, spec in SETTINGS.items() if type(spec.default) is int])
+def test_error_of_a_number_names_its_real_range(key: str, tmp_path: Path) -> None:
+    spec = SETTINGS[key]
+    assert isinstance(spec.accepts, range)
+    low, high = spec.accepts[0], spec.accepts[-1]
+    for wrong in (low - 1, high + 1, f"'{high + 1}'", 1.5, "'much'"):
+        with pytest.raises(UsageError, match=f" {low} to {high}$"):
+            read(tmp_path, f"[{spec.section}]\n{spec.name} = {wrong}\n")
+    unit = " GB" if "_gb" in key else ""
+    assert getattr(read(tmp_path, f"[{spec.section}]\n{spec.name} = '{high}{unit}'\n"), key) == high
