@@ -1,5 +1,6 @@
 """PNG export of charts, for pasting into documents. It requires matplotlib, which nodes do not install."""
 
+import logging
 from collections.abc import Sequence
 from importlib import import_module
 from itertools import pairwise
@@ -22,6 +23,8 @@ def draw(folder: Path, figures: Sequence[Figure]) -> None:
     """Write each chart to a directory as PNG, if matplotlib is installed. Raise OSError if writing fails."""
     if not figures or not can_draw():
         return
+    # On its first run, a slow machine would print that it is building a font cache, in the middle of the summary.
+    logging.getLogger("matplotlib.font_manager").setLevel(logging.ERROR)
     import matplotlib as mpl
 
     mpl.use("Agg")

@@ -170,3 +170,17 @@ def test_report_is_written_without_development_packages(words: list[str], tmp_pa
     assert (tmp_path / "out" / "report.html").exists()
     assert list((tmp_path / "out").rglob("*.svg"))
     assert not list((tmp_path / "out").rglob("*.png"))
+
+
+def test_first_run_of_matplotlib_prints_nothing(tmp_path: Path) -> None:
+    """Matplotlib warns from a timer if building its font cache is slow. Here the timer fires at once."""
+    script = (
+        "import pathlib, threading\n"
+        "from netsim.results.chart import Axis, Figure, Panel\n"
+        "from netsim.results.png import draw\n"
+        "threading.Timer.start = lambda timer: (print('timer'), timer.function())\n"
+        f"draw(pathlib.Path({str(tmp_path)!r}), [Figure('a', 'a', 'a', (Panel(Axis('x'), Axis('y'), ()),))])\n"
+    )
+    environment = {**os.environ, "MPLCONFIGDIR": str(tmp_path)}
+    done = subprocess.run([sys.executable, "-c", script], check=False, capture_output=True, text=True, env=environment)
+    assert (done.returncode, done.stdout, done.stderr) == (0, "timer\n", "")
