@@ -6,7 +6,7 @@ Pure.
 `lucid-node alerts rules` writes the same rules for Prometheus; its output is monitoring/alerts.yml.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -107,6 +107,7 @@ OF_DAEMON: Final = frozenset(
         "VotersFew",
         "UpgradeMissed",
         "ReplicasOwed",
+        "TrafficLimited",
         "ReplicasUncredited",
         "IdentityTwice",
         "PartFails",
@@ -125,12 +126,19 @@ class HeldAlert(NamedTuple):
 
 
 def evaluate_rules(
-    held: Mapping[str, HeldAlert], found: Mapping[str, str], looked: Millis, now: Millis, *, has_daemon: bool = True
+    held: Mapping[str, HeldAlert],
+    found: Mapping[str, str],
+    looked: Millis,
+    now: Millis,
+    *,
+    has_daemon: bool = True,
+    remedied: Collection[str] = (),
 ) -> tuple[dict[str, HeldAlert], list[Alert]]:
     """Evaluate the rules; return their new state and the alerts to send.
 
     `found` maps the code of each current finding to its message. `looked` is the time of the previous evaluation, and
-    `has_daemon` is whether a connected daemon was queried.
+    `has_daemon` is whether a connected daemon was queried. The `remedied` alerts resolve as soon as their finding is
+    absent, because the operator has changed the setting that caused them.
     """
     was_blind = not 0 <= now - looked <= BLIND_MS
     after = dict[str, HeldAlert]()
@@ -149,7 +157,7 @@ def evaluate_rules(
         elif before is not None and before.told:
             is_unknown = rule.alert in OF_DAEMON and not has_daemon
             seen = Millis(now if is_unknown else min(before.seen, now))  # the clock may have been set back
-            if now - seen <= GONE_MS:
+            if now - seen <= GONE_MS and rule.alert not in remedied:
                 after[rule.alert] = before._replace(seen=seen)
             elif not rule.is_event:
                 over = f"resolved: {rule.says}"

@@ -60,7 +60,7 @@ def init(args: argparse.Namespace, home: Home, console: Console) -> int:
     if quota is not None:
         console.say(f"  disk      {quota} GB for your own chunks, {quota} GB for other nodes' chunks (config.toml)")
     more: dict[str, object] = {"network": network[1].network if network else None, "quota_gb": quota}
-    more |= show_expected_traffic(home, console) if network else {}
+    more |= show_expected_traffic(network[1], home, console) if network else {}
     if pair is not None:
         pair.end(console)
         more["paired_with"] = pair.offer.origin

@@ -224,7 +224,7 @@ def _report_joined(terms: NetworkTerms, home: Home, console: Console) -> dict[st
     offered = home.config().replicas_gb
     console.say(f"{home.path} has joined {terms.genesis.name}. Sessions recorded from now on belong to it.")
     console.say(f"  disk      {offered} GB for other nodes' chunks (store.replicas_gb in config.toml)")
-    return {"replicas_gb": offered, **show_expected_traffic(home, console)}
+    return {"replicas_gb": offered, **show_expected_traffic(terms, home, console)}
 
 
 def advise_admission(terms: NetworkTerms, home: Home, console: Console) -> None:

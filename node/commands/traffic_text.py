@@ -6,25 +6,31 @@ from typing import Final
 from node.config import Home
 from node.console import Console, size
 from node.health.calls import TrafficStatus
-from node.overlay.expected_traffic import monthly_bytes
-from node.overlay.replicas.limits import ReplicateLimits
+from node.network_spec.network_file import NetworkTerms
+from node.network_spec.timeline import calendar_of, replication_limits
+from node.overlay.expected_traffic import NODES_MIN, monthly_bytes
 
-ASSUMED_NODES: Final = 100
-"""The network size for the estimate before the node has seen its peers. Smaller networks have less traffic."""
+LARGE_NODES: Final = 100
+"""A node that joins has not seen its peers yet, so it estimates for the smallest network and for one of this size."""
 SHEDDING: Final = {
     "intake": "the rest of the limit is reserved for storage checks and consensus: accepting no replicas",
     "proofs": "the limit is used up: accepting no replicas and earning no storage credit",
 }
 
 
-def show_expected_traffic(home: Home, console: Console) -> dict[str, object]:
-    """Print the monthly traffic that the offered disk space can cause, and return it as a JSON field."""
+def show_expected_traffic(terms: NetworkTerms, home: Home, console: Console) -> dict[str, object]:
+    """Print the monthly traffic that the offered disk space can cause on a network, and return it as a JSON field."""
     config = home.config()
-    expected, _ = monthly_bytes(ReplicateLimits(), ASSUMED_NODES, config.replicas_gb * 10**9)
+    capacity = config.replicas_gb * 10**9
+    limits = replication_limits(calendar_of(terms), capacity)
+    small, large = (monthly_bytes(limits, nodes, capacity)[0] for nodes in (NODES_MIN, LARGE_NODES))
     limit = f"limit {config.traffic_gb_per_month} GB" if config.traffic_gb_per_month else "no limit"
-    console.say(f"  traffic   about {size(expected)} a month in and out once that space is full, plus Tor's overhead")
+    console.say(
+        f"  traffic   about {size(small)} a month among {NODES_MIN} nodes and {size(large)} among {LARGE_NODES}"
+    )
+    console.say("            in and out once that space is full, plus Tor's overhead")
     console.say(f"            {limit} (network.traffic_gb_per_month in config.toml)")
-    return {"traffic_bytes_per_month": expected}
+    return {"traffic_bytes_per_month": large}
 
 
 def traffic_lines(traffic: TrafficStatus) -> Iterator[str]:
@@ -35,7 +41,7 @@ def traffic_lines(traffic: TrafficStatus) -> Iterator[str]:
         f"without Tor's overhead; {limit}"
     )
     yield (
-        f"           expected per month: {size(traffic['expected'])} in and out, "
+        f"           expected per month in this network: {size(traffic['expected'])} in and out, "
         f"{size(traffic['expected_when_full'])} once the offered space is full"
     )
     if traffic["shedding"] in SHEDDING:

@@ -30,12 +30,11 @@ from node.net.swarm import Swarm
 from node.net.traffic import TrafficMeter
 from node.network_spec.consensus_rules import chain_law_of, law_of, parameter_problem, rules_of
 from node.network_spec.network_file import NetworkTerms
-from node.network_spec.timeline import calendar_of
+from node.network_spec.timeline import calendar_of, replication_limits
 from node.overlay.consensus.agreement import participant_rows
-from node.overlay.expected_traffic import monthly_bytes
+from node.overlay.expected_traffic import NODES_MIN, monthly_bytes
 from node.overlay.feeds.reconcile import ReconcileLimits
 from node.overlay.peer import Peer, PeerDependencies, PeerLimits
-from node.overlay.replicas.custody import ReplicateLimits
 from node.sessions.key_restore_test import add_voting_key_fault, load_key_test, save_key_test
 from node.sessions.onchain.anchoring import SessionAnchorer
 from node.sessions.open_home import OpenHome
@@ -138,7 +137,8 @@ class DaemonContext:
 
     def expected_traffic(self, stored: int) -> tuple[int, int]:
         """Return the monthly bytes in this network with `stored` bytes of replicas: in all, and without new ones."""
-        return monthly_bytes(self.peer.limits.replicate, len(self.peer.logs.directory.authors), stored)
+        nodes = max(NODES_MIN, len(self.peer.logs.directory.authors))
+        return monthly_bytes(self.peer.limits.replicate, nodes, stored)
 
     def _peer(self, rows: Rows) -> Peer:
         """Create the peer state machine. Its callbacks refer to components that are created after it."""
@@ -233,15 +233,6 @@ class DaemonContext:
 def limits_of(calendar: Timeline, capacity: int) -> PeerLimits:
     """Return the peer's resource limits for the network's slot and epoch lengths and the node's storage capacity."""
     hour = calendar.hour_ms
-    replicate = ReplicateLimits(
-        hour_ms=hour,
-        hour_slots=calendar.hour_slots,
-        era_hours=calendar.era_hours,
-        overlap_hours=min(24, calendar.era_hours),
-        repair_ms=24 * hour,
-        answer_ms=min(ReplicateLimits().answer_ms, hour // 2),
-        jitter_ms=hour // 3,
-        quota_bytes=capacity,
-    )
+    replicate = replication_limits(calendar, capacity)
     reconcile = ReconcileLimits(interval_ms=min(60_000, hour // 4))
     return PeerLimits(upkeep_ms=min(30_000, hour // 4), replicate=replicate, reconcile=reconcile)

@@ -14,6 +14,7 @@ from node.health import check_home as at_home
 from node.health.calls import LEAKS, STATUS, DaemonStatus, TorSummary
 from node.health.clock_status import describe_clock, is_clock_suspect
 from node.health.finality import adoption_findings, finality_findings
+from node.net.traffic import REMEDY as TRAFFIC_REMEDY
 from node.updates.status import updates
 
 
@@ -103,7 +104,7 @@ def status_findings(facts: DaemonStatus) -> Iterator[Finding]:
             "traffic.limited",
             f"this node has used {size(traffic['received'] + traffic['sent'])} of its monthly traffic limit of "
             f"{size(traffic['limit'])} and accepts no replicas, because storage checks and consensus need the rest: "
-            "raise traffic_gb_per_month under [network] in config.toml, or offer less disk space",
+            f"{TRAFFIC_REMEDY}",
         )
     if (chain := facts.get("chain")) is not None and is_clock_suspect(chain):
         yield Finding("clock.off", describe_clock(chain))

@@ -111,8 +111,15 @@ def check_once(home: Home, now: Millis) -> HealthState:
     for _, findings in doctor.run_checks(home, checks):
         for finding in findings:
             found[finding.code] = f"{found[finding.code]}; {finding.mend}" if finding.code in found else finding.mend
+    measured = {} if status is None else _measurements(status)
+    has_new_limit = "traffic_limit" in measured and measured["traffic_limit"] != before.figures.get("traffic_limit")
     held, alerts = evaluate_rules(
-        before.held, found, before.looked, now, has_daemon=status is not None and status["running"]
+        before.held,
+        found,
+        before.looked,
+        now,
+        has_daemon=status is not None and status["running"],
+        remedied=["TrafficLimited"] if has_new_limit else [],
     )
     if before.looked and now - before.looked > BLIND_MS:
         off = f"the node was off, or could not run its health check, for {span(now - before.looked)}"
@@ -121,7 +128,7 @@ def check_once(home: Home, now: Millis) -> HealthState:
     if status is not None:
         odd, figures = session_alerts(home, before.figures, now)
         alerts += odd
-        figures |= _measurements(status)
+        figures |= measured
     if home.config().alerts_report and abs(now - figures.setdefault("reported", now)) >= WEEK_MS:
         figures["reported"] = now
         if text := report(collect_report_data(home, now)):
@@ -139,6 +146,8 @@ def _measurements(status: NodeStatus) -> dict[str, int]:
     if status["running"]:
         chain = status.get("chain")
         figures |= {"failures": sum(status["failures"].values()), "final_hour": chain["final_hour"] if chain else 0}
+        if "traffic" in status:
+            figures["traffic_limit"] = status["traffic"]["limit"]
     return figures
 
 

@@ -19,7 +19,7 @@ from node.libp2p.dialling import Backoff, PendingDial
 from node.libp2p.pipes import MemoryStream, stream_pair
 from node.net.event_queue import HostEventQueue
 from node.net.limits import FRAME_BYTES_MAX, SwarmLimits
-from node.net.swarm import Deliver, Locate, PeerRejectedError, PeerStream, PeerUnreachableError
+from node.net.swarm import Deliver, Locate, PeerRejectedError, PeerStream, PeerUnreachableError, add_traffic
 from node.overlay.machine import Channel, Failed, PeerLost, PeerUp, Received, Send
 
 Handler = Callable[[PeerStream], Awaitable[None]]
@@ -208,8 +208,7 @@ class MemorySwarm:
 
     def total_traffic(self) -> tuple[int, int]:
         """Return the bytes received and sent on all links, including closed ones."""
-        counts = [self._closed_traffic, *self.traffic().values()]
-        return sum(received for received, _ in counts), sum(sent for _, sent in counts)
+        return add_traffic(self._closed_traffic, *self.traffic().values())
 
     # Links
 
@@ -279,7 +278,7 @@ class MemorySwarm:
         if self.links.get(end.peer) is not end:
             return
         del self.links[end.peer]
-        self._closed_traffic = self._closed_traffic[0] + end.received, self._closed_traffic[1] + end.sent
+        self._closed_traffic = add_traffic(self._closed_traffic, (end.received, end.sent))
         self._noticed.pop(end, None)
         for stream in end.streams:
             stream.break_off()

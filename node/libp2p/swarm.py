@@ -38,7 +38,7 @@ from node.libp2p.secure import Identity
 from node.libp2p.yamux import Allowance, Listener, YamuxStream
 from node.net.event_queue import HostEventQueue
 from node.net.limits import SwarmLimits
-from node.net.swarm import Deliver, Locate, PeerRejectedError, PeerStream, PeerUnreachableError, Transport
+from node.net.swarm import Deliver, Locate, PeerRejectedError, PeerStream, PeerUnreachableError, Transport, add_traffic
 from node.overlay.machine import Channel, Failed, PeerLost, PeerUp, Send
 
 Handler = Callable[[PeerStream], Awaitable[None]]
@@ -145,8 +145,7 @@ class Libp2pSwarm:
 
     def total_traffic(self) -> tuple[int, int]:
         """Return the bytes received and sent on all connections, including closed ones."""
-        counts = [self._closed_traffic, *self.traffic().values()]
-        return sum(received for received, _ in counts), sum(sent for _, sent in counts)
+        return add_traffic(self._closed_traffic, *self.traffic().values())
 
     # ------------------------------------------------------------------ connections
 
@@ -283,8 +282,7 @@ class Libp2pSwarm:
         link = self._links.get(connection.peer)
         if link is not None and link.connection is connection:
             del self._links[connection.peer]
-            received, sent = connection.traffic
-            self._closed_traffic = self._closed_traffic[0] + received, self._closed_traffic[1] + sent
+            self._closed_traffic = add_traffic(self._closed_traffic, connection.traffic)
             link.channels.close()
             if link.is_announced:
                 self._host_events.deliver(PeerLost(connection.peer))

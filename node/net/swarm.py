@@ -36,6 +36,11 @@ Locate: TypeAlias = Callable[[NodeId], Sequence[bytes]]
 """Returns a peer's binary multiaddrs, most promising first, or an empty sequence if none is known."""
 
 
+def add_traffic(*counts: tuple[int, int]) -> tuple[int, int]:
+    """Add up pairs of bytes received and sent."""
+    return sum(received for received, _ in counts), sum(sent for _, sent in counts)
+
+
 class PeerUnreachableError(LucidError):
     """The peer cannot be reached now: it has no known address, does not respond, or refused the request."""
 

@@ -20,7 +20,9 @@ from pipeline import durable
 
 POLL_S: Final = 5
 SAVED_POLLS: Final = 12
-REMEDY: Final = "raise traffic_gb_per_month under [network] in config.toml, or offer less disk space"
+REMEDY: Final = (
+    "raise traffic_gb_per_month under [network] in config.toml and restart the node, or offer less disk space"
+)
 
 
 class MonthlyTraffic(NamedTuple):

@@ -3,6 +3,7 @@
 from consensus.calendar import Timeline
 from consensus.ids import Millis
 from node.network_spec.network_file import NetworkTerms
+from node.overlay.replicas.limits import ReplicateLimits
 
 
 def calendar_of(terms: NetworkTerms) -> Timeline:
@@ -15,3 +16,18 @@ def era_start(terms: NetworkTerms, era: int) -> Millis:
     """Return the time at which an era of a network begins."""
     calendar = calendar_of(terms)
     return calendar.starts(era * calendar.era_hours)
+
+
+def replication_limits(calendar: Timeline, capacity: int) -> ReplicateLimits:
+    """Return the intervals and limits of replication on a timeline, for a node that offers `capacity` bytes."""
+    hour = calendar.hour_ms
+    return ReplicateLimits(
+        hour_ms=hour,
+        hour_slots=calendar.hour_slots,
+        era_hours=calendar.era_hours,
+        overlap_hours=min(24, calendar.era_hours),
+        repair_ms=24 * hour,
+        answer_ms=min(ReplicateLimits().answer_ms, hour // 2),
+        jitter_ms=hour // 3,
+        quota_bytes=capacity,
+    )

@@ -6,8 +6,10 @@ and on average receives as many. Tor's own overhead is not included.
 Source: docs/protocol.md §4.
 """
 
+from functools import lru_cache
 from typing import Final, NamedTuple
 
+from consensus.encoding import encode
 from consensus.ids import Digest
 from consensus.merkle import SEGMENT
 from consensus.params import WITNESSES
@@ -27,6 +29,8 @@ This and OTHER_BYTES are the results for the default network of `lucid-netsim wh
 """
 OTHER_BYTES: Final = 700_000_000
 """A month of consensus, gossip and lookups."""
+NODES_MIN: Final = 2
+"""The smallest network to estimate for, since a node that is alone receives no replicas."""
 _DIGEST: Final = Digest(bytes(32))
 
 
@@ -46,6 +50,7 @@ def _segment(size: int) -> Segment:
     return Segment(count - 1, bytes(min(SEGMENT, size)), (_DIGEST,) * (count - 1).bit_length())
 
 
+@lru_cache(maxsize=8)
 def challenge_bytes(size: int) -> int:
     """Return the bytes of a request and its response for one segment of a replica of this size."""
     segment = _segment(size)
@@ -55,16 +60,24 @@ def challenge_bytes(size: int) -> int:
     )
 
 
+@lru_cache(maxsize=8)
+def _witness_parts(size: int) -> tuple[int, int, int]:
+    """Return the bytes of an empty claim, and those that a replica of this size adds to a claim and to a sample."""
+    empty = len(witness.write_witness(witness.Claim(b"", ())))
+    entry = len(_DIGEST) + len(encode(size))
+    segments = (witness.ShownSegment(*_segment(size)),) * min(witness.SEGMENTS, segment_count(size))
+    shown = witness.ShownReplica(bytes(RECEIPT_BYTES_MAX), bytes(64), bytes(DEPOSIT_BYTES_MAX), bytes(64), segments)
+    return empty, entry, len(witness.write_witness(witness.WitnessSample((shown,))))
+
+
 def _witness_bytes(replicas: int, size: int) -> float:
     """Return the bytes of a node's claim and storage proofs for one witness."""
     claimed = min(replicas, witness.ENTRIES_MAX)
     if not claimed:
         return 0
-    segments = (witness.ShownSegment(*_segment(size)),) * min(witness.SEGMENTS, segment_count(size))
-    shown = witness.ShownReplica(bytes(RECEIPT_BYTES_MAX), bytes(64), bytes(DEPOSIT_BYTES_MAX), bytes(64), segments)
+    empty, entry, proof = _witness_parts(size)
     distinct = claimed * (1 - (1 - 1 / claimed) ** witness.SAMPLED)
-    claim = witness.write_witness(witness.Claim(_DIGEST * claimed, (size,) * claimed))
-    return len(claim) + distinct * len(witness.write_witness(witness.WitnessSample((shown,))))
+    return empty + claimed * entry + distinct * proof
 
 
 def audit_traffic(

@@ -329,7 +329,7 @@ CODES: Final = {
             "traffic.limited",
             WARN,
             "The node is near its monthly traffic limit and accepts no replicas.",
-            "Raise `network.traffic_gb_per_month`, or offer less disk space.",
+            "Raise `network.traffic_gb_per_month` and restart the node, or offer less disk space.",
         ),
         (
             "identity.twice",

@@ -10,10 +10,12 @@ import pytest
 
 from consensus.ids import Millis
 from node.alerts import AlertState, load_alerts
+from node.alerts.findings import Finding
 from node.alerts.rules import DAY_MS, HOUR_MS, MINUTE_MS, evaluate_rules
 from node.alerts.state import load_health_state
 from node.config import Home
 from node.exits import UNAVAILABLE
+from node.health import monitor
 from node.health.check_system import check_disk_errors
 from node.health.monitor import SENT, check_once, check_uncredited, main
 from tests.node.alerts.receivers import receiver
@@ -123,3 +125,23 @@ def test_file_system_error_count_is_reported(tmp_path: Path) -> None:
     (found,) = check_disk_errors(Home(tmp_path), tmp_path)
     assert found.code == "disk.failing"
     assert "(mmcblk0p2) has had errors, 3 so far" in found.mend
+
+
+def test_traffic_alert_resolves_at_once_only_if_the_limit_changed(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    ours, now = Home(home), BEGAN
+
+    def is_firing(limit: int | None, *, is_limited: bool = False, minutes: int = 5) -> bool:
+        """Run a check. Without a limit, the daemon is not running."""
+        nonlocal now
+        now += minutes * MINUTE_MS
+        status = {"running": limit is not None, "backup": None, "failures": {}, "traffic": {"limit": limit}}
+        monkeypatch.setattr(monitor, "status_of", lambda _home: status)
+        monkeypatch.setattr(monitor, "_daemon", lambda *_: [Finding("traffic.limited", "near")] * is_limited)
+        return "TrafficLimited" in check_once(ours, Millis(now)).firing
+
+    assert is_firing(1, is_limited=True)
+    assert is_firing(1), "a node near its limit raises only one alert"
+    assert is_firing(None, minutes=30)
+    assert is_firing(2, is_limited=True)
+    assert not is_firing(50)
+    assert [state for _, state in stored_alerts(ours, "TrafficLimited")] == [AlertState.FIRING, AlertState.RESOLVED]

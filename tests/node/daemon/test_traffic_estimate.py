@@ -1,0 +1,35 @@
+"""The estimates of the monthly traffic that `network join` and `status` print."""
+
+from io import StringIO
+from pathlib import Path
+
+import pytest
+
+from node.commands.traffic_text import show_expected_traffic
+from node.console import Console, size
+from node.overlay.consensus import witness_frames
+from node.overlay.expected_traffic import monthly_bytes
+from node.overlay.replicas import replica_frames
+from node.overlay.replicas.limits import ReplicateLimits
+from tests.node.control.declared import checked_call
+from tests.node.sessions.test_network import Network
+
+
+@pytest.mark.component
+async def test_join_and_status_agree_on_a_devnet(tmp_path: Path) -> None:
+    nodes, out = Network(tmp_path), StringIO()
+    async with nodes.node(nodes.server, replicas_gb=1) as daemon:
+        daemon.addresses = ()  # `status` cannot format an in-memory address
+        expected = (await checked_call(daemon.control, "status"))["traffic"]["expected_when_full"]
+        home = daemon.opened.home
+        (home.path / "config.toml").write_text("[store]\nreplicas_gb = 1\n")
+        show_expected_traffic(nodes.terms, home, Console(out=out))
+    assert f"about {size(expected)} a month among 2 nodes" in out.getvalue()
+
+
+def test_estimate_encodes_its_sample_frames_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    smaller, _ = monthly_bytes(ReplicateLimits(), 100, 10**9)
+    monkeypatch.delattr(witness_frames, "write_witness")
+    monkeypatch.delattr(replica_frames, "encode_segments")
+    total, _ = monthly_bytes(ReplicateLimits(), 100, 50 * 10**9)
+    assert smaller < total == pytest.approx(68e9, rel=0.01)  # docs/volunteer.md
