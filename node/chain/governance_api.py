@@ -70,7 +70,7 @@ class _Outlook(NamedTuple):
     parameters: Sequence[GovernedParameter]
 
 
-class _Call(NamedTuple):
+class _GovernanceCall(NamedTuple):
     """A checked request: its proposal, the call data, and why a proposed value would have no effect."""
 
     proposal: Proposal
@@ -198,7 +198,7 @@ class GovernanceApi:
                 break
         return facts
 
-    async def _build_call(self, request: Request[GovernArguments]) -> _Call:
+    async def _build_call(self, request: Request[GovernArguments]) -> _GovernanceCall:
         """Return the contract call for a request. Raises UsageError."""
         match request.args["do"]:
             case "propose":
@@ -206,16 +206,16 @@ class GovernanceApi:
                 words = _check_description(request.text("description", ""))
                 made = Proposal(Digest(b""), self._outbox.address, target, data, words.encode(), await self._height())
                 made = made._replace(name=await proposal_id(self._chain.executor, self._chain.head, made))
-                return _Call(made, calldata("Governance", "propose", target, data, words), problem)
+                return _GovernanceCall(made, calldata("Governance", "propose", target, data, words), problem)
             case "vote":
                 support = Support.__members__.get(request.text("support").upper())
                 if support is None:
                     raise UsageError("a vote must be for, against or abstain")
                 found = await self._find_proposal(request)
-                return _Call(found, calldata("Governance", "vote", found.name, support))
+                return _GovernanceCall(found, calldata("Governance", "vote", found.name, support))
             case "execute":
                 found = await self._find_proposal(request)
-                return _Call(found, execution_of(found))
+                return _GovernanceCall(found, execution_of(found))
             case _:
                 raise UsageError("the argument do must be propose, vote or execute")
 
@@ -254,7 +254,7 @@ class GovernanceApi:
             raise UsageError(f"{many} with {begins!r}: run `lucid-node governance list` to list them")
         return found[0]
 
-    async def _dry_run(self, call: _Call) -> Order:
+    async def _dry_run(self, call: _GovernanceCall) -> Order:
         """Dry-run a contract call and return it with its gas limit. Raises CheckFailedError or UnavailableError."""
         account, data = self._outbox.address, call.data
         made = await self._chain.executor.simulate(self._chain.head, PLACES["Governance"], data, account)
