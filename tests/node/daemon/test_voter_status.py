@@ -3,6 +3,7 @@
 from io import StringIO
 from itertools import combinations
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -10,11 +11,13 @@ import pytest
 from consensus.blocks.finality import is_quorum
 from consensus.calendar import Timeline
 from consensus.ids import Millis
+from consensus.members.endorsement import Ballot
 from node.cli import parser
 from node.commands import voters
 from node.config import Home
 from node.console import Console
 from node.daemon.chain_status import chain_status
+from node.daemon.voter_api import VoterApi
 from node.daemon.voter_status import endorsers, finality_status, last_traces, role_of
 from node.exits import CheckFailedError, UsageError
 from node.health.finality import describe_finality, explain_stall, finality_findings, tolerance
@@ -85,6 +88,18 @@ def test_single_voter_is_advised_to_admit_until_it_has() -> None:
     state, _ = club.up[0].participant.next()
     assert [role_of(state.checkpoint, node) for node in club.village.nodes] == ["voter", "admitted", "admitted"]
     assert (endorsers(state), finality(club, 0)["joining"], codes(finality(club, 0))) == ({}, 2, [])
+
+
+def test_admitted_node_is_told_that_it_does_not_vote_yet() -> None:
+    club = Club(1, LASTING, rules_2_era=0, guests=2)
+    club.epochs(1)
+    club.endorse(0, 1)
+    club.epochs(1)
+    founder, *guests = club.village.nodes
+    for number, reason in ((1, "is admitted, but is not a voter yet"), (2, "only voters admit and dismiss")):
+        context: Any = SimpleNamespace(me=guests[number - 1])
+        with pytest.raises(CheckFailedError, match=reason):
+            VoterApi(context, club.up[number].participant)._broadcast(Ballot(founder, False, context.me), 2)
 
 
 def test_slot_without_a_leader_goes_to_a_rotating_fallback(monkeypatch: pytest.MonkeyPatch) -> None:
