@@ -164,13 +164,19 @@ def is_quorum(
     active voters and more than half of all voters.
     """
     agreed = {voter.node for voter in voters if voter.node in voted}
-    count = len(agreed)
-    if rules != RULES_1:
-        return count >= quorum_size(len(voters))
-    if len(voters) < SMALL:
-        return server in agreed and count - 1 >= (len(voters) - 1) // 2
+    if rules == RULES_1 and len(voters) < SMALL and server not in agreed:
+        return False
     awake = sum(voter.node in active or voter.node in voted for voter in voters)
-    return 3 * count > 2 * awake and 2 * count > len(voters)
+    return len(agreed) >= votes_needed(len(voters), awake, rules)
+
+
+def votes_needed(voters: int, active: int, rules: int) -> int:
+    """Return the fewest votes that `is_quorum` accepts, given the numbers of all voters and of the active ones."""
+    if rules != RULES_1:
+        return quorum_size(voters)
+    if voters < SMALL:
+        return 1 + (voters - 1) // 2
+    return 1 + max(2 * active // 3, voters // 2)
 
 
 def eligible_voters(candidates: Sequence[Candidate], founders: Collection[NodeId], params: Params) -> list[NodeId]:

@@ -11,10 +11,10 @@ but is stored without its handovers, so the work per epoch does not grow with th
 Source: docs/protocol.md §7, §9.
 """
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from itertools import count
 from typing import Final
 
 from consensus.blocks.actions import Keep
@@ -105,17 +105,16 @@ def _load_hand_overs(founders: bytes, root: Checkpoint, log: HandOverLog) -> tup
     """Return the number of stored handovers that began before a checkpoint, and the last of them.
 
     The second value is None if they do not lead to its voters. A handover takes at least two epochs. The last one may
-    still be in progress, with its first votes in blocks that are not replayed.
+    still be in progress, with its first votes in blocks that are not replayed. Reads O(log n) rows.
     """
-    found = 0
-    last: tuple[HandOver, ...] = ()
-    sets = [founders]
-    with suppress(MalformedError):  # the end of the rows, or a damaged one, after which nothing can be verified
-        for number in count():  # pragma: no branch
+
+    def read(number: int) -> HandOver | None:
+        with suppress(MalformedError):  # the end of the rows, or a damaged one
             hand_over = log[number]
-            if hand_over.finality.point.hour >= root.hour:  # it will be rebuilt
-                break
-            found = number + 1
-            last = (hand_over,)
-            sets = [sets[-1], hand_over.successors]
-    return found, last if spell_voters(root.voters) in sets else None
+            return hand_over if hand_over.finality.point.hour < root.hour else None  # a later one will be rebuilt
+        return None
+
+    found = bisect_left(range(root.hour), True, key=lambda number: read(number) is None)
+    last = [hand_over for number in range(found)[-2:] if (hand_over := read(number)) is not None]
+    sets = [hand_over.successors for hand_over in last] + ([founders] if found < 2 else [])
+    return found, tuple(last[-1:]) if spell_voters(root.voters) in sets else None

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from consensus.blocks.checkpoint import Checkpoint, active_voters
-from consensus.blocks.finality import quorum_size
+from consensus.blocks.finality import votes_needed
 from consensus.blocks.state import State
 from consensus.calendar import Timeline
 from consensus.ids import NodeId
@@ -37,23 +37,13 @@ def finality_status(participant: ConsensusParticipant, calendar: Timeline) -> Fi
         "rules": at.voters_rules,
         "adoption": calendar.starts(law.rules_2_era * calendar.era_hours) if law.rules_2_era else None,
         "voters": len(at.voters),
-        "quorum": _quorum(at),
+        "quorum": votes_needed(len(at.voters), len(active_voters(at.duties, at.voters)), at.voters_rules),
         "indispensable": law.server.hex() if is_old and len(at.voters) < SMALL else None,
         "missing": [node.hex() for node, _ in at.voters if node in silent],
         "joining": sum(role_of(at, node) == "admitted" for node in admitted),
         "is_voter": is_voter,
         "unconfirmed": signatory.unconfirmed(state) if signatory is not None and is_voter else 0,
     }
-
-
-def _quorum(at: Checkpoint) -> int:
-    """Return the fewest votes that `is_quorum` accepts."""
-    count = len(at.voters)
-    if at.voters_rules != RULES_1:
-        return quorum_size(count)
-    if count < SMALL:
-        return 1 + (count - 1) // 2
-    return 1 + max(2 * len(active_voters(at.duties, at.voters)) // 3, count // 2)
 
 
 def role_of(at: Checkpoint, node: NodeId) -> str:

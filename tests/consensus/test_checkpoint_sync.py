@@ -204,6 +204,20 @@ def test_corrupt_rows_yield_no_valid_checkpoint(source: SyncSource, table: str) 
                     accept(source.law, found, verify)
 
 
+def test_startup_reads_few_of_many_handovers(source: SyncSource) -> None:
+    state = accept(source.law, source.last, verify).state
+    row = pack(read_proof(source.last[0]).hand_overs[-1])
+    asked = list[bytes]()
+
+    def stored(_table: str, key: bytes) -> bytes | None:
+        asked.append(key)
+        return row if key < key_of(1_000) else None
+
+    late = replace(state, recent=(replace(state.checkpoint, hour=100_000),))
+    assert Succession(source.law, late, stored)._count == 1_000
+    assert len(asked) < 25
+
+
 def test_snapshot_of_empty_epoch_gets_no_proof_of_another_epoch(source: SyncSource) -> None:
     """The previous snapshot had no finality proof yet and has been replaced."""
     path = [*source.me.participant.tree.ancestors(source.me.participant.head().id)][::-1]
