@@ -142,8 +142,15 @@ def write_terms(terms: NetworkTerms, args: argparse.Namespace, home: Home, conso
 def _sign_to_file(terms: NetworkTerms, args: argparse.Namespace, home: Home) -> tuple[Path, Signed]:
     out = Path(args.out or f"{terms.genesis.name}.network")
     with output(out, mode=0o644) as file:
+        identity = unlock(home, args.passphrase_file).identity
+        if identity.public != terms.genesis.author:
+            raise UsageError(
+                f"only the node that created {terms.genesis.name}, {terms.genesis.author.hex()[:ID_DIGITS]}, can "
+                f"revise its network file, and this is node {identity.public.hex()[:ID_DIGITS]}: ask its operator, or "
+                "use `lucid-node network invite` to give someone the members' current addresses"
+            )
         try:
-            signed = seal_terms(terms, unlock(home, args.passphrase_file).identity)
+            signed = seal_terms(terms, identity)
             open_terms(signed)
         except MalformedError as error:
             raise UsageError(f"invalid network specification: {error}") from error

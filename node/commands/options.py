@@ -145,10 +145,24 @@ class CommandParser(argparse.ArgumentParser):
         """
         self._load()
         parsed, unknown = super().parse_known_args(args, namespace)
+        if unknown and self._join_wrapped_link(parsed, unknown):
+            return parsed, []
         if unknown:  # argparse would leave this to the top-level parser, which does not know this command's options
             suggestion = _suggest(unknown[0].partition("=")[0], [*self._option_string_actions])
             self.error(f"unrecognized arguments: {' '.join(unknown)}{suggestion if unknown[0].startswith('-') else ''}")
         return parsed, unknown
+
+    def _join_wrapped_link(self, parsed: argparse.Namespace, extra: Sequence[str]) -> bool:
+        """Append extra arguments to an invitation if they are the rest of it, and return whether they were."""
+        name = next((action.dest for action in self._actions if action.metavar == "LINK|FILE"), None)
+        if name is None or not getattr(parsed, name) or any(word.startswith("-") for word in extra):
+            return False
+        from node.joining.link import is_wrapped_link  # most commands do not need the network code that it loads
+
+        words = [getattr(parsed, name), *extra]
+        if is_wrapped := is_wrapped_link(words):
+            setattr(parsed, name, "".join(words))
+        return is_wrapped
 
     def _get_value(self, action: argparse.Action, arg_string: str) -> Any:
         """Normalise an argument according to its metavar (FILE, SESSION, …) before its `type` converts it."""

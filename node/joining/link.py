@@ -12,6 +12,7 @@ The link does not embed the network file, which would make it three times as lon
 
 import re
 from base64 import b32decode, b32encode
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -30,6 +31,7 @@ MEMBERS_MAX: Final = 3
 _CHECKSUM_BYTES: Final = 4
 _MEMBER_BYTES: Final[dict[int, int]] = {Carrier.TOR: 34, Carrier.LOOPBACK: 2}
 _LINK: Final = re.compile(rf"{PREFIX}([a-z0-9]*)")
+_BARE_LINK: Final = re.compile(r"""["'<]*([a-z2-7]{40}[a-z0-9]*)["'.]*""")
 _TYPO: Final = "the invitation contains a typo (its checksum does not match): copy it again"
 
 
@@ -52,16 +54,34 @@ class JoinLink:
 
 
 def has_link(text: str) -> bool:
-    """Return whether a text contains the start of an invitation link."""
-    return PREFIX in _compact(text)
+    """Return whether a text contains the start of an invitation link, or is one without its prefix."""
+    return _letters(text) is not None
+
+
+def is_wrapped_link(words: Sequence[str]) -> bool:
+    """Return whether several words are the pieces of one link, as when a wrapped link is pasted without quotes."""
+    try:
+        read_link("".join(words[:-1]))
+    except UsageError:
+        return has_link("".join(words))
+    return False  # the link ends before the last word
+
+
+def _letters(text: str) -> str | None:
+    """Return the text after the prefix. A double click selects a link without its prefix, so that may be missing."""
+    compact = _compact(text)
+    if found := _LINK.search(compact):
+        return found[1]
+    bare = _BARE_LINK.fullmatch(compact)
+    return bare[1] if bare and b32decode(bare[1][:8].upper())[1] in _MEMBER_BYTES else None
 
 
 def read_link(text: str) -> JoinLink:
     """Parse the first link in a text, even if an email wrapped or quoted it. Raises UsageError."""
-    found = _LINK.search(_compact(text))
-    if found is None:
+    letters = _letters(text)
+    if letters is None:
         raise UsageError(f"this is not an invitation to a network: copy all of it, starting with {PREFIX}")
-    data = _decode(found[1])
+    data = _decode(letters)
     members = data[2 + NETWORK_BYTES :]
     step = _MEMBER_BYTES.get(data[1], 0)
     if not step or len(members) % step or not 1 <= len(members) // step <= MEMBERS_MAX:
@@ -77,7 +97,10 @@ def _decode(letters: str) -> bytes:
         length = b32decode(letters[:8].upper().ljust(8, "A"))[0]
         expected = -(-8 * length // 5)
         if len(letters) < max(expected, 8):
-            raise UsageError("the invitation is incomplete (characters are missing): copy all of it")
+            raise UsageError(
+                "the invitation is incomplete (characters are missing): copy all of it, "
+                "and put it in quotation marks if it is wrapped over several lines"
+            )
         data = b32decode(letters[:expected].upper() + "=" * (-expected % 8))
     except ValueError:
         raise UsageError(_TYPO) from None

@@ -12,6 +12,7 @@ import trio.testing
 from consensus.ids import Millis, NodeId
 from consensus.params import LeaderRule
 from consensus.signing import KeyPair
+from node.cli import parser
 from node.config import Home
 from node.exits import UnavailableError, UsageError
 from node.joining import fetch
@@ -49,6 +50,29 @@ def test_link_survives_mail_and_qr_codes(count: int) -> None:
     wrapped = "\r\n> > ".join(text[at : at + 7] for at in range(0, len(text), 7))
     for sent in (text, text.upper(), f'"{text}".', f"<{text}>", f"Hi Bob,\n> {wrapped}\nsee you 2night"):
         assert read_link(sent) == link
+
+
+def test_link_works_without_its_prefix(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fetch, "fetch_network", lambda link, _home, _report: link)
+    local = JoinLink(LINK.network, Carrier.LOOPBACK, (loopback.address(1),))
+    for link in (LINK, local):
+        found: object = fetch.find_network(link.text().removeprefix(PREFIX), Home(tmp_path), print)
+        assert found == link
+    with pytest.raises(UsageError, match="quotation marks"):  # a shell runs only the first line of a wrapped link
+        fetch.find_network(LINK.text()[len(PREFIX) : 70], Home(tmp_path), print)
+    with pytest.raises(UsageError, match="not an invitation"):
+        read_link("a" * 60)
+
+
+@pytest.mark.parametrize("command", ["network join", "network show", "network update", "init --network"])
+def test_wrapped_link_works_without_quotes(command: str) -> None:
+    text = LINK.text()
+    pieces = [text[at : at + 72] for at in range(0, len(text), 72)]
+    args = parser().parse_args([*command.split(), *pieces, "--json"])
+    assert (args.network if command.startswith("init") else args.file) == text
+    for words in ([*pieces, "20"], [*pieces[:2], "--typo"], ["club.network", "more"]):
+        with pytest.raises(UsageError, match="unrecognized arguments"):
+            parser().parse_args([*command.split(), *words])
 
 
 def test_every_typo_and_truncation_is_named() -> None:

@@ -108,6 +108,15 @@ def test_revise_keeps_bootstrap_addresses_by_default(typed: Typed, tmp_path: Pat
     assert revised["bootstrap"] == made["bootstrap"] != []
 
 
+def test_revise_by_another_node_names_the_author_and_the_alternative(typed: Typed, tmp_path: Path) -> None:
+    first, later = tmp_path / "first", tmp_path / "later"
+    made = typed("a", "network", "create", "first", "--mode", "sandbox", "--out", first)[1]
+    code, _, error = typed("b", "network", "revise", first, "--out", later)
+    assert (code, later.exists()) == (2, False)
+    assert f"only the node that created first, {made['author'][:12]}" in error
+    assert "network invite" in error
+
+
 @pytest.mark.parametrize(
     ("settings", "words", "offered"),
     [
