@@ -2,6 +2,7 @@
 
 import argparse
 import contextlib
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -11,7 +12,7 @@ from node.commands.bundle_files import check_bundle_exists, open_bundle_file
 from node.commands.finality_text import describe_trust, plain_statement
 from node.commands.options import CommandParser
 from node.commands.restore import fetch_session
-from node.commands.visit_files import describe_signer, names_visit_file, run_verify_visit
+from node.commands.visit_files import headline, names_visit_file, run_verify_visit
 from node.config import Home
 from node.console import Console, format_count, format_time, size
 from node.exits import DONE, NO, UnavailableError, UsageError
@@ -62,11 +63,11 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
             checkpoint=args.checkpoint,
             trusted_voters=trusted_voters,
             signer=args.signer,
-            require=args.require,
             timestamp_roots=args.timestamp_root or (),
             progress=show,
         )
         problem = None if file is None or found.verdict.valid else file.problem()
+    found = _with_requirements(found, args.require)
     for warning in found.warnings:
         console.warn(warning)
     if file is not None and file.is_blank_page:
@@ -75,7 +76,7 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(f"NOT VALID: {args.what} {problem}.")
         console.say("  A bundle is the tar file that `lucid-node export SESSION --out FILE` writes.")
     else:
-        _print_verdict(found, console, names_signer=args.signer is not None)
+        _print_verdict(found, args, console)
     if file is not None and file.is_page and problem is None:
         (console.warn if console.as_json else console.say)(
             f"Only the bundle inside {args.what} was checked, not the page's code, "
@@ -101,6 +102,15 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
     }
     console.result({**facts, "seen": receipts})
     return DONE if found.is_good and all(sight.signed == sight.same for sight in seen.values()) else NO
+
+
+def _with_requirements(found: VerificationResult, requirements: list[str]) -> VerificationResult:
+    """Return the result for the first requirement that is not met, or else for the last one."""
+    for required in requirements:
+        found = replace(found, required=required)
+        if not found.is_met:
+            break
+    return found
 
 
 def _check_view_receipts(
@@ -157,7 +167,7 @@ def _unmet(found: VerificationResult) -> str:
             return f"Required: anchored as {level}. It is not: {why}."
 
 
-def _print_verdict(found: VerificationResult, console: Console, *, names_signer: bool) -> None:
+def _print_verdict(found: VerificationResult, args: argparse.Namespace, console: Console) -> None:
     verdict = found.verdict
     opening = found.verdict.opening
     manifest = found.verdict.manifest
@@ -166,7 +176,9 @@ def _print_verdict(found: VerificationResult, console: Console, *, names_signer:
         for fault in verdict.faults[:50]:
             console.say(f"  {fault.chunk or fault.part}: {fault.reason}")
         return
-    console.say(describe_signer(is_trusted=found.is_trusted, names_signer=names_signer))
+    failure = "the anchors are not verified" if found.is_met else f"--require {found.required} is not met"
+    for line in headline(args, is_trusted=found.is_trusted, failure=None if found.is_good else failure):
+        console.say(line)
     if opening and manifest:
         console.say(f"  session  {opening.session.hex()}")
         console.say(f"  signer   {opening.identity.hex()}")
@@ -248,8 +260,9 @@ def define_verify(parser: CommandParser) -> None:
         run_verify,
         "Works offline and needs no keys. Exits with 1 if anything is damaged or a requirement is not met.",
         "A forger can sign a whole recording with another key, so compare the signer with `--signer`. The owner gets "
-        "that key from `lucid-node keys show`. With `--network`, the anchors on the chain are checked too, "
-        "still offline.",
+        "that key from `lucid-node keys show`. A different signer is reported, but the command still exits with 0 "
+        "unless you add `--require signer`.",
+        "With `--network`, the anchors on the chain are checked too, still offline.",
         "A bundle from a large or old network starts at recent voters. It requires `--trusted-voters` or "
         "`--checkpoint` as well, and the command exits with 1 without them.",
         "BUNDLE can also be a page from `export --in-page`. Only the bundle inside it is checked, not the page's code.",
@@ -279,13 +292,16 @@ def define_verify(parser: CommandParser) -> None:
         "--signer",
         metavar="KEY",
         type=value_parsers.signer,
-        help="the public key that you expect the signer to have (64 hex digits)",
+        help="the public key that you expect the signer to have (64 hex digits); "
+        "a different signer fails only with --require signer",
     )
     parser.add_argument(
         "--require",
         choices=("signer", "chunks", "timestamped", "witnessed", "final"),
+        action="append",
+        default=[],
         help="also require a trusted signer, the chunks, a trusted timestamp of the end, an anchored start, "
-        "or an anchored start and end",
+        "or an anchored start and end; can be repeated",
     )
     parser.add_argument(
         "--timestamp-root",

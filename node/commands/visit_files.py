@@ -30,7 +30,7 @@ def names_visit_file(name: str) -> bool:
 
 def run_verify_visit(args: argparse.Namespace, console: Console) -> int:
     """Verify a visit file. Exit with 0 if it is intact and meets --require, else with 1."""
-    if args.seen or args.network or args.checkpoint or args.from_network or args.require not in {None, "signer"}:
+    if args.seen or args.network or args.checkpoint or args.from_network or {*args.require} - {"signer"}:
         raise UsageError(
             f"{args.what} is a visit file, which has no chunks or anchors: use only --signer and --require signer"
         )
@@ -38,29 +38,36 @@ def run_verify_visit(args: argparse.Namespace, console: Console) -> int:
     facts = verdict.to_json()
     is_trusted = args.signer is not None and facts["signer"] == args.signer.lower()
     not_proven = [one for one in verdict.not_proven if not (is_trusted and one == NO_SIGNER)]
-    is_met = args.require is None or is_trusted
+    is_met = not args.require or is_trusted
     if verdict.fault is not None:
         console.say(f"NOT VALID: {args.what} is not a visit file, or it was changed, converted or cut off.")
         console.say(f"  {verdict.fault.part}: {verdict.fault.reason}")
     else:
-        console.say(describe_signer(is_trusted=is_trusted, names_signer=args.signer is not None))
+        for line in headline(args, is_trusted=is_trusted, failure=None if is_met else "--require signer is not met"):
+            console.say(line)
         _print_verdict(verdict, not_proven, console)
         if not is_met:
             console.say("Required: a trusted signer. Either --signer is missing, or it names another key.")
+    required = "signer" if args.require else None
     is_good = verdict.fault is None and is_met
     console.result(
-        {**facts, "signer_trusted": is_trusted, "not_proven": not_proven, "required": args.require, "ok": is_good}
+        {**facts, "signer_trusted": is_trusted, "not_proven": not_proven, "required": required, "ok": is_good}
     )
     return DONE if is_good else NO
 
 
-def describe_signer(*, is_trusted: bool, names_signer: bool) -> str:
-    """Return the first line of the verdict on an intact session, bundle or visit file."""
+def headline(args: argparse.Namespace, *, is_trusted: bool, failure: str | None) -> Iterator[str]:
+    """Yield the first lines of the verdict on an intact session, bundle or visit file, with the worst news first."""
+    if failure is not None:
+        yield f"NOT ACCEPTED: {failure}."
     if is_trusted:
-        return "Intact, and signed by the key that you trust."
-    if names_signer:
-        return "Intact, but NOT signed by the key that you gave with --signer."
-    return "Intact. The signer was not checked: name the key that you expect with --signer KEY."
+        yield "Intact, and signed by the key that you trust."
+    elif args.signer is None:
+        yield "Intact. The signer was not checked: name the key that you expect with --signer KEY."
+    else:
+        yield "DIFFERENT SIGNER: intact, but NOT signed by the key that you gave with --signer."
+        if "signer" not in args.require:
+            yield "This alone does not change the exit code: add --require signer to exit with 1."
 
 
 def visit_movie(

@@ -42,11 +42,24 @@ def test_verify_distinguishes_unchecked_wrong_and_trusted_signer(recorded, typed
     identity = typed("keys", "show")[1]["identity"]
     for options, verdict in [
         ([], "Intact. The signer was not checked"),
-        (["--signer", "ab" * 32], "Intact, but NOT signed by the key that you gave"),
+        (["--signer", "ab" * 32], "DIFFERENT SIGNER: intact, but NOT signed by the key that you gave"),
         (["--signer", identity], "Intact, and signed by the key that you trust"),
     ]:
         main(["--home", str(home), "verify", recorded, *options])
         assert capsys.readouterr().out.startswith(verdict)
+
+
+def test_different_signer_fails_only_if_required_and_says_so(recorded, home, capsys):
+    words = ["--home", str(home), "verify", recorded, "--signer", "ab" * 32]
+    assert main(words) == 0
+    assert "add --require signer" in capsys.readouterr().out
+    assert main([*words, "--require", "signer", "--require", "chunks"]) == 1
+    assert capsys.readouterr().out.startswith("NOT ACCEPTED: --require signer is not met.\nDIFFERENT SIGNER")
+
+
+def test_unmet_requirement_is_the_first_line(recorded, home, capsys):
+    assert main(["--home", str(home), "verify", recorded, "--require", "chunks", "--require", "final"]) == 1
+    assert capsys.readouterr().out.startswith("NOT ACCEPTED: --require final is not met.")
 
 
 def test_verify_recognises_a_file_that_is_not_a_bundle(recorded, typed, home, tmp_path, capsys):

@@ -209,7 +209,7 @@ def test_verify_command_checks_the_signer_and_quotes_chat(run: Run, tmp_path: Pa
     found = json.loads(text)
     assert (code, found["ok"], found["signer_trusted"], NO_SIGNER in found["not_proven"]) == (0, True, True, False)
     code, text = run("verify", file, "--signer", GUEST.public.hex(), "--require", "signer")
-    assert (code, text.startswith("Intact, but NOT signed")) == (1, True)
+    assert (code, text.startswith("NOT ACCEPTED: --require signer")) == (1, True)
     assert run("verify", file, "--require", "final")[0] == 2
     file.write_bytes(file.read_bytes() + chat(9, "I agree"))
     code, text = run("verify", file)
