@@ -43,6 +43,17 @@ SECTIONS_MAX: Final = 1 << 16
 _LENGTH: Final = 4
 
 
+class UncoveredSnapshotError(InvalidProofError):
+    """The snapshot of epoch `hour` needs a last final checkpoint that its state digest does not cover.
+
+    An honest node has such a snapshot if it took it just after finality had stalled for several epochs.
+    """
+
+    def __init__(self, hour: int) -> None:
+        super().__init__("the snapshot's last final checkpoint is older than the header's state covers")
+        self.hour = hour
+
+
 class VerifiedCheckpoint(NamedTuple):
     """A verified starting state: final, complete and matching the digest in the headers."""
 
@@ -130,7 +141,7 @@ def accept(law: ConsensusConfig, parts: Iterable[bytes], verify: Verify) -> Veri
             "the snapshot does not match the state digest in the header of the block that is proven final"
         )
     if all(checkpoint is not state.at_final for checkpoint in state.recent) or state.at_final.point != state.final:
-        raise InvalidProofError("the snapshot's last final checkpoint is older than the header's state covers")
+        raise UncoveredSnapshotError(point.hour)
     again = rows_of(state)
     if again.snapshot != snapshot or again.hours.keys() != rows.keys():  # a row's digest determines its bytes
         raise MalformedError("checkpoint file is not canonically encoded")

@@ -10,14 +10,23 @@ from consensus.blocks.block import GENESIS_PAYLOAD
 from consensus.blocks.checkpoint import ConsensusConfig
 from consensus.encoding import MalformedError, decode, encode
 from consensus.history.ancestry import key_of
-from consensus.history.checkpoint_sync import VerifiedCheckpoint, accept, encode_sections, sections, split
+from consensus.history.checkpoint_sync import (
+    UncoveredSnapshotError,
+    VerifiedCheckpoint,
+    accept,
+    encode_sections,
+    sections,
+    split,
+)
 from consensus.history.handover_log import HAND_OVERS
 from consensus.history.proof import HEADER_ALONE, InvalidProofError
+from consensus.history.snapshot import SNAPSHOT_HOURS
 from consensus.signing import verify_as_is
 from node.chain.execution.accounts import adopt, values
 from node.chain.execution.index import HEAD
 from node.chain.execution.rows import ChainRows, MemoryRows
 from node.commands.epochs import epoch_formatter
+from node.commands.finality_advice import finality_obstacle
 from node.commands.finality_text import describe_trust, plain_statement
 from node.commands.options import CommandParser
 from node.config import Home
@@ -37,21 +46,26 @@ from node.store.chainrows import open_rows, read_rows
 FILE_BYTES_MAX = 2 << 30
 ACCOUNTS_BYTES = 1 << 20
 """The approximate size of one section of accounts."""
+PROOF_HOURS = 3
+"""A snapshot has its proof this many epochs after its own starts, if every epoch has a quorum."""
 
 
 def save(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write this node's newest finalised checkpoint to a file. This also works while the daemon is running."""
     terms = _terms(home)
-    law = law_of(terms)
     with open_for_reading(home.records) as reader:
         parts = sections(lambda table, key: reader.get(table, (key,)))
     if parts is None:
         raise UnavailableError(
-            "no finalised checkpoint is available at the moment: try again in an epoch or two (an epoch is one hour on "
-            "mainnet). The node replaces its checkpoint every six epochs and cannot save the new one until it is "
-            "final; on a new network, the first takes longer. `lucid-node status` shows how far the chain is final"
+            "no finalised checkpoint is available at the moment: "
+            + (
+                finality_obstacle(home)
+                or "try again in an epoch or two (an epoch is one hour on mainnet). The node replaces its checkpoint "
+                "every six epochs and cannot save the new one until it is final; on a new network, the first takes "
+                "longer. `lucid-node status` shows how far the chain is final"
+            )
         )
-    offered = _verify(law, parts, "this node's stored checkpoint", is_whole=False)
+    offered = _verify_own(terms, parts, home)
     out = Path(args.file or f"{terms.genesis.name}-{offered.point.hour}.checkpoint")
     with output(out, mode=0o644) as file:
         accounts = tuple(_accounts(home, offered))
@@ -67,6 +81,22 @@ def save(args: argparse.Namespace, home: Home, console: Console) -> int:
         f"Wrote {out}, {size(len(data))}. To start a new node from it: `lucid-node checkpoint load {shell_word(out)}`."
     )
     return _show(offered, terms, console, out, len(data))
+
+
+def _verify_own(terms: NetworkTerms, parts: Sequence[bytes], home: Home) -> VerifiedCheckpoint:
+    """Verify the stored checkpoint. Raise UnavailableError if only the next can be proven, else CheckFailedError."""
+    try:
+        return accept(law_of(terms), parts, verify_as_is)
+    except UncoveredSnapshotError as error:
+        when = epoch_formatter(terms)(error.hour + SNAPSHOT_HOURS + PROOF_HOURS)
+        raise UnavailableError(
+            "this node's newest checkpoint directly follows a pause in finality, so other nodes could not verify it: "
+            + (finality_obstacle(home) or f"try again after {when}, when the next one should be final")
+        ) from error
+    except (MalformedError, InvalidProofError) as error:
+        raise CheckFailedError(
+            f"this node's stored checkpoint is not a valid checkpoint of this network: {error}"
+        ) from error
 
 
 def show(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -225,11 +255,10 @@ def _read(law: ConsensusConfig, file: Path) -> tuple[VerifiedCheckpoint, int]:
     return _verify(law, parts, str(file)), len(data)
 
 
-def _verify(law: ConsensusConfig, parts: Sequence[bytes], what: str, *, is_whole: bool = True) -> VerifiedCheckpoint:
+def _verify(law: ConsensusConfig, parts: Sequence[bytes], what: str) -> VerifiedCheckpoint:
     try:
         offered = accept(law, parts, verify_as_is)
-        if is_whole:
-            _check_accounts(offered, MemoryRows())
+        _check_accounts(offered, MemoryRows())
     except (MalformedError, InvalidProofError) as error:
         raise CheckFailedError(f"{what} is not a valid checkpoint of this network: {error}") from error
     return offered

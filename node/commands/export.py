@@ -7,6 +7,7 @@ from functools import partial
 
 from node import value_parsers
 from node.commands.bundle_files import warn_if_misnamed
+from node.commands.finality_advice import finality_obstacle
 from node.commands.options import SESSION_HELP, CommandParser
 from node.config import Home
 from node.console import Console, shell_word, size
@@ -30,7 +31,13 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
     local = LocalSessions.of(home)
     with open_for_reading(local.records) as reader:
         kept = closed_session(reader, resolve_session(reader, args.session))
-        anchors, missing = anchors_of(local, kept.opening.session, reader, from_genesis=args.from_genesis)
+        anchors, missing = anchors_of(
+            local,
+            kept.opening.session,
+            reader,
+            from_genesis=args.from_genesis,
+            obstacle=partial(finality_obstacle, home),
+        )
         deletion = reader.get(DELETIONS, (kept.opening.session,))
     manifest = kept.manifest
     assert manifest is not None
@@ -42,7 +49,7 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise CheckFailedError(
             "the chunks of this session were deleted: export its remaining records without --with-chunks"
         )
-    check_records(local, kept, anchors, deletion)
+    level = check_records(local, kept, anchors, deletion)
     handover = _handover(args, home, kept.opening) if is_playable else None
     stamps = local.timestamps.load(kept)
     optional = (anchors, deletion, handover, stamps.encoded)
@@ -75,6 +82,11 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
         what = "with the record of its deletion"
     console.say(f"Exported session {manifest.session.hex()} {what}: {args.out}, {size(length)}.")
     console.say("The bundle includes its anchors." if anchors is not None else f"It has no anchors: {missing}.")
+    if level == "witnessed":
+        console.warn(
+            "warning: the session's close is not final yet, so this bundle fails `--require final`: "
+            + (finality_obstacle(home) or "export it again in an epoch or two (an epoch is one hour on mainnet)")
+        )
     first = None if anchors is None else first_voters(anchors)
     if first is not None:
         console.say(
@@ -87,7 +99,11 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say("The bundle includes the guest policy; `verify` shows what it allowed.")
     if args.in_page:
         console.say("The page verifies itself offline in any browser, and can save its bundle as proof.tar.")
-    console.say(f"To verify it: lucid-node verify {shell_word(args.out)}")
+    if anchors is None:
+        console.say(f"To verify it: lucid-node verify {shell_word(args.out)}")
+    else:
+        console.say(f"To verify it: lucid-node verify {shell_word(args.out)} --network {shell_word(home.network)}")
+        console.say("An auditor needs a copy of that network file to check the anchors.")
     if page is not None:
         console.say(f"Or open {page} in a browser and drop the bundle on it. The page works offline.")
     if is_playable:
@@ -176,7 +192,9 @@ def define_export(parser: CommandParser) -> None:
     parser.add_argument("--out", metavar="FILE", required=True, help="the file to write")
     parser.add_argument("--with-chunks", action="store_true", help="include the sealed chunks")
     parser.add_argument(
-        "--anchored", action="store_true", help="exit with 3 unless the session's anchors are final and can be included"
+        "--anchored",
+        action="store_true",
+        help="exit with 3 unless the anchor of the session's start is final and can be included",
     )
     parser.add_argument(
         "--from-genesis",

@@ -32,6 +32,9 @@ def leave(args: argparse.Namespace, home: Home, console: Console) -> int:
     if not args.no_wait and not facts["done"]:
         console.say("Ctrl-C only stops the wait: the node continues, and `lucid-node leave` shows its progress.")
         facts = _wait_for_handover(facts, home, console)
+    elif not facts["done"]:
+        console.say("This node is now leaving, and hands over its replicas in the background: keep it running.")
+        console.say("`lucid-node leave` shows when it can be switched off, and `lucid-node leave --stay` cancels.")
     for line in _verdict(facts):
         console.say(line)
     console.result(facts)
@@ -110,9 +113,8 @@ def _verdict(facts: LeaveResult) -> Iterator[str]:
         )
     if facts["chunks_owed"]:
         yield (
-            f"Of your own recordings, {format_count(facts['chunks_owed'], 'chunk is', 'chunks are')} not on three "
-            "other "
-            "nodes yet: keep this disk until `status` shows no pending replicas."
+            f"Of your own recordings, {format_count(facts['chunks_owed'], 'chunk is', 'chunks are')} not fully "
+            "replicated yet: keep this disk until `status` shows no pending replicas."
         )
     if facts["done"]:
         yield (
@@ -133,6 +135,7 @@ def define_leave(parser: CommandParser) -> None:
     parser.add_argument(
         "--no-wait",
         action="store_true",
-        help="start leaving or show the progress, without waiting; exit with 1 until the node can be switched off",
+        help="return at once, while the node continues to leave in the background; "
+        "exit with 0 if it can be switched off now, and with 1 if not yet",
     )
     parser.add_argument("--stay", action="store_true", help="cancel leaving and offer storage again")

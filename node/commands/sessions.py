@@ -169,19 +169,20 @@ def _list_chain(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise UnavailableError(f"{error}: --chain requires a running node") from error
     rows = answer["sessions"]
     if rows:
-        console.say(f"{'session':<14}{'owner':<14}{'state':<11}{'opened':<34}{'last seen':<34}closed")
+        console.say(f"{'session':<14}{'owner account':<17}{'state':<11}{'opened':<34}{'last seen':<34}closed")
     for row in rows:
         places = [
             _format_block(row["opened_block"], row["opened"]),
             _format_block(row["seen_block"], row["seen"]),
             _format_block(row["closed_block"], row["closed"]),
         ]
-        console.say(
-            f"{row['session'][:12]:<14}{row['owner'][:12]:<14}{row['state']:<11}{places[0]:<34}{places[1]:<34}{places[2]}"
-        )
+        owner = f"0x{row['owner'][:12]}"
+        console.say(f"{row['session'][:12]:<14}{owner:<17}{row['state']:<11}{places[0]:<34}{places[1]:<34}{places[2]}")
         if row["storage"] is not None:
             console.say(f"  {_format_storage(row['storage'])}")
-    if not rows:
+    if rows:
+        console.say("An owner's account is not its node ID: `lucid-node status` shows both for this node.")
+    else:
         console.say(f"No session was opened on the chain in the last {args.hours} epochs (hours on mainnet).")
     console.result(answer)
     return DONE

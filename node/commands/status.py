@@ -15,6 +15,7 @@ from node.exits import DONE, UNAVAILABLE
 from node.health.calls import ChainStatus
 from node.health.clock_status import describe_clock
 from node.health.finality import describe_finality
+from node.health.isolation import ISOLATED, reaches_no_member
 from node.health.status import NodeStatus, RunningStatus, StoppedStatus, StoredStatus, status_of
 from node.sessions.calls import IndexSummary, SessionRow
 from node.sessions.missing_keys import KEYS_MISSING
@@ -31,14 +32,17 @@ LEDGER: Final = {
 def status(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the status. Exit with 3 if no daemon is running or it is not taking part in its network."""
     facts = status_of(home)
-    lines = _running_lines(facts, joined_epoch_formatter(home)) if facts["running"] else _stopped_lines(facts)
+    if facts["running"]:
+        lines = _running_lines(facts, joined_epoch_formatter(home), is_isolated=reaches_no_member(home, facts))
+    else:
+        lines = _stopped_lines(facts)
     for line in lines:
         console.say(line)
     console.result(facts)
     return DONE if facts["running"] else UNAVAILABLE
 
 
-def _running_lines(facts: RunningStatus, when: EpochFormatter) -> Iterator[str]:
+def _running_lines(facts: RunningStatus, when: EpochFormatter, *, is_isolated: bool = False) -> Iterator[str]:
     yield f"node       {facts['node']}"
     yield f"network    {facts['network']} ({facts['mode']})"
     yield f"currency   {LEDGER[facts['ledger']]}"
@@ -55,11 +59,13 @@ def _running_lines(facts: RunningStatus, when: EpochFormatter) -> Iterator[str]:
         f"peers      {len(facts['peers'])} connected, {facts['mesh']} in the mesh, "
         f"{facts['contacts']} in the routing table"
     )
+    if is_isolated:
+        yield f"           {ISOLATED}"
     yield f"directory  {format_count(facts['directory'], 'node')}, {facts['holders']} of them offering storage"
     if (chain := facts["chain"]) is not None:
         yield from _chain(chain, when)
         if (finality := chain.get("finality")) is not None:  # absent from a daemon of an earlier release
-            for index, line in enumerate(describe_finality(finality)):
+            for index, line in enumerate(describe_finality(finality, is_isolated=is_isolated)):
                 yield f"{'' if index else 'finality':<11}{line}"
     if facts.get("identity_twice"):
         yield f"DUPLICATE  {DUPLICATE_IDENTITY}"

@@ -16,6 +16,7 @@ from node.config import Home
 from node.console import Console, format_time, shell_word
 from node.control.client import NoDaemonError, ask
 from node.exits import DONE, NO, CheckFailedError, CommandError, UsageError
+from node.health.finality import ID_DIGITS
 from node.network_spec.calls import RELOAD_NETWORK
 from node.network_spec.membership import joined_network, save_network_file
 from node.network_spec.network_file import NetworkTerms, newer, seal_terms
@@ -45,8 +46,8 @@ def upgrade(args: argparse.Namespace, home: Home, console: Console) -> int:
     identity = unlock(home, args.passphrase_file).identity
     if identity.public != held.genesis.author:
         raise CheckFailedError(
-            f"only the founder, {held.genesis.author.hex()[:12]}, can sign the upgrade: ask its operator to run this "
-            "command. If the founder's keys are lost, create a new network"
+            f"only the founder, {held.genesis.author.hex()[:ID_DIGITS]}, can sign the upgrade: ask its operator to "
+            "run this command. If the founder's keys are lost, create a new network"
         )
     now = Millis(time.time_ns() // 1_000_000)
     if _is_fixed(home, held, held.adoption_era):

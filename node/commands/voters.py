@@ -12,7 +12,8 @@ from node.config import Home
 from node.console import Console, format_count, format_time
 from node.control.client import ask
 from node.exits import DONE, NO, CheckFailedError, UnavailableError
-from node.health.finality import ID_DIGITS, describe_finality, describe_tolerance, tolerance
+from node.health.finality import ID_DIGITS, describe_finality, describe_tolerance, describe_wait, is_waiting, tolerance
+from node.health.isolation import ISOLATED
 from node.network_spec.calls import (
     ENDORSE,
     MEMBERS,
@@ -29,6 +30,10 @@ POLL_INTERVAL_S: Final = 0.5
 WAIT_SLOTS: Final = 10
 WAIT_S_MIN: Final = 120
 """An endorsement that is in no block after WAIT_SLOTS slots, and at least this long, is reported as pending."""
+_DISMISSAL: Final = (
+    "A dismissed node loses only its vote: it can still record, invite, and store other members' recordings. "
+    "It counts as a storage node until its operator runs `lucid-node leave` or it has been offline for a week."
+)
 
 
 def members(_args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -36,24 +41,33 @@ def members(_args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     facts = ask(home.path, MEMBERS)
     table = [("NODE", "LAST SEEN", "ADDRESS", "ROLE")]
-    for row in facts["members"]:
-        seen = "never" if row["last_seen"] is None else format_time(row["last_seen"])
-        table.append(
-            (
-                row["node"][:ID_DIGITS],
-                "this node" if row["node"] == facts["node"] else "connected" if row["connected"] else seen,
-                "known" if row["has_address"] else "unknown",
-                _describe_role(row, facts["finality"]["quorum"]),
-            )
+    table += [
+        (
+            row["node"][:ID_DIGITS],
+            "this node" if row["node"] == facts["node"] else "connected" if row["connected"] else _last_seen(row),
+            "known" if row["has_address"] else "unknown",
+            _describe_role(row, facts["finality"]["quorum"]),
         )
+        for row in facts["members"]
+    ]
     width = max(len(seen) for _, seen, _, _ in table)
     for node, seen, address, role in table:
         console.say(f"{node:<{ID_DIGITS}}  {seen:<{width}}  {address:<7}  {role}")
     console.say()
-    for line in describe_finality(facts["finality"]):
+    if any(row["admitted"] is False for row in facts["members"]):
+        console.say(_DISMISSAL)
+    others = [row for row in facts["members"] if row["node"] != facts["node"]]
+    is_isolated = bool(others) and not any(row["connected"] for row in others)
+    for line in describe_finality(facts["finality"], is_isolated=is_isolated):
         console.say(line)
+    if is_isolated:
+        console.say(ISOLATED)
     console.result(facts)
     return DONE
+
+
+def _last_seen(row: MemberRow) -> str:
+    return "unknown" if row["last_seen"] is None else format_time(row["last_seen"])
 
 
 def _describe_role(row: MemberRow, quorum: int) -> str:
@@ -83,10 +97,13 @@ def _endorse(args: argparse.Namespace, home: Home, console: Console, *, admit: b
     home.check()
     facts = ask(home.path, MEMBERS)
     rows = [*{row["node"]: row for row in (find_member(facts, prefix) for prefix in args.nodes)}.values()]
-    if (warning := _warning(facts, rows, admit=admit)) is not None:
+    weakening = _warning(facts, rows, admit=admit)
+    absent = [row for row in _undecided(facts, rows, admit=admit) if admit and not row["connected"]]
+    for warning in [*map(_describe_absence, absent), *([weakening] if weakening else [])]:
         console.warn(f"warning: {warning}")
-        if not console.confirm("Continue?", "nothing was endorsed", yes=args.yes):
-            return NO
+    needs_confirmation = weakening is not None or any(row["admitted"] is False for row in absent)
+    if needs_confirmation and not console.confirm("Continue?", "nothing was endorsed", yes=args.yes):
+        return NO
     requests = [EndorseArguments(node=row["node"], admit=admit) for row in rows]
     results = [ask(home.path, ENDORSE, request) for request in requests]
     if not args.no_wait and any(result["state"] == "sent" for result in results):
@@ -94,20 +111,36 @@ def _endorse(args: argparse.Namespace, home: Home, console: Console, *, admit: b
         results = _wait_for_block(home, requests)
     for result in results:
         console.say(_describe_result(result, admit=admit))
+    if not admit:
+        console.say(_DISMISSAL)
+    if is_waiting(facts["finality"]):
+        console.warn(f"warning: the voters cannot change while {describe_wait(facts['finality'])}")
     console.result({"endorsements": results})
     return DONE
 
 
+def _undecided(facts: MemberList, rows: Sequence[MemberRow], *, admit: bool) -> list[MemberRow]:
+    """Return the nodes for which an endorsement would be new. There are none if the daemon will refuse it."""
+    if facts["finality"]["rules"] == RULES_1 or not facts["finality"]["is_voter"]:
+        return []
+    return [
+        row for row in rows if row["admitted"] != admit and facts["node"] not in row["admit" if admit else "dismiss"]
+    ]
+
+
+def _describe_absence(row: MemberRow) -> str:
+    dismissed = "was dismissed and " if row["admitted"] is False else ""
+    return (
+        f"{row['node'][:ID_DIGITS]} {dismissed}is not connected to this node (last seen: {_last_seen(row)}): "
+        "if admitted, whoever has its keys becomes a voter as soon as it is online"
+    )
+
+
 def _warning(facts: MemberList, rows: Sequence[MemberRow], *, admit: bool) -> str | None:
     """Describe how a request would weaken the network, or return None. Raise CheckFailedError if no voter is left."""
-    finality = facts["finality"]
-    new = {
-        row["node"]
-        for row in rows
-        if row["admitted"] != admit and facts["node"] not in row["admit" if admit else "dismiss"]
-    }
-    if finality["rules"] == RULES_1 or not finality["is_voter"] or not new:
-        return None  # the daemon refuses the request, or it changes nothing
+    new = {row["node"] for row in _undecided(facts, rows, admit=admit)}
+    if not new:
+        return None
     before = {
         row["node"] for row in facts["members"] if row["role"] in {"voter", "admitted"} and row["admitted"] is not False
     }
@@ -211,7 +244,8 @@ def _define_dismiss(parser: CommandParser) -> None:
     parser.describe(
         dismiss,
         "A node is dismissed once two thirds of the voters have run this command for it. "
-        "It stays a member and keeps its recordings, but does not vote until it is admitted again.",
+        "The voters can admit it again later.",
+        _DISMISSAL,
         examples=["lucid-node network dismiss 3f9a61c2e07b"],
     )
     _add_endorsement_arguments(parser, 1)
@@ -225,7 +259,7 @@ def _add_endorsement_arguments(parser: CommandParser, count: int | str) -> None:
         nargs=count,
         help=f"the ID of a known node, or at least its first {PREFIX_DIGITS} digits",
     )
-    parser.add_argument("--yes", action="store_true", help="do not ask if the network would tolerate fewer failures")
+    parser.add_argument("--yes", action="store_true", help="do not ask for confirmation after a warning")
     parser.add_argument("--no-wait", action="store_true", help="do not wait until the endorsement is in a block")
 
 

@@ -2,9 +2,11 @@
 
 from typing import Final
 
+import trio
+
 from consensus.blocks.finality import quorum_size
 from consensus.blocks.state import State
-from consensus.ids import NodeId
+from consensus.ids import Millis, NodeId
 from consensus.machine.participant import ConsensusParticipant
 from consensus.members.endorsement import Ballot
 from consensus.members.roster import BALLOT_HOURS, BALLOTS_MAX, DECISIONS_MAX
@@ -14,6 +16,8 @@ from node.control.server import ControlServer, Request
 from node.daemon.context import DaemonContext
 from node.daemon.voter_status import ROLES, endorsers, finality_status, is_admitted, last_traces, role_of
 from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.health.finality import ID_DIGITS
+from node.net.contacts import read_contacts
 from node.network_spec.calls import (
     ENDORSE,
     MEMBERS,
@@ -75,10 +79,14 @@ class VoterApi:
 
     async def _members(self, _request: Request[NoFields]) -> MemberList:
         context = self._context
+        contacts = await trio.to_thread.run_sync(read_contacts, context.opened.home.contacts)
         state, _ = self._participant.next()
         at = state.checkpoint
         asked = endorsers(state)
-        traces = last_traces(state)
+        # The chain soon forgets a node that is neither a voter nor admitted, but this node remembers its connections.
+        seen = {contact.node: Millis(contact.met) for contact in contacts if contact.met}
+        for node, hour in last_traces(state).items():
+            seen[node] = max(context.calendar.starts(hour), seen.get(node, Millis(0)))
         connected = {context.me, *context.peer.connected}
         rows = list[MemberRow]()
         for node in self._known_nodes(state):
@@ -91,7 +99,7 @@ class VoterApi:
                     "admit": [voter.hex() for voter in asked.get((node, True), ())],
                     "dismiss": [voter.hex() for voter in asked.get((node, False), ())],
                     "connected": node in connected,
-                    "last_seen": context.calendar.starts(traces[node]) if node in traces else None,
+                    "last_seen": seen.get(node),
                     "has_address": bool(context.book.locate(node)),
                 }
             )
@@ -111,7 +119,7 @@ class VoterApi:
             raise UsageError("this node knows no node with that ID: `lucid-node network members` lists the known ones")
         if admit and node in at.expelled:
             raise CheckFailedError(
-                f"{node.hex()[:12]} was expelled for signing conflicting messages and can never vote again: "
+                f"{node.hex()[:ID_DIGITS]} was expelled for signing conflicting messages and can never vote again: "
                 "its operator must join with a new identity"
             )
         if is_admitted(at, node) == admit:

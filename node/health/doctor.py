@@ -14,6 +14,7 @@ from node.health import check_home as at_home
 from node.health.calls import LEAKS, STATUS, DaemonStatus, TorSummary
 from node.health.clock_status import describe_clock, is_clock_suspect
 from node.health.finality import adoption_findings, finality_findings
+from node.health.isolation import ISOLATED, reaches_no_member
 from node.net.traffic import REMEDY as TRAFFIC_REMEDY
 from node.updates.status import updates
 
@@ -76,7 +77,7 @@ def check_daemon(home: Home) -> Iterator[Finding]:
         yield Finding("daemon.refuses", str(error), stops=True)
         return
     else:
-        yield from status_findings(facts)
+        yield from status_findings(facts, is_isolated=reaches_no_member(home, facts))
         yield from adoption_findings(home, facts)
     yield from _leaks(home, pid)
 
@@ -93,10 +94,12 @@ def _leaks(home: Home, pid: int) -> list[Finding]:
     return found
 
 
-def status_findings(facts: DaemonStatus) -> Iterator[Finding]:
+def status_findings(facts: DaemonStatus, *, is_isolated: bool = False) -> Iterator[Finding]:
     """Yield the problems that a daemon's status shows."""
     yield from _tor(facts.get("tor"))
-    yield from finality_findings(facts)
+    if is_isolated:
+        yield Finding("peers.none", ISOLATED)
+    yield from finality_findings(facts, is_isolated=is_isolated)
     if facts.get("identity_twice"):
         yield Finding("identity.twice", DUPLICATE_IDENTITY, stops=True)
     if "traffic" in facts and (traffic := facts["traffic"])["shedding"] != "none":

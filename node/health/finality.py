@@ -14,6 +14,7 @@ from node.config import Home
 from node.console import format_count, format_time
 from node.exits import CommandError
 from node.health.calls import DaemonStatus
+from node.health.isolation import ISOLATED
 from node.network_spec.calls import FinalityStatus
 from node.network_spec.membership import joined_network
 from node.network_spec.timeline import era_start
@@ -43,24 +44,39 @@ def describe_tolerance(voters: int) -> str:
         if liars
         else "a lying voter could finalise two histories, but its signatures would prove it"
     )
-    return f"finality continues with {format_count(offline, 'voter')} offline; {safety}"
+    return f"finality tolerates {format_count(offline, 'offline voter')}; {safety}"
 
 
-def describe_finality(facts: FinalityStatus) -> Iterator[str]:
-    """Describe the rules, the quorum, what it tolerates, and anything that it is waiting for."""
+def is_waiting(facts: FinalityStatus) -> bool:
+    """Return whether the voters that have voted recently are too few for a quorum."""
+    return facts["indispensable"] in facts["missing"] or facts["voters"] - len(facts["missing"]) < facts["quorum"]
+
+
+def describe_finality(facts: FinalityStatus, *, is_isolated: bool = False) -> Iterator[str]:
+    """Describe the rules and the quorum, and either what it tolerates or what it is waiting for."""
     yield f"rules {facts['rules']}: {format_count(facts['voters'], 'voter')}, quorum {facts['quorum']}"
+    if is_waiting(facts):
+        yield describe_wait(facts, is_isolated=is_isolated)
+        return
     if facts["rules"] == RULES_1:
         yield _describe_rules_1(facts)
     else:
         yield describe_tolerance(facts["voters"])
         if facts["joining"]:
             yield f"{format_count(facts['joining'], 'admitted node is', 'admitted nodes are')} about to vote"
-        elif facts["voters"] == 1:
+        elif facts["voters"] == 1 and not is_isolated:
             yield _SINGLE
     if facts["missing"]:
         yield f"not voting at present: {_name(facts['missing'])}"
     if facts["unconfirmed"]:
         yield _describe_restore_wait(facts)
+
+
+def describe_wait(facts: FinalityStatus, *, is_isolated: bool = False) -> str:
+    """State that finality waits, for whom, and what to do about it."""
+    if is_isolated:
+        return f"finality waits for {_name(facts['missing'])}, as far as this node can tell without peers"
+    return f"finality waits: {explain_stall(facts)}"
 
 
 def _describe_rules_1(facts: FinalityStatus) -> str:
@@ -84,28 +100,30 @@ def _describe_restore_wait(facts: FinalityStatus) -> str:
     )
 
 
-def explain_stall(facts: FinalityStatus | None) -> str:
+def explain_stall(facts: FinalityStatus | None, *, is_isolated: bool = False) -> str:
     """Describe what a stalled chain is waiting for. A daemon of an earlier release reports no `facts`."""
+    if is_isolated:
+        return ISOLATED
     check = "check your node's peers and clock with `lucid-node status`"
     if facts is None:
         return check
-    if facts["unconfirmed"]:
-        return _describe_restore_wait(facts)
     if facts["indispensable"] in facts["missing"]:
         return (
             f"under rules 1 nothing becomes final without the founder, {_name([facts['indispensable'] or ''])}: "
             f"ask its operator to start it and to run `lucid-node network upgrade`. If it is running, {check}, "
             "and ask whether it has published a new network file"
         )
+    restored = _describe_restore_wait(facts) if facts["unconfirmed"] else None
     if not facts["missing"]:
-        return f"all voters have voted recently, so it may resume by itself; if not, {check}"
+        return restored or f"all voters have voted recently, so it may resume by itself; if not, {check}"
+    remedy = "" if restored is None else f"; {restored}"
     return (
         f"it resumes once {facts['quorum']} of its {format_count(facts['voters'], 'voter')} vote, and these do not: "
-        f"{_name(facts['missing'])}. Ask their operators to start or restore them. If they are running, {check}"
-    )
+        f"{_name(facts['missing'])}. Ask their operators to start or restore them"
+    ) + (remedy or f". If they are running, {check}")
 
 
-def finality_findings(status: DaemonStatus) -> Iterator[Finding]:
+def finality_findings(status: DaemonStatus, *, is_isolated: bool = False) -> Iterator[Finding]:
     """Warn if finality lacks a quorum, needlessly depends on one node, or waits for this restored node."""
     chain = status.get("chain")
     facts = None if chain is None else chain.get("finality")
@@ -113,8 +131,8 @@ def finality_findings(status: DaemonStatus) -> Iterator[Finding]:
         return
     if facts["unconfirmed"]:
         yield Finding("finality.restored", _describe_restore_wait(facts))
-    elif facts["indispensable"] in facts["missing"] or facts["voters"] - len(facts["missing"]) < facts["quorum"]:
-        yield Finding("finality.waiting", f"finality is waiting for voters: {explain_stall(facts)}")
+    elif is_waiting(facts):
+        yield Finding("finality.waiting", describe_wait(facts, is_isolated=is_isolated))
     if status["directory"] < _CLUB_NODES:
         return
     if facts["rules"] == RULES_1 and facts["indispensable"] and facts["adoption"] is None:

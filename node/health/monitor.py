@@ -35,10 +35,10 @@ from node.health import check_home as at_home
 from node.health.calls import ChainStatus
 from node.health.check_sessions import held_bytes, session_alerts
 from node.health.finality import adoption_findings, explain_stall
+from node.health.isolation import reaches_no_member
 from node.health.report_data import collect_report_data
 from node.health.status import NodeStatus, RunningStatus, status_of
 from node.log import EventLog
-from node.net.contacts import read_contacts
 from node.net.leaks import forbid_leaks
 from node.network_spec.membership import joined_network
 from node.network_spec.timeline import calendar_of
@@ -173,18 +173,13 @@ def _daemon(status: NodeStatus, before: Mapping[str, int], now: Millis, home: Ho
     if not status["running"]:
         yield Finding("node.absent", status["reason"])
         return
-    yield from doctor.status_findings(status)
+    is_isolated = reaches_no_member(home, status)
+    yield from doctor.status_findings(status, is_isolated=is_isolated)
     yield from adoption_findings(home, status)
     with connect(home.path, PATIENCE_S) as sock:
         yield from check_exposure.leaks(peer_pid(sock))
-    if not status["peers"] and (status["directory"] > 1 or _knows_others(home, status["node"])):
-        remedy = (
-            "check this machine's internet connection, and that `lucid-node status` shows tor as up; "
-            "if the others are online, get an invitation from one of them and run `lucid-node network join LINK`"
-        )
-        yield Finding("peers.none", f"none of {status['directory']} known nodes is connected: {remedy}")
     if (chain := status["chain"]) is not None:
-        yield from _chain(home, chain, status["hour"], before)
+        yield from _chain(home, chain, status["hour"], before, is_isolated=is_isolated)
         yield from check_uncredited(status["replicas_held"])
     count = sum(status["failures"].values())
     if count and count != before.get("failures", 0):  # the counts start at 0 with each process
@@ -234,16 +229,12 @@ def check_uncredited(held: int) -> Iterator[Finding]:
         )
 
 
-def _knows_others(home: Home, me: str) -> bool:
-    terms = joined_network(home)
-    names_others = terms is not None and any(one.node.hex() != me for one in terms.bootstrap)
-    return names_others or bool(read_contacts(home.contacts))
-
-
-def _chain(home: Home, chain: ChainStatus, hour: int, before: Mapping[str, int]) -> Iterator[Finding]:
+def _chain(
+    home: Home, chain: ChainStatus, hour: int, before: Mapping[str, int], *, is_isolated: bool = False
+) -> Iterator[Finding]:
     final = chain["final_hour"]
     if chain["voters"] and hour - final > STALLED_HOURS and before.get("final_hour") == final:
-        remedy = explain_stall(chain.get("finality"))
+        remedy = explain_stall(chain.get("finality"), is_isolated=is_isolated)
         terms = joined_network(home)
         since = f"epoch {final}" if terms is None else format_time(calendar_of(terms).starts(final))
         yield Finding("chain.stalled", f"the chain has finalised nothing since {since}: {remedy}")

@@ -90,7 +90,9 @@ class MemberRow(TypedDict):
     admit: Annotated[list[Hex], "The voters whose undecided endorsement asks to admit it."]
     dismiss: Annotated[list[Hex], "The voters whose undecided endorsement asks to dismiss it."]
     connected: Annotated[bool, "Whether it is this node or one of its peers."]
-    last_seen: Annotated[Time | None, "The start of the epoch of its last trace on the chain; null if unknown."]
+    last_seen: Annotated[
+        Time | None, "The epoch or hour of its last trace on the chain or connection; null if unknown."
+    ]
     has_address: Annotated[bool, "Whether this node knows an address for it."]
 
 

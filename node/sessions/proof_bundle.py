@@ -19,8 +19,12 @@ from pipeline.sealing.restore import Repair
 from pipeline.stores import ChunkSource
 
 
-def check_records(local: LocalSessions, kept: SessionRecords, anchors: bytes | None, deletion: bytes | None) -> None:
-    """Verify the records of a bundle as its recipient will, without the chunks. Raises CheckFailedError."""
+def check_records(local: LocalSessions, kept: SessionRecords, anchors: bytes | None, deletion: bytes | None) -> str:
+    """Verify the records of a bundle as its recipient will, without the chunks, and return its anchoring level.
+
+    Raises CheckFailedError.
+    """
+    level = "none"
     verdict = replace(verify(kept.evidence(None)), anchors=anchors)
     if deletion is not None:
         verdict = with_deletion(verdict, deletion)
@@ -29,6 +33,7 @@ def check_records(local: LocalSessions, kept: SessionRecords, anchors: bytes | N
     if not faults and anchors is not None:
         first = first_voters(anchors)
         found = anchored_level(verdict, terms_in(local.network_file), trusted=None if first is None else {first})
+        level = found.level
         faults += [] if found.fault is None else [found.fault]
     if faults:
         raise CheckFailedError(
@@ -36,6 +41,7 @@ def check_records(local: LocalSessions, kept: SessionRecords, anchors: bytes | N
             "so nothing was "
             "exported: restore them from a backup"
         )
+    return level
 
 
 def intact_chunk(chunks: ChunkSource, chunk: Chunk, repair: Repair | None = None) -> bytes:

@@ -34,6 +34,7 @@ DONE = BEGUN | dict.fromkeys(("replicas", "replica_bytes", "last_copies", "scarc
         ([], [BEGUN, *[GONE] * 30, BEGUN, DONE], 0, "can be switched off now"),  # as during an update
         ([], [BEGUN, *[GONE] * 99], 3, "stores 4 replicas"),
         (["--no-wait"], [BEGUN], 1, "not before 2027-01-15 08:00:00 UTC"),
+        (["--no-wait"], [BEGUN | {"not_before": None}], 1, "in the background: keep it running"),
         ([], [BEGUN, *[BEGUN | {"untaken": 4}] * 40], 1, "No node accepts the remaining 4 replicas"),
         ([], [BEGUN, BEGUN | {"leaving": False}], 1, "This node stays"),
         (["--stay"], [DONE | {"leaving": False, "done": False}], 0, "offers storage again"),

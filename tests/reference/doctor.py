@@ -296,6 +296,12 @@ CODES: Final = {
             "Follow the message, which names the cause.",
         ),
         (
+            "peers.none",
+            WARN,
+            "The node reaches no other member. This is normal for a few minutes after it starts.",
+            "If the others are running, get a fresh invitation and run `lucid-node network join LINK`.",
+        ),
+        (
             "finality.waiting",
             WARN,
             "Too few voters are voting, so nothing becomes final.",

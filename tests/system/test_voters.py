@@ -1,14 +1,18 @@
-"""Real daemons admit each other as voters, go on without their founder, and dismiss it."""
+"""Real daemons admit each other as voters, go on without their founder, survive a restore, and dismiss it."""
 
+import shutil
 import signal
+import sys
 import tempfile
 from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
+import trio
 
 from node.exits import NO, UNAVAILABLE, USAGE
 from tests.system.homes import Facts, Homes, poll_until, typed
+from tests.system.waiting import within
 
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
 
@@ -18,6 +22,44 @@ TIMING = ("slot_s=1", "hour_slots=4", "era_hours=100", "month_hours=100", "rank_
 
 def roles(facts: Facts) -> dict[str, str]:
     return {row["node"]: row["role"] for row in facts["members"]}
+
+
+async def printed(home: Path, *words: str) -> str:
+    """Run a command without --json, and return all of its output."""
+    with within(lambda: f"`lucid-node {' '.join(words)}` has not finished"):
+        line = [sys.executable, "-P", "-m", "node", "--home", str(home), *words]
+        done = await trio.run_process(line, capture_stdout=True, capture_stderr=True, check=False)
+    return (done.stdout + done.stderr).decode()
+
+
+async def check_stall_and_resume(homes: Homes, ids: list[str]) -> None:
+    """Check what node 1 says while node 0 is gone and the restored node 2 waits for it, then end that wait."""
+    second, third = homes.path(1), homes.path(2)
+    silent = {ids[0], ids[2]}
+    await poll_until(second, lambda facts: {*facts["finality"]["missing"]} == silent, "members")
+    session = (await typed(second, "record", "--input", str(homes.folder / "file")))["session"]
+    export = ("export", session, "--out", str(homes.folder / "proof.tar"), "--anchored")
+    with within(lambda: "the session's opening is in no block"):
+        while "not in a block" in (await typed(second, *export, expected=UNAVAILABLE))["error"]:
+            await trio.sleep(0.5)
+    for words in (("status",), ("network", "members"), export):
+        (line,) = (line for line in (await printed(second, *words)).splitlines() if "finality waits: " in line)
+        assert [node[:12] in line for node in ids] == [True, False, True]
+        assert "start or restore them" in line
+
+    await homes.until(
+        2, lambda facts: (facts["chain"]["finality"]["unconfirmed"], facts["chain"]["silent_until_hour"]) == (1, None)
+    )
+    assert await typed(third, "network", "resume-voting", "--yes") == {"resumed": True}
+    hour = (await homes.until(1, bool))[-1]["hour"]
+    await homes.until(1, lambda facts: facts["chain"]["final_hour"] > hour)
+    assert await typed(third, "network", "resume-voting") == {"resumed": False}
+    with within(lambda: "the session's anchors are not final"):
+        while (await typed(second, "verify", session))["anchored"] != "final":
+            await trio.sleep(0.5)
+    assert f"--network {second}/" in await printed(second, *export)
+    account = (await homes.until(1, bool))[-1]["account"]["address"]
+    assert f" 0x{account[:12]} " in await printed(second, "sessions", "--chain", "--hours", "1000")
 
 
 async def test_admitted_voters_outlive_and_dismiss_their_founder() -> None:
@@ -45,9 +87,23 @@ async def test_admitted_voters_outlive_and_dismiss_their_founder() -> None:
             await homes.until(1, lambda facts: facts["chain"]["final_hour"] > hour)
             await poll_until(second, lambda facts: facts["finality"]["missing"] == [ids[0]], "members")
 
+            running[2].signal(signal.SIGKILL)
+            await running[2].wait()
+            for lost in ("store", "chain", "redo"):  # only its keys remain, as after `keys import`
+                shutil.rmtree(third / lost) if (third / lost).is_dir() else (third / lost).unlink(missing_ok=True)
+            running[2] = await until.enter_async_context(homes.daemon(2))
+            await check_stall_and_resume(homes, ids)
+
             for _ in range(2):  # repeating it changes nothing
                 first = await typed(second, "network", "dismiss", ids[0], "--yes")
                 assert first["endorsements"] == [{"node": ids[0], "state": "included", "needed": 1}]
             await typed(third, "network", "dismiss", ids[0], "--yes")
             after = (await poll_until(second, lambda facts: facts["finality"]["voters"] == 2, "members"))[-1]
             assert roles(after) == dict(zip(ids, ("member", "voter", "voter"), strict=True))
+            gone = await poll_until(second, lambda facts: facts["members"][-1]["last_seen"] is not None, "members")
+            assert gone[-1]["members"][-1]["node"] == ids[0]
+
+            running[2].signal(signal.SIGKILL)
+            await homes.until(1, lambda facts: not facts["peers"])
+            for words in (("status",), ("network", "members"), ("doctor",)):
+                assert "reaches no other member" in await printed(second, *words)

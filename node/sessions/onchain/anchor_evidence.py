@@ -52,6 +52,17 @@ class NotAnchoredError(LucidError):
     """There is no evidence yet; the message gives the reason and the remedy."""
 
 
+class NotFinalError(NotAnchoredError):
+    """The evidence is waiting for finality. `cause` is the message without its advice."""
+
+    def __init__(self, cause: str) -> None:
+        super().__init__(
+            f"{cause}: try again in an epoch or two (an epoch is one hour on mainnet), "
+            "unless `lucid-node status` shows that finality waits"
+        )
+        self.cause = cause
+
+
 class _Found(NamedTuple):
     what: str
     number: int
@@ -114,10 +125,10 @@ def gather_without_hand_overs(session: SessionId, rows: RowSource, chain: Get, t
     height = _height(rows, newest)
     final = [transaction for transaction in found if transaction.number <= height]
     if not any(transaction.what == "open" for transaction in final):
-        raise NotAnchoredError(
-            f"its opening is in block {found[0].number}, but finality is proven only up to block {height}: "
-            + _finality_advice(rows, height)
-        )
+        cause = f"its opening is in block {found[0].number}, but finality is proven only up to block {height}"
+        if rows.get("chain", (key_of(height + LATER),)) is None:
+            raise NotFinalError(cause)
+        raise NotAnchoredError(f"{cause}: {_HISTORY_LOST}")
     first = final[0].number
     last = final[-1].number
     is_near = height - last < NEAR and height - first < HEADERS_MAX
@@ -130,13 +141,6 @@ def gather_without_hand_overs(session: SessionId, rows: RowSource, chain: Get, t
         )
     whole = replace(end or newest, headers=tuple(_load_block(rows, at).header for at in range(first, after)))
     return AnchorEvidence(whole, tuple(_anchor(transaction, rows, chain) for transaction in final))
-
-
-def _finality_advice(rows: RowSource, height: int) -> str:
-    """Return advice on how to obtain a proof of finality for later blocks."""
-    if rows.get("chain", (key_of(height + LATER),)) is None:
-        return "try again in an epoch or two (an epoch is one hour on mainnet)"
-    return _HISTORY_LOST
 
 
 def encode_evidence(evidence: AnchorEvidence) -> bytes:
@@ -190,10 +194,7 @@ def _find_transactions(session: SessionId, rows: RowSource, chain: Get) -> Itera
 def _newest(rows: RowSource) -> ChainProof:
     row = rows.get(PROOF, (NEWEST,))
     if row is None:
-        raise NotAnchoredError(
-            "this node has not seen a finalised checkpoint yet: try again in an epoch or two (an epoch is one hour on "
-            "mainnet)"
-        )
+        raise NotFinalError("this node has not seen a finalised checkpoint yet")
     try:
         return replace(unpack(ChainProof, row), hand_overs=())  # earlier releases stored them in the row
     except MalformedError as error:

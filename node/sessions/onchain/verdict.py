@@ -6,7 +6,7 @@ witnessed   the opening is in a final block
 final       the close is in a final block too
 """
 
-from collections.abc import Container
+from collections.abc import Callable, Container
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -79,11 +79,17 @@ class AnchorLevel:
 
 
 def anchors_of(
-    local: LocalSessions, session: SessionId, rows: RowSource, *, from_genesis: bool = False
+    local: LocalSessions,
+    session: SessionId,
+    rows: RowSource,
+    *,
+    from_genesis: bool = False,
+    obstacle: Callable[[], str | None] = lambda: None,
 ) -> tuple[bytes | None, str]:
     """Return a local session's anchors in the bundle encoding, or None and the reason why there are none.
 
-    Unless `from_genesis` is set, a long proof starts at recent voters.
+    Unless `from_genesis` is set, a long proof starts at recent voters. `obstacle` is called if the anchors are not
+    final yet, and returns the reason why waiting will not help, if there is one.
     """
     alone = "no node has run in this data directory, so nothing is anchored: start one with `lucid-node run`"
     terms = terms_in(local.network_file)
@@ -91,6 +97,7 @@ def anchors_of(
         return None, alone
     from node.sessions.onchain.anchor_evidence import (  # the Ethereum libraries take 0.3 s to import
         NotAnchoredError,
+        NotFinalError,
         gather,
     )
 
@@ -98,6 +105,9 @@ def anchors_of(
         with read_rows(local.chain) as chain:
             evidence = gather(session, rows, chain.get, genesis_trust(law_of(terms)), from_genesis=from_genesis)
             return pack(evidence), ""
+    except NotFinalError as error:
+        advice = obstacle()
+        return None, str(error) if advice is None else f"{error.cause}; {advice}"
     except NotAnchoredError as error:
         return None, str(error)
     except OSError:

@@ -9,6 +9,7 @@ from node.alerts.state import load_health_state
 from node.config import Home
 from node.health.check_system import free_bytes
 from node.health.doctor import machine_checks, run_checks, status_findings
+from node.health.isolation import reaches_no_member
 from node.health.status import status_of
 from node.sessions.index.lookup_client import annotations_of
 from node.sessions.listing import recorder_of
@@ -23,7 +24,7 @@ def overview(home: Home) -> dict[str, Any]:
     status = status_of(home)
     checks = machine_checks()
     if status["running"]:  # reuse the status: with many sessions each request takes seconds
-        checks["daemon"] = lambda _home: status_findings(status)
+        checks["daemon"] = lambda _home: status_findings(status, is_isolated=reaches_no_member(home, status))
     if status["network"] is None:  # without a network no daemon is needed
         del checks["daemon"]
     found = [(name, finding) for name, findings in run_checks(home, checks) for finding in findings]

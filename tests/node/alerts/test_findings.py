@@ -205,7 +205,8 @@ def test_absent_or_unresponsive_daemon_is_reported(
 
 
 def test_degraded_tor_is_reported_with_the_daemons_reason(home: Path, listening: Callable[[Path, bytes], None]) -> None:
-    status = {"result": {"tor": {"state": "degraded", "reason": "this machine's clock is 9000 s off"}}}
+    tor = {"state": "degraded", "reason": "this machine's clock is 9000 s off"}
+    status = {"result": {"tor": tor, "peers": ["ab" * 32]}}
     listening(home / "control", json.dumps(status).encode() + b"\n")
     (found,) = examination.check_daemon(Home(home))
     assert (found.code, "9000 s off" in found.mend) == ("tor.degraded", True)

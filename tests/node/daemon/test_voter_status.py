@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from consensus.blocks.finality import is_quorum
+from consensus.blocks.finality import is_quorum, quorum_size
 from consensus.calendar import Timeline
 from consensus.ids import Millis
 from consensus.members.endorsement import Ballot
@@ -53,6 +53,11 @@ def test_missing_voters_are_named_and_warned_of_once_the_quorum_is_lost() -> Non
     assert codes(facts) == ["finality.waiting"]
     assert "once 2 of its 3 voters vote" in explain_stall(facts)
     assert [node[:12] in explain_stall(facts) for node in ids] == [True, True, False]
+    _, waiting = describe_finality(facts)
+    assert waiting == f"finality waits: {explain_stall(facts)}"
+    _, isolated = describe_finality(facts, is_isolated=True)
+    assert (ids[0][:12] in isolated, "without peers" in isolated, "operators" in isolated) == (True, True, False)
+    assert "fresh invitation" in explain_stall(facts, is_isolated=True)
 
 
 @pytest.mark.parametrize("count", [3, 4, 7])
@@ -124,6 +129,7 @@ class FakeDaemon:
         self.home = home
         self.voters = 1
         self.unconfirmed = 0
+        self.changes = dict[int, dict[str, Any]]()
         self.requests = list[Any]()
 
     def ask(self, _home: Path, call: Any, args: Any = None) -> Any:
@@ -133,15 +139,19 @@ class FakeDaemon:
         ids = [*(str(number) * 64 for number in range(10)), "9" * 12 + "0" * 52]
         rows = [
             {"node": node, "role": "voter" if at < self.voters else "member", "admitted": at < self.voters or None}
-            | {"admit": [], "dismiss": []}
+            | {"admit": [], "dismiss": [], "connected": True, "last_seen": None, "has_address": True}
+            | self.changes.get(at, {})
             for at, node in enumerate(ids)
         ]
-        facts = {"rules": 2, "is_voter": True, "unconfirmed": self.unconfirmed}
+        facts = {"rules": 2, "is_voter": True, "unconfirmed": self.unconfirmed, "indispensable": None, "missing": []}
+        facts |= {"voters": self.voters, "quorum": quorum_size(self.voters), "joining": 0}
         return {"node": ids[0], "finality": facts, "members": rows}
 
-    def run(self, *words: str) -> None:
+    def run(self, *words: str, as_json: bool = True) -> str:
         args = parser().parse_args(["network", *words])
-        args.handler(args, self.home, Console(as_json=True, out=StringIO(), err=StringIO()))
+        printed = StringIO()
+        args.handler(args, self.home, Console(as_json=as_json, out=printed, err=printed))
+        return printed.getvalue()
 
 
 @pytest.fixture
@@ -182,6 +192,25 @@ def test_weakening_the_network_needs_confirmation(daemon: FakeDaemon, count: int
         assert not daemon.requests
     daemon.run(*words, *(["--yes"] if asks else []))
     assert daemon.requests
+
+
+def test_admitting_an_offline_node_warns_and_asks_if_it_was_dismissed(daemon: FakeDaemon) -> None:
+    daemon.voters = 3
+    daemon.changes = {7: {"connected": False, "admitted": False}, 8: {"connected": False}}
+    with pytest.raises(UsageError, match="--yes"):
+        daemon.run("admit", "7" * 8)
+    assert not daemon.requests
+    assert "was dismissed and is not connected" in daemon.run("admit", "7" * 8, "--yes")
+    assert "888888888888 is not connected" in daemon.run("admit", "8" * 8)
+    assert "warning" not in daemon.run("admit", "6" * 8)
+
+
+def test_members_explains_what_a_dismissed_node_still_does(daemon: FakeDaemon) -> None:
+    assert "dismissed" not in daemon.run("members", as_json=False)
+    daemon.changes = {7: {"connected": False, "admitted": False}}
+    listed = daemon.run("members", as_json=False)
+    assert "777777777777  unknown" in listed
+    assert "counts as a storage node until" in listed
 
 
 def test_last_voter_cannot_be_dismissed(daemon: FakeDaemon) -> None:
