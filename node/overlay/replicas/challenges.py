@@ -98,7 +98,7 @@ class ChallengeScheduler:
         self._owed = _read_owed(custodies.rows.get(HOLDINGS, OWED))
         """The segments of missed challenges, by holder and chunk."""
         self._returned: set[NodeId] = set()
-        """Holders that were given up and have passed a challenge since the last round."""
+        """Holders that have connected, or passed a challenge after being given up, since the last round."""
         self._reported: list[tuple[NodeId, Digest]] = []
         self._asks: dict[tuple[NodeId, Digest], _Ask] = {}
         self._asked_bytes = 0
@@ -111,6 +111,12 @@ class ChallengeScheduler:
         """The connected peers."""
         self.heard = Millis(0)
         """When the last valid frame arrived from any peer."""
+
+    def on_peer_up(self, peer: NodeId) -> None:
+        """Record a connection. If the peer was given up, the next round finds out which replicas it still has."""
+        self.up[peer] = None
+        if self._custodies:
+            self._returned.add(peer)
 
     def new_hour(self) -> None:
         """Reset the per-epoch counters, and drop reads that have been pending for several epochs."""
@@ -386,9 +392,10 @@ class ChallengeScheduler:
             if peer != custody.deposit.owner and peer not in custody.holders:
                 continue  # 512 KiB for any requester would allow amplification; a replaced holder is not at fault
             custody.asked[peer] = frame.hour
-            if receipt not in {custody.name, custody.before}:
+            if receipt != custody.name:  # the challenger has missed a renewal
                 stale.append(custody.signed)
-                continue
+                if receipt != custody.before:
+                    continue
             holding = custody.holders.get(peer)
             if holding is not None and not holding.live:
                 holding.recall = True

@@ -45,13 +45,24 @@ def _name(receipt: Receipt, signed: SignedReceipt) -> Digest:
 class HolderState:
     """The local view of another storage node that holds a replica of a chunk."""
 
-    __slots__ = ("j", "judged", "live", "misses", "name", "passed", "recall", "signed", "silent", "until", "watched")
+    __slots__ = (
+        "j",
+        "judged",
+        "live",
+        "misses",
+        "name",
+        "passed",
+        "recall",
+        "signed",
+        "silent",
+        "since",
+        "until",
+        "watched",
+    )
 
     def __init__(self, receipt: Receipt, signed: SignedReceipt, now: Millis, *, live: bool) -> None:
         self.j = receipt.j
-        self.name = _name(receipt, signed)
-        self.until = receipt.until
-        self.signed = signed
+        self.renew(receipt, signed)
         self.live = live
         """Whether it counts towards the R replicas. If not, it must first pass a challenge."""
         self.watched = now
@@ -76,8 +87,9 @@ class HolderState:
         self.passed, self.silent, self.misses = min(passed, self.watched), min(silent, self.watched), 1
 
     def renew(self, receipt: Receipt, signed: SignedReceipt) -> None:
-        """Replace the receipt with a later one for the same replica."""
+        """Set the receipt that the node signed for its replica."""
         self.name = _name(receipt, signed)
+        self.since = receipt.since
         self.until = receipt.until
         self.signed = signed
 
@@ -103,6 +115,7 @@ class Custody:
         "ring",
         "signature",
         "signed",
+        "since",
         "until",
         "vacant",
         "watched_since",
@@ -118,7 +131,7 @@ class Custody:
         self.signed: SignedReceipt | None = None
         self.name = self.before = Digest(b"")
         """The IDs of our current and previous receipts."""
-        self.until = 0
+        self.since = self.until = 0
         self.holders: dict[NodeId, HolderState] = {}
         """The other holders."""
         self.ring: tuple[NodeId, ...] = ()
@@ -145,11 +158,14 @@ class Custody:
         while len(self.left) > most:
             del self.left[next(iter(self.left))]
 
-    def reopens(self, order: Place) -> bool:
-        """Return whether `order` is a newer request to place this chunk of ours, which no node stores yet."""
+    def reopens(self, order: Place, *, is_postdated: bool) -> bool:
+        """Return whether `order` is a newer request to place this chunk of ours, which no node stores yet.
+
+        `is_postdated` says that the deposit was signed while the clock was far ahead, so that its slot is the later.
+        """
         deposit = self.deposit
         same = (order.size, order.roots) == (self.deposit.size, self.deposit.roots)
-        return self.owned and not self.ring and same and order.opened > deposit.opened
+        return self.owned and not self.ring and same and (is_postdated or order.opened > deposit.opened)
 
     def commit(self, deposit: Deposit, packed: bytes, signature: bytes) -> None:
         """Replace a signed storage request (deposit) that no node accepted with a later one for the same replicas."""
@@ -160,7 +176,8 @@ class Custody:
     def take_receipt(self, receipt: Receipt, signed: SignedReceipt) -> None:
         """Set the receipt that this node signed for its own replica of the chunk."""
         self.before = self.name or _name(receipt, signed)
-        self.mine, self.name, self.until, self.signed = receipt.j, _name(receipt, signed), receipt.until, signed
+        self.mine, self.name, self.signed = receipt.j, _name(receipt, signed), signed
+        self.since, self.until = receipt.since, receipt.until
 
     def update_ring(self, me: NodeId) -> None:
         """Recompute `ring`, the sorted IDs of the chunk's live storage nodes, after any change to them."""

@@ -90,7 +90,9 @@ class Membership:
 
     def _renew(self, custody: Custody, receipt: Receipt, signed: SignedReceipt) -> list[Action]:
         known = custody.holders[receipt.holder]
-        if receipt.until < known.until or receipt_rules.is_second(known, receipt):  # superseded within the same notice
+        is_postdated = receipt_rules.is_postdated(self._limits, known.since, self._placing.slot)
+        is_older = receipt.until < known.until and not is_postdated
+        if is_older or receipt_rules.is_second(known, receipt):  # superseded within the same notice
             return []
         if known.j != receipt.j:
             self._watch.forget(receipt.chunk, receipt.holder)
@@ -111,7 +113,9 @@ class Membership:
         from_owner = peer == custody.deposit.owner
         veteran = receipt_rules.is_veteran(register, custody, peer, receipt)
         wrong = receipt_rules.reason_to_ignore(register, custody, self._me, receipt, veteran=veteran)
-        if not (expected or from_owner) and self._custodies.is_barred(receipt.chunk, node):
+        # A barred node is offered the replica last. Another member may have sent it a different one meanwhile.
+        was_asked = expected or self._placing.is_candidate(receipt.chunk, node)
+        if not (was_asked or from_owner) and self._custodies.is_barred(receipt.chunk, node):
             wrong = "a receipt by a holder that served corrupt data"
         if wrong is not None:
             return [Noted(Uncounted(receipt.chunk, node, peer, wrong))]
@@ -148,7 +152,7 @@ class Membership:
         if old is not None:
             actions.append(Noted(Repaired(*key, old, node)))
         if old is not None or len(custody.ring) >= REPLICAS:
-            actions += receipt_rules.introductions(custody, self._me, self._placing.slot)
+            actions += receipt_rules.introductions(self._limits, custody, self._me, self._placing.slot)
         return actions + self._repairs.repair(now, custody)
 
     def _make_room(self, custody: Custody) -> bool:

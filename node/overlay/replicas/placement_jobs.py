@@ -25,6 +25,7 @@ from node.overlay.replicas import replica_frames as frames
 from node.overlay.replicas.custody import Custody, ReplicateLimits
 from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.replicas.host_messages import DepositRefused, RepairStarted, Serve, Unplaced, Untimely
+from node.overlay.replicas.receipt_rules import valid_receipts
 from node.overlay.replicas.register import PlacementRegistry
 from node.overlay.replicas.replica_frames import OfferAnswer, ReplicaOffer
 
@@ -98,7 +99,7 @@ class PlacementJobs:
         self._waiting: dict[JobKey, NodeId | None] = {}
         self._exchanges: dict[int, JobKey] = {}
         self._cancelled: dict[int, NodeId | None] = {}
-        """The unanswered requests of removed jobs, with their recipients, whose replies are no offence."""
+        """The unanswered requests that no job awaits any more, with their recipients, whose replies are no offence."""
         self._queue_ms = max(limits.accept_ms, limits.hour_ms // 4)
         """How long a job waits behind others, and so how long a stuck transfer can delay them."""
         self._declined: dict[Digest, None] = {}
@@ -125,6 +126,11 @@ class PlacementJobs:
     def under_way(self, chunk: Digest) -> bool:
         """Return whether any replica of a chunk has a running or queued job. A holder repairs one at a time."""
         return any((chunk, j) in jobs for j in range(REPLICAS) for jobs in (self._jobs, self._waiting))
+
+    def may_be_accepted(self, chunk: Digest) -> bool:
+        """Return whether a node is fetching a replica of a chunk, or has yet to answer an offer of one."""
+        jobs = [self._jobs[chunk, j] for j in range(REPLICAS) if (chunk, j) in self._jobs]
+        return any(job.stage in {_Stage.OFFERED, _Stage.COPYING} for job in jobs)
 
     def loads(self) -> tuple[int, int]:
         """Return the numbers of running and queued jobs."""
@@ -243,11 +249,11 @@ class PlacementJobs:
         custody = self._custodies[key[0]]
         job.stage = _Stage.OFFERED
         job.offered = now
-        receipts = [
-            holding.signed for holding in custody.holders.values() if holding.live and holding.until > self.slot
-        ]
-        if custody.signed is not None:
-            receipts.append(custody.signed)
+        receipts = valid_receipts(self._limits, custody, self._me, self.slot).values()
+        if custody.ring and not receipts:
+            # An old deposit is refused without a receipt. We missed the renewals, which a challenge fetches.
+            self._custodies.watch(custody, now)
+            custody.recall_holders()
         frame = frames.offer(ReplicaOffer(custody.packed, custody.signature, key[1], tuple(receipts)))
         return self._exchange(now, key, job, frame)
 
@@ -279,12 +285,19 @@ class PlacementJobs:
 
     def _pass_over(self, now: Millis, key: JobKey) -> list[Action]:
         job = self._jobs[key]
-        self._exchanges.pop(job.exchange, None)
+        self._abandon_exchange(job)
         if job.stage is not _Stage.ASKING and job.candidate is not None:
             job.refused[job.candidate] = None
         custody = self._custodies[key[0]]
         forgotten = [] if custody.copying.pop(key[1], None) is None else self._custodies.save(custody)
         return forgotten + self._offer(now, key, job)
+
+    def _abandon_exchange(self, job: _Job) -> None:
+        """Stop waiting for the reply to a job's request, which may still arrive."""
+        if self._exchanges.pop(job.exchange, None) is not None:
+            self._cancelled[job.exchange] = job.candidate
+            if len(self._cancelled) > self._limits.waiting_max:
+                del self._cancelled[next(iter(self._cancelled))]
 
     def on_reply(self, now: Millis, peer: NodeId, exchange: int, answer: OfferAnswer) -> list[Action]:
         """Handle a node's reply to our replica offer, or the owner's reply to our report of a missing storage node."""
@@ -330,7 +343,7 @@ class PlacementJobs:
     def on_failed(self, now: Millis, exchange: int) -> list[Action]:
         """Handle a failed exchange, if it belongs to a job."""
         self._cancelled.pop(exchange, None)
-        key = self._exchanges.get(exchange)
+        key = self._exchanges.pop(exchange, None)
         return [] if key is None else self._skip_unresponsive(now, key)
 
     def on_peer_up(self, now: Millis, peer: NodeId) -> list[Action]:
@@ -369,6 +382,10 @@ class PlacementJobs:
         job = self._jobs.get(key)
         return job is not None and job.stage is not _Stage.ASKING and job.candidate == holder
 
+    def is_candidate(self, chunk: Digest, node: NodeId) -> bool:
+        """Return whether we are offering any replica of a chunk to a node."""
+        return any(self.expects((chunk, j), node) for j in range(REPLICAS))
+
     def old(self, key: JobKey) -> NodeId | None:
         """Return the holder that the job is replacing, or None."""
         return self._jobs[key].old
@@ -380,9 +397,13 @@ class PlacementJobs:
         self._claimed.pop(key[0], None)
         job = self._jobs.pop(key, None)
         if job is not None:
-            if self._exchanges.pop(job.exchange, None) is not None:
-                self._cancelled[job.exchange] = job.candidate
+            self._abandon_exchange(job)
             self._custodies[key[0]].copying.pop(key[1], None)
+
+    def cancel_chunk(self, chunk: Digest) -> None:
+        """Remove the jobs for all replicas of a chunk."""
+        for j in range(REPLICAS):
+            self.cancel((chunk, j))
 
     def finish(self, now: Millis, key: JobKey) -> list[Action]:
         """Complete a placement whose storage node has signed a receipt for the replica."""

@@ -27,6 +27,21 @@ def span(limits: ReplicateLimits, receipt: Receipt, slot: int) -> tuple[int, int
     return at, (limits.era_hours + limits.overlap_hours) * limits.hour_slots
 
 
+def is_postdated(limits: ReplicateLimits, since: int, slot: int) -> bool:
+    """Return whether a receipt or deposit that starts at `since` was signed while its signer's clock was far ahead."""
+    return since > slot + SKEW_HOURS * limits.hour_slots
+
+
+def valid_receipts(limits: ReplicateLimits, custody: Custody, me: NodeId, slot: int) -> dict[NodeId, SignedReceipt]:
+    """Return the receipts of a chunk's live holders that may be forwarded. One invalid receipt voids a message."""
+    signers: dict[NodeId, HolderState | Custody] = {node: one for node, one in custody.holders.items() if one.live}
+    return {
+        node: one.signed
+        for node, one in (signers | {me: custody}).items()
+        if one.signed is not None and slot < one.until and not is_postdated(limits, one.since, slot)
+    }
+
+
 def is_second(known: HolderState, receipt: Receipt) -> bool:
     """Return whether a storage node has signed for two different replicas of a chunk in one validity period.
 
@@ -151,13 +166,9 @@ def settlement(custody: Custody) -> Placed | None:
     return Placed(custody.deposit.chunk, nodes, tuple(custody.holders[node].signed for node in nodes))
 
 
-def introductions(custody: Custody, me: NodeId, slot: int) -> list[Action]:
+def introductions(limits: ReplicateLimits, custody: Custody, me: NodeId, slot: int) -> list[Action]:
     """Send a chunk's owner and each of its storage nodes the receipts of all other live storage nodes."""
-    receipts = {
-        node: holding.signed for node, holding in custody.holders.items() if holding.live and holding.until > slot
-    }
-    if custody.signed is not None and custody.until > slot:
-        receipts[me] = custody.signed
+    receipts = valid_receipts(limits, custody, me, slot)
     sends: list[Action] = []
     for member in custody.members():
         others = tuple(signed for node, signed in receipts.items() if node != member)

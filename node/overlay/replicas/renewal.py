@@ -44,14 +44,17 @@ class Renewals:
         nothing.
         """
         is_lapsed = 0 < custody.until <= self.hour * self._limits.hour_slots
-        return self._receipt(custody, custody.mine)[1] if is_lapsed else custody.signed
+        return self._receipt(custody, custody.mine)[1] if is_lapsed or self._is_postdated(custody) else custody.signed
+
+    def _is_postdated(self, custody: Custody) -> bool:
+        return receipt_rules.is_postdated(self._limits, custody.since, self.hour * self._limits.hour_slots)
 
     def renew(self, now: Millis, custodies: Iterable[Custody]) -> list[Action]:
         """Renew the due storage receipts and send them to each chunk's owner and holders. Delete surplus replicas."""
         slot, (_, until) = self.hour * self._limits.hour_slots, self._term()
         unsent: dict[NodeId, list[SignedReceipt]] = {}
         actions: list[Action] = []
-        for custody in [custody for custody in custodies if 0 < custody.until < until]:
+        for custody in [custody for custody in custodies if 0 < custody.until < until or self._is_postdated(custody)]:
             for node in [
                 node for node, holding in custody.holders.items() if holding.until < slot and not holding.live
             ]:

@@ -138,6 +138,7 @@ class Repairs:
             return [Send(peer, Channel.REPLICAS, frames.reply(OfferAnswer.HELD), exchange)]
         else:
             actions = self.give_up(now, custody, holder)
+            holding.recall = True  # if it admits the loss it may store the replica again, which a small network needs
         answer = (
             OfferAnswer.YES if self._is_here(chunk) else OfferAnswer.BUSY
         )  # after YES, all holders would wait for us
@@ -196,6 +197,5 @@ class Repairs:
         """Stop tracking a chunk that this node owned or stored."""
         chunk = custody.deposit.chunk
         self._watch.forget(chunk)
-        for j in range(REPLICAS):
-            self._placing.cancel((chunk, j))
+        self._placing.cancel_chunk(chunk)
         return self._custodies.remove(custody)

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.records import pack
+from consensus.replicas.deposits import Deposit
 from consensus.replicas.placement import REPLICAS, Registrant
 from node.overlay.machine import (
     Action,
@@ -138,6 +139,8 @@ class Replicator:
         self._yielding = Evictor(limits, custodies, placing, taking, repairs.release)
         self.inventory = Inventory(me, network, custodies, placing, taking, register, self._renewals.current)
         self._calls: dict[Digest, int] = {}
+        self._deferred: dict[Digest, Place] = {}
+        """New deposits that wait for the answers to offers of the old ones. They apply when an epoch starts."""
         self._frames: dict[NodeId, int] = {}
         self._armed: Millis | None = None
 
@@ -184,12 +187,12 @@ class Replicator:
         if self._custodies:
             delay = self._rng.randrange(self._limits.jitter_ms + 1)
             actions.append(SetTimer(ROUND, Millis(now + delay)))
-        actions += self._repairs.repair_watched(now)
+        actions += self._reopen_deferred() + self._repairs.repair_watched(now)
         return self._end_step(now, actions + self._yielding.on_hour(now))
 
     def on_peer_up(self, now: Millis, peer: NodeId, _dialled: bool) -> list[Action]:
         """Record a connection. While we have one, missed challenges count against the holder."""
-        self._watch.up[peer] = None
+        self._watch.on_peer_up(peer)
         return self._end_step(now, self._placing.on_peer_up(now, peer))
 
     def on_peer_lost(self, _now: Millis, peer: NodeId) -> list[Action]:
@@ -229,7 +232,7 @@ class Replicator:
         if self._hour % self._limits.sync_hours == 0:
             for custody in self._custodies.watched.values():
                 if len(custody.ring) != REPLICAS:
-                    actions += receipt_rules.introductions(custody, self._me, self._slot())
+                    actions += receipt_rules.introductions(self._limits, custody, self._me, self._slot())
         actions += self._self_check.begin(now, self._hour, self._seeds[self._hour])
         return actions + self._watch.begin(now, self._hour)
 
@@ -334,14 +337,11 @@ class Replicator:
             actions = actions + self._release(custody)
             custody = None
         actions += self.withdrawals.revoke(order.chunk)
-        if custody is None or (custody.reopens(order) and not self._placing.under_way(order.chunk)):
-            deposit = order.deposit(self._network, self._me)
-            packed = pack(deposit)
-            signature = self._keys.sign("deposit", self._network, packed)
-            if custody is None:
-                custody = Custody(deposit, packed, signature, owned=True)
-                self._custodies.add(custody, now)
-            custody.commit(deposit, packed, signature)
+        if custody is None:
+            custody = Custody(*self._sign_deposit(order), owned=True)
+            self._custodies.add(custody, now)
+        else:
+            self._reopen(custody, order)
         earlier = self._calls.get(order.chunk)
         self._calls[order.chunk] = call
         actions += [] if earlier is None else [Finished(earlier, None)]
@@ -351,6 +351,31 @@ class Replicator:
             *self._repairs.repair(now, custody),
             *self._finish_if_placed(custody),
         ]
+
+    def _sign_deposit(self, order: Place) -> tuple[Deposit, bytes, bytes]:
+        deposit = order.deposit(self._network, self._me)
+        packed = pack(deposit)
+        return deposit, packed, self._keys.sign("deposit", self._network, packed)
+
+    def _reopen(self, custody: Custody, order: Place) -> None:
+        """Replace a deposit that no node has accepted. The caller saves the record."""
+        is_postdated = receipt_rules.is_postdated(self._limits, custody.deposit.opened, self._slot())
+        if not custody.reopens(order, is_postdated=is_postdated):
+            return
+        if self._placing.may_be_accepted(order.chunk):
+            self._deferred[order.chunk] = order
+        else:
+            self._placing.cancel_chunk(order.chunk)  # its jobs offer the old deposit
+            custody.commit(*self._sign_deposit(order))
+
+    def _reopen_deferred(self) -> list[Action]:
+        orders, self._deferred = self._deferred, {}
+        actions: list[Action] = []
+        for chunk, order in orders.items():
+            if (custody := self._custodies.get(chunk)) is not None:
+                self._reopen(custody, order)
+                actions += self._custodies.save(custody)
+        return actions
 
     def _on_admitted(self, custody: Custody, ends_job: bool) -> list[Action]:
         if ends_job:

@@ -20,7 +20,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, SessionId
 from consensus.records import pack, unpack
 from consensus.replicas.deposits import replica_key
-from consensus.replicas.placement import PLACING_HOURS, REPLICAS, REVEALED
+from consensus.replicas.placement import PLACING_HOURS, REPLICAS, REVEALED, SKEW_HOURS
 from node.net.host import Host
 from node.net.transfer import Readable
 from node.overlay.replicas.host_messages import Untimely
@@ -106,6 +106,10 @@ class Replication:
     def _is_recent(self, placement: Placement) -> bool:
         """Return whether offering a chunk again would reach its storage nodes, because they still rank first for it."""
         return self._slot() - placement.opened < PLACING_HOURS * self._calendar.hour_slots
+
+    def _is_postdated(self, placement: Placement) -> bool:
+        """Return whether a placement began while the clock was so far ahead that no storage node accepts it."""
+        return placement.opened > self._slot() + SKEW_HOURS * self._calendar.hour_slots
 
     def mark_surveyed(self) -> None:
         """Record that the storage nodes have listed our replicas; files that they did not list are replicated again."""
@@ -251,6 +255,8 @@ class Replication:
         """
         chunk = placement.chunk
         now = self._slot()
+        if self._is_postdated(placement):
+            return PlacementSeed(now, NO_SEED)
         known = self._lots.committed(placement.session, chunk)
         if known is not None and known.slot >= placement.opened:
             return PlacementSeed(known.slot, Digest(known.seed)) if known.seed and now > known.slot + REVEALED else None
@@ -270,7 +276,9 @@ class Replication:
         """
         placement = self.placement(chunk)
         slot = self._slot()
-        if placement is None or slot <= placement.opened or not self._chunks.has(chunk):
+        if placement is None or not self._chunks.has(chunk):
+            return
+        if slot <= placement.opened and not self._is_postdated(placement):
             return
         later = replace(placement, opened=slot, seed=NO_SEED)
         stale = Delete(DOSSIERS, (placement.session,))

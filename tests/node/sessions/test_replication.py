@@ -172,6 +172,19 @@ async def test_reopened_placement_gets_new_seed_and_ignores_old_commitment(scene
     assert scene.placement.has_seed, "it may be held after all"
 
 
+@pytest.mark.parametrize("has_seed", [False, True])
+async def test_placement_from_a_clock_far_ahead_restarts_at_the_right_time(scene: Scene, has_seed: bool) -> None:
+    scene.slot = ahead = NOW + 300_000
+    await place_chunk(scene)
+    if has_seed:
+        await scene.advance(ahead + COMMIT_WAIT_SLOTS)
+    scene.slot = NOW
+    if has_seed:
+        await scene.replication._reopen(CHUNK)
+    await scene.advance(NOW)
+    assert (await scene.advance(NOW + COMMIT_WAIT_SLOTS))[-1:] == [(NOW, named(NOW + REVEALED))]
+
+
 async def test_missing_file_is_not_placed(scene: Scene) -> None:
     await scene.replication.place(SESSION, 0, Digest(named(5)))
     assert scene.replication.placement(Digest(named(5))) is None
