@@ -24,25 +24,9 @@ from consensus.blocks.membership import complete_handover, follow_roster, next_r
 from consensus.ids import Digest, NodeId
 from consensus.members.admission import FRESH_HOURS
 from consensus.members.roster import Roster
-from consensus.members.tally import (
-    Credit,
-    EpochCredits,
-    Tally,
-    advance,
-    credit,
-    sum_credits,
-    usual_work,
-)
-from consensus.params import (
-    Params,
-    settled_hours,
-    usual_hours,
-)
-from consensus.rewards.electorate import (
-    Electorate,
-    add_uptimes,
-    enfranchise,
-)
+from consensus.members.tally import Credit, EpochCredits, Tally, advance, credit, sum_credits, usual_work
+from consensus.params import Params, settled_hours, usual_hours
+from consensus.rewards.electorate import Electorate, add_uptimes, enfranchise
 from consensus.rewards.facts import NOBODY
 from consensus.rewards.governed import activate, params_in_force, schedule
 

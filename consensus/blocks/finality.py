@@ -14,6 +14,7 @@ Source: docs/protocol.md §7.
 """
 
 from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Annotated, ClassVar, Final, NamedTuple
@@ -152,6 +153,11 @@ def quorum_size(voters: int) -> int:
 def quorum_overlap(voters: int) -> int:
     """Return how many voters any two quorums share under rules 2. All of them must lie to finalise two histories."""
     return 2 * quorum_size(voters) - voters
+
+
+def handover_overlap(old: AbstractSet[NodeId], new: AbstractSet[NodeId]) -> int:
+    """Return how many voters any quorum of one set shares with any quorum of another. Below 1, they may share none."""
+    return quorum_size(len(old)) + quorum_size(len(new)) - len(old | new)
 
 
 def is_quorum(

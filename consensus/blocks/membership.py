@@ -11,38 +11,16 @@ Source: docs/protocol.md §3, §7.
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from consensus.blocks.checkpoint import (
-    Checkpoint,
-    ConsensusConfig,
-    Duty,
-    EpochChanges,
-)
-from consensus.blocks.finality import (
-    Candidate,
-    Voter,
-    eligible_voters,
-    next_electors,
-    quorum_size,
-    select_era_voters,
-)
+from consensus.blocks.checkpoint import Checkpoint, ConsensusConfig, Duty, EpochChanges
+from consensus.blocks.finality import Candidate, Voter, eligible_voters, next_electors, quorum_size, select_era_voters
 from consensus.blocks.voter_changes import VOTERS_MAX, VOTERS_MIN, next_voters
 from consensus.ids import NodeId
 from consensus.members.admission import retarget
 from consensus.members.registry import enrol_early, next_registry
 from consensus.members.roster import AWAKE_HOURS, Roster, count_ballots, first_roster, record_presence
-from consensus.members.tally import (
-    Credit,
-)
-from consensus.params import (
-    RULES_1,
-    RULES_2,
-    STATE_HOURS,
-    absent_hours,
-    settled_hours,
-)
-from consensus.rewards.electorate import (
-    update_voters,
-)
+from consensus.members.tally import Credit
+from consensus.params import RULES_1, RULES_2, STATE_HOURS, absent_hours, settled_hours
+from consensus.rewards.electorate import update_voters
 
 
 def complete_handover(made: Checkpoint) -> Checkpoint:

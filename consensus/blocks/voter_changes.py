@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from collections.abc import Set as AbstractSet
 from typing import Final
 
-from consensus.blocks.finality import NEW_VOTERS_SHARE, quorum_overlap, quorum_size
+from consensus.blocks.finality import NEW_VOTERS_SHARE, handover_overlap, quorum_overlap, quorum_size
 from consensus.ids import NodeId
 
 VOTERS_MAX: Final = 128
@@ -24,7 +24,7 @@ SHARED_WANTED: Final = 2
 
 def is_safe_change(old: AbstractSet[NodeId], new: AbstractSet[NodeId]) -> bool:
     """Return whether quorums of the two sets share two voters, or one if a set's own quorums share only one."""
-    shared = quorum_size(len(old)) + quorum_size(len(new)) - len(old | new)
+    shared = handover_overlap(old, new)
     return bool(new) and shared >= min(SHARED_WANTED, quorum_overlap(len(old)), quorum_overlap(len(new)))
 
 

@@ -15,7 +15,7 @@ from collections.abc import Set as AbstractSet
 from enum import IntEnum
 from typing import Final, NamedTuple
 
-from consensus.blocks.finality import quorum_overlap, quorum_size
+from consensus.blocks.finality import handover_overlap, quorum_overlap
 from consensus.ids import NodeId
 from consensus.params import RULES_1
 
@@ -54,7 +54,7 @@ def liars_needed(voters: AbstractSet[NodeId], successors: AbstractSet[NodeId]) -
     within = quorum_overlap(len(voters))
     if min(len(voters), len(successors)) < TOLERANT_VOTERS:
         return within
-    return min(within, quorum_size(len(voters)) + quorum_size(len(successors)) - len(voters | successors))
+    return min(within, handover_overlap(voters, successors))
 
 
 def fewest_liars(terms: Sequence[Term]) -> int | None:
