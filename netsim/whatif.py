@@ -69,7 +69,7 @@ class NetworkDescription:
     nodes: Annotated[int, FieldRange(2, 100_000, "number of registered nodes")] = 100
     availability: Annotated[int, FieldRange(50, 100, "percentage of the time that a node is online")] = 95
     departure: Annotated[int, FieldRange(0, 90, "percentage of nodes that leave permanently each month")] = 20
-    disk_gb: Annotated[int, FieldRange(1, 100_000, "median disk space that a node offers, in GB")] = 50
+    disk_gb: Annotated[int, FieldRange(1, 100_000, "median disk space that a node offers, in GB")] = 100
     bandwidth_kb_s: Annotated[int, FieldRange(1, 1_000_000, "rate of one transfer between two nodes, in kB/s")] = 300
     line_kb_s: Annotated[
         int, FieldRange(1, 1_000_000, "bandwidth per node and direction that Lucid may use for all transfers, in kB/s")

@@ -59,7 +59,12 @@ def nights(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
 
 def departure(_nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
     """Return the fault that removes the founder permanently."""
-    return (Gone((0,), _within(options, "after_h", 0, ms // HOUR_MS) * HOUR_MS),)
+    hours = options["after_h"]
+    if hours * HOUR_MS > ms:
+        raise UnknownScenarioError(
+            f"the run ends before the founder leaves: raise --minutes above {hours * 60}, or lower the option after_h"
+        )
+    return (Gone((0,), hours * HOUR_MS),)
 
 
 def wrong_clocks(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
