@@ -10,39 +10,17 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from consensus.blocks.finality import (
-    Point,
-    Voter,
-    voters_root,
-)
+from consensus.blocks.finality import Point, Voter, voters_root
 from consensus.encoding import Value, encode
 from consensus.ids import Address, Digest, Network, NodeId
 from consensus.members.admission import PoolRegistration, Registration
 from consensus.members.endorsement import Ballot
 from consensus.members.registry import Registry
 from consensus.members.roster import Roster, first_roster, roster_value
-from consensus.members.tally import (
-    EpochCredits,
-    Tally,
-    Work,
-    encode_credits,
-    live_ppm,
-    sum_by_entity,
-    weights,
-)
-from consensus.params import (
-    ACTIVE_HOURS,
-    PER_MILLE,
-    RULES_1,
-    RULES_2,
-    Params,
-)
+from consensus.members.tally import EpochCredits, Tally, Work, encode_credits, live_ppm, sum_by_entity, weights
+from consensus.params import ACTIVE_HOURS, PER_MILLE, RULES_1, RULES_2, Params
 from consensus.records import to_value
-from consensus.rewards.electorate import (
-    Electorate,
-    electorate_value,
-    encode_uptimes,
-)
+from consensus.rewards.electorate import Electorate, electorate_value, encode_uptimes
 from consensus.rewards.governed import GovernedValues, governed_value
 from consensus.signing import digest
 
@@ -119,6 +97,7 @@ class Checkpoint:
     """The admitted nodes. None as long as the network follows rules 1."""
     governed: GovernedValues = field(default_factory=GovernedValues)
     """The parameter values that proposals have set. Empty under rules 1."""
+    _rotation: list[NodeId] = field(default_factory=list, init=False, repr=False, compare=False)
 
     @property
     def rules(self) -> int:
@@ -153,6 +132,14 @@ class Checkpoint:
     def key_of(self) -> Mapping[NodeId, bytes]:
         """The era key of each voter."""
         return dict(self.voters)
+
+    @property
+    def rotation(self) -> Sequence[NodeId]:
+        """The registered voters and admitted nodes that are not expelled, in order. They are sorted on first use."""
+        if not self._rotation:
+            known = {*self.key_of, *(self.roster.admitted if self.roster else ())}
+            self._rotation[:] = sorted((known & self.registry.members.keys()) - self.expelled.keys())
+        return self._rotation
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,7 +32,8 @@ from consensus.members.admission import (
 from consensus.members.endorsement import SignedEndorsement, endorsement_signable
 from consensus.members.report import SignedReport, report_signable, verify_report, witnesses
 from consensus.members.roster import BALLOTS_MAX, DECISIONS_MAX
-from consensus.params import SERVER_RANK, UNCLE_SLOTS
+from consensus.members.statements import statement_rule
+from consensus.params import SERVER_RANK, UNCLE_SLOTS, usual_hours
 from consensus.reasons import Reason
 
 
@@ -67,9 +68,7 @@ def check_header(rules: Rules, state: State, signed: SignedHeader, drawn: tuple[
     by = proposer(law, state, header)
     if by is None:
         raise InvalidBlockError("block proposer is not registered")
-    if header.rank == SERVER_RANK and header.entity not in fallback_proposers(
-        law, state.checkpoint, header.slot, drawn
-    ):
+    if header.rank == SERVER_RANK and header.entity not in fallback_proposers(law, state.checkpoint, header.slot):
         raise InvalidBlockError(f"the last rank of slot {header.slot} belongs to other proposers")
     if not are_signed(signed.signatures, by.keys, by.threshold, header_signable(header, law.network), rules.verify):
         raise InvalidBlockError("block has an invalid proposer signature")
@@ -122,7 +121,8 @@ def check_report(rules: Rules, state: State, slot: int, signed: SignedReport) ->
         return Reason.REPORT_UNSIGNED
     drawn = witnesses(law.network, at.seed, report.hour, report.node, at.registry.entities, at.registry.order)
     keys = [at.registry.members[node].era_key for node in drawn]
-    work = verify_report(report, law.network, keys, rules.verify)
+    combine = statement_rule(at.rules, state.checkpoint.tally, report.node, usual_hours(law.params))
+    work = verify_report(report, law.network, keys, rules.verify, combine)
     return work if isinstance(work, Reason) else IncludedReport(work, b"")
 
 

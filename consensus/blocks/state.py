@@ -6,7 +6,7 @@ branch's own blocks alone, and never from a clock, a peer or a node's local view
 Source: docs/protocol.md §2, §5, §6.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple, TypeAlias
 
@@ -47,6 +47,7 @@ class PublishedSlot(NamedTuple):
     drawn: tuple[bytes, ...]
     rank: int
     busy: bool
+    """Whether the leaders had to publish, so that the slot counts for their liveScores."""
     before: Digest
     """The seed of the previous slot."""
     uncles: tuple[int, ...]
@@ -229,20 +230,31 @@ def leaders(law: ConsensusConfig, state: State, slot: int) -> tuple[bytes, ...]:
     return ranks(law.params.leader_rule, law.network, state.seed, slot, weights, resting)
 
 
-def fallback_proposers(law: ConsensusConfig, at: Checkpoint, slot: int, drawn: Sequence[bytes]) -> tuple[bytes, ...]:
-    """Return the entities that publish in turn at the last rank, given the epoch's checkpoint and the slot's leaders.
+def fallback_proposers(law: ConsensusConfig, at: Checkpoint, slot: int) -> tuple[bytes, ...]:
+    """Return the nodes that publish in turn at the last rank, given the epoch's checkpoint.
 
-    Under rules 2 the first leader comes first, so that idle slots follow the work and not the number of identities.
-    The other turns rotate among the voters and the admitted nodes, so any one of them keeps the chain going. They also
-    have the first slot of each epoch to themselves, in which a node without work can show that it is online.
+    Under rules 2 the turns rotate among the voters and the admitted nodes, so any one of them keeps the chain going.
     """
     if at.roster is None:
         return (law.server,)
-    nodes = sorted(({*at.key_of, *at.roster.admitted} & at.registry.members.keys()) - at.expelled.keys())
+    nodes = at.rotation
     first = int.from_bytes(at.seed[:8], "big") + slot
-    rotation = [nodes[(first + turn) % len(nodes)] for turn in range(min(FALLBACKS, len(nodes)))]
-    leader = drawn[:1] if slot % law.params.hour_slots else ()
-    return tuple(dict.fromkeys([*leader, *rotation]))[:FALLBACKS]
+    return tuple(nodes[(first + turn) % len(nodes)] for turn in range(min(FALLBACKS, len(nodes))))
+
+
+def must_publish(law: ConsensusConfig, state: State, slot: int) -> bool:
+    """Return whether a slot's leaders publish even without content, given the state at the start of that slot.
+
+    Under rules 2 they do, because a later rank could take any slot that they leave. The exception is an epoch's first
+    slot if its first fallback proposer cast no vote in the previous epoch. That node may have no weight, and a block is
+    then its only way to show that it is online.
+    """
+    at = state.checkpoint
+    if at.roster is None:
+        return False
+    if slot % law.params.hour_slots:
+        return True
+    return all((at.hour - 1, node) in state.happened.votes for node in fallback_proposers(law, at, slot)[:1])
 
 
 def weights_checkpoint(state: State) -> Checkpoint:

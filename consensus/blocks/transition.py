@@ -26,7 +26,7 @@ from consensus.blocks.inclusion import (
     check_vote,
 )
 from consensus.blocks.payload import payout_of
-from consensus.blocks.state import Links, PublishedSlot, State, at_slot, leaders
+from consensus.blocks.state import Links, PublishedSlot, State, at_slot, leaders, must_publish
 from consensus.members.admission import pool_id
 from consensus.params import RULES_1, UNCLE_SLOTS
 from consensus.reasons import Reason
@@ -58,7 +58,7 @@ def extend(rules: Rules, parent: State, block: Block) -> State:
         happened = replace(happened, proposers=happened.proposers | {header.entity})
     published = _apply_uncles(rules, state, block.body)
     happened, published = _charge(happened, published, header.slot)
-    busy = block.body.is_busy
+    busy = must_publish(law, state, header.slot) or block.body.is_busy
     at_final = next((checkpoint for checkpoint in state.recent if checkpoint.point == happened.final), state.at_final)
     sessions = payable_sessions(state.storage, header.slot, law.params.hour_slots)
     server = law.server if state.checkpoint.rules == RULES_1 else None
@@ -211,8 +211,8 @@ def _charge(
 ) -> tuple[EpochChanges, tuple[PublishedSlot, ...]]:
     """Count which leaders published and which missed their turn, in slots more than UNCLE_SLOTS ago.
 
-    Until then, a skipped leader's header can still be included to prove that it published. Slots with nothing to
-    publish are not counted.
+    Until then, a skipped leader's header can still be included to prove that it published. Slots in which no
+    leader had to publish are not counted.
     """
     due = [entry for entry in published if entry.slot < slot - UNCLE_SLOTS]
     misses = dict(happened.misses)

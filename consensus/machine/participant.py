@@ -32,7 +32,7 @@ from consensus.blocks.finality import Point, SignedVote, Vote, read_vote, vote_s
 from consensus.blocks.forks import BlockTree
 from consensus.blocks.inclusion import InvalidBlockError, Rules, check_endorsement, era_keys
 from consensus.blocks.payload import payload_attributes
-from consensus.blocks.state import State, checkpoint_at_epoch, fallback_proposers
+from consensus.blocks.state import State, checkpoint_at_epoch, fallback_proposers, must_publish
 from consensus.blocks.transition import extend
 from consensus.encoding import MalformedError
 from consensus.history import catchup
@@ -96,7 +96,7 @@ class ConsensusParticipant:
         self._slot = 0
         self._hour = 0
         self._was_pending = False
-        """Whether there was anything to publish at the start of the current slot."""
+        """Whether the leaders had a block to publish at the start of the current slot."""
         self._call = 0
         self._bytes: dict[Digest, bytes] = {}
         self._full: set[Digest] = set()
@@ -183,7 +183,9 @@ class ConsensusParticipant:
             me = self.signatory.own.node
             drawn = tuple(me if self._builds(state, slot, one) else one for one in self.leaders(state, slot))
             waits = me in drawn[1:]
-            self._was_pending = waits and self.pools.is_pending(self.rules, state, slot)
+            self._was_pending = waits and (
+                must_publish(self.law, state, slot) or self.pools.is_pending(self.rules, state, slot)
+            )
             out += self.signatory.schedule_duties(state, slot, drawn, self.start_of(slot))
         return out + self._register(state)
 
@@ -229,7 +231,7 @@ class ConsensusParticipant:
     def _entitled(self, state: State, slot: int, rank: int) -> tuple[bytes, ...]:
         """Return the entities that may publish at a rank, in the order of their turns."""
         if rank == SERVER_RANK:
-            return fallback_proposers(self.law, state.checkpoint, slot, self.leaders(state, slot))
+            return fallback_proposers(self.law, state.checkpoint, slot)
         return self.leaders(state, slot)[rank : rank + 1]
 
     def _builds(self, state: State, slot: int, entity: bytes) -> bool:

@@ -17,7 +17,7 @@ from consensus import vrf
 from consensus.blocks.actions import ConsensusAction, Keep, Notify, PoolLeft, SendToSigner, Spread, Topic, Wake
 from consensus.blocks.block import Block, BlockBody, BlockHeader, SignedHeader, body_digest, header_signable, vrf_input
 from consensus.blocks.inclusion import Rules
-from consensus.blocks.state import State
+from consensus.blocks.state import State, must_publish
 from consensus.ids import Digest, Millis, NodeId
 from consensus.machine.pool_messages import (
     HeaderSigned,
@@ -262,7 +262,7 @@ class PoolSigner:
         pool = state.checkpoint.registry.pools[entity]
         secret = self._secret(entity, pool.vrf_key)
         body = self._waiting.body(self._rules, state, slot, payload)
-        if secret is None or (rank < SERVER_RANK and not body.is_busy):
+        if secret is None or (rank < SERVER_RANK and not (body.is_busy or must_publish(self._rules.law, state, slot))):
             return None, []
         proof = vrf.prove(secret, vrf_input(self._network, state.seed, slot))
         header = BlockHeader(slot, rank, state.id, entity, proof, body_digest(body), name, state.state)

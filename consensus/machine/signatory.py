@@ -21,7 +21,7 @@ from consensus.blocks.block import Block, BlockHeader, SignedHeader, body_digest
 from consensus.blocks.checkpoint import ConsensusConfig
 from consensus.blocks.finality import SignedVote, Vote, quorum_overlap, quorum_size, vote_slot
 from consensus.blocks.inclusion import Rules
-from consensus.blocks.state import State, fallback_proposers
+from consensus.blocks.state import State, fallback_proposers, must_publish
 from consensus.blocks.voter_changes import SHARED_WANTED
 from consensus.ids import Address, Digest, Millis, NodeId
 from consensus.machine.pools import RecordPools
@@ -159,7 +159,7 @@ class Signatory:
         me = self.own.node
         at = state.checkpoint
         turns = [(rank, 0) for rank, entity in enumerate(drawn) if entity == me]
-        if me in (fallbacks := fallback_proposers(self.law, at, slot, drawn)):
+        if me in (fallbacks := fallback_proposers(self.law, at, slot)):
             turns.append((SERVER_RANK, fallbacks.index(me)))
         out: list[ConsensusAction] = [
             Wake(("propose", slot, rank), Millis(start + turn_ms(params, rank, turn))) for rank, turn in turns
@@ -186,14 +186,14 @@ class Signatory:
     def propose(
         self, rules: Rules, pools: RecordPools, state: State, slot: int, rank: int, name: Digest, payload: bytes
     ) -> tuple[Block | None, list[ConsensusAction]]:
-        """Build and sign a block for a slot and rank. Only a fallback proposer builds a block without content."""
+        """Build and sign a block for a slot and rank. A leader without content builds one only if it must."""
         member = state.checkpoint.registry.members.get(self.own.node)
         signer = self._signer(None if member is None else member.era_key)
         keys = None if member is None else self.own.keys_of(member.era_key)
         if signer is None or keys is None:
             return None, []
         body = pools.body(rules, state, slot, payload)
-        if rank < SERVER_RANK and not body.is_busy:
+        if rank < SERVER_RANK and not (body.is_busy or must_publish(self.law, state, slot)):
             return None, []
         proof = vrf.prove(keys.vrf_secret, vrf_input(self.law.network, state.seed, slot))
         header = BlockHeader(slot, rank, state.id, self.own.node, proof, body_digest(body), name, state.state)

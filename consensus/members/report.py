@@ -6,7 +6,7 @@
 
 Each value is the median over all selected witnesses, and a witness without a statement counts as zero. Four dishonest
 witnesses therefore cannot move it outside the range that the others observed. Missing data earns nothing, but is not
-penalised.
+penalised. `statements` has the rules for fewer than nine witnesses.
 
 Statements are packed tightly because a report carries nine: storage u24 and relay u24 (in MB) and uptime u16 (in
 thousandths), all big-endian, followed by a 64-byte signature.
@@ -24,6 +24,7 @@ from blake3 import blake3
 
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, Network, NodeId
+from consensus.members.statements import StatementRule
 from consensus.members.tally import Work, median
 from consensus.params import PER_MILLE, WITNESSES
 from consensus.reasons import Reason
@@ -158,6 +159,7 @@ def verify_report(
     network: Network,
     keys: Sequence[bytes],
     verify: Callable[[bytes, bytes, bytes], bool],
+    combine: StatementRule = median,
 ) -> Work | Reason:
     """Return the work that a report proves, or why it is invalid. `keys` holds the witnesses' era keys in order.
 
@@ -171,5 +173,5 @@ def verify_report(
         if not verify(keys[place], encoded_work[_NUMBERS:], signable):
             return Reason.STATEMENT_UNSIGNED
         seen.append(work)
-    found = median(seen, len(keys))
+    found = combine(seen, len(keys))
     return Reason.FEW_WITNESSES if found is None else found

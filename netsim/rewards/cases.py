@@ -316,8 +316,10 @@ def _collude(recipe: Recipe, options: Options) -> list[Case]:
             Collude("inflate, silent", times, silent=True),
             Collude("inflate, select", times, silent=True, selects=True),
         )
+        # Rules 2 tolerate one lying witness even in a club where one node is more than a fifth of all.
+        adversaries = min(percent, ADVERSARIES_MAX) if count == 1 and rules_2_era_of(options) == 0 else percent
         made += [
-            Case(strategy.name, count, percent, (*others[:-count], Operator("watched", own, count, strategy)))
+            Case(strategy.name, count, adversaries, (*others[:-count], Operator("watched", own, count, strategy)))
             for strategy in strategies
         ]
     return made

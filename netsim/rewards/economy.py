@@ -7,7 +7,7 @@
 There are no frames, signatures or forks. Every node sees every block, and the VRF output is replaced by BLAKE3 of the
 proposer, slot and seed. Each modelling assumption is documented at its constant. All nodes are founders and separate
 entities, and the first is always online. Under rules 1 it is the fallback proposer. Under rules 2 every node is a voter
-and takes turns as one, which is the best case for an operator with many identities. Votes only make a slot busy.
+and takes turns as one, which is the best case for an operator with many identities. Votes affect only who publishes.
 
 Source: docs/protocol.md §4 to §8.
 """
@@ -26,11 +26,12 @@ from consensus.blocks.block import REPORTS_MAX, next_seed, skipped_seed
 from consensus.blocks.checkpoint import ConsensusConfig, EpochChanges, IncludedReport
 from consensus.blocks.epoch_transition import next_checkpoint
 from consensus.blocks.finality import vote_slot
-from consensus.blocks.state import RECENT, State, fallback_proposers, genesis_state, leaders
+from consensus.blocks.state import RECENT, State, fallback_proposers, genesis_state, leaders, must_publish
 from consensus.ids import MB, Digest, Network, NodeId, SessionId
 from consensus.members.registry import genesis_registry
 from consensus.members.report import MB_MAX, witnesses
-from consensus.members.tally import Work, median
+from consensus.members.statements import statement_rule, statements_needed
+from consensus.members.tally import Work
 from consensus.params import (
     PER_MILLE,
     RULES_1,
@@ -114,6 +115,8 @@ class Economy:
         self.arriving: dict[int, list[tuple[int, NodeId, Work]]] = {}
         self.pending: dict[tuple[int, NodeId], tuple[int, Work]] = {}
         self.voting: Counter[int] = Counter()
+        self.voted: list[NodeId] = []
+        """The voters that vote in the current epoch."""
         self.closed: dict[int, list[ClosedSession]] = {}
         self.paid: deque[tuple[int, bytes]] = deque()
         self.earlier: Counter[bytes] = Counter()
@@ -162,24 +165,26 @@ class Economy:
         """Produce the reports of the epoch that ended and compute the next checkpoint."""
         self._witness(hour - 1)
         state = self.state
-        happened = replace(state.happened, reports=self.included, misses=self.missed, led=self.counted)
+        happened = replace(state.happened, reports=self.included, misses=self.missed, led=self.counted, votes={})
         made = next_checkpoint(self.law, state.recent, state.at_final, happened, state.seed, state.seed)
         kept = settled_hours(self.params) + RECENT
         self.included, self.missed, self.counted = {}, Counter(), Counter()
-        self.state = replace(
-            state, recent=(*state.recent, made)[-kept:], happened=EpochChanges(made.justified, made.final)
-        )
+        votes = {(hour - 1, voter): made.final for voter in self.voted}
+        happened = EpochChanges(made.justified, made.final, votes=votes)
+        self.state = replace(state, recent=(*state.recent, made)[-kept:], happened=happened)
         self._schedule_votes(hour)
 
     def _schedule_votes(self, hour: int) -> None:
         """Schedule the votes of the voters that are online in their slot. Each vote makes the next slot busy."""
         seed = self.state.checkpoint.seed
-        self.voting = Counter(
-            slot + 1
+        slots = {
+            voter: slot
             for voter, _ in self.state.checkpoint.voters
             if (slot := vote_slot(self.params, seed, hour, voter)) <= self.slots
             and self.up[self.by_node[voter].rig][slot]
-        )
+        }
+        self.voted = [*slots]
+        self.voting = Counter(slot + 1 for slot in slots.values())
 
     def _witness(self, hour: int) -> None:
         """Build the reports of a finished epoch from witness statements and schedule their arrival at the proposers."""
@@ -199,7 +204,8 @@ class Economy:
             if not uptime:
                 continue
             drawn = witnesses(NETWORK, at.seed, hour, node.node, entities, order)
-            work = self._reported(rng, node, truth, [self.by_node[one] for one in drawn], shares)
+            stated = self._reported(rng, node, truth, [self.by_node[one] for one in drawn], shares)
+            work = statement_rule(at.rules, at.tally, node.node, usual_hours(self.params))(stated, len(drawn))
             if work is None:
                 self.unwitnessed += work_of(*truth) if self.counts else 0
             else:
@@ -208,8 +214,8 @@ class Economy:
 
     def _reported(
         self, rng: Random, node: Persona, truth: Work, drawn: Sequence[Persona], shares: Sequence[float]
-    ) -> Work | None:
-        """Return the median of the witness statements that a node includes in its report."""
+    ) -> list[Work]:
+        """Return the witness statements that a node includes in its report."""
         stated: list[tuple[Work, bool]] = []
         operators = self.operators
         own = node.operator
@@ -223,7 +229,8 @@ class Economy:
                 stated.append(
                     (Work(min(MB_MAX, statement.storage), min(MB_MAX, statement.relay), statement.uptime), fellow)
                 )
-        return median(self.operators[node.operator].strategy.assemble(stated, len(drawn)), len(drawn))
+        needed = statements_needed(self.state.checkpoint.rules, len(drawn))
+        return self.operators[node.operator].strategy.assemble(stated, needed)
 
     # Slots
 
@@ -231,10 +238,10 @@ class Economy:
         for hour, node, work in self.arriving.pop(slot, ()):
             self.pending[hour, node] = slot, work
         self._close(slot)
-        busy = bool(self.pending or self.voting[slot] or self.closed[slot])
+        busy = bool(self.pending or self.voting[slot] or self.closed[slot]) or must_publish(self.law, self.state, slot)
         drawn = leaders(self.law, self.state, slot)
         rank = self._rank(drawn) if busy else self._preempting_rank(drawn)
-        publisher = drawn[rank] if rank < SERVER_RANK else self._fallback(slot, drawn)
+        publisher = drawn[rank] if rank < SERVER_RANK else self._fallback(slot)
         if publisher is None:
             self.state = replace(self.state, slot=slot, seed=skipped_seed(NETWORK, self.state.seed, slot))
             return
@@ -259,11 +266,11 @@ class Economy:
         eager = (rank for rank, one in enumerate(drawn) if self._strategy(one).preempts and self.is_up(one))
         return next(eager, SERVER_RANK)
 
-    def _fallback(self, slot: int, drawn: Sequence[bytes]) -> bytes | None:
+    def _fallback(self, slot: int) -> bytes | None:
         """Return the fallback proposer that publishes, or None if the slot stays empty."""
         if self.state.checkpoint.rules == RULES_1:
             return self.server
-        turns = fallback_proposers(self.law, self.state.checkpoint, slot, drawn)
+        turns = fallback_proposers(self.law, self.state.checkpoint, slot)
         turn = self._rank(turns)
         return turns[turn] if turn < len(turns) else None
 

@@ -7,7 +7,7 @@ operator would see: its own identities, the chain and its own unpublished VRF ou
 from collections.abc import Sequence
 from typing import Final, Protocol
 
-from consensus.members.tally import Work, quorum
+from consensus.members.tally import Work
 from consensus.params import PER_MILLE
 
 
@@ -43,12 +43,12 @@ class Strategy:
         del fellow
         return seen
 
-    def assemble(self, stated: Sequence[tuple[Work, bool]], witnesses: int) -> list[Work]:
+    def assemble(self, stated: Sequence[tuple[Work, bool]], needed: int) -> list[Work]:
         """Select the witness statements for the operator's own epoch report.
 
-        Each statement is paired with whether the same operator made it.
+        Each statement is paired with whether the same operator made it. A report must contain `needed` statements.
         """
-        del witnesses
+        del needed
         return [work for work, _ in stated]
 
     def includes(self, *, fellow: bool) -> bool:
@@ -80,13 +80,13 @@ class Collude(Strategy):
             return Work(seen.storage * self.times, seen.relay * self.times, PER_MILLE)
         return None if self.silent else Work(0, 0, 0)
 
-    def assemble(self, stated: Sequence[tuple[Work, bool]], witnesses: int) -> list[Work]:
+    def assemble(self, stated: Sequence[tuple[Work, bool]], needed: int) -> list[Work]:
         """Use all statements or, if `selects` is set, those of fellow nodes plus just enough others for a quorum."""
         if not self.selects:
             return [work for work, _ in stated]
         fellows = [work for work, fellow in stated if fellow]
         others = sorted((work for work, fellow in stated if not fellow), reverse=True)
-        return fellows + others[: max(0, quorum(witnesses) - len(fellows))]
+        return fellows + others[: max(0, needed - len(fellows))]
 
 
 class Overclaim(Strategy):

@@ -452,7 +452,7 @@ DEEPER: list[tuple[str, Any]] = [
 
 
 def test_every_checkpoint_field_is_digested_or_derived() -> None:
-    assert {field.name for field in fields(Checkpoint)} == CHANGES.keys() | DERIVED.keys() | {"governed"}
+    assert {field.name for field in fields(Checkpoint)} == CHANGES.keys() | DERIVED.keys() | {"governed", "_rotation"}
 
 
 def test_governed_values_are_digested_under_rules_2() -> None:

@@ -7,7 +7,7 @@ import pytest
 from consensus.blocks.actions import Topic
 from consensus.blocks.block import BlockBody
 from consensus.blocks.inclusion import InvalidBlockError, check_endorsement
-from consensus.blocks.state import fallback_proposers, leaders
+from consensus.blocks.state import fallback_proposers
 from consensus.encoding import MalformedError, decode, encode
 from consensus.machine.intake import validate_record
 from consensus.machine.participant import ConsensusParticipant
@@ -146,17 +146,12 @@ def test_a_body_without_endorsements_has_one_encoding_which_earlier_releases_rea
 
 def test_only_the_slots_fallback_proposers_may_use_the_last_rank():
     five = Village(5, LASTING, rules_2_era=0)
-    drawn = {slot: leaders(five.law, five.at(five.genesis, slot), slot) for slot in (1, 2, 3)}
-    turns = [fallback_proposers(five.law, five.genesis.checkpoint, slot, drawn[slot]) for slot in drawn]
-    assert [turn[0] for turn in turns] == [ranked[0] for ranked in drawn.values()]
-    first_slots = range(0, 5 * LASTING.hour_slots, LASTING.hour_slots)
-    assert {fallback_proposers(five.law, five.genesis.checkpoint, slot, (A,))[0] for slot in first_slots} == {
-        *five.nodes
-    }
-    for slot, entitled in enumerate(turns, 1):  # the village signs the last rank as the first founder
+    turns = [fallback_proposers(five.law, five.genesis.checkpoint, slot) for slot in range(1, 6)]
+    assert {turn[0] for turn in turns} == {*five.nodes}
+    for slot, entitled in enumerate(turns[:3], 1):  # the village signs the last rank as the first founder
         if five.law.server in entitled:
             assert five.after(five.genesis, slot, rank=SERVER_RANK).rank == SERVER_RANK
         else:
             with pytest.raises(InvalidBlockError):
                 five.after(five.genesis, slot, rank=SERVER_RANK)
-    assert not all(five.law.server in entitled for entitled in turns)
+    assert not all(five.law.server in entitled for entitled in turns[:3])

@@ -237,7 +237,8 @@ def test_sessions_without_enough_storage_nodes_earn_nothing() -> None:
 
 def test_idle_slots_go_to_the_founder_under_rules_1_and_follow_work_under_rules_2() -> None:
     old, new = (rows("poot-split", 4, 3 * DAY, share=20, n=2, rules=rules)[0] for rules in (1, 2))
-    assert min(old.fallbacks, new.fallbacks) > old.slots / 2
+    assert old.fallbacks > old.slots / 2
+    assert new.fallbacks < new.slots / 30
     assert old.server_share_blocks > old.fallbacks / old.slots
     assert old.ratio < 0.5
     assert new.ratio == pytest.approx(1, abs=0.2)
@@ -259,10 +260,37 @@ def test_slot_stays_empty_under_rules_2_if_its_proposers_are_offline() -> None:
     assert economy.minted == attended * IDLE < 1_000 * IDLE
 
 
-def test_leader_that_takes_idle_slots_exceeds_the_bound_in_a_club() -> None:
-    honest, eager = rows("poot-preempt", 4, 2 * DAY, rules=2)
+@pytest.mark.parametrize("rules", [1, 2])
+def test_taking_idle_slots_in_a_club_pays_only_under_rules_1(rules: int) -> None:
+    honest, eager = rows("poot-preempt", 4, 2 * DAY, rules=rules)
     assert honest.is_within
-    assert not eager.is_within
+    assert (eager.share_slots <= target(eager.share_work)) == (rules == 2)
+
+
+def club(members: int, liars: int, strategy: Collude, *, sleeper: bool) -> tuple[float, float]:
+    """Return the work and slot shares of the liars in a club of equals. One member may be off for half of each day."""
+    rig = Rig(50_000, 5_000, 1000)
+    others = [Operator(f"{number}", (rig,)) for number in range(members - liars)]
+    slots = 72 * SIZE
+    economy = Economy(
+        1, [*others, Operator("liars", (rig,) * liars, liars, strategy)], MAINNET, slots, 0, rules_2_era=0
+    )
+    if sleeper:
+        economy.up[0] = bytearray(slot // SIZE % 24 < 12 for slot in range(slots + 1))
+    economy.run(slots)
+    return shares(economy, len(others))
+
+
+@pytest.mark.parametrize(("members", "sleeper"), [(3, False), (4, True), (5, True)])
+def test_member_that_denies_the_work_of_a_club_stays_within_target(members: int, *, sleeper: bool) -> None:
+    work, led = club(members, 1, Collude("denier", 1, silent=False), sleeper=sleeper)
+    assert led <= target(work)
+
+
+@pytest.mark.parametrize("members", [4, 5])
+def test_two_friends_that_inflate_each_other_stay_within_target(members: int) -> None:
+    work, led = club(members, 2, Collude("friends", 10, silent=True, selects=True), sleeper=False)
+    assert led <= target(work)
 
 
 def test_too_few_slots_are_always_inconclusive(capsys: pytest.CaptureFixture[str]) -> None:

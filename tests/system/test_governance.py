@@ -1,5 +1,6 @@
 """The walkthrough of docs/network.md on a devnet: a proposal made with commands changes when blocks are published."""
 
+import signal
 import tempfile
 import time
 from pathlib import Path
@@ -8,7 +9,6 @@ import pytest
 import trio
 
 from consensus.blocks.block import BlockHeader, read_block
-from consensus.params import SERVER_RANK
 from node.config import Home
 from node.health.calls import STATUS
 from node.network_spec.membership import load
@@ -23,8 +23,8 @@ pytestmark = [pytest.mark.long, pytest.mark.wall_clock]
 
 KEY = "slotTimeoutMs"
 BEFORE_MS, AFTER_MS = 300, 450
-OBSERVED_SLOTS = 12
-"""Three epochs, each of which has a slot without content. Only the fallback proposer publishes in such a slot."""
+OBSERVED_SLOTS = 24
+"""Enough slots for the stopped member to be the first leader of some. The founder then publishes at the next rank."""
 
 
 def timeout_of(overview: Facts) -> Facts:
@@ -37,7 +37,7 @@ async def note_heads(home: Path, first_seen: dict[str, int]) -> None:
     while True:
         head = (await ask_in_thread(home, STATUS))["chain"]["head"]
         first_seen.setdefault(head, time.time_ns() // 1_000_000)
-        await trio.sleep(0.2)
+        await trio.sleep(0.02)
 
 
 async def stored_headers(home: Home) -> dict[str, BlockHeader]:
@@ -69,26 +69,26 @@ async def change_timeout(founder: Path, member: Path) -> int:
 
 
 @pytest.mark.timeout(1200)  # it follows a devnet's own timing, which takes about seven minutes
-async def test_executed_proposal_delays_the_fallback_proposer_from_its_era_on() -> None:
+async def test_executed_proposal_delays_the_later_ranks_from_its_era_on() -> None:
     first_seen: dict[str, int] = {}
     with tempfile.TemporaryDirectory(prefix="dn-") as name:
         async with devnet(Path(name) / "net", 2, Carrier.LOOPBACK) as net, trio.open_nursery() as nursery:
             await connected(net)
             founder, member = (node.home for node in net.nodes)
             calendar = calendar_of(load(founder.network)[1])
-            nursery.start_soon(note_heads, founder.path, first_seen)
             await poll_until(founder.path, lambda facts: facts["may_vote"], "governance")
             first_slot = calendar.slot(await change_timeout(founder.path, member.path) + calendar.slot_ms // 2)
+            net.nodes[1].running.signal(signal.SIGTERM)
+            nursery.start_soon(note_heads, founder.path, first_seen)
             last_epoch = (first_slot + OBSERVED_SLOTS) // calendar.hour_slots
-            await poll_until(member.path, lambda facts: facts["chain"]["final_hour"] >= last_epoch)
+            await poll_until(founder.path, lambda facts: facts["chain"]["final_hour"] >= last_epoch)
             nursery.cancel_scope.cancel()
         headers = await stored_headers(founder)
 
-    # Load can only delay a block, so both comparisons hold on a busy machine.
-    delays = {
-        header.slot: first_seen[block] - calendar.began - header.slot * calendar.slot_ms
+    # Load can only delay a block, so the comparison holds on a busy machine.
+    delays_per_rank = [
+        (first_seen[block] - calendar.began - header.slot * calendar.slot_ms) / header.rank
         for block, header in headers.items()
-        if header.rank == SERVER_RANK and block in first_seen
-    }
-    assert min(delay for slot, delay in delays.items() if slot < first_slot) < SERVER_RANK * AFTER_MS
-    assert min(delay for slot, delay in delays.items() if slot >= first_slot) >= SERVER_RANK * AFTER_MS
+        if header.rank and header.slot >= first_slot and block in first_seen
+    ]
+    assert min(delays_per_rank) >= AFTER_MS

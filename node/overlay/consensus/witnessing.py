@@ -30,7 +30,8 @@ from consensus.members.report import (
     statement_signable,
     witnesses,
 )
-from consensus.members.tally import Work, quorum
+from consensus.members.statements import statements_needed
+from consensus.members.tally import Work
 from consensus.params import PER_MILLE
 from consensus.replicas.deposits import (
     Segment,
@@ -447,10 +448,10 @@ class WitnessProtocol:
         at = self._checkpoint(hour)
         key = self._key_of(hour)
         drawn = () if at is None else self._witnesses(at)
-        if key is None or not drawn:
+        if at is None or key is None or not drawn:
             return out
         out.append(Noted(ReportMade(hour, len(statements), len(drawn))))
-        if len(statements) < quorum(len(drawn)) or self.claims.of(self._hour) is None:
+        if len(statements) < statements_needed(at.rules, len(drawn)) or self.claims.of(self._hour) is None:
             return out
         report = assemble(self.me, hour, self.claims.root(self._hour), statements)
         signed = SignedReport(report, key.sign_as_is(report_signable(report, self._participant.law.network)))
