@@ -14,8 +14,8 @@ from node.health.calls import STATUS
 from node.wallet.passphrases import new_passphrase
 from node.web.accounts import LINK_S, Accounts, Scope, otpauth
 
-ROLES: Final = ("observer", "auditor", "operator")
-SCOPES: Final = ("read:sessions", "read:proofs", "watch", "operate", "pay")
+ROLES: Final = ("observer", "auditor", "reviewer", "operator")
+SCOPES: Final = ("read:sessions", "read:proofs", "watch", "operate", "pay", "read:log")
 
 NOWHERE: Final = 'the web UI is disabled: set listen = "127.0.0.1:8080" under [web] in {}, and restart the node'
 

@@ -37,11 +37,14 @@ class Scope(StrEnum):
     """Access decrypted content: video, sound, the audit trail and the live desktop."""
     OPERATE = "operate"
     PAY = "pay"
+    READ_LOG = "read:log"
+    """Read the administrative log, which names people, their reasons and the words that they searched for."""
 
 
 ROLES: Final[Mapping[str, frozenset[Scope]]] = {
     "observer": frozenset({Scope.READ_SESSIONS}),
     "auditor": frozenset({Scope.READ_SESSIONS, Scope.READ_PROOFS}),
+    "reviewer": frozenset({Scope.READ_SESSIONS, Scope.READ_PROOFS, Scope.WATCH, Scope.READ_LOG}),
     "operator": frozenset(Scope),
 }
 LINK_S: Final = 15 * 60

@@ -123,8 +123,8 @@ def test_session_page_shows_gaps_guests_incidents_and_deletion() -> None:
     many = replace(manifest, gaps=manifest.gaps * 300, incidents=manifest.incidents * 250)
     long = render("session.html", **facts | {"manifest": many, "incidents": many.incidents})
     assert (long.count("&lt;i&gt;screen"), long.count("a clock was set")) == (300, 250)
-    assert [render("session.html", role, **facts).count("<form") for role in ROLES] == [1, 1, 5]
-    assert ["/proof" in render("session.html", role, **facts) for role in ROLES] == [False, True, True]
+    assert [render("session.html", role, **facts).count("<form") for role in ROLES] == [1, 1, 1, 5]
+    assert ["/proof" in render("session.html", role, **facts) for role in ROLES] == [False, True, True, True]
 
 
 def test_keys_page_shows_restore_test_faults() -> None:
