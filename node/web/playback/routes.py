@@ -26,15 +26,21 @@ async def _open_recording(request: Request, session: str, part: str = "") -> Pla
 
 
 @router.get("/{session}")
-async def player(request: Request, session: str, first: Annotated[int, Query(ge=0)] = 0, search: str = "") -> Response:
-    """Show the video, its gaps, and one page of the audit events that contain `search`."""
+async def player(
+    request: Request,
+    session: str,
+    first: Annotated[int, Query(ge=0)] = 0,
+    search: str = "",
+    t: Annotated[float, Query(ge=0, allow_inf_nan=False)] = 0,
+) -> Response:
+    """Show the video at second `t`, its gaps, and one page of the audit events that contain `search`."""
     watched = await _open_recording(request, session)
     session = watched.recording.opening.session.hex()
     trail = await trio.to_thread.run_sync(watched.trail, first, search.strip())
     gaps = [(max(0, gap.first - watched.zero) / 1000, gap) for gap in watched.gaps()]
     sealed = max(chunk.last for chunk in watched.recording.chunks) if watched.part else None
     facts: dict[str, Any] = {"session": session, "part": watched.part, "sealed": sealed, "gaps": gaps}
-    return page(request, "player.html", trail=trail, search=search.strip(), **facts)
+    return page(request, "player.html", trail=trail, search=search.strip(), t=t, **facts)
 
 
 @router.get("/{session}/video.mp4")
