@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from types import ModuleType
 from typing import Any, Final
 
+from node import settings_calls as settings
 from node.accounts import calls as accounts
 from node.backup import calls as backup
 from node.chain import governance_calls as governance
@@ -27,6 +28,7 @@ BY_FEATURE: Final[Mapping[str, tuple[DaemonCall[Any, Any], ...]]] = {
     "Shared desktops": _declared_in(sharing),
     "Network membership": _declared_in(network),
     "Keys": _declared_in(keys),
+    "Settings": _declared_in(settings),
     "Backups": _declared_in(backup),
     "Accounts": _declared_in(accounts),
     "Governance": _declared_in(governance),

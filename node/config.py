@@ -93,6 +93,8 @@ class Home:
     """Directory of the execution payloads and accounts of the network's chain."""
     settings = _HomePath("config.toml")
     """The settings file."""
+    rejected_settings = _HomePath("config.toml.rejected")
+    """The last settings file with which a restart failed (node/daemon/reloading)."""
     version = _HomePath("version")
     """The layout version of this directory. A version newer than `HOME_VERSION` is refused."""
     control = _HomePath("control")

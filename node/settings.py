@@ -49,6 +49,11 @@ class SettingSpec:
     """The separator of a setting with several values, which may also be written as a TOML array."""
 
     @property
+    def path(self) -> str:
+        """The name by which users know the setting: SECTION.NAME."""
+        return f"{self.section}.{self.name}"
+
+    @property
     def accepted(self) -> str:
         """A description of the valid values."""
         match self.accepts:
@@ -511,6 +516,34 @@ _REQUIRED_BY_TOR_MODE: Final[Mapping[str, tuple[str, ...]]] = {
     "system": ("tor_control",),
     "external": ("tor_socks", "tor_onion"),
 }
+_READ_AT_EACH_USE: Final = frozenset(
+    {key for section in ("record", "backup", "alerts", "wallet") for key in SECTIONS[section].values()}
+    - {"backup_chain"}
+)
+"""The settings that take effect without a restart. The daemon reads all others when it starts."""
+_HEADER: Final = r"(?m)^[ \t]*\[[ \t]*{}[ \t]*\][ \t\r]*(?:#.*)?$"
+_STRING: Final = r"""(?s:'{3}.*?'{3}|"{3}.*?"{3})|"(?:[^"\\\n]|\\.)*"|'[^'\n]*'"""
+_VALUE: Final = rf"""(?:{_STRING})(?![^\s#])|\[(?:{_STRING}|#.*|[^]"'#])*+\]|[^#\r\n]*[^#\s]"""
+"""A string, an array, or unquoted text up to a comment."""
+
+
+def needing_restart(running: Config, saved: Config) -> list[str]:
+    """Return the field names of the changed settings that a running node cannot apply."""
+    return [key for key in SETTINGS if key not in _READ_AT_EACH_USE and getattr(running, key) != getattr(saved, key)]
+
+
+def check_onion_services(config: Config) -> None:
+    """Raise UsageError if the settings ask for an onion service that the daemon cannot publish."""
+    if config.rpc_reader and (not config.rpc or config.tor_mode == "external"):
+        raise UsageError(
+            "network.rpc_reader publishes the JSON-RPC server as an onion service, "
+            'which requires the tor control port: set network.rpc, and a tor.mode other than "external"'
+        )
+    if config.web_reader and (not config.web_listen or config.tor_mode == "external"):
+        raise UsageError(
+            "web.reader publishes the web UI as an onion service, which requires the tor control port: "
+            'set web.listen, and a tor.mode other than "external"'
+        )
 
 
 def template() -> str:
@@ -533,17 +566,22 @@ def set_values(chosen: Mapping[str, int | str], text: str) -> str:
     for key, value in chosen.items():
         section = SETTINGS[key].section
         name = SETTINGS[key].name
-        line = f"{name} = {json.dumps(value)}"
-        if (begins := re.search(rf"(?m)^\s*\[{section}\].*$", text)) is None:
+        line = f"{name} = {json.dumps(value, ensure_ascii=False)}"
+        if (begins := re.search(_HEADER.format(section), text)) is None:
             text = f"{text.rstrip()}\n\n[{section}]\n{line}\n"
             continue
         before = text[: begins.end()]
         rest = text[begins.end() :]
-        ends = re.search(r"(?m)^\s*\[", rest)
+        ends = re.search(_HEADER.format(r"\w+"), rest)
         inside, after = (rest, "") if ends is None else (rest[: ends.start()], rest[ends.start() :])
-        assignment = rf'(?m)^(?:# )?{name}\s*=\s*(?:"[^"\n]*"(?!\S)|[^\s#]+)'  # a quoted value may contain spaces
-        inside, count = re.subn(assignment, line.replace("\\", r"\\"), inside, count=1)
-        text = before + (inside if count else f"\n{line}{inside}") + after
+        assignment = rf"({name}[ \t]*=[ \t]*(?:{_VALUE}))"
+        if active := re.search(rf"(?m)^[ \t]*{assignment}", inside):
+            inside = inside[: active.start(1)] + line + inside[active.end() :]
+        elif commented := re.search(rf"(?m)^# {assignment}", inside):
+            inside = inside[: commented.start()] + line + inside[commented.end() :]
+        else:
+            inside = f"\n{line}{inside}"
+        text = before + inside + after
     return text
 
 

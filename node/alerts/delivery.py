@@ -11,10 +11,13 @@ import trio
 
 from consensus.ids import Millis
 from node.alerts import load_alerts, prune_alerts, store_alert
-from node.alerts.channels import AlertChannel
+from node.alerts.channels import AlertChannel, channels_of
 from node.config import Home
 from node.exits import CommandError
 from node.log import EventLog
+from node.net.endpoints import Endpoint
+from node.settings import Config
+from node.settings_file import SettingsFollower
 
 POLL_S: Final = 5.0
 AT_ONCE_MAX: Final = 100
@@ -82,3 +85,24 @@ class AlertSender:
                     self._sent -= {(stored.file, name) for name in taken}
         with suppress(OSError):
             prune_alerts(load_alerts(self._home) if waiting else ())
+
+
+class ConfiguredAlertSender(AlertSender):
+    """An alert sender whose channels follow config.toml. `socks` returns the SOCKS endpoint of the node's tor."""
+
+    def __init__(
+        self, home: Home, node: str, settings: SettingsFollower, socks: Callable[[], Endpoint], log: EventLog
+    ) -> None:
+        super().__init__(home, node, {}, log)
+        self._settings = settings
+        self._socks = socks
+        self._config: Config | None = None
+
+    def flush(self) -> None:
+        """Send the pending alerts. A change of the settings ends every backoff, because it may be the fix."""
+        if (config := self._settings.current()) != self._config:
+            self._config = config
+            self._channels = channels_of(config, self._socks)
+            self._pauses.clear()
+            self._next.clear()
+        super().flush()

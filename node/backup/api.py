@@ -8,7 +8,7 @@ from node.exits import UsageError
 
 
 class BackupApi:
-    """The handler of `backups`, registered if a backup destination is configured."""
+    """The handler of `backups`."""
 
     def __init__(self, daily: BackupScheduler) -> None:
         self._daily = daily
@@ -19,6 +19,8 @@ class BackupApi:
 
     async def _backups(self, request: Request[BackupsArguments]) -> BackupsResult:
         """Queue the job named by `do`, if any, and return the job that is running."""
+        if not self._daily.is_enabled():
+            raise UsageError("no backup destination is set: choose one in the web UI, or set backup.to in config.toml")
         if wanted := request.args.get("do"):
             try:
                 self._daily.request(BackupJob(wanted))

@@ -50,9 +50,21 @@ class BackupJob(StrEnum):
 
 
 class BackupScheduler:
-    """The scheduler that runs a backup once a day, and jobs that the owner requests."""
+    """The scheduler that runs a backup once a day, and jobs that the owner requests.
 
-    def __init__(self, paths: BackupPaths, secrets: Secrets, log: EventLog, now: Callable[[], Millis]) -> None:
+    `is_enabled` returns whether a destination is configured, which can change while the node runs.
+    """
+
+    def __init__(
+        self,
+        paths: BackupPaths,
+        secrets: Secrets,
+        log: EventLog,
+        now: Callable[[], Millis],
+        *,
+        is_enabled: Callable[[], bool] = lambda: True,
+    ) -> None:
+        self.is_enabled = is_enabled
         self._paths = paths
         self._secrets = secrets
         self._log = log
@@ -74,7 +86,8 @@ class BackupScheduler:
             now = self._now()
             # Use the absolute difference: a clock that was years ahead during one backup must not delay the next by
             # years.
-            if abs(now - account.made) >= DAY_MS and (not account.trouble or abs(now - account.tried) >= RETRY_MS):
+            is_due = abs(now - account.made) >= DAY_MS and (not account.trouble or abs(now - account.tried) >= RETRY_MS)
+            if is_due and self.is_enabled():
                 self.request(BackupJob.BACKUP)
             while self._wanted:
                 self.doing = self._wanted.pop(0)

@@ -10,7 +10,8 @@ from node.commands.options import CommandParser
 from node.commands.web import invite
 from node.config import Home
 from node.console import Console
-from node.daemon.runner import ANSWER_S, run_node, stop_on_signal
+from node.daemon.reloading import ANSWER_S
+from node.daemon.runner import run_node, stop_on_signal
 from node.daemon.wiring import Daemon
 from node.exits import DONE, CommandError, UnavailableError, UsageError
 from node.log import LEVELS, EventLog, ListenerLog
@@ -18,7 +19,7 @@ from node.net.leaks import forbid_leaks
 from node.net.multiaddrs import format_multiaddr
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import NetworkTerms
-from node.settings import Config
+from node.settings import Config, check_onion_services
 from node.store import StoreBusyError
 from node.supervisor import TaskSupervisor
 from node.wallet.passphrases import unlock
@@ -63,16 +64,7 @@ async def _run(args: argparse.Namespace, home: Home, console: Console) -> int:
     forbid_leaks()
     config = home.config()
     terms = joined_network(home)
-    if config.rpc_reader and (not config.rpc or config.tor_mode == "external"):
-        raise UsageError(
-            "network.rpc_reader publishes the JSON-RPC server as an onion service, "
-            'which requires the tor control port: set network.rpc, and a tor.mode other than "external"'
-        )
-    if config.web_reader and (not config.web_listen or config.tor_mode == "external"):
-        raise UsageError(
-            "web.reader publishes the web UI as an onion service, which requires the tor control port: "
-            'set web.listen, and a tor.mode other than "external"'
-        )
+    check_onion_services(config)
     if terms is None and not (console.is_live and config.web_listen):
         raise UsageError(
             f"{home.path} has not joined a network: ask a member for an invitation or the network file, and run "

@@ -1,7 +1,7 @@
 """The restart loop around the daemon, and the features that depend on it or outlive a single daemon.
 
 process ── alerts, health monitor
-  └─ store and tor ── reopened if either fails
+  └─ store and tor ── reopened if either fails, and by `restart` with new settings
        └─ daemon, key calls, backups, chunk offloading ── rebuilt after a failure or a key rotation
 """
 
@@ -17,8 +17,7 @@ from typing import Final
 import trio
 
 from consensus.ids import NodeId
-from node.alerts.channels import channels_of
-from node.alerts.delivery import AlertSender
+from node.alerts.delivery import ConfiguredAlertSender
 from node.appliance.notify import extend, extend_while_busy, ping_watchdog, send
 from node.backup.api import BackupApi
 from node.backup.paths import BackupPaths
@@ -27,6 +26,7 @@ from node.config import Home
 from node.control.declaration import NoFields
 from node.control.server import Request
 from node.daemon.context import SupervisedTasks
+from node.daemon.reloading import ANSWER_S, SettingsReloader
 from node.daemon.wiring import Daemon, build
 from node.exits import UNAVAILABLE
 from node.health.monitor import HealthMonitor
@@ -50,8 +50,6 @@ from node.wallet.vault import Secrets
 
 REFUSED_MAX: Final = 1000
 """The maximum number of peers that are refused because their frames crashed a daemon."""
-ANSWER_S: Final = 2.0
-"""The time a browser gets to load its last page before the node, and with it the web UI, starts or restarts."""
 GRACE_S: Final = 4
 """The shutdown timeout, which keeps a stop under 5 s. Unfinished work resumes at the next start."""
 
@@ -65,17 +63,21 @@ async def run_node(
     """Run a node until SIGTERM or SIGINT. Errors that prevent the first start are raised, later ones are retried."""
     async with trio.open_nursery() as nursery:
         tasks = SupervisedTasks(nursery, TaskSupervisor(log, home.path))
-        loop = _RestartLoop(home, config, terms, secrets, log, announce, tasks)
-        _start_alerts(home, config, secrets, log, tasks)
-        await tasks.supervision.supervise("store or tor", loop.run, lambda: loop.was_up)
+        reloader = SettingsReloader(home, config, log)
+        loop = _RestartLoop(home, reloader, terms, secrets, log, announce, tasks)
+        _start_alerts(home, reloader, secrets, log, tasks)
+        await reloader.run(loop.run_with)
         nursery.cancel_scope.cancel()
     log.info("node.stopped")
 
 
-def _start_alerts(home: Home, config: Config, secrets: Secrets, log: EventLog, tasks: SupervisedTasks) -> None:
+def _start_alerts(
+    home: Home, reloader: SettingsReloader, secrets: Secrets, log: EventLog, tasks: SupervisedTasks
+) -> None:
     """Start alert delivery and the health monitor, which keep running while the daemon is down."""
-    channels = channels_of(config, partial(onion_socks_endpoint, home, config))
-    tasks.keep("alerts", AlertSender(home, secrets.identity.public.hex(), channels, log).run)
+    node = secrets.identity.public.hex()
+    sender = ConfiguredAlertSender(home, node, reloader.saved, lambda: onion_socks_endpoint(home, reloader.config), log)
+    tasks.keep("alerts", sender.run)
     tasks.keep("looks", HealthMonitor(home).run)
 
 
@@ -85,7 +87,7 @@ class _RestartLoop:
     def __init__(
         self,
         home: Home,
-        config: Config,
+        reloader: SettingsReloader,
         terms: NetworkTerms,
         secrets: Secrets,
         log: EventLog,
@@ -93,7 +95,8 @@ class _RestartLoop:
         tasks: SupervisedTasks,
     ) -> None:
         self._home = home
-        self._config = config
+        self._reloader = reloader
+        self._config = reloader.config
         self._terms = terms
         self._secrets = secrets
         self._log = log
@@ -106,8 +109,13 @@ class _RestartLoop:
         self._refused = dict[NodeId, None]()
         """Peers whose frames crashed a daemon. The next daemon refuses them for a while."""
 
-    async def run(self) -> None:
-        """Run until a signal arrives. Raise failures of the store or tor, and errors that stop the first start."""
+    async def run_with(self, config: Config) -> None:
+        """Run with these settings until a signal or a restart, and reopen the store and tor if either fails."""
+        self._config = config
+        await self._supervision.supervise("store or tor", self._run, self._reloader.may_retry)
+
+    async def _run(self) -> None:
+        """Run until a signal or a restart. Raise failures of the store or tor, and errors that stop the first start."""
         async with AsyncExitStack() as stack:
             with extend_while_busy(self._nursery):
                 opened = await stack.enter_async_context(
@@ -125,8 +133,9 @@ class _RestartLoop:
             with trio.CancelScope() as scope:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(stop_on_signal, nursery.cancel_scope, scope, self._log)
+                    nursery.start_soon(self._reloader.cancel_on_restart, nursery.cancel_scope)
                     await self._supervision.supervise(
-                        "node", partial(self._run_daemons, opened, carried), lambda: self.was_up
+                        "node", partial(self._run_daemons, opened, carried), self._reloader.may_retry
                     )
 
     async def _run_daemons(self, opened: OpenHome, carried: OpenTransport) -> None:
@@ -157,10 +166,15 @@ class _RestartLoop:
                     self._refused.popitem()
 
     def _start_backups(self, daemon: Daemon, tasks: SupervisedTasks) -> None:
-        if self._config.backup_to:
-            daily = BackupScheduler(BackupPaths.of(self._home), self._secrets, self._log, daemon.host.clock.now)
-            BackupApi(daily).register(daemon.control)
-            tasks.keep("backup", daily.run)
+        daily = BackupScheduler(
+            BackupPaths.of(self._home),
+            self._secrets,
+            self._log,
+            daemon.host.clock.now,
+            is_enabled=lambda: bool(self._reloader.saved.current().backup_to),
+        )
+        BackupApi(daily).register(daemon.control)
+        tasks.keep("backup", daily.run)
 
     def _start_offloading(self, daemon: Daemon, tasks: SupervisedTasks) -> None:
         if self._config.store_chunks_to:
@@ -179,6 +193,7 @@ class _RestartLoop:
         daemon = await build(opened, self._terms, swarm, book, carried.tor, self._log, self._supervision, carried.onion)
         KeyApi(daemon.opened, self._on_new_keys).register(daemon.control)
         daemon.control.register(RELOAD_NETWORK, self._reload_network)
+        self._reloader.register(daemon.control)
         for peer in self._refused:
             daemon.peer.refuse(daemon.host.clock.now(), peer)
         return daemon
@@ -202,6 +217,7 @@ class _RestartLoop:
         return {}
 
     def _on_up(self, daemon: Daemon, addresses: tuple[bytes, ...]) -> None:
+        self._reloader.on_up()
         if not self.was_up:
             self.was_up = True
             self._announce(daemon, addresses)
