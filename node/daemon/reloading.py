@@ -58,6 +58,15 @@ class SettingsReloader:
         """Return whether the node was up with these settings before, so that a failure is worth a retry."""
         return self._working is not None and not self._on_trial()
 
+    async def restart(self) -> PendingSettings:
+        """Schedule a restart with the settings in config.toml. Raises CommandError if they are invalid."""
+        self._next = await trio.to_thread.run_sync(self._load)
+        self._failure = ""
+        result = self._compare(self._next)
+        self._log.info("node.restarting", changed=",".join(result["pending"]))
+        self._requested.set()
+        return result
+
     async def cancel_on_restart(self, work: trio.CancelScope) -> None:
         """Wait for a restart, then cancel the work. Run this inside `work`, so that a shutdown takes precedence."""
         await self._requested.wait()
@@ -126,9 +135,4 @@ class SettingsReloader:
             return {"pending": [], "invalid": str(error), "failure": self._failure}
 
     async def _restart(self, _request: Request[NoFields]) -> PendingSettings:
-        self._next = await trio.to_thread.run_sync(self._load)
-        self._failure = ""
-        result = self._compare(self._next)
-        self._log.info("node.restarting", changed=",".join(result["pending"]))
-        self._requested.set()
-        return result
+        return await self.restart()
