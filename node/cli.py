@@ -39,6 +39,7 @@ COMMANDS: Final = {
         ("recover", "close sessions that were interrupted by a crash", "recover"),
         ("timestamps", "turn independent timestamps on or off, and request missing ones", "timestamps"),
         ("grants", "list or revoke the grants that let guests reconnect", "grants"),
+        ("name", "give a name to a guest or another node, or list the names", "name"),
         ("policy", "check a policy file that limits what guests can do", "policy"),
     ),
     "managing sessions": (

@@ -83,6 +83,8 @@ class Home:
     """Directory of the sessions' RFC 3161 timestamps (node/sessions/timestamps/files)."""
     agreements = _HomePath("agreements")
     """Directory of the reconnect grants that this node has given and received (node/sharing/reconnect_grants)."""
+    names = _HomePath("names")
+    """Directory of the names that the owner has given to other nodes and to guests (node/peer_names)."""
     policies = _HomePath("policies")
     """Directory of the sharing policies that the owner wrote in the web UI."""
     payrolls = _HomePath("payrolls")

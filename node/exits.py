@@ -38,6 +38,10 @@ class UnavailableError(CommandError):
     code = UNAVAILABLE
 
 
+class NotFoundError(UnavailableError):
+    """The request names a session that this node does not have. The web UI answers with status 404."""
+
+
 class CheckFailedError(CommandError):
     """A check failed or a request was refused."""
 

@@ -11,6 +11,7 @@ from node.console import Console
 from node.control.client import ask
 from node.exits import DONE, NO
 from node.network_spec.calls import EXPLAIN, MEMBERS, CreditBreakdown, ExplainArguments
+from node.peer_names import PeerNames
 
 
 def explain(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -20,17 +21,17 @@ def explain(args: argparse.Namespace, home: Home, console: Console) -> int:
     if node is not None and len(node) < 64:  # a whole ID may name a node that is no longer known
         node = find_member(ask(home.path, MEMBERS), node)["node"]
     facts = ask(home.path, EXPLAIN, None if node is None else ExplainArguments(node=node))
-    for line in _format_explanation(facts, joined_epoch_formatter(home)):
+    for line in _format_explanation(facts, joined_epoch_formatter(home), PeerNames(home.names)):
         console.say(line)
     console.result(facts)
     return DONE if facts["registered"] else NO
 
 
-def _format_explanation(facts: CreditBreakdown, when: EpochFormatter) -> Iterator[str]:
+def _format_explanation(facts: CreditBreakdown, when: EpochFormatter, names: PeerNames) -> Iterator[str]:
     first = facts["since_hour"]
     since = f"since {when(first)}" if facts["registered"] and first is not None else "not in this era"
     following = "yes" if facts["registered_next"] else "not yet"
-    yield f"node        {facts['node']}"
+    yield f"node        {names.title(facts['node'], 64)}"
     if facts["entity"] != facts["node"]:
         yield f"pool        {facts['entity']}"
     yield f"registered  {since}; for the next era: {following}"

@@ -17,6 +17,7 @@ from node.commands.recover import now
 from node.config import Home
 from node.console import Console, format_time
 from node.exits import DONE, CheckFailedError, UsageError
+from node.peer_names import PeerNames
 from node.sharing.calls import AGREE, AgreeArguments
 from node.sharing.invitation import Invitation
 from node.sharing.reconnect import ASK_ANOTHER, agree, redeem_agreement
@@ -32,18 +33,19 @@ def grants(args: argparse.Namespace, home: Home, console: Console) -> int:
     """List this node's reconnect grants (standing permissions to return to a shared desktop), or revoke one."""
     home.check()
     kept = _list_grants(home)
+    names = PeerNames(home.names)
     if args.end is not None:
         ended = _select_grant(kept, args.end.strip() or "nobody")
         Agreements(home.agreements).end(ended)
-        console.say(f"Revoked: {_line(ended)}")
+        console.say(f"Revoked: {_line(ended, names)}")
         parties = ended.agreement.host, ended.agreement.guest
         others = [other for other in _list_grants(home) if (other.agreement.host, other.agreement.guest) == parties]
         for other in others:
-            console.warn(f"Another grant still applies: {_line(other)}. `lucid-node grants` lists its number.")
+            console.warn(f"Another grant still applies: {_line(other, names)}. `lucid-node grants` lists its number.")
         console.result({"ended": ended.agreement.name})
         return DONE
     for number, one in enumerate(kept, 1):
-        console.say(f"{number:>3}  {_line(one)}")
+        console.say(f"{number:>3}  {_line(one, names)}")
     if not kept:
         console.say(
             "There are no grants. To offer one, the desktop's owner types `again NODE` while the guest is connected."
@@ -57,11 +59,13 @@ def _list_grants(home: Home) -> list[SignedAgreement]:
     return sorted(Agreements(home.agreements).list_valid(now()), key=lambda one: not one.key)
 
 
-def _line(one: SignedAgreement) -> str:
+def _line(one: SignedAgreement, names: PeerNames) -> str:
     of = one.agreement
     what = "view" if of.role is Role.OBSERVER else "connect to"
     who = (
-        f"you may {what} the desktop of {of.host.hex()[:12]}" if one.key else f"{of.guest.hex()[:12]} may {what} yours"
+        f"you may {what} the desktop of {names.title(of.host.hex())}"
+        if one.key
+        else f"{names.title(of.guest.hex())} may {what} yours"
     )
     return f"{who} until {format_time(of.until)}; granted in session {of.session.hex()[:12]}"
 

@@ -24,6 +24,7 @@ from node.control.client import ask
 from node.exits import DONE, NO
 from node.health.finality import ID_DIGITS
 from node.network_spec.calls import MEMBERS
+from node.peer_names import PeerNames
 
 _CONSEQUENCES: Final = (
     "All rewards of a pool go to its account, and Lucid does not divide them among the members. "
@@ -44,7 +45,7 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
     if args.account is not None:
         wanted["account"] = args.account
     pool = ask(home.path, CREATE_POOL, wanted)
-    for line in (*_format_terms(pool), _CONSEQUENCES, "", *_format_code(pool)):
+    for line in (*_format_terms(pool, PeerNames(home.names)), _CONSEQUENCES, "", *_format_code(pool)):
         console.say(line)
     console.result(pool)
     return DONE
@@ -54,7 +55,7 @@ def join(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Show a pool's terms and accept them after confirmation."""
     home.check()
     for line in (
-        *_format_terms(ask(home.path, JOIN_POOL, JoinPoolArguments(code=args.code, look=True))),
+        *_format_terms(ask(home.path, JOIN_POOL, JoinPoolArguments(code=args.code, look=True)), PeerNames(home.names)),
         _CONSEQUENCES,
     ):
         console.say(line)
@@ -84,7 +85,8 @@ def show(_args: argparse.Namespace, home: Home, console: Console) -> int:
     pool = facts["joined"]
     lines = [*_format_own_state(facts)]
     if pool is not None:
-        lines = [*_format_terms(pool), *_format_pool_state(facts, pool), *lines, "", *_format_code(pool)]
+        names = PeerNames(home.names)
+        lines = [*_format_terms(pool, names), *_format_pool_state(facts, pool, names), *lines, "", *_format_code(pool)]
     for line in lines:
         console.say(line)
     console.result(facts)
@@ -106,12 +108,12 @@ def list_all(_args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
-def _format_terms(pool: JoinedPool) -> Iterator[str]:
+def _format_terms(pool: JoinedPool, names: PeerNames) -> Iterator[str]:
     yield f"pool       {pool['pool']}"
     yield f"account    0x{pool['account']}"
     yield f"threshold  {pool['threshold']} of {len(pool['signers'])} signers must sign each block"
     for node in pool["members"]:
-        yield f"{'signer' if node in pool['signers'] else 'member':<11}{node}"
+        yield f"{'signer' if node in pool['signers'] else 'member':<11}{names.title(node, 64)}"
 
 
 def _format_code(pool: JoinedPool) -> Iterator[str]:
@@ -119,7 +121,7 @@ def _format_code(pool: JoinedPool) -> Iterator[str]:
     yield f"  lucid-node pool join {pool['code']}"
 
 
-def _format_pool_state(facts: PoolOverview, pool: JoinedPool) -> Iterator[str]:
+def _format_pool_state(facts: PoolOverview, pool: JoinedPool, names: PeerNames) -> Iterator[str]:
     if pool["expelled"]:
         yield "The pool was expelled for signing two blocks for one slot. Leave it with `lucid-node pool leave`."
         return
@@ -135,7 +137,7 @@ def _format_pool_state(facts: PoolOverview, pool: JoinedPool) -> Iterator[str]:
     else:
         yield f"The pool is not active. Once {enough} have joined and are online, it starts at {start} or an era later."
     if facts["node"] in pool["signers"]:
-        ready = ", ".join(node[:ID_DIGITS] for node in pool["on_standby"]) or "none"
+        ready = ", ".join(names.title(node, ID_DIGITS) for node in pool["on_standby"]) or "none"
         yield f"Signers that can sign now: {ready} ({pool['threshold']} needed)."
 
 

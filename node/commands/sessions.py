@@ -29,13 +29,11 @@ from node.sessions.calls import (
 )
 from node.sessions.index.entry_view import INDEX
 from node.sessions.index.lookup_client import annotations_of
-from node.sessions.listing import Selection, fold_text
+from node.sessions.listing import STATES, Selection, fold_text
 from node.sessions.listing import list_sessions as listed
 from node.sessions.local import LocalSessions
 from node.sessions.read_home import open_for_reading
 from node.store.reading import Reader, has_store
-
-STATES: typing.Final = ("open", "sealed", "incomplete", "replicated", "deleted", "elsewhere")
 
 PAGE: typing.Final = 20
 """The default number of sessions shown on a terminal."""
@@ -265,15 +263,15 @@ def define_sessions(parser: CommandParser) -> None:
         "--on",
         metavar="DATE",
         type=value_parsers.span,
-        help="started on this day or in this month: 2026-12-31, 2026-12, yesterday, FROM..TO",
+        help="running on this day or in this month: 2026-12-31, 2026-12, yesterday, FROM..TO",
     )
     filters.add_argument(
         "--since",
         metavar="DATE",
         type=value_parsers.since,
-        help='started at this time or later: 2026-12-31, "2026-12-31 14:30", "7 days"',
+        help='running at this time or later: 2026-12-31, "2026-12-31 14:30", "7 days"',
     )
-    filters.add_argument("--until", metavar="DATE", type=value_parsers.until, help="started at this time or earlier")
+    filters.add_argument("--until", metavar="DATE", type=value_parsers.until, help="running at this time or earlier")
     filters.add_argument(
         "--longer-than", metavar="TIME", type=value_parsers.duration, help="longer than this, such as 90s, 5m or 1h30m"
     )

@@ -35,6 +35,7 @@ from node.log import EventLog
 from node.net.multiaddrs import encode_multiaddr
 from node.net.serving import ConnectionServer
 from node.overlay.kademlia.rendezvous import REPUBLISH_CHECK_MS
+from node.peer_names import PeerNames
 from node.sessions.recorder import Recorder
 from node.sharing.calls import AGREE, MEET, AgreeArguments, MeetArguments
 from node.sharing.desktop import SharedDesktop
@@ -230,7 +231,7 @@ async def _host(
     resizer: DisplayResizer | None,
 ) -> None:
     """Accept guest connections and the owner's commands for a shared desktop, until cancelled."""
-    report_event = partial(_report_event, recorder, console)
+    report_event = partial(_report_event, recorder, console, PeerNames(home.names))
     desktop, files = _create_desktop(args, args.fps, recorder, opening, devices, report_event)
     if rdp:
         desktop.by_rdp, rdp.hear = rdp.admit, partial(handle_message, desktop)
@@ -298,7 +299,7 @@ async def _host(
             orders.print_hints()
             web = facts.get("web")
             web_address = None if web is None else web["address"]
-            nursery.start_soon(_attend, orders, recorder, console, web_address or "")
+            nursery.start_soon(_attend, orders, recorder, console, PeerNames(home.names), web_address or "")
     finally:
         recorder.show = recorder.hear = lambda _piece: None
         (folder / "display").unlink(missing_ok=True)
@@ -319,23 +320,25 @@ def _mark_link_guest(recorder: Recorder, folder: Path, guest: NodeId) -> None:
         recorder.notes.append(link_guest_incident(guest, recorder.now()))
 
 
-async def _attend(orders: HostCommandHandler, recorder: Recorder, console: Console, web_address: str) -> None:
+async def _attend(
+    orders: HostCommandHandler, recorder: Recorder, console: Console, names: PeerNames, web_address: str
+) -> None:
     """Print the guests' permissions, and serve the owner's terminal until cancelled."""
     grants = orders.desktop.grants
     rights = f"may use: {grants.describe()}" if grants.allowed else "may do nothing until you `allow` it here"
     console.say(f"Guests see this desktop and {rights}; `help` lists the commands.")
     if web_address.startswith("http"):
         console.say(f"You can also manage guests in the web UI: {web_address}remote")
-    terminal = OwnerTerminal(orders, console, partial(status_line, recorder, has_pictures=True), recorder.now)
+    terminal = OwnerTerminal(orders, console, partial(status_line, recorder, has_pictures=True), recorder.now, names)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(orders.confirmations.expire, console.say)
         nursery.start_soon(terminal.run)
         nursery.start_soon(terminal.report_pauses)
 
 
-def _report_event(recorder: Recorder, console: Console, kind: str, **fields: Any) -> None:
+def _report_event(recorder: Recorder, console: Console, names: PeerNames, kind: str, **fields: Any) -> None:
     recorder.log_event(kind, **fields)
-    if sentence := describe_event(kind, fields):
+    if sentence := describe_event(kind, fields, names):
         console.say(sentence)
 
 

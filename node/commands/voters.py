@@ -25,6 +25,7 @@ from node.network_spec.calls import (
 )
 from node.network_spec.membership import joined_network
 from node.network_spec.timeline import calendar_of
+from node.peer_names import PeerNames
 
 POLL_INTERVAL_S: Final = 0.5
 WAIT_SLOTS: Final = 10
@@ -43,16 +44,17 @@ def members(_args: argparse.Namespace, home: Home, console: Console) -> int:
     table = [("NODE", "LAST SEEN", "ADDRESS", "ROLE")]
     table += [
         (
-            row["node"][:ID_DIGITS],
+            PeerNames(home.names).title(row["node"], ID_DIGITS),
             "this node" if row["node"] == facts["node"] else "connected" if row["connected"] else _last_seen(row),
             "known" if row["has_address"] else "unknown",
             _describe_role(row, facts["finality"]["quorum"]),
         )
         for row in facts["members"]
     ]
+    node_width = max(len(node) for node, _, _, _ in table)
     width = max(len(seen) for _, seen, _, _ in table)
     for node, seen, address, role in table:
-        console.say(f"{node:<{ID_DIGITS}}  {seen:<{width}}  {address:<7}  {role}")
+        console.say(f"{node:<{node_width}}  {seen:<{width}}  {address:<7}  {role}")
     console.say()
     if any(row["admitted"] is False for row in facts["members"]):
         console.say(_DISMISSAL)

@@ -19,7 +19,7 @@ from typing import Any, Final, TypeVar, overload
 
 from node.config import Home
 from node.control.declaration import DaemonCall
-from node.exits import CODES, CommandError, UnavailableError
+from node.exits import CODES, CommandError, NotFoundError, UnavailableError
 
 _Arguments = TypeVar("_Arguments", bound=Mapping[str, object])
 _Result = TypeVar("_Result", bound=Mapping[str, object])
@@ -169,7 +169,7 @@ def ask(
                 if "result" in response:
                     return response["result"]
                 if "error" in response:
-                    raise DaemonStartingError(response["error"]) if response.get("starting") else _error_from(response)
+                    raise _error_from(response)
                 progress(response["progress"])
         except TimeoutError as error:
             if patience_s is not None:
@@ -188,6 +188,10 @@ def memory_file(data: bytes) -> Iterator[int]:
 
 
 def _error_from(response: Mapping[str, Any]) -> Exception:
+    if response.get("starting"):
+        return DaemonStartingError(response["error"])
+    if response.get("not_found"):
+        return NotFoundError(response["error"])
     return CODES.get(response["code"], UnavailableError)(response["error"])
 
 

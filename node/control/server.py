@@ -21,7 +21,7 @@ from node.config import Home
 from node.control.client import DaemonStartingError, short_socket_path
 from node.control.declaration import DaemonCall
 from node.control.schema import check_arguments
-from node.exits import CommandError, UnavailableError, UsageError
+from node.exits import CommandError, NotFoundError, UnavailableError, UsageError
 from node.log import EventLog
 from node.net.serving import HANG_UPS, ConnectionServer
 
@@ -197,7 +197,8 @@ class ControlServer:
         try:
             return _encode_line({"result": await call(request)})
         except CommandError as error:
-            return _encode_line({"error": str(error), "code": error.code})
+            not_found = {"not_found": True} if isinstance(error, NotFoundError) else {}
+            return _encode_line({"error": str(error), "code": error.code, **not_found})
         except trio.ClosedResourceError:
             stopping = UnavailableError("the daemon is stopping: try again when it is running")
             return _encode_line({"error": str(stopping), "code": stopping.code})

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from consensus.ids import SessionId
-from node.exits import UnavailableError, UsageError
+from node.exits import NotFoundError, UsageError
 from node.store import Key, Store
 
 DIGITS_MIN = 4
@@ -28,11 +28,11 @@ async def find_by_prefix(store: Store, table: str, prefix: Key, digits: str) -> 
 def resolve_prefix(wanted: str, known: Iterable[SessionId], absent: str = "") -> SessionId:
     """Return the known session whose ID starts with `wanted`.
 
-    Raises UsageError if several match, and UnavailableError if none does.
+    Raises UsageError if several match, and NotFoundError if none does.
     """
     found = [session for session in known if session.hex().startswith(wanted.lower())]
     if not found:
-        raise UnavailableError(absent or f"no session ID starts with {wanted}: `lucid-node sessions` lists them")
+        raise NotFoundError(absent or f"no session ID starts with {wanted}: `lucid-node sessions` lists them")
     if len(found) > 1:
         raise UsageError(f"{len(found)} session IDs start with {wanted}: give more digits")
     return found[0]

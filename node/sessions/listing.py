@@ -5,6 +5,7 @@ import time
 import unicodedata
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import takewhile
 from typing import Any, Final, NamedTuple
 
 from consensus.ids import Millis, SessionId
@@ -37,6 +38,7 @@ _ABSENT: Final = (
     "deletion",
     *_COUNTS,
 )
+STATES: Final = ("open", "sealed", "incomplete", "replicated", "deleted", "elsewhere")
 LOOKUP_MAX: Final = 500
 """A page of up to this many sessions looks up their entries by ID; a longer list reads the whole index."""
 
@@ -60,6 +62,9 @@ class Selection:
 
     begin: int
     end: int | None
+    """The session must have been running at some time from `begin` until before `end`. The end of a session on
+    another device is unknown, so it must have started in that range.
+    """
     longer_s: float | None
     shorter_s: float | None
     label: str
@@ -68,6 +73,16 @@ class Selection:
     states: frozenset[str]
     held: bool
     last: int | None
+    before: tuple[int, str] | None = None
+    """The start time and ID of the session that ended the previous page."""
+    is_local: bool = False
+    """Whether to omit the sessions whose records are only on other devices."""
+
+    @property
+    def started_before(self) -> int | None:
+        """The time before which every matching session started, if there is one."""
+        after_page = None if self.before is None else self.before[0] + 1
+        return min((time for time in (self.end, after_page) if time is not None), default=None)
 
     @property
     def needs_annotations(self) -> bool:
@@ -78,7 +93,8 @@ class Selection:
         """Return whether a local session matches the time and duration filters."""
         length_s = ((of.ended or now) - of.started) / 1000
         return (
-            (self.end is None or of.started < self.end)
+            (of.ended or now) >= self.begin
+            and (self.end is None or of.started < self.end)
             and (self.longer_s is None or length_s > self.longer_s)
             and (self.shorter_s is None or length_s < self.shorter_s)
         )
@@ -121,19 +137,21 @@ def list_sessions(
     annotations_by_session = None if by_view else lookup(None)
 
     def fits(session: str) -> bool:
-        return wanted.matches_annotations(
+        return not (wanted.needs_annotations or wanted.held) or wanted.matches_annotations(
             session, (annotations_by_session or {}).get(session, _UNANNOTATED), session in held
         )
 
     rows = list[dict[str, Any]]()
     in_index = (
-        _from_view(reader, wanted.end)
+        _from_view(reader, wanted.started_before)
         if reader is not None and by_view
         else _from_annotations(annotations_by_session or {}, fits)
     )
-    for started, session, of in _candidates(reader, in_index, wanted.end, fits):
-        if started < wanted.begin:
-            break
+    in_range = takewhile(lambda entry: entry[0] >= wanted.begin and not wanted.is_local, in_index)
+    # A session can last any time, so one that started long before the range may still reach into it.
+    for started, session, of in _candidates(reader, in_range, wanted.started_before, fits):
+        if wanted.before is not None and (started, session) >= wanted.before:
+            continue
         if reader is not None and of is not None:
             if not wanted.matches_summary(of, now):
                 continue

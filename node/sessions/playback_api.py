@@ -3,7 +3,7 @@
 from consensus.ids import SessionId
 from consensus.records import unpack
 from node.control.server import ControlServer, Request
-from node.exits import UnavailableError, UsageError
+from node.exits import NotFoundError, UsageError
 from node.sessions import key_calls
 from node.sessions.key_calls import SessionKeyArguments, SessionKeyResult
 from node.store import Store
@@ -29,6 +29,6 @@ class PlaybackKeyApi:
         except ValueError as error:
             raise UsageError("a session ID must be 64 hex digits") from error
         if (found := await self._store.get("sessions", (session,))) is None:
-            raise UnavailableError("this data directory has no such session")
+            raise NotFoundError("this data directory has no such session")
         opening = unpack(Opening, unpack(Signed, found).body)
         return {"secret": self._secrets.session_secret(opening.key_generation, session).hex()}

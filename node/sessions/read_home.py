@@ -7,7 +7,7 @@ from itertools import takewhile
 
 from consensus.encoding import MalformedError
 from consensus.ids import SessionId
-from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.exits import CheckFailedError, NotFoundError, UnavailableError, UsageError
 from node.layout import RecordPaths
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.records import SessionRecords, load, newest
@@ -25,9 +25,7 @@ def open_for_reading(paths: RecordPaths) -> Iterator[Reader]:
         except FileNotFoundError:
             if paths.redo.exists():
                 raise UnavailableError(f"the records are gone from {paths.store}: {RECOVER_HINT}") from None
-            raise UnavailableError(
-                f"nothing was recorded in {paths.root} yet: start with `lucid-node record`"
-            ) from None
+            raise NotFoundError(f"nothing was recorded in {paths.root} yet: start with `lucid-node record`") from None
         except OSError as error:
             raise UnavailableError(f"{error.strerror or error}: {RECOVER_HINT}") from error
         try:
@@ -50,7 +48,7 @@ def is_outdated(paths: RecordPaths, reader: Reader) -> bool:
 
 
 def resolve_session(reader: Reader, wanted: str) -> SessionId:
-    """Return the session with an ID prefix of at least 4 digits. Raises UsageError, UnavailableError."""
+    """Return the session with an ID prefix of at least 4 digits. Raises UsageError or NotFoundError."""
     if not is_id_prefix(wanted):
         raise UsageError(f"{wanted} is neither a file nor a session ID: `lucid-node sessions` lists them")
     rows = reader.scan("sessions", start=(bytes.fromhex(wanted.ljust(64, "0")),))

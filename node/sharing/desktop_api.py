@@ -66,9 +66,8 @@ class DesktopApi:
         if not is_id_prefix(session):
             raise UsageError("the session must be given by ID or ID prefix")
         shared = {SessionId(bytes.fromhex(place.parent.name)): place for place in self._sockets()}
-        if not any(session_id.hex().startswith(session) for session_id in shared):
-            raise UsageError(OVER)
-        return cast(DeskResult, await _call_desktop(shared[resolve_prefix(session, shared)], "obey", request.args))
+        place = shared[resolve_prefix(session, shared, OVER)]
+        return cast(DeskResult, await _call_desktop(place, "obey", request.args))
 
     def _sockets(self) -> list[Path]:
         return [folder / OWNER for folder in self._home.journals.directories() if (folder / OWNER).exists()]

@@ -10,6 +10,7 @@ import trio
 
 from node.console import Console, clock, format_time, size
 from node.exits import CommandError
+from node.peer_names import PeerNames
 from node.sharing.host_commands import HostCommand, HostCommandHandler, parse_command
 from node.sharing.permissions import COPY, PASTE, RIGHTS
 
@@ -32,12 +33,18 @@ class OwnerTerminal:
     """The owner's terminal. `status` returns the recording's status line, which `who` prints first."""
 
     def __init__(
-        self, orders: HostCommandHandler, console: Console, status: Callable[[], str], now: Callable[[], int]
+        self,
+        orders: HostCommandHandler,
+        console: Console,
+        status: Callable[[], str],
+        now: Callable[[], int],
+        names: PeerNames,
     ) -> None:
         self._orders = orders
         self._console = console
         self._status = status
         self._now = now
+        self._names = names
         self._accepts_yes = 0
         """The number of the question that `y` confirms, because no guest can have typed it."""
 
@@ -97,8 +104,10 @@ class OwnerTerminal:
         self._console.say(self._status())
         for guest in self._orders.desktop.guests:
             since = clock((self._now() - guest.since) / 1000)
+            name = self._names.get(guest.node.hex())
+            title = f"{name}: {guest.title}" if name else guest.title
             self._console.say(
-                f"  {guest.title}  connected for {since}  {guest.connection_summary}{'  observer' * guest.watches}"
+                f"  {title}  connected for {since}  {guest.connection_summary}{'  observer' * guest.watches}"
             )
         self._console.say(self._orders.describe_rights())
 
@@ -114,9 +123,9 @@ async def _read_line() -> str:
     return line
 
 
-def describe_event(kind: str, fields: Mapping[str, Any]) -> str:
+def describe_event(kind: str, fields: Mapping[str, Any], names: PeerNames) -> str:
     """Describe a line of the audit trail for the owner; empty for those that need no message."""
-    node = str(fields.get("node", ""))[:12]
+    node = names.title(str(fields.get("node", "")))
     match kind:
         case "guest":
             return f"{node} has connected{' as an observer' if fields['watches'] else ''}."

@@ -6,7 +6,9 @@ of a scan is one short read transaction, because an open one pins every page tha
 
 import contextlib
 import errno
+import threading
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
@@ -58,12 +60,27 @@ class StoreDamagedError(LucidError):
     """LMDB found corrupt pages, so the records cannot be read."""
 
 
+@dataclass(slots=True)
+class _SharedEnvironment:
+    """A store that is open for reading. LMDB opens a store only once per process, so all threads share it."""
+
+    env: lmdb.Environment
+    users: int = 0
+    lock: threading.RLock = field(default_factory=threading.RLock)
+    """Held during a read, because another thread may have to move the map when the store has grown."""
+
+
+_OPEN: Final = dict[Path, _SharedEnvironment]()
+_OPENING: Final = threading.RLock()  # the garbage collector may close a reader while another is being opened
+
+
 class Reader:
     """The blocking, read-only interface of a Store, opened by `read_only`."""
 
-    def __init__(self, env: lmdb.Environment) -> None:
-        self._env = env
-        self._residency = Residency(Path(env.path()) / DATA)
+    def __init__(self, shared: _SharedEnvironment) -> None:
+        self._env = shared.env
+        self._lock = shared.lock
+        self._residency = Residency(Path(shared.env.path()) / DATA)
 
     def get(self, table: str, key: Key) -> bytes | None:
         """Return the value of a row as of the last commit, or None."""
@@ -71,9 +88,9 @@ class Reader:
 
     def raw(self, key: bytes) -> bytes | None:
         """Return the value under an encoded key, or of one of the engine's own rows."""
-        self._residency.touched(1)
         try:
-            with self._begin() as txn:
+            with self._lock, self._begin() as txn:
+                self._residency.touched(1)
                 return txn.get(key)
         except lmdb.Error as error:
             raise StoreDamagedError(str(error)) from error
@@ -84,9 +101,9 @@ class Reader:
         """Iterate over rows like `Store.scan`."""
         left = interval(table, prefix, start, reverse)
         while limit is None or limit > 0:
-            with self._begin() as txn, _translating_errors():
+            with self._lock, self._begin() as txn, _translating_errors():
                 rows = page(txn, left, limit)
-            self._residency.touched(1 + len(rows))
+                self._residency.touched(1 + len(rows))
             if not rows:
                 return
             left = left.beyond(rows[-1][0])
@@ -96,19 +113,18 @@ class Reader:
 
     def count(self, table: str) -> int:
         """Return the number of rows in a table."""
-        with self._begin() as txn, _translating_errors():
+        with self._lock, self._begin() as txn, _translating_errors():
             return count_rows(txn, table, self._residency.touched)
 
     def rows(self) -> int:
         """Return the number of rows in all tables."""
-        with self._begin() as txn, _translating_errors():
+        with self._lock, self._begin() as txn, _translating_errors():
             return total_rows(txn)
 
     def file_usage(self) -> tuple[int, int]:
         """Return the size of the store's file, and how many of its bytes are unused."""
-        info = self._env.info()
-        stat = self._env.stat()
-        return (info["last_pgno"] + 1) * stat["psize"], free_bytes(self._env)
+        with self._lock:
+            return (self._env.info()["last_pgno"] + 1) * self._env.stat()["psize"], free_bytes(self._env)
 
     def snapshot_rows(self, tables: Sequence[str]) -> Iterator[tuple[bytes, bytes]]:
         """Yield the encoded rows of some tables from one snapshot. Until it ends, the store grows by every write."""
@@ -158,13 +174,26 @@ def read_only(path: Path) -> Iterator[Reader]:
         raise FileNotFoundError(f"there is no store in {path}: nothing was recorded in this data directory yet")
     if not (path / DATA).stat().st_size:
         raise OSError(errno.EBADMSG, f"the data file of the store in {path} is empty, so its records are lost")
+    with _OPENING:
+        shared = _OPEN[path] = _OPEN.get(path) or _SharedEnvironment(_open_environment(path))
+        shared.users += 1
+    try:
+        yield Reader(shared)
+    finally:
+        with _OPENING:
+            shared.users -= 1
+            if not shared.users:
+                _OPEN.pop(path).env.close()
+
+
+def _open_environment(path: Path) -> lmdb.Environment:
     try:
         env = lmdb.open(str(path), readonly=True, create=False)
     except lmdb.Error as error:
         raise OSError(error.code, f"the store in {path} cannot be read: {error}") from error
-    try:
+    with contextlib.ExitStack() as on_error:
+        on_error.callback(env.close)
         if is_truncated(env, path):
             raise OSError(errno.EBADMSG, f"the store in {path} is truncated")
-        yield Reader(env)
-    finally:
-        env.close()
+        on_error.pop_all()
+    return env

@@ -8,8 +8,10 @@ declared types only document them, so a schema can neither drop a field nor fail
 Source: OpenAPI 3.1.
 """
 
+import re
+from dataclasses import replace
 from functools import partial
-from typing import Annotated, Any, Final, TypedDict
+from typing import Annotated, Any, Final, Literal, TypedDict, cast
 
 import trio
 from fastapi import APIRouter, Body, Depends, Path, Query, Request
@@ -20,21 +22,26 @@ from node.alerts.state import load_health_state
 from node.call_catalog import CALLS
 from node.config import Home
 from node.control.declaration import DaemonCall, HttpRoute
-from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.exits import CheckFailedError, UsageError
 from node.health.calls import STATUS
 from node.health.metrics import format_metrics
 from node.sessions.calls import SESSIONS, SessionRow, SessionsArguments
+from node.sessions.listing import Selection
 from node.sessions.proof_page import page_with
-from node.sessions.read_home import open_for_reading, resolve_session
-from node.store.reading import has_store
+from node.sessions.read_home import open_for_reading
+from node.sessions.records import opened_at
 from node.web.accounts import Scope
 from node.web.auth import Authenticated, needs, rate_limit_key, still_has_scope
 from node.web.daemon_client import DaemonClientDep
 from node.web.events import KINDS, ChangeFeed, EventStream
-from node.web.openapi import ERROR_RESPONSES, ErrorBody, arguments_model, result_model
+from node.web.openapi import ERROR_RESPONSES, arguments_model, result_model
+from node.web.pages.sessions import select_sessions, selection
 from node.web.proofs import build_bundle
 
 PAGE_MAX: Final = 1_000
+_DATES: Final = "Give a day in the node's time zone, as `2026-12-31`, or a time, as `2026-12-31T14:30:00+01:00`."
+_SESSION_ID: Final = re.compile("[0-9a-f]{64}")
+_LocalState = Literal["open", "sealed", "incomplete", "replicated", "deleted"]
 _TEXT: Final = {"schema": {"type": "string"}}
 _BINARY: Final = {"schema": {"type": "string", "format": "binary"}}
 
@@ -112,14 +119,43 @@ async def sessions(
     ask: DaemonClientDep,
     limit: Annotated[int, Query(ge=1, le=PAGE_MAX, description=f"The page size, from 1 to {PAGE_MAX:,}.")] = 100,
     before: Annotated[str, Query(description="The `next` of the previous page.")] = "",
+    *,
+    first: Annotated[str, Query(alias="from", description=f"Running at this time or later. {_DATES}")] = "",
+    last: Annotated[str, Query(alias="to", description="Running at this time or earlier.")] = "",
+    search: Annotated[
+        str, Query(description="Text in the label, a note or the reason for a hold, or the start of the ID.")
+    ] = "",
+    state: Annotated[list[_LocalState] | None, Query(description="In one of these states.")] = None,
+    held: Annotated[bool | None, Query(description="`true` for the sessions on legal hold.")] = None,
 ) -> Response:
-    """List sessions with their replication state, one page at a time. Requires the scope `read:sessions`."""
-    wanted: SessionsArguments = {"limit": limit + 1}
-    if before:
-        wanted["before"] = before
-    rows = (await ask(SESSIONS, wanted))["sessions"][::-1]
+    """List the sessions that match all given filters, with their replication state, one page at a time.
+
+    Requires the scope `read:sessions`.
+    """
+    if held is False:
+        raise UsageError("held: only `true` is supported; omit it to list sessions with and without a legal hold")
+    if first or last or search or state or held:
+        filters = selection(first, last, search, state or (), held=bool(held))
+        rows = await ask.run_in_thread(_matching_rows, replace(filters, last=limit + 1, is_local=True), before)
+    else:
+        wanted: SessionsArguments = {"limit": limit + 1}
+        if before:
+            wanted["before"] = before
+        rows = (await ask(SESSIONS, wanted))["sessions"][::-1]
     following = rows[limit - 1]["session"] if len(rows) > limit else None
     return JSONResponse(SessionsPage(sessions=rows[:limit], next=following))
+
+
+def _matching_rows(home: Home, wanted: Selection, before: str) -> list[SessionRow]:
+    """Return the matching sessions that precede the session `before`, newest first. Blocks."""
+    if before:
+        with open_for_reading(home.records) as reader:
+            opening = reader.get("sessions", (bytes.fromhex(before),)) if _SESSION_ID.fullmatch(before) else None
+        if opening is None:
+            raise UsageError("no such session: set before to the `next` of the previous page")
+        wanted = replace(wanted, before=(opened_at(opening), before))
+    rows = select_sessions(home, wanted).rows
+    return [cast(SessionRow, {name: row[name] for name in SessionRow.__annotations__}) for row in reversed(rows)]
 
 
 @router.get(
@@ -127,10 +163,7 @@ async def sessions(
     dependencies=[needs(Scope.READ_PROOFS)],
     operation_id="proof",
     response_class=Response,
-    responses={
-        200: {"content": {"application/x-tar": _BINARY, "text/html": _TEXT}},
-        404: {"model": ErrorBody, "description": "No session has this ID or ID prefix."},
-    },
+    responses={200: {"content": {"application/x-tar": _BINARY, "text/html": _TEXT}}},
 )
 async def proof(
     ask: DaemonClientDep,
@@ -139,31 +172,12 @@ async def proof(
     page: Annotated[bool, Query(description="Wrap the bundle in an HTML page that verifies it in a browser.")] = False,
 ) -> Response:
     """Return a closed session's proof bundle, as `lucid-node export` writes it. Requires the scope `read:proofs`."""
-    try:
-        name, parts = await trio.to_thread.run_sync(partial(build_bundle, ask.home, session, with_chunks=chunks))
-    except UnavailableError as error:
-        if await ask.run_in_thread(_is_unknown, session):  # 503 would tell the client to retry
-            return JSONResponse({"error": str(error)}, 404)
-        raise
+    name, parts = await trio.to_thread.run_sync(partial(build_bundle, ask.home, session, with_chunks=chunks))
     if page:
         headers = {"content-disposition": f'attachment; filename="{name}.html"'}
         return HTMLResponse(await trio.to_thread.run_sync(page_with, parts), headers=headers)
     headers = {"content-disposition": f'attachment; filename="{name}.tar"'}
     return StreamingResponse(parts, media_type="application/x-tar", headers=headers)
-
-
-def _is_unknown(home: Home, prefix: str) -> bool:
-    """Return whether no session has this ID prefix. If the record store is lost, the session is not reported as
-    unknown.
-    """
-    if not has_store(home.store):
-        return not home.redo.exists()
-    with open_for_reading(home.records) as reader:
-        try:
-            resolve_session(reader, prefix)
-        except UnavailableError:
-            return True
-    return False
 
 
 @router.get(

@@ -12,7 +12,7 @@ from starlette.requests import ClientDisconnect
 from starlette.staticfiles import StaticFiles
 
 from node.config import Home
-from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError
+from node.exits import CheckFailedError, CommandError, NotFoundError, UnavailableError, UsageError
 from node.web import api, login, proofs
 from node.web.accounts import Accounts, Scope
 from node.web.auth import NotAuthenticatedError, RateLimitError, RequestRateLimiter, needs, visitor
@@ -22,9 +22,16 @@ from node.web.middleware import App, SecurityMiddleware
 from node.web.pages.routes import router as pages
 from node.web.playback.recordings import Recordings
 from node.web.playback.routes import router as playback
+from node.web.query_check import check_query
 from node.web.rendering import HERE, page, see_other
 
-STATUS: Final = {NotAuthenticatedError: 401, RateLimitError: 429, CheckFailedError: 403, UsageError: 400}
+STATUS: Final = {
+    NotAuthenticatedError: 401,
+    RateLimitError: 429,
+    CheckFailedError: 403,
+    UsageError: 400,
+    NotFoundError: 404,
+}
 
 
 class _Files(StaticFiles):
@@ -39,6 +46,7 @@ class _Files(StaticFiles):
 def make_app(home: Home) -> App:
     """Build the application for one data directory."""
     app = FastAPI(title="Lucid node", docs_url=None, redoc_url=None)  # both pages load scripts from other hosts
+    app.router.dependencies.append(Depends(check_query))
     app.state.ask, app.state.accounts = DaemonClient(home), Accounts(home.web)
     app.state.recordings, app.state.opening = Recordings(home), trio.Lock()
     app.state.changes = ChangeFeed(app.state.ask)

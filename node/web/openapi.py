@@ -20,10 +20,11 @@ ERRORS: Final = {
     400: "The arguments are invalid, or the node is not configured for this call.",
     401: "The token is missing, invalid or revoked.",
     403: "The token does not have the required scope, or the request was refused.",
+    404: "No session has this ID or ID prefix.",
     429: "Too many requests or open event streams. The header `Retry-After` gives the seconds to wait.",
     503: "The daemon is not responding, or cannot do this at the moment.",
 }
-"""The meaning of the error statuses that every route can return."""
+"""The meaning of the error statuses that the routes can return."""
 
 _ERROR_CONTENT: Final = {"application/json": {"schema": {"$ref": f"#/components/schemas/{ErrorBody.__name__}"}}}
 ERROR_RESPONSES: Final[dict[int | str, dict[str, Any]]] = {

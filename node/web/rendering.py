@@ -8,6 +8,7 @@ from fastapi import Request
 from fastapi.responses import HTMLResponse, RedirectResponse, Response
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
+from node.peer_names import PeerNames
 from node.web.pages.i18n import Localizer, commands, iso, zone
 
 HERE: Final = Path(__file__).parent
@@ -28,11 +29,12 @@ TEMPLATES.filters["qr"] = lambda text: segno.make_qr(text, error="l", boost_erro
 def page(request: Request, template: str, *, status: int = 200, **facts: Any) -> Response:
     """Render a template with the given values.
 
-    Every template also gets `visitor` (the signed-in user or None), `csrf` for its forms, `path`, the translation
-    functions `_` and `ngettext`, and `w`, which formats numbers and times for the reader's locale.
+    Every template also gets `visitor` (the signed-in user or None), `csrf` for its forms, `path`, `peer_names`, the
+    translation functions `_` and `ngettext`, and `w`, which formats numbers and times for the reader's locale.
     """
     visitor = getattr(request.state, "visitor", None)
     known = {"visitor": visitor, "csrf": "" if visitor is None else visitor.csrf, "path": request.url.path}
+    known["peer_names"] = PeerNames(request.app.state.ask.home.names)
     localizer = Localizer(request.headers.get("accept-language", ""))
     known |= {"w": localizer, "_": localizer.gettext, "ngettext": localizer.ngettext}
     return HTMLResponse(TEMPLATES.get_template(template).render(known | facts), status)

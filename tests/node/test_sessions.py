@@ -27,7 +27,7 @@ COUNT = 30
 Row = dict[str, Any]
 
 
-def start_time(number: int) -> str:
+def start_time(number: float) -> str:
     return f"{datetime.fromtimestamp((BEGAN_MS + number * EVERY_MS) / 1000, UTC):%Y-%m-%d %H:%M}"
 
 
@@ -46,7 +46,7 @@ def many(home: Path, typed: Typed) -> list[Row]:
 
 
 FILTERS: dict[tuple[str, ...], Callable[[int, Row], bool]] = {
-    ("--since", start_time(5)): lambda number, _: number >= 5,
+    ("--since", start_time(5.5)): lambda number, _: number >= 5,  # session 5 was still running
     ("--until", start_time(21)): lambda number, _: number <= 21,
     ("--on", f"{start_time(2)}..{start_time(25)}"): lambda number, _: 2 <= number <= 25,
     ("--longer-than", "39 min"): lambda _number, _row: True,

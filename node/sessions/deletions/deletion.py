@@ -19,7 +19,7 @@ import trio
 
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, NodeId, SessionId
-from node.exits import CheckFailedError, UnavailableError
+from node.exits import CheckFailedError, NotFoundError, UnavailableError
 from node.sessions.deletions.queries import DELETIONS, LEAVING
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog_rows import CATALOG
@@ -69,7 +69,7 @@ class SessionDeleter:
         kept = await load_one(self.library.store, session)
         if kept is None:
             where = "on another device: delete it there" if entry.started is not None else "not in this data directory"
-            raise UnavailableError(f"session {session.hex()[:12]} is {where}")
+            raise NotFoundError(f"session {session.hex()[:12]} is {where}")
         done = await self.library.store.get(DELETIONS, (session,))
         if done is None:
             await self._refuse_held(entry)

@@ -8,9 +8,9 @@ from typing import Final
 from fastapi import APIRouter, Request
 from fastapi.responses import Response, StreamingResponse
 
-from node.exits import CommandError, UsageError
+from node.exits import CommandError, NotFoundError, UsageError
 from node.sharing.calls import DESK, DESKS, DeskArguments
-from node.sharing.desktop_api import stream_live_video
+from node.sharing.desktop_api import OVER, stream_live_video
 from node.web.accounts import Scope
 from node.web.auth import Form, needs, still_has_scope
 from node.web.daemon_client import DaemonClientDep
@@ -31,6 +31,8 @@ async def stream_preview(request: Request, ask: DaemonClientDep, session: str) -
     """Stream the desktop as it is being recorded."""
     if not FULL_ID.fullmatch(session):
         raise UsageError("a session ID has 64 hexadecimal digits")
+    if all(desktop["session"] != session for desktop in (await ask(DESKS))["desks"]):
+        raise NotFoundError(OVER)
 
     async def parts() -> AsyncIterator[bytes]:
         async with aclosing(stream_live_video(ask.home, session)) as coming:

@@ -18,6 +18,7 @@ from node.web.pages.earnings import earnings
 from node.web.pages.governance import governance, vote
 from node.web.pages.keys import keys
 from node.web.pages.keys import router as keeping
+from node.web.pages.names import router as naming
 from node.web.pages.network import network
 from node.web.pages.network import router as joining
 from node.web.pages.overview import overview
@@ -32,7 +33,7 @@ from node.web.pages.updates import set_preference, updates
 from node.web.rendering import page, see_other
 
 router: Final = APIRouter()
-for _part in (remote, keeping, copying, paying, allowing, joining):
+for _part in (remote, naming, keeping, copying, paying, allowing, joining):
     router.include_router(_part)
 PLAIN: Final = {
     "/": ("overview.html", overview),

@@ -1,25 +1,26 @@
-"""The filtered, paged list of sessions."""
+"""The filtered, paged list of sessions, for the sessions page and the API."""
 
 from argparse import ArgumentTypeError
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from contextlib import nullcontext
+from dataclasses import replace
+from datetime import date, datetime, time, timedelta
 from functools import partial
 from typing import Any, Final
 
 from node.config import Home
 from node.control.client import ask
-from node.exits import UnavailableError
+from node.exits import UsageError
 from node.sessions.calls import ANCHORS, AnchorsArguments, SessionAnchors
 from node.sessions.index.lookup_client import annotations_of
-from node.sessions.listing import Selection, fold_text, list_sessions
+from node.sessions.listing import STATES, Selection, SessionList, fold_text, list_sessions
 from node.sessions.local import LocalSessions
 from node.sessions.read_home import open_for_reading
-from node.value_parsers import since, until
+from node.store.reading import has_store
+from node.value_parsers import span
 
 PAGE: Final = 50
-STATES: Final = ("open", "sealed", "incomplete", "replicated", "deleted", "elsewhere")
-_SAME_TIME: Final = 16
-"""Extra rows fetched in case sessions started in the same millisecond as the last one of a page."""
+FILTERS: Final = ("search", "state", "held", "from", "to")
 
 
 def sessions(home: Home, asked: Mapping[str, str]) -> dict[str, Any]:
@@ -28,45 +29,66 @@ def sessions(home: Home, asked: Mapping[str, str]) -> dict[str, Any]:
     `before` is the last session of the previous page, as `STARTED-ID`.
     """
     annotations_of(home.path, ())  # fail if no daemon runs, instead of showing an empty list
-    wrong = ""
-    begin = None
-    end = None
-    try:
-        begin = since(asked["from"]) if asked.get("from") else None
-        end = until(asked["to"]) if asked.get("to") else None
-    except ArgumentTypeError as error:
-        wrong = str(error)
     started, _, before = asked.get("before", "").partition("-")
-    cursor = (int(started), before) if started.isdecimal() and len(started) < PAGE else None
-    wanted = Selection(
-        begin=begin or 0,
-        end=end if cursor is None else min(cursor[0] + 1, end or cursor[0] + 1),
+    cursor = (int(started), before) if started.isdecimal() and len(started) < 16 else None
+    form = {name: asked.get(name, "") for name in FILTERS}
+    wrong = ""
+    try:
+        wanted = selection(form["from"], form["to"], form["search"], form["state"].split(), held=bool(form["held"]))
+        rows, more, _ = select_sessions(home, replace(wanted, last=PAGE, before=cursor))
+    except UsageError as error:
+        rows, more, wrong = [], False, str(error)
+    return {
+        "rows": rows[::-1],
+        "asked": form,
+        "is_chosen": any(form.values()),
+        "wrong": wrong,
+        "older": f"{rows[0]['started'] or 0}-{rows[0]['session']}" if more else None,
+        "is_first": cursor is None,
+    }
+
+
+def selection(first: str, last: str, search: str, states: Sequence[str], *, held: bool) -> Selection:
+    """Build a filter for the sessions that were running between two dates. Raises UsageError."""
+    if unknown := sorted({*states} - {*STATES}):
+        raise UsageError(f"{unknown[0][:40]!r} is not a state: choose from {', '.join(STATES)}")
+    begin = _period(first)[0] if first else 0
+    end = _period(last)[1] if last else None
+    if end is not None and end <= begin:
+        raise UsageError("the range of dates ends before it starts: exchange the two dates")
+    return Selection(
+        begin=begin,
+        end=end,
         longer_s=None,
         shorter_s=None,
         label="",
-        search=fold_text(asked.get("search", "")),
-        states=frozenset({asked["state"]} & {*STATES}) if asked.get("state") else frozenset(),
-        held="held" in asked,
-        last=PAGE + _SAME_TIME,
+        search=fold_text(search),
+        states=frozenset(states),
+        held=held,
+        last=None,
     )
+
+
+def _period(text: str) -> tuple[int, int]:
+    """Parse a day in the node's time zone, in which the pages show all times, or any date that commands accept."""
+    try:
+        midnight = datetime.combine(date.fromisoformat(text), time())
+        return int(midnight.timestamp() * 1000), int((midnight + timedelta(days=1)).timestamp() * 1000)
+    except OverflowError:
+        raise UsageError(f"{text} is too far in the future: leave the date empty instead") from None
+    except ValueError:
+        pass
+    try:
+        return span(text)
+    except ArgumentTypeError as error:
+        raise UsageError(str(error)) from error
+
+
+def select_sessions(home: Home, wanted: Selection) -> SessionList:
+    """List the matching sessions with their labels and anchors. Blocks; raises CommandError."""
 
     def anchors(rows: Sequence[Mapping[str, Any]]) -> Mapping[str, SessionAnchors]:
         return ask(home.path, ANCHORS, AnchorsArguments(sessions=[row["session"] for row in rows]))["sessions"]
 
-    rows: list[dict[str, Any]] = []
-    more = False
-    with suppress(UnavailableError), open_for_reading(home.records) as reader:
-        rows, more, _ = list_sessions(
-            LocalSessions.of(home), reader, partial(annotations_of, home.path), wanted, anchors
-        )
-    rows = [row for row in reversed(rows) if cursor is None or (row["started"] or 0, row["session"]) < cursor]
-    shown = rows[:PAGE]
-    last = shown[-1] if shown and (more or len(rows) > PAGE) else None
-    return {
-        "rows": shown,
-        "asked": {name: asked.get(name, "") for name in ("search", "state", "held", "from", "to")},
-        "is_chosen": any(asked.get(name) for name in ("search", "state", "held", "from", "to")),
-        "wrong": wrong,
-        "older": None if last is None else f"{last['started'] or 0}-{last['session']}",
-        "is_first": cursor is None,
-    }
+    with open_for_reading(home.records) if has_store(home.store) or home.redo.exists() else nullcontext() as reader:
+        return list_sessions(LocalSessions.of(home), reader, partial(annotations_of, home.path), wanted, anchors)

@@ -16,6 +16,7 @@ from node.commands.pool import _format_own_state, _format_pool_state, _format_te
 from node.config import Home
 from node.console import Console
 from node.exits import CheckFailedError, UsageError
+from node.peer_names import PeerNames
 from node.wallet.vault import Secrets
 from tests.consensus.worlds import NETWORK, key
 from tests.node.control.declared import checked_call
@@ -24,6 +25,7 @@ from tests.node.sessions.test_network import until
 
 ACCOUNT = Address(b"p" * 20)
 OTHERS = [key(number).public for number in range(1, 65)]
+NO_NAMES = PeerNames(Path("/nonexistent"))
 
 
 def test_code_of_the_largest_pool_survives_wrapping_but_not_damage_or_another_network() -> None:
@@ -65,12 +67,12 @@ async def test_node_is_in_one_pool_at_a_time_and_only_by_its_own_request(tmp_pat
 
         pool = await call("create_pool", signers=others[:2], members=others[2:3])
         assert daemon.opened.store.peek("pool", (daemon.network,))
-        assert [*_format_terms(pool)][1:3] == [
+        assert [*_format_terms(pool, NO_NAMES)][1:3] == [
             f"account    0x{daemon.opened.secrets.address.hex()}",
             "threshold  2 of 3 signers must sign each block",
         ]
         facts = await call("pools")
-        assert "not active. Once 2 of its signers have joined" in next(_format_pool_state(facts, pool))
+        assert "not active. Once 2 of its signers have joined" in next(_format_pool_state(facts, pool, NO_NAMES))
         late = " ".join(_format_own_state(facts | {"has_registered": True, "names_next": None}))
         assert f"After that era, it works for the pool {pool['pool'][:8]}." in late
         with pytest.raises(CheckFailedError, match="pool leave"):
@@ -124,5 +126,5 @@ def test_show_says_when_a_pool_is_active(is_active: bool, is_renewed: bool, stat
     pool: Any = {"pool": "ab" * 32, "expelled": False, "threshold": 2, "signers": [], "registered_next": is_renewed}
     facts: Any = {"node": "", "joined": pool, "pools": [pool] * is_active, "next_era": 1_800_000_000_000}
     facts |= {"works_for": pool["pool"] if is_active else None, "has_registered": False}
-    assert state in next(_format_pool_state(facts, pool))
+    assert state in next(_format_pool_state(facts, pool, NO_NAMES))
     assert own in next(_format_own_state(facts))

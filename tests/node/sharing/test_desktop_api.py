@@ -12,7 +12,7 @@ import trio
 from node.config import Home
 from node.control.client import ask, short_socket_path
 from node.control.server import ControlServer, Request
-from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.exits import CheckFailedError, NotFoundError, UnavailableError, UsageError
 from node.sharing import desktop_api
 from node.sharing.protocol import OWNER, SharingMessageKind
 from tests.node.control.declared import assert_declared
@@ -72,7 +72,7 @@ async def test_each_shared_desktop_is_queried_independently(tmp_path: Path, monk
                 (SESSIONS[0], CheckFailedError, "never allows it"),
                 (SESSIONS[2], UnavailableError, "type fg in its terminal"),
                 (SESSIONS[3], UsageError, "is no longer shared"),
-                ("dd" * 32, UsageError, "is no longer shared"),
+                ("dd" * 32, NotFoundError, "is no longer shared"),
                 ("x", UsageError, "by ID or ID prefix"),
             ):
                 with pytest.raises(kind, match=message):

@@ -3,12 +3,14 @@ restore test.
 """
 
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from consensus.ids import Millis
 from consensus.rewards.revenue import USDT
+from node.peer_names import PeerNames
 from node.sessions.key_restore_test import Drill
 from node.web.accounts import ROLES, Visitor
 from node.web.pages.i18n import Localizer
@@ -30,6 +32,7 @@ def render(template: str, role: str = "operator", **facts: Any) -> str:
         "visitor": Visitor("ann", ROLES[role]),
         "csrf": "c",
         "path": "/",
+        "peer_names": PeerNames(Path("/nonexistent")),
     }
     return TEMPLATES.get_template(template).render(known | facts)
 
@@ -123,7 +126,7 @@ def test_session_page_shows_gaps_guests_incidents_and_deletion() -> None:
     many = replace(manifest, gaps=manifest.gaps * 300, incidents=manifest.incidents * 250)
     long = render("session.html", **facts | {"manifest": many, "incidents": many.incidents})
     assert (long.count("&lt;i&gt;screen"), long.count("a clock was set")) == (300, 250)
-    assert [render("session.html", role, **facts).count("<form") for role in ROLES] == [1, 1, 1, 5]
+    assert [render("session.html", role, **facts).count("<form") for role in ROLES] == [1, 1, 1, 6]
     assert ["/proof" in render("session.html", role, **facts) for role in ROLES] == [False, True, True, True]
 
 

@@ -1,0 +1,28 @@
+"""The form with which the owner names another node or a guest."""
+
+import re
+from typing import Final
+
+from fastapi import APIRouter
+from fastapi.responses import Response
+
+from node.config import Home
+from node.peer_names import PeerNames
+from node.web.accounts import Scope
+from node.web.auth import Form, needs
+from node.web.daemon_client import DaemonClientDep
+from node.web.rendering import see_other
+
+router: Final = APIRouter()
+_OWN_PAGE: Final = re.compile(r"(/[a-z0-9]+)+")
+
+
+def _set_name(home: Home, node: str, text: str) -> None:
+    PeerNames(home.names).set(node, text)
+
+
+@router.post("/names", dependencies=[needs(Scope.OPERATE)])
+async def name_node(ask: DaemonClientDep, sent: Form) -> Response:
+    """Set or remove a name, and return to the page that showed the form."""
+    await ask.run_in_thread(_set_name, sent["node"], sent["name"])
+    return see_other(sent["back"] if _OWN_PAGE.fullmatch(sent["back"]) else "/")
