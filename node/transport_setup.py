@@ -13,6 +13,7 @@ Source: docs/architecture.md.
 """
 
 import os
+import re
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import replace
@@ -57,6 +58,8 @@ from node.tron.worker_client import Tron, create_client
 from pipeline import durable
 
 SEED_BYTES = 32
+_ELSEWHERE: Final = re.compile(r"(?i)https?://(?!(?:127\.0\.0\.1|localhost|\[::1\])(?:[:/]|$))")
+"""A URL of another machine, which is reached through tor."""
 PRIVATE: Final = TorLimits(answer_s=5, quiet_s=5, dial_s=45, slow_s=5)
 """Limits for a private network, whose machines are lightly loaded. A frozen tor is killed within 25 s instead of 45."""
 
@@ -78,18 +81,38 @@ async def open_transport(
     if carrier_of(home, terms) is Carrier.LOOPBACK:
         yield OpenTransport(Loopback(int(config.listen.rpartition(":")[2])), None)
         return
+    async with _open_node_tor(home, config, log) as (tor, mode):
+        if isinstance(mode, ExternalOnion):
+            there = OnionTransport(tor, bytes(SEED_BYTES), mode.backend, port=mode.port, onion=mode.onion)
+            yield OpenTransport(there, tor)
+            return
+        target(home.onion_socket)
+        ours = RotatingOnion(tor, onion_keys(home), partial(save_onion_keys, home))
+        yield OpenTransport(OnionTransport(tor, ours, home.onion_socket), tor, ours)
+
+
+@asynccontextmanager
+async def open_standalone_tor(home: Home, config: Config, log: EventLog) -> AsyncIterator[Tor | None]:
+    """Provide a standalone node with tor, but only if a setting needs it. Raises UnavailableError, UsageError."""
+    if not config.web_reader and not any(
+        map(_ELSEWHERE.match, (config.alerts_webhook, config.backup_to, config.store_chunks_to))
+    ):
+        yield None
+        return
+    async with _open_node_tor(home, config, log) as (tor, _mode):
+        yield tor
+
+
+@asynccontextmanager
+async def _open_node_tor(
+    home: Home, config: Config, log: EventLog
+) -> AsyncIterator[tuple[Tor, ManagedTor | SystemTor | ExternalOnion]]:
     torrc = read_extra_torrc(home)
     mode = tor_mode(home, config, torrc)
     try:
         async with open_tor(mode, tor_limits(config, torrc)) as tor:
             log.info("tor.opened", mode=config.tor_mode)
-            if isinstance(mode, ExternalOnion):
-                there = OnionTransport(tor, bytes(SEED_BYTES), mode.backend, port=mode.port, onion=mode.onion)
-                yield OpenTransport(there, tor)
-                return
-            target(home.onion_socket)
-            ours = RotatingOnion(tor, onion_keys(home), partial(save_onion_keys, home))
-            yield OpenTransport(OnionTransport(tor, ours, home.onion_socket), tor, ours)
+            yield tor, mode
     except (TorOutdatedError, NoTorProcessError, BadEndpointError) as error:
         raise UnavailableError(str(error)) from error
 

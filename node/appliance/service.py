@@ -120,8 +120,9 @@ def describe_service(home: Home, user: str | None, *, closed: bool, versions: Ve
     parts = {
         path.resolve() for path in folders if path.is_symlink() or os.path.ismount(path) or mounts.missing_mount(path)
     }
+    is_standalone = place.version.exists() and not place.network.exists()
     outside = tuple(sorted(writes)), tuple(sorted(reads)), tuple(sorted(parts))
-    return Service(place.path, *who, command, tuple(sorted(needs)), needed, credential, groups, *outside)
+    return Service(place.path, *who, command, tuple(sorted(needs)), needed, credential, groups, *outside, is_standalone)
 
 
 def require_systemd() -> None:

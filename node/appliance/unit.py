@@ -84,6 +84,8 @@ class Service:
     """Parts of the data directory that are on another disk or behind a symbolic link. The node cannot run without
     them.
     """
+    is_standalone: bool = False
+    """Whether the node may run without a network."""
 
 
 def quote_value(text: str) -> str:
@@ -102,7 +104,7 @@ def unit(service: Service) -> str:
             f"{home} is in a temporary directory, which is cleaned up regularly and hidden from services: "
             "move the data directory"
         )
-    command = [*service.command, "run", "--home", str(home)]
+    command = [*service.command, "run", "--home", str(home), *(["--standalone"] if service.is_standalone else [])]
     words = " ".join(map(quote_value, command))
     if service.credential is not None:
         words += f" --passphrase-file %d/{CREDENTIAL}"

@@ -28,7 +28,7 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
     write_new_file(Path(args.out), keystore(secret, address, phrase))
     console.say(f"Wrote the account 0x{address.hex()} to {args.out}. Wallets can import it with its passphrase.")
     facts: dict[str, object] = {"account": address, "file": args.out, "block": None}
-    if args.coins and answers(home.path):
+    if args.coins and home.network.exists() and answers(home.path):
         facts |= {"block": _send_coins(home, console, address.hex(), args.coins, is_lucid=False)}
     elif args.coins:
         console.say(

@@ -22,6 +22,7 @@ from node.control.client import NoDaemonError, answers, ask, start_hint
 from node.control.declaration import DaemonCall
 from node.exits import DONE, CheckFailedError, UnavailableError, UsageError
 from node.input_files import read_input
+from node.network_spec.membership import no_network_error
 from node.sharing.invitation import TEXT_CHARACTERS_MAX, Invitation, read
 from node.sharing.link import PORT, Link, is_link, read_link
 from node.sharing.link_guest import ADVICE, LinkConnector, LinkVisit
@@ -57,6 +58,8 @@ def connect(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def _connect_through_daemon(args: argparse.Namespace, home: Home, console: Console, given: Invitation | None) -> None:
     home.check()
+    if not home.network.exists():
+        raise no_network_error("connecting without a link")
     if not answers(home.path):
         raise UnavailableError(f"connecting requires your own node, which is not running: {start_hint(home)}")
 

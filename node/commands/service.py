@@ -9,8 +9,7 @@ from node.commands import completion
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
-from node.exits import DONE, NO, UnavailableError, UsageError
-from node.network_spec.membership import joined_network
+from node.exits import DONE, NO, UnavailableError
 from node.updates import systemd_units
 from node.wallet.passphrases import passphrase_of, vault_bytes
 from node.wallet.vault import needs_passphrase, open_vault
@@ -26,8 +25,6 @@ def install(args: argparse.Namespace, home: Home, console: Console) -> int:
         return DONE
     service.require_systemd()
     home.check()
-    if joined_network(home) is None:
-        raise UsageError(f"{home.path} has not joined a network: run `lucid-node network join FILE` first")
     data = vault_bytes(home)
     phrase = passphrase_of(data, args.passphrase_file, str(home.vault), home.tpm)
     if phrase is not None:
@@ -107,7 +104,8 @@ def define_service(parser: CommandParser) -> None:
 def _define_install(parser: CommandParser) -> None:
     parser.describe(
         install,
-        "The node then starts on every boot. Requires root, except with `--print`.",
+        "The node then starts on every boot, standalone until it joins a network. "
+        "Requires root, except with `--print`.",
         examples=["lucid-node service install", "lucid-node service install --print"],
     )
     parser.add_argument("--print", action="store_true", help="print the unit and change nothing")

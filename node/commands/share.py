@@ -103,7 +103,7 @@ def share(args: argparse.Namespace, home: Home, console: Console) -> int:
 async def _share(args: argparse.Namespace, home: Home, console: Console, secrets: Secrets) -> int:
     async with AsyncExitStack() as stack:
         tor = await stack.enter_async_context(open_command_tor(home, home.config()))
-        if args.link and not await trio.to_thread.run_sync(answers, home.path):
+        if args.link and not (home.network.exists() and await trio.to_thread.run_sync(answers, home.path)):
             await tor.start()  # it connects while the desktop and the recording start
         rdp = await stack.enter_async_context(rdp_server()) if args.rdp else None
         resizer = await _start_fresh(args, home, console, stack, rdp) if args.fresh is not None or rdp else None

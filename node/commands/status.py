@@ -22,6 +22,7 @@ from node.sessions.missing_keys import KEYS_MISSING
 from node.store.compaction import should_compact
 
 LOW_BYTES: Final = 1_000_000_000
+NO_NETWORK: Final = "none joined yet: `lucid-node network join FILE` joins one"
 LEDGER: Final = {
     "none": "this network has no payouts",
     "sandbox": "payouts use test USDT, which has no value",
@@ -32,13 +33,15 @@ LEDGER: Final = {
 def status(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the status. Exit with 3 if no daemon is running or it is not taking part in its network."""
     facts = status_of(home)
-    if facts["running"]:
+    if facts["running"] and not facts["network"]:
+        lines = _standalone_lines(facts)
+    elif facts["running"]:
         lines = _running_lines(facts, joined_epoch_formatter(home), is_isolated=reaches_no_member(home, facts))
     else:
         lines = _stopped_lines(facts)
     for line in lines:
         console.say(line)
-    console.result(facts)
+    console.result(facts if facts["network"] else {**facts, "network": None, "network_id": None})
     return DONE if facts["running"] else UNAVAILABLE
 
 
@@ -46,15 +49,7 @@ def _running_lines(facts: RunningStatus, when: EpochFormatter, *, is_isolated: b
     yield f"node       {facts['node']}"
     yield f"network    {facts['network']} ({facts['mode']})"
     yield f"currency   {LEDGER[facts['ledger']]}"
-    if (tor := facts["tor"]) is not None:
-        reason = f": {tor['reason']}" if tor["reason"] else ""
-        yield f"tor        {tor['state']}, version {tor['version'] or 'unknown'}{reason}"
-    for address in facts["addresses"]:
-        yield f"address    {address}"
-    if (rpc := facts.get("rpc")) is not None:
-        yield f"rpc        {rpc['address']}{' and ' + rpc['onion'] + ':8545' if rpc['onion'] else ''}"
-    if (web := facts.get("web")) is not None:
-        yield f"web UI     {web['address']}{' and http://' + web['onion'] + '/' if web['onion'] else ''}"
+    yield from _address_lines(facts)
     yield (
         f"peers      {len(facts['peers'])} connected, {facts['mesh']} in the mesh, "
         f"{facts['contacts']} in the routing table"
@@ -96,6 +91,32 @@ def _running_lines(facts: RunningStatus, when: EpochFormatter, *, is_isolated: b
     yield from _sessions(facts)
     yield from _index(facts)
     yield from _attention_lines(facts)
+    yield from _failure_lines(facts)
+
+
+def _standalone_lines(facts: RunningStatus) -> Iterator[str]:
+    yield f"node       {facts['node']}"
+    yield f"network    {NO_NETWORK}"
+    yield from _address_lines(facts)
+    yield from _disk_lines(facts)
+    yield from _sessions(facts)
+    yield from _attention_lines(facts)
+    yield from _failure_lines(facts)
+
+
+def _address_lines(facts: RunningStatus) -> Iterator[str]:
+    if (tor := facts["tor"]) is not None:
+        reason = f": {tor['reason']}" if tor["reason"] else ""
+        yield f"tor        {tor['state']}, version {tor['version'] or 'unknown'}{reason}"
+    for address in facts["addresses"]:
+        yield f"address    {address}"
+    if (rpc := facts.get("rpc")) is not None:
+        yield f"rpc        {rpc['address']}{' and ' + rpc['onion'] + ':8545' if rpc['onion'] else ''}"
+    if (web := facts.get("web")) is not None:
+        yield f"web UI     {web['address']}{' and http://' + web['onion'] + '/' if web['onion'] else ''}"
+
+
+def _failure_lines(facts: RunningStatus) -> Iterator[str]:
     if failures := facts.get("failures"):
         parts = ", ".join(f"{part} {count}" for part, count in failures.items())
         yield f"failed     {parts}: restarted each time; see `part.failed` or `request.failed` in the node's log"
@@ -128,22 +149,26 @@ def _chain(chain: ChainStatus, when: EpochFormatter = epoch_number) -> Iterator[
 
 def _stopped_lines(facts: StoppedStatus) -> Iterator[str]:
     yield f"node       {facts['reason']}"
-    yield f"network    {facts['network'] or 'none joined yet: `lucid-node network join FILE` joins one'}"
+    yield f"network    {facts['network'] or NO_NETWORK}"
     yield from _replica_lines(facts)
     yield from _sessions(facts)
     yield from _attention_lines(facts)
 
 
-def _replica_lines(facts: NodeStatus) -> Iterator[str]:
-    room = f" of {size(facts['replica_bytes_most'])}" if facts["replica_bytes_most"] else ""
-    replicas = format_count(facts["replicas_held"], "replica")
-    yield f"storing    {replicas} for others, {size(facts['replica_bytes'])}{room}"
+def _disk_lines(facts: NodeStatus) -> Iterator[str]:
     if facts["disk_free"] < LOW_BYTES:
         taken = "" if facts["replica_room"] or not facts["replica_bytes_most"] else "; no more replicas are accepted"
         yield (
             f"disk       {size(facts['disk_free'])} free{taken}: free some space, "
             "or remove sessions with `lucid-node delete`"
         )
+
+
+def _replica_lines(facts: NodeStatus) -> Iterator[str]:
+    room = f" of {size(facts['replica_bytes_most'])}" if facts["replica_bytes_most"] else ""
+    replicas = format_count(facts["replicas_held"], "replica")
+    yield f"storing    {replicas} for others, {size(facts['replica_bytes'])}{room}"
+    yield from _disk_lines(facts)
     if not facts["running"]:
         return
     if facts.get("leaving"):

@@ -242,9 +242,8 @@ def _is_awake(home: Path, within_s: float) -> bool:
 
 
 def start_hint(home: Home) -> str:
-    """Return the steps that start the daemon, which needs a network."""
-    start = "start it with `lucid-node run`"
-    return start if home.network.exists() else f"join a network with `lucid-node network join FILE`, then {start}"
+    """Return the command that starts the daemon."""
+    return "start it with `lucid-node run`" if home.network.exists() else "start it with `lucid-node run --standalone`"
 
 
 # Names of earlier releases.

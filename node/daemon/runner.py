@@ -3,12 +3,14 @@
 process ── alerts, health monitor
   └─ store and tor ── reopened if either fails, and by `restart` with new settings
        └─ daemon, key calls, backups, chunk offloading ── rebuilt after a failure or a key rotation
+
+Without a network the daemon is a standalone one, and joining a network is a restart.
 """
 
 import os
 import random
 import signal
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from functools import partial
@@ -16,7 +18,7 @@ from typing import Final
 
 import trio
 
-from consensus.ids import NodeId
+from consensus.ids import Millis, NodeId
 from node.alerts.delivery import ConfiguredAlertSender
 from node.appliance.notify import extend, extend_while_busy, ping_watchdog, send
 from node.backup.api import BackupApi
@@ -24,9 +26,10 @@ from node.backup.paths import BackupPaths
 from node.backup.scheduler import BackupScheduler
 from node.config import Home
 from node.control.declaration import NoFields
-from node.control.server import Request
+from node.control.server import ControlServer, Request
 from node.daemon.context import SupervisedTasks
 from node.daemon.reloading import ANSWER_S, SettingsReloader
+from node.daemon.standalone import StandaloneDaemon
 from node.daemon.wiring import Daemon, build
 from node.exits import UNAVAILABLE
 from node.health.monitor import HealthMonitor
@@ -45,20 +48,23 @@ from node.sessions.open_home import OpenHome, open_for_writing
 from node.sessions.tiers import offload_settings
 from node.settings import Config
 from node.supervisor import TaskSupervisor
-from node.transport_setup import OpenTransport, onion_socks_endpoint, open_transport
+from node.tor.interface import Tor
+from node.transport_setup import OpenTransport, onion_socks_endpoint, open_standalone_tor, open_transport
 from node.wallet.vault import Secrets
 
 REFUSED_MAX: Final = 1000
 """The maximum number of peers that are refused because their frames crashed a daemon."""
 GRACE_S: Final = 4
 """The shutdown timeout, which keeps a stop under 5 s. Unfinished work resumes at the next start."""
+JOIN_POLL_S: Final = 0.5
+"""The interval at which a node without a network checks whether it has joined one."""
 
-Announce = Callable[[Daemon, tuple[bytes, ...]], None]
-"""Called with the first daemon that is up, and its addresses."""
+Announce = Callable[[Daemon | StandaloneDaemon], None]
+"""Called with the first daemon that is up, and again with the first one that has a network."""
 
 
 async def run_node(
-    home: Home, config: Config, terms: NetworkTerms, secrets: Secrets, log: EventLog, announce: Announce
+    home: Home, config: Config, terms: NetworkTerms | None, secrets: Secrets, log: EventLog, announce: Announce
 ) -> None:
     """Run a node until SIGTERM or SIGINT. Errors that prevent the first start are raised, later ones are retried."""
     async with trio.open_nursery() as nursery:
@@ -88,7 +94,7 @@ class _RestartLoop:
         self,
         home: Home,
         reloader: SettingsReloader,
-        terms: NetworkTerms,
+        terms: NetworkTerms | None,
         secrets: Secrets,
         log: EventLog,
         announce: Announce,
@@ -103,7 +109,8 @@ class _RestartLoop:
         self._announce = announce
         self._nursery = tasks.nursery
         self._supervision = tasks.supervision
-        self.was_up = False
+        self._announced = set[type]()
+        """The kinds of daemon that have been up."""
         self._renewed = trio.Event()
         """Set when the daemon must restart with new keys or a new network file."""
         self._refused = dict[NodeId, None]()
@@ -116,14 +123,13 @@ class _RestartLoop:
 
     async def _run(self) -> None:
         """Run until a signal or a restart. Raise failures of the store or tor, and errors that stop the first start."""
+        self._terms = self._terms or joined_network(self._home)
         async with AsyncExitStack() as stack:
             with extend_while_busy(self._nursery):
                 opened = await stack.enter_async_context(
                     open_for_writing(self._home, self._config, self._secrets, stays=True, on_full=self._on_full)
                 )
-                carried = await stack.enter_async_context(
-                    open_transport(self._home, self._config, self._terms, self._log)
-                )
+                run_daemons = await self._open_transport(stack, opened)
                 back, left = await reclaim(opened.library)
             if opened.restored or back:
                 self._log.warning("store.restored", rows=sum(opened.restored.values()), sessions=len(back))
@@ -134,9 +140,32 @@ class _RestartLoop:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(stop_on_signal, nursery.cancel_scope, scope, self._log)
                     nursery.start_soon(self._reloader.cancel_on_restart, nursery.cancel_scope)
-                    await self._supervision.supervise(
-                        "node", partial(self._run_daemons, opened, carried), self._reloader.may_retry
-                    )
+                    await self._supervision.supervise("node", run_daemons, self._reloader.may_retry)
+
+    async def _open_transport(self, stack: AsyncExitStack, opened: OpenHome) -> Callable[[], Awaitable[None]]:
+        """Open the network's transport, or the tor of a standalone node. Return the loop that runs daemons on it."""
+        if self._terms is None:
+            tor = await stack.enter_async_context(open_standalone_tor(self._home, self._config, self._log))
+            return partial(self._run_standalone, opened, tor)
+        carried = await stack.enter_async_context(open_transport(self._home, self._config, self._terms, self._log))
+        return partial(self._run_daemons, opened, carried)
+
+    async def _run_standalone(self, opened: OpenHome, tor: Tor | None) -> None:
+        """Run a daemon without a network, and replace it whenever the keys change."""
+        while True:
+            self._renewed = trio.Event()
+            daemon = StandaloneDaemon(replace(opened, secrets=self._secrets), tor, self._log, self._supervision)
+            self._register_calls(daemon)
+            async with trio.open_nursery() as nursery:
+                await nursery.start(daemon.run)
+                SupervisedTasks(nursery, self._supervision).keep("joining", self._restart_once_joined)
+                await self._serve_until_renewed(daemon, daemon.now, nursery)
+
+    async def _restart_once_joined(self) -> None:
+        while not self._home.network.exists():  # noqa: ASYNC110 - another process writes it
+            await trio.sleep(JOIN_POLL_S)
+        self._log.info("network.joined")
+        await self._reloader.restart()
 
     async def _run_daemons(self, opened: OpenHome, carried: OpenTransport) -> None:
         """Run a daemon built from the store, and replace it whenever the keys, network file or clock change."""
@@ -150,39 +179,46 @@ class _RestartLoop:
                 daemon.host.on_clock_jump = partial(self._on_clock_jump, nursery.cancel_scope)
                 starting = trio.CancelScope()
                 nursery.start_soon(_extend_start_timeout, starting, daemon)
-                addresses = await nursery.start(daemon.run)
+                await nursery.start(daemon.run)
                 starting.cancel()
-                self._on_up(daemon, addresses)
-                tasks = SupervisedTasks(nursery, self._supervision)
-                self._start_backups(daemon, tasks)
-                self._start_offloading(daemon, tasks)
-                await self._renewed.wait()
-                await trio.sleep(ANSWER_S)
-                nursery.cancel_scope.cancel()
+                await self._serve_until_renewed(daemon, daemon.host.clock.now, nursery)
         finally:
             if isinstance(daemon.host.handling, Received):
                 self._refused = {daemon.host.handling.peer: None, **self._refused}
                 while len(self._refused) > REFUSED_MAX:
                     self._refused.popitem()
 
-    def _start_backups(self, daemon: Daemon, tasks: SupervisedTasks) -> None:
+    async def _serve_until_renewed(
+        self, daemon: Daemon | StandaloneDaemon, now: Callable[[], Millis], nursery: trio.Nursery
+    ) -> None:
+        """Run backups and offloading beside a daemon that is up, and cancel its nursery once it must be replaced."""
+        self._on_up(daemon)
+        tasks = SupervisedTasks(nursery, self._supervision)
+        self._start_backups(daemon.control, now, tasks)
+        self._start_offloading(daemon.opened, tasks)
+        await self._renewed.wait()
+        await trio.sleep(ANSWER_S)
+        nursery.cancel_scope.cancel()
+
+    def _start_backups(self, control: ControlServer, now: Callable[[], Millis], tasks: SupervisedTasks) -> None:
         daily = BackupScheduler(
             BackupPaths.of(self._home),
             self._secrets,
             self._log,
-            daemon.host.clock.now,
+            now,
             is_enabled=lambda: bool(self._reloader.saved.current().backup_to),
         )
-        BackupApi(daily).register(daemon.control)
+        BackupApi(daily).register(control)
         tasks.keep("backup", daily.run)
 
-    def _start_offloading(self, daemon: Daemon, tasks: SupervisedTasks) -> None:
+    def _start_offloading(self, opened: OpenHome, tasks: SupervisedTasks) -> None:
         if self._config.store_chunks_to:
             settings = offload_settings(self._home)
-            offloader = ChunkOffloader(settings, self._secrets.identity_seed, daemon.opened.store, daemon.opened.chunks)
+            offloader = ChunkOffloader(settings, self._secrets.identity_seed, opened.store, opened.chunks)
             tasks.keep("chunks", partial(offloader.run, self._log))
 
     async def _build(self, opened: OpenHome, carried: OpenTransport) -> Daemon:
+        assert self._terms is not None, "a node never leaves its network"
         identity = self._secrets.identity
         nodes = {
             bootstrap.node: [encode_multiaddr(text) for text in bootstrap.addresses]
@@ -191,12 +227,16 @@ class _RestartLoop:
         book = AddressBook(NodeId(identity.public), nodes)
         swarm = Libp2pSwarm(identity, carried.transport, book.locate, random.Random(os.urandom(16)))  # noqa: S311
         daemon = await build(opened, self._terms, swarm, book, carried.tor, self._log, self._supervision, carried.onion)
-        KeyApi(daemon.opened, self._on_new_keys).register(daemon.control)
-        daemon.control.register(RELOAD_NETWORK, self._reload_network)
-        self._reloader.register(daemon.control)
+        self._register_calls(daemon)
         for peer in self._refused:
             daemon.peer.refuse(daemon.host.clock.now(), peer)
         return daemon
+
+    def _register_calls(self, daemon: Daemon | StandaloneDaemon) -> None:
+        """Register the calls that replace the daemon."""
+        KeyApi(daemon.opened, self._on_new_keys).register(daemon.control)
+        daemon.control.register(RELOAD_NETWORK, self._reload_network)
+        self._reloader.register(daemon.control)
 
     def _on_new_keys(self, secrets: Secrets) -> None:
         self._secrets = secrets
@@ -210,19 +250,20 @@ class _RestartLoop:
 
     async def _reload_network(self, _request: Request[NoFields]) -> NoFields:
         terms = await trio.to_thread.run_sync(joined_network, self._home)
-        if terms is not None and newer(terms, self._terms):
+        if terms is not None and self._terms is not None and newer(terms, self._terms):
             self._terms = terms
             self._log.info("network.reloaded", sequence=terms.sequence)
             self._renewed.set()
         return {}
 
-    def _on_up(self, daemon: Daemon, addresses: tuple[bytes, ...]) -> None:
+    def _on_up(self, daemon: Daemon | StandaloneDaemon) -> None:
         self._reloader.on_up()
-        if not self.was_up:
-            self.was_up = True
-            self._announce(daemon, addresses)
+        if type(daemon) not in self._announced:
+            self._announce(daemon)
+        if not self._announced:
             send("READY=1")
             self._nursery.start_soon(ping_watchdog)
+        self._announced.add(type(daemon))
 
     def _on_full(self, why: str) -> None:
         self._log.error(

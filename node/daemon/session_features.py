@@ -1,13 +1,11 @@
 """The wiring of the features that store sessions: replicas, recording and replication, and deletion."""
 
 from node.daemon.context import DaemonContext, SupervisedTasks
+from node.daemon.local_features import register_local_calls
 from node.sessions.deletions.api import DeletionApi
 from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.retention import Retention
 from node.sessions.deletions.worker import DeletionWorker
-from node.sessions.index.annotation_api import AnnotationApi
-from node.sessions.playback_api import PlaybackKeyApi
-from node.sessions.recorder_api import RecorderApi
 from node.sessions.replicas.recount import follows_older_release, recount
 from node.sessions.restore_api import RestoreApi
 
@@ -41,9 +39,9 @@ class SessionFeature:
         store = context.opened.store
         control = context.control
         self._storage = context.storage
-        RecorderApi(store, context.sessions.notify_sealed).register(control)
-        AnnotationApi(store, context.annotations, context.host.clock.now).register(control)
-        PlaybackKeyApi(store, context.opened.secrets).register(control)
+        register_local_calls(
+            control, context.opened, context.annotations, context.host.clock.now, context.sessions.notify_sealed
+        )
         restoration = context.storage.restoration
         RestoreApi(store, restoration, context.index, context.annotations, context.presence).register(control)
 

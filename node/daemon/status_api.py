@@ -4,6 +4,7 @@ They keep no state of their own, and read the daemon through the `DaemonView` pr
 """
 
 import os
+from collections.abc import Iterable
 from functools import partial
 from typing import Protocol, cast
 
@@ -36,6 +37,7 @@ from node.health.metrics import format_metrics
 from node.net.host import Host
 from node.net.multiaddrs import format_multiaddr
 from node.net.presence import Presence
+from node.net.serving import ConnectionServer
 from node.net.swarm import Swarm
 from node.net.traffic import TrafficMeter
 from node.network_spec.calls import EXPLAIN, CreditBreakdown, ExplainArguments
@@ -56,6 +58,7 @@ from node.sessions.calls import (
 )
 from node.sessions.lifecycle import SessionLifecycle
 from node.sessions.onchain.anchoring import ABANDONED_HOURS, SessionAnchorer, anchored_session_json
+from node.sessions.progress import SessionProgress
 from node.sessions.replicas.placement import NEWEST
 from node.sessions.replicas.quota import StorageAdvertiser
 from node.sessions.services import StorageServices
@@ -113,21 +116,15 @@ class StatusApi:
     def register(self, control: ControlServer) -> None:
         """Register the handlers."""
         control.register(STATUS, self._status)
-        control.register(LEAKS, self._leaks)
+        control.register(LEAKS, list_leaks)
         control.register(EXPLAIN, self._explain)
-        control.register(SESSIONS, self._sessions)
+        control.register(SESSIONS, partial(list_sessions, self._daemon.sessions.listing))
         control.register(ANCHORS, self._anchors)
         control.register(CHAIN_SESSIONS, self._chain_sessions)
         control.add_page("/metrics", partial(self._metrics, Home(control.home)))
 
     async def _status(self, _request: Request[NoFields]) -> DaemonStatus:
         return await self._collect_status()
-
-    async def _leaks(self, _request: Request[NoFields]) -> LeakList:
-        findings = check_exposure.leaks(os.getpid())
-        return {
-            "findings": [{"code": finding.code, "mend": finding.mend, "stops": finding.stops} for finding in findings]
-        }
 
     async def _collect_status(self) -> DaemonStatus:
         daemon = self._daemon
@@ -146,9 +143,9 @@ class StatusApi:
             else chain_status(agreement.participant, daemon.calendar, daemon.host.clock.now(), daemon.peer.clocks),
             "account": _account(daemon.chain),
             "transactions_waiting": 0 if daemon.chain is None else len(daemon.chain.mempool),
-            "rpc": _service_addresses(daemon.rpc),
-            "web": _service_addresses(daemon.web),
-            "tor": _tor(daemon.tor),
+            "rpc": service_addresses(daemon.rpc),
+            "web": service_addresses(daemon.web),
+            "tor": tor_summary(daemon.tor),
             "peers": [node.hex() for node in daemon.peer.connected],
             "bytes_in": sum(received for received, _ in traffic.values()),
             "bytes_out": sum(sent for _, sent in traffic.values()),
@@ -171,7 +168,9 @@ class StatusApi:
             "queues": _queues(daemon),
             "offsets": {log.name.lower(): _offset(daemon, log) for log in LogName},
             "steps": daemon.host.steps,
-            "failures": _failures(daemon),
+            "failures": count_failures(
+                daemon.parts, [server.serving for server in (daemon.control, daemon.rpc) if server is not None]
+            ),
             "identity_twice": daemon.presence.has_twin or (agreement is not None and agreement.participant.is_doubled),
         }
 
@@ -189,18 +188,6 @@ class StatusApi:
 
     async def _metrics(self, home: Home) -> str:
         return format_metrics(await self._collect_status(), load_health_state(home))
-
-    async def _sessions(self, request: Request[SessionsArguments]) -> SessionRows:
-        """Return all sessions, or the newest `limit` sessions that precede `before`."""
-        before = request.args.get("before")
-        limit = request.args.get("limit")
-        if limit is not None and limit < 1:
-            raise UsageError("the argument limit must be an integer of at least 1")
-        try:
-            session = None if before is None else SessionId(bytes.fromhex(before))
-            return {"sessions": await self._daemon.sessions.progress(session, limit)}
-        except (KeyError, ValueError):
-            raise UsageError("no such session: set before to the ID of the last session you received") from None
 
     async def _anchors(self, request: Request[AnchorsArguments]) -> AnchorList:
         """Return the anchoring state of all sessions or of the given ones, and the balance that pays for anchoring."""
@@ -235,15 +222,34 @@ class StatusApi:
         return {"sessions": rows, "height": height}
 
 
-def _service_addresses(served: ServiceEndpoint | None) -> ServiceAddresses | None:
+async def list_leaks(_request: Request[NoFields]) -> LeakList:
+    """Return the sockets of this process and its children that bypass tor."""
+    findings = check_exposure.leaks(os.getpid())
+    return {"findings": [{"code": finding.code, "mend": finding.mend, "stops": finding.stops} for finding in findings]}
+
+
+async def list_sessions(progress: SessionProgress, request: Request[SessionsArguments]) -> SessionRows:
+    """Return all sessions, or the newest `limit` sessions that precede `before`."""
+    before = request.args.get("before")
+    limit = request.args.get("limit")
+    if limit is not None and limit < 1:
+        raise UsageError("the argument limit must be an integer of at least 1")
+    try:
+        session = None if before is None else SessionId(bytes.fromhex(before))
+        return {"sessions": await progress.rows(session, limit)}
+    except (KeyError, ValueError):
+        raise UsageError("no such session: set before to the ID of the last session you received") from None
+
+
+def service_addresses(served: ServiceEndpoint | None) -> ServiceAddresses | None:
+    """Return the addresses of a service, or None if it is disabled."""
     return None if served is None else {"address": served.address, "onion": served.onion}
 
 
-def _failures(daemon: DaemonView) -> dict[str, int]:
+def count_failures(parts: TaskSupervisor, servers: Iterable[ConnectionServer]) -> dict[str, int]:
     """Count the unexpected errors since the process started, by component."""
-    asked = [daemon.control.serving, *([] if daemon.rpc is None else [daemon.rpc.serving])]
-    requests = sum(server.failures for server in asked)
-    return {**daemon.parts.failures, **({"requests": requests} if requests else {})}
+    requests = sum(server.failures for server in servers)
+    return {**parts.failures, **({"requests": requests} if requests else {})}
 
 
 def _traffic(daemon: DaemonView) -> TrafficStatus:
@@ -293,7 +299,8 @@ def _account(chain: Chain | None) -> OwnBalances | None:
     return {"address": chain.balance.address.hex(), "wei": str(chain.balance.wei), "lucid": str(chain.balance.lucid)}
 
 
-def _tor(tor: Tor | None) -> TorSummary | None:
+def tor_summary(tor: Tor | None) -> TorSummary | None:
+    """Return the state of the daemon's tor, or None if it has none."""
     if tor is None:
         return None
     now = tor.status()

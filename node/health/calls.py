@@ -114,9 +114,9 @@ class DaemonStatus(ReplicaCounts, DiskSpace, ReplicationSummary):
     """The state of a running node: the result of the daemon call `status`."""
 
     node: Hex
-    network: Annotated[str, "The network's name."]
+    network: Annotated[str, "The network's name; empty if the node has joined none."]
     network_id: Hex
-    mode: Annotated[str, "`mainnet`, `sandbox` or `devnet`."]
+    mode: Annotated[str, "`mainnet`, `sandbox`, `devnet`, or `standalone` without a network."]
     hour: Annotated[int, "The current epoch."]
     addresses: list[str]
     chain: Annotated[ChainStatus | None, "Null if the network has no chain."]

@@ -168,10 +168,9 @@ def _daemon(status: NodeStatus, before: Mapping[str, int], now: Millis, home: Ho
             f"the payouts of {format_count(len(status['payouts_unattested']), 'payout period')} are waiting for "
             f"attestation: {remedy}",
         )
-    if status["network"] is None:
-        return
     if not status["running"]:
-        yield Finding("node.absent", status["reason"])
+        if status["network"]:
+            yield Finding("node.absent", status["reason"])
         return
     is_isolated = reaches_no_member(home, status)
     yield from doctor.status_findings(status, is_isolated=is_isolated)

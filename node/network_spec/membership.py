@@ -40,6 +40,14 @@ def joined_network(home: Home) -> NetworkTerms | None:
     return terms_in(home.network)
 
 
+def no_network_error(what: str) -> UnavailableError:
+    """Return the error for an action that a standalone node cannot perform."""
+    return UnavailableError(
+        f"{what} requires a network, and this node has joined none: "
+        "join one on the web UI's Network page or with `lucid-node network join FILE`"
+    )
+
+
 def terms_in(file: Path) -> NetworkTerms | None:
     """Return the specification in a node's network file, or None if it is absent. Raises as `load` does."""
     return load(file)[1] if file.exists() else None

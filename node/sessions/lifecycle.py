@@ -2,45 +2,37 @@
 
     record stored ──→ chunks placed ──→ closed: metadata archive sealed and placed ──→ pointer in the owner's index
     chunk sealed ──→ protected, if its session is on legal hold
-    recorder gone, no manifest ──→ closed from its journals, as incomplete
+    recorder gone, no manifest ──→ closed from its journals, as incomplete (open_sessions.py)
 
 Sessions of earlier runs are passed in by review.py, and lost ones are restored by restoration.py. See
 docs/architecture.md.
 """
 
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
-from typing import Final
+from collections.abc import Callable
 
 import trio
 
-from consensus.encoding import MalformedError
-from consensus.ids import Millis, SessionId
-from consensus.records import pack, unpack
-from node.exits import UnavailableError
+from consensus.ids import SessionId
+from consensus.records import pack
 from node.log import EventLog
 from node.net.host import Host
 from node.sessions import summaries
-from node.sessions.calls import SessionRow
-from node.sessions.deletions.queries import DELETIONS, adjust_for_deletion
+from node.sessions.deletions.queries import DELETIONS
 from node.sessions.index import metadata_archive as dossier
 from node.sessions.index import metadata_archive_parts
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.editions import edition_row
 from node.sessions.index.index_log import IndexLog
 from node.sessions.index.pointer import write_pointer
-from node.sessions.journal_lock import is_recording
-from node.sessions.library import SessionLibrary, close_one, import_spools
+from node.sessions.library import SessionLibrary
+from node.sessions.open_sessions import OpenSessions
+from node.sessions.progress import SessionProgress, load_summary
 from node.sessions.records import HOLDS, load_one, opened_at
-from node.sessions.replicas.placement import DOSSIERS, Placement, session_replication
+from node.sessions.replicas.placement import DOSSIERS, Placement
 from node.sessions.replicas.replication import Replication
 from node.sessions.review import SessionReview
-from node.sessions.summaries import Summary, read_row
-from node.store import ABSENT, Key, Put
-from pipeline.proofs.deletion import read_deletion
-
-RECORDER_CHECK_S: Final = 10
-"""The interval between checks for recorders that have died."""
+from node.sessions.summaries import read_row
+from node.store import ABSENT, Put
 
 
 class SessionLifecycle:
@@ -59,18 +51,15 @@ class SessionLifecycle:
         self.on_sealed: Callable[[SessionId], None] = lambda _session: None
         """Called for new records: from a recorder, from its spool, or from closing a session whose recorder died."""
         self._library = library
-        self._host = host
         self._replication = replication
         self._review = review
         self._index = index
         self._annotations = annotations
         self._log = log
         self._stirred = trio.Event()
-        self._opened = trio.Event()
-        self._open: dict[SessionId, None] = {}
-        """The sessions that were open at the last check."""
-        self._unclosable = set[SessionId]()
-        """The sessions that were reported as damaged or impossible to close; they wait for the next start."""
+        self._open = OpenSessions(library, host.clock.now, self.notify_sealed, log)
+        self.listing = SessionProgress(library, replication.copies, replication.copies_wanted)
+        self.progress = self.listing.rows
         self._due: dict[SessionId, None] = {}
         """The sessions that have changed, so that their metadata archive may now be ready to place."""
         replication.on_placed = self._mark_changed
@@ -78,7 +67,7 @@ class SessionLifecycle:
 
     def notify_sealed(self, session: SessionId) -> None:
         """Handle a newly sealed chunk or the closing of a session."""
-        self._open[session] = None
+        self._open.watch(session)
         self._replication.notify_sealed(session)
         self.on_sealed(session)
         self._mark_changed(session)
@@ -90,11 +79,9 @@ class SessionLifecycle:
 
     def _resume(self, session: SessionId) -> None:
         """Resume a session of an earlier run that is open or has no published metadata archive."""
-        if session in self._unclosable:
+        if session in self._open.unclosable:
             return
-        if self._library.store.peek("manifests", (session,)) is None and session not in self._open:
-            self._open[session] = None
-            self._opened.set()
+        self._open.resume(session)
         self._due[session] = None
         self._stirred.set()
 
@@ -102,47 +89,8 @@ class SessionLifecycle:
         """Run until cancelled. The host must be running already."""
         await self._annotations.hold()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._close_abandoned)
+            nursery.start_soon(self._open.run)
             nursery.start_soon(self._publish_archives)
-
-    async def _close_abandoned(self) -> None:
-        while True:
-            self._opened = trio.Event()
-            for session in await import_spools(self._library.journals, self._library.store):
-                self.notify_sealed(session)
-            for session in [*self._open]:
-                if await self._library.store.get("manifests", (session,)) is not None:
-                    del self._open[session]
-                elif not is_recording(self._library.journals.of(session)):
-                    async with self._logging_damage(session):
-                        await self._close(session)
-            with trio.move_on_after(RECORDER_CHECK_S):
-                await self._opened.wait()
-
-    @asynccontextmanager
-    async def _logging_damage(self, session: SessionId) -> AsyncIterator[None]:
-        """Log damaged records of one session, so that they do not stop work on the others."""
-        try:
-            yield
-        except MalformedError as problem:
-            self._open.pop(session, None)
-            self._unclosable.add(session)
-            self._log.warning(
-                "session.damaged", session=session, reason=problem, mend="`lucid-node verify SESSION` shows details"
-            )
-
-    async def _close(self, session: SessionId) -> None:
-        kept = await load_one(self._library.store, session)
-        assert kept is not None
-        try:
-            manifest = await close_one(self._library, kept, self._host.clock.now)
-        except UnavailableError as problem:
-            self._log.warning("session.unclosed", session=session, reason=problem)
-            del self._open[session]
-            self._unclosable.add(session)
-            return
-        self._log.warning("session.interrupted", session=session, chunks=manifest.chunk_count)
-        self.notify_sealed(session)
 
     async def _publish_archives(self) -> None:
         while True:
@@ -152,7 +100,7 @@ class SessionLifecycle:
             if any([await self._library.store.get(HOLDS, (session,)) is not None for session in due]):
                 await self._annotations.hold()  # the session may have new chunks
             for session in due:
-                async with self._logging_damage(session):
+                with self._open.logging_damage(session):
                     if await self._needs_archive(session):
                         await self._publish_archive(session)
             await self._stirred.wait()
@@ -172,10 +120,9 @@ class SessionLifecycle:
         The archive is built once every chunk has its placement seed, and the pointer is written once the archive has
         its own.
         """
-        key = opened_at(await self._library.store.get("sessions", (session,)) or b""), session
-        summary = read_row(key, await self._library.store.get(summaries.TABLE, key) or b"") or await self._summary(
-            session
-        )
+        store = self._library.store
+        key = opened_at(await store.get("sessions", (session,)) or b""), session
+        summary = read_row(key, await store.get(summaries.TABLE, key) or b"") or await load_summary(store, session)
         if None in map(self._replication.seeded_placement, reversed(summary.files)):
             return  # they are being placed, or a chunk is not on this disk
         kept = await load_one(self._library.store, session)
@@ -217,38 +164,3 @@ class SessionLifecycle:
         else:
             self._replication.resume(session, [name])  # an earlier run may have left it without a seed
         return self._replication.seeded_placement(name)
-
-    async def progress(self, before: SessionId | None = None, most: int | None = None) -> list[SessionRow]:
-        """Return the replication status of each session, newest last. Raises KeyError if `before` is unknown.
-
-        `before` selects the sessions that started before that session, and `most` limits them to the newest. No others
-        are read.
-        """
-        start = None
-        store = self._library.store
-        if before is not None:
-            opening = await store.get("sessions", (before,))
-            if opening is None:
-                raise KeyError(before)
-            start = opened_at(opening), before
-        limit = None if most is None else most + (start is not None)
-        scan = store.scan(summaries.TABLE, start=start, reverse=True, limit=limit)
-        return [await self._progress_of(key, value) async for key, value in scan if key != start][:most][::-1]
-
-    async def _progress_of(self, key: Key, value: bytes) -> SessionRow:
-        session = SessionId(bytes(key[1]))  # type: ignore[arg-type]
-        try:
-            of = read_row(key, value) or await self._summary(session)
-        except MalformedError:  # `verify` reports damaged records
-            of = Summary(session, Millis(int(key[0])), None, ())
-        filed = await self._library.store.get(DOSSIERS, (session,))
-        deletion = await self._library.store.get(DELETIONS, (session,))
-        dossier = None if filed is None else unpack(Placement, filed).chunk
-        wanted = self._replication.copies_wanted()
-        row = session_replication(of, dossier, self._replication.copies, self._library.chunks.has, wanted)
-        return adjust_for_deletion(row, None if deletion is None else read_deletion(deletion))
-
-    async def _summary(self, session: SessionId) -> Summary:
-        kept = await load_one(self._library.store, session)
-        assert kept is not None
-        return kept.summary()

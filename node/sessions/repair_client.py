@@ -18,11 +18,11 @@ def repair_session(local: LocalSessions, session: SessionId) -> str:
 
     The caller checks the chunks again, and shows the returned message if they are still damaged.
     """
+    if not local.network_file.exists():
+        return FROM_BACKUP
     try:
         ask(local.records.root, RESTORE, RestoreArguments(session=session.hex(), verify=True))
     except NoDaemonError:
-        if not local.network_file.exists():
-            return FROM_BACKUP
         return "to repair it from a replica, start the node with `lucid-node run` and try again"
     except CommandError as error:
         return f"the node could not repair it from a replica: {error}"

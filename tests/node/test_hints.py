@@ -93,7 +93,7 @@ def test_a_new_user_can_follow_the_hints_as_printed(
     (drill,) = run(export_keys.replace("FILE", "'my keys'"))
     create = "network create help --mode devnet --transport loopback --bootstrap /ip4/127.0.0.1/tcp/21098"
     (for_others,) = run(f'lucid-node {create} --no-join --out "ann\'s file"')
-    assert run("lucid-node status", 3)[:2] == ["lucid-node network join FILE", "lucid-node run"]
+    assert run("lucid-node status", 3)[:2] == ["lucid-node run --standalone", "lucid-node network join FILE"]
     run(f"{for_others} --home other")
     _, invite = run(f"lucid-node {create} --out second")
     Home(tmp_path / "home").write_settings({"listen": "127.0.0.1:21098"})

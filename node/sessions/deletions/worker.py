@@ -3,6 +3,7 @@
 They finish interrupted deletions, release replicas, and apply other devices' deletions and the retention policy.
 """
 
+from collections.abc import Callable
 from typing import Final
 
 import trio
@@ -44,7 +45,7 @@ class DeletionWorker:
         await self._deletions.finish()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._release)
-            nursery.start_soon(self._enforce_retention)
+            nursery.start_soon(enforce_retention, self._retention, self._log, self.wake)
 
     async def _release(self) -> None:
         while True:
@@ -69,14 +70,14 @@ class DeletionWorker:
             count += 1
         return count
 
-    async def _enforce_retention(self) -> None:
-        while True:
-            deleted, coming = await self._retention.apply()
-            for session in deleted:
-                self._log.info("session.deleted", session=session, cause="retention")
-                self.wake()
-            if coming:
-                self._log.warning(
-                    "retention.due", sessions=len(coming), mend="`lucid-node hold SESSION` keeps a session"
-                )
-            await trio.sleep(RETENTION_S)
+
+async def enforce_retention(retention: Retention, log: EventLog, on_deleted: Callable[[], None] = lambda: None) -> None:
+    """Apply the retention policy once an hour, until cancelled."""
+    while True:
+        deleted, coming = await retention.apply()
+        for session in deleted:
+            log.info("session.deleted", session=session, cause="retention")
+            on_deleted()
+        if coming:
+            log.warning("retention.due", sessions=len(coming), mend="`lucid-node hold SESSION` keeps a session")
+        await trio.sleep(RETENTION_S)

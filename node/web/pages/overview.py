@@ -25,8 +25,6 @@ def overview(home: Home) -> dict[str, Any]:
     checks = machine_checks()
     if status["running"]:  # reuse the status: with many sessions each request takes seconds
         checks["daemon"] = lambda _home: status_findings(status, is_isolated=reaches_no_member(home, status))
-    if status["network"] is None:  # without a network no daemon is needed
-        del checks["daemon"]
     found = [(name, finding) for name, findings in run_checks(home, checks) for finding in findings]
     seen = {finding.code for _, finding in found}
     firing = load_health_state(home).firing

@@ -45,10 +45,13 @@ PLAIN: Final = {
     "/policies": ("policies.html", policies),
 }
 """Pages that depend only on the data directory, and that every signed-in user may see."""
+NETWORK_ONLY: Final = frozenset({"/earnings", "/payouts", "/governance"})
 
 
 def _plain(template: str, facts: Callable[..., Mapping[str, Any]]) -> Callable[..., Any]:
     async def shown(request: Request, ask: DaemonClientDep) -> Response:
+        if request.url.path in NETWORK_ONLY and not ask.home.network.exists():
+            return page(request, "no_network.html")
         return page(request, template, **await ask.run_in_thread(facts))
 
     return shown

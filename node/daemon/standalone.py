@@ -1,0 +1,107 @@
+"""The daemon of a data directory that has joined no network: the same calls and web UI, without a peer or a chain.
+
+Sessions stay on this disk. Once the node joins a network, node/daemon/runner.py replaces this daemon with the one in
+node/daemon/wiring.py, which finds the sessions in the store and replicates them.
+"""
+
+import time
+from typing import Any, NoReturn
+
+import trio
+
+from consensus.ids import Millis, NodeId, SessionId
+from consensus.replicas.placement import REPLICAS
+from node.backup.calls import BACKUPS
+from node.call_catalog import CALLS
+from node.control.server import ControlServer, Request
+from node.daemon.context import SupervisedTasks
+from node.daemon.local_features import register_local_calls
+from node.daemon.standalone_status import StandaloneStatusApi
+from node.log import EventLog
+from node.network_spec.membership import no_network_error
+from node.sessions.deletions.api import DeletionApi
+from node.sessions.deletions.deletion import SessionDeleter
+from node.sessions.deletions.retention import Retention
+from node.sessions.deletions.worker import enforce_retention
+from node.sessions.index.annotations import Annotations
+from node.sessions.open_home import OpenHome
+from node.sessions.open_sessions import OpenSessions
+from node.sessions.progress import SessionProgress
+from node.sessions.records import HOLDS, load_open
+from node.sharing.desktop_api import DesktopApi
+from node.sharing.link_onion import LinkApi
+from node.supervisor import TaskSupervisor
+from node.tor.interface import Tor
+from node.web.process import WebProcess
+
+
+def _now() -> Millis:
+    return Millis(time.time_ns() // 1_000_000)
+
+
+class StandaloneDaemon:
+    """A node without a network. `tor` is set only if one of the settings needs it."""
+
+    def __init__(self, opened: OpenHome, tor: Tor | None, log: EventLog, parts: TaskSupervisor) -> None:
+        self.opened = opened
+        self.me = NodeId(opened.secrets.identity.public)
+        self.now = _now
+        self.control = ControlServer(opened.home.path, log)
+        self.web = WebProcess(opened.home, opened.config, tor, log, parts) if opened.config.web_listen else None
+        """The web UI, if it is enabled."""
+        self._log = log
+        self._parts = parts
+        self._annotations = Annotations(opened.store, opened.chunks, opened.secrets)
+        self._deletions = SessionDeleter(opened.library, self._annotations, _now)
+        self._open = OpenSessions(opened.library, _now, self._on_record, log)
+        self._held_changed = trio.Event()
+        register_local_calls(self.control, opened, self._annotations, _now, self._on_record)
+        DeletionApi(self._deletions).register(self.control)
+        DesktopApi(opened.home).register(self.control)
+        LinkApi(tor).register(self.control)
+        progress = SessionProgress(opened.library, lambda _file: 0, lambda: REPLICAS)
+        StandaloneStatusApi(opened, progress, self.web, tor, parts).register(self.control)
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Run until cancelled. Report to `task_status` once the control socket and the web UI listen."""
+        self._refuse_network_calls()
+        async with trio.open_nursery() as nursery:
+            if self.web is not None:
+                await nursery.start(self.web.run)
+            await nursery.start(self.control.serve)
+            tasks = SupervisedTasks(nursery, self._parts)
+            tasks.keep("sessions", self._close_abandoned)
+            tasks.keep("holds", self._protect_held_chunks)
+            tasks.keep("deletion", self._delete_expired)
+            self._log.info("node.up", node=self.me, network="none")
+            task_status.started()
+
+    def _refuse_network_calls(self) -> None:
+        """Answer the remaining calls with their fix. The restart loop registers `backups` afterwards."""
+        for name in CALLS.keys() - self.control.calls.keys() - {BACKUPS.name}:
+            self.control.add(name, _refuse)
+
+    def _on_record(self, session: SessionId) -> None:
+        self._open.watch(session)
+        if self.opened.store.peek(HOLDS, (session,)) is not None:
+            self._held_changed.set()
+
+    async def _close_abandoned(self) -> None:
+        for kept in await load_open(self.opened.store):
+            self._open.resume(kept.opening.session)
+        await self._open.run()
+
+    async def _protect_held_chunks(self) -> None:
+        """Extend a legal hold to the chunks that its session records afterwards."""
+        while True:
+            self._held_changed = trio.Event()
+            await self._annotations.hold()
+            await self._held_changed.wait()
+
+    async def _delete_expired(self) -> None:
+        await self._deletions.finish()
+        await enforce_retention(Retention(self._deletions, lambda: self.opened.config.retention_s, _now), self._log)
+
+
+async def _refuse(_request: Request[Any]) -> NoReturn:
+    raise no_network_error("this")
