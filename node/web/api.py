@@ -125,17 +125,15 @@ async def sessions(
     search: Annotated[
         str, Query(description="Text in the label, a note or the reason for a hold, or the start of the ID.")
     ] = "",
-    state: Annotated[list[_LocalState] | None, Query(description="In one of these states.")] = None,
-    held: Annotated[bool | None, Query(description="`true` for the sessions on legal hold.")] = None,
+    state: Annotated[list[_LocalState], Query(default_factory=list, description="In one of these states.")],
+    held: Annotated[bool, Query(description="List only the sessions on legal hold.")] = False,
 ) -> Response:
     """List the sessions that match all given filters, with their replication state, one page at a time.
 
     Requires the scope `read:sessions`.
     """
-    if held is False:
-        raise UsageError("held: only `true` is supported; omit it to list sessions with and without a legal hold")
     if first or last or search or state or held:
-        filters = selection(first, last, search, state or (), held=bool(held))
+        filters = selection(first, last, search, state, held=held)
         rows = await ask.run_in_thread(_matching_rows, replace(filters, last=limit + 1, is_local=True), before)
     else:
         wanted: SessionsArguments = {"limit": limit + 1}
