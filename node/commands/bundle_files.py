@@ -1,25 +1,19 @@
-"""File arguments of `verify`, `extract` and `export`: proof pages, missing bundles and misleading extensions."""
+"""File arguments of `verify`, `extract` and `export`: packed or missing bundles, and misleading extensions."""
 
-import binascii
 import contextlib
 import os
-import re
-from base64 import b64decode
 from collections.abc import Iterator
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from node.config import Home
 from node.console import Console
-from node.exits import UnavailableError
+from node.exits import UnavailableError, reason
 from node.input_files import map_input
 from node.sessions.id_prefix import is_id_prefix
-from node.sessions.proof_page import EMBEDDED_BYTES_MAX
 from pipeline.proofs.archive import VERSION_NAME
+from pipeline.proofs.packaging import EMPTY_PAGE, Unpacked, name_beside, unpack_bundle
 
-_DOCTYPE: Final = b"<!doctype html>"
-_EMBEDDED: Final = re.compile(rb'<template id="carried">([^<]*)')
 _EXTENSIONS: Final = {
     "a tar archive": ".tar",
     "an MP4 file": ".mp4 .m4a .m4v .mov",
@@ -29,48 +23,34 @@ _EXTENSIONS: Final = {
 """Well-known file name extensions by format. The first is the one to suggest."""
 
 
-@dataclass(frozen=True, slots=True)
-class BundleFile:
-    """The content of a file that was given as a proof bundle."""
-
-    data: memoryview
-    """The file's bytes, or those of the embedded bundle if the file is a proof page."""
-    is_page: bool
-    is_blank_page: bool = False
-    """Whether the file is a verification page without a bundle, as `export --page` writes it."""
-
-    def problem(self) -> str | None:
-        """Return a phrase that explains why the file is not a bundle, or None if it starts like one."""
-        if self.is_blank_page:
-            return "is a verification page that contains no proof bundle: name the tar file that came with it"
-        if bytes(self.data[: len(VERSION_NAME)]) == VERSION_NAME.encode():
-            return None
-        if self.is_page:
-            return "is a proof page whose bundle is incomplete or damaged: ask for a new copy"
-        return "is not a proof bundle, or it was compressed, repacked or damaged"
-
-
 @contextlib.contextmanager
-def open_bundle_file(name: str) -> Iterator[BundleFile]:
-    """Open a bundle, or a page that `export --in-page` wrote. Raise UnavailableError if the file cannot be read."""
-    with map_input(name) as view:
-        encoded = _embedded_text(view)
-        if encoded is None:
-            yield BundleFile(view, is_page=False)
-            return
-        try:
-            data = b64decode(encoded)
-        except binascii.Error:
-            data = b""
-        yield BundleFile(memoryview(data), is_page=True, is_blank_page=not encoded)
+def open_bundle_file(name: str) -> Iterator[tuple[str, Unpacked]]:
+    """Open a bundle in any packaging, or the bundle beside a page. Yield the name of the file read, and its content.
+
+    Raise UnavailableError if the file cannot be read or there is no space to unpack it.
+    """
+    with contextlib.ExitStack() as stack:
+        view = stack.enter_context(map_input(name))
+        found = _unpack(name, view)
+        beside = name_beside(view) if found.problem == EMPTY_PAGE and not found.layers else None
+        if beside and Path(beside).name == beside and os.path.isfile(path := Path(name).parent / beside):
+            name = str(path)
+            found = _unpack(name, stack.enter_context(map_input(name)))
+        yield name, found
 
 
-def _embedded_text(view: memoryview) -> bytes | None:
-    """Return the base64 text of the bundle in a proof page, or None if the file is not such a page."""
-    if bytes(view[: len(_DOCTYPE)]).lower() != _DOCTYPE:
-        return None
-    found = _EMBEDDED.search(view, 0, 2 * EMBEDDED_BYTES_MAX)  # enough for the page and the base64 overhead
-    return None if found is None else bytes(found[1])
+def _unpack(name: str, view: memoryview) -> Unpacked:
+    try:
+        return unpack_bundle(view)
+    except OSError as error:
+        raise UnavailableError(
+            f"{name} cannot be unpacked in the temporary directory ({reason(error)}): set TMPDIR to one with more space"
+        ) from error
+
+
+def starts_as_bundle(file: Unpacked) -> bool:
+    """Return whether a file's content starts with the name of a bundle's first file."""
+    return bytes(file.data[: len(VERSION_NAME)]) == VERSION_NAME.encode()
 
 
 def check_bundle_exists(name: str, home: Home) -> None:

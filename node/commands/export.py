@@ -4,6 +4,7 @@ import argparse
 import contextlib
 import sys
 from functools import partial
+from pathlib import Path
 
 from node import value_parsers
 from node.commands.bundle_files import warn_if_misnamed
@@ -16,8 +17,8 @@ from node.output_files import output
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.local import LocalSessions
 from node.sessions.onchain.verdict import anchors_of, first_voters
-from node.sessions.proof_bundle import bundle, check_records
-from node.sessions.proof_page import PAGE, page_with
+from node.sessions.proof_bundle import bundle, bundle_size, check_records
+from node.sessions.proof_page import EMBEDDED_BYTES_MAX, fits_in_page, page_beside, page_with
 from node.sessions.read_home import closed_session, open_for_reading, resolve_session
 from node.sessions.repair_client import repair_session
 from pipeline.proofs.archive import OPTIONAL_FILES
@@ -56,15 +57,18 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
     added = {name: data for name, data in zip(OPTIONAL_FILES, optional, strict=True) if data is not None}
     chunks = kept.chunks if with_chunks else ()
     progress = console.progress("exported", total=sum(chunk.size for chunk in chunks) or None)
-    page = f"{args.out}.html" if args.page else None
+    is_embedded = args.in_page and fits_in_page(bundle_size(kept, added, with_chunks=with_chunks))
+    is_split = args.in_page and not is_embedded
+    page = args.out if args.in_page else f"{args.out}.html" if args.page else None
+    holder = f"{args.out.rpartition('.')[0]}.tar" if is_split else args.out
     with contextlib.ExitStack() as stack:
-        if page is not None:
-            stack.enter_context(output(page, mode=0o644)).write(PAGE.read_bytes())
-        out = stack.enter_context(output(args.out))
+        if page is not None and not is_embedded:
+            stack.enter_context(output(page, mode=0o644)).write(page_beside(Path(holder).name))
+        out = stack.enter_context(output(holder))
         parts = bundle(
             kept, added, local.open_chunks() if with_chunks else None, partial(repair_session, local, manifest.session)
         )
-        for part in [page_with(parts)] if args.in_page else parts:
+        for part in [page_with(parts)] if is_embedded else parts:
             out.write(part)
             progress.update(out.tell())
         length = out.tell()
@@ -80,7 +84,12 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
     what = "with its chunks" if with_chunks else "without its chunks (--with-chunks adds them)"
     if deletion is not None:
         what = "with the record of its deletion"
-    console.say(f"Exported session {manifest.session.hex()} {what}: {args.out}, {size(length)}.")
+    console.say(f"Exported session {manifest.session.hex()} {what}: {holder}, {size(length)}.")
+    if is_split:
+        console.warn(
+            f"the bundle is larger than {size(EMBEDDED_BYTES_MAX)}, the most that a page can contain, "
+            f"so two files were written: send both {page} and {holder}"
+        )
     console.say("The bundle includes its anchors." if anchors is not None else f"It has no anchors: {missing}.")
     if level == "witnessed":
         console.warn(
@@ -97,24 +106,27 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say("The bundle includes its timestamps.")
     if any(kept.opening.policy):
         console.say("The bundle includes the guest policy; `verify` shows what it allowed.")
-    if args.in_page:
+    if is_embedded:
         console.say("The page verifies itself offline in any browser, and can save its bundle as proof.tar.")
     if anchors is None:
-        console.say(f"To verify it: lucid-node verify {shell_word(args.out)}")
+        console.say(f"To verify it: lucid-node verify {shell_word(holder)}")
     else:
-        console.say(f"To verify it: lucid-node verify {shell_word(args.out)} --network {shell_word(home.network)}")
+        console.say(f"To verify it: lucid-node verify {shell_word(holder)} --network {shell_word(home.network)}")
         console.say("An auditor needs a copy of that network file to check the anchors.")
-    if page is not None:
-        console.say(f"Or open {page} in a browser and drop the bundle on it. The page works offline.")
+    if page is not None and not is_embedded:
+        console.say(f"Or open {page} in a browser and choose {Path(holder).name} there. The page works offline.")
     if is_playable:
         who = f"The owner of {' or '.join(args.to)}" if args.to else "Anyone with the bundle and its passphrase"
         console.say(f"{who} can watch this session and read its audit trail, but cannot decrypt any other session:")
-        console.say(f"  lucid-node extract {shell_word(args.out)} --out video.mp4")
+        console.say(f"  lucid-node extract {shell_word(holder)} --out video.mp4")
+        if page is not None and not args.to:
+            console.say("The page plays it too. Send the passphrase by another channel than the file.")
     console.result(
         {
             "session": manifest.session,
             "out": args.out,
-            "page": args.out if args.in_page else page,
+            "page": page,
+            "bundle": holder,
             "bytes": length,
             "with_chunks": with_chunks,
             "anchored": anchors is not None,
@@ -134,7 +146,7 @@ def _is_page_name(name: str) -> bool:
 
 def _handover(args: argparse.Namespace, home: Home, opening: Opening) -> bytes:
     """Encrypt the session's secret for its recipients. Raise UsageError if there is no acceptable passphrase."""
-    from node.wallet.handover import to_identity, to_passphrase
+    from node.wallet.handover import own_session_secret, passphrase_handover, to_identity
     from node.wallet.passphrases import new_passphrase, unlock, vault_bytes
     from node.wallet.vault import needs_passphrase, open_vault
     from pipeline.proofs.handover import RECIPIENTS_MAX, Handover, sign_handover
@@ -145,28 +157,23 @@ def _handover(args: argparse.Namespace, home: Home, opening: Opening) -> bytes:
             "(--to KEY)"
         )
     secrets = unlock(home, args.passphrase_file)
-    if secrets.identity.public != opening.identity:
-        raise UnavailableError(
-            f"this session was recorded by {opening.identity.hex()}: only that node can export it as playable"
-        )
-    secret = secrets.session_secret(opening.key_generation, opening.session)
+    secret = own_session_secret(secrets, opening)
     if len({*(args.to or ())}) > RECIPIENTS_MAX:
         raise UsageError(f"a bundle can have at most {RECIPIENTS_MAX} recipients: export it several times")
     if args.to:
         recipients = tuple(to_identity(secret, bytes.fromhex(key)) for key in dict.fromkeys(args.to))
-    else:
-        phrase = new_passphrase(args.playable_passphrase_file, "the playable bundle", for_others=True)
-        if needs_passphrase(vault := vault_bytes(home)):
-            try:
-                open_vault(vault, phrase)
-            except UnavailableError:
-                pass
-            else:
-                raise UsageError(
-                    "this passphrase unlocks your own key vault: choose a different one to share; nothing was written"
-                )
-        recipients = (to_passphrase(opening.session, secret, phrase),)
-    return sign_handover(Handover(opening.session, recipients), secrets.identity, opening)
+        return sign_handover(Handover(opening.session, recipients), secrets.identity, opening)
+    phrase = new_passphrase(args.playable_passphrase_file, "the playable bundle", for_others=True)
+    if needs_passphrase(vault := vault_bytes(home)):
+        try:
+            open_vault(vault, phrase)
+        except UnavailableError:
+            pass
+        else:
+            raise UsageError(
+                "this passphrase unlocks your own key vault: choose a different one to share; nothing was written"
+            )
+    return passphrase_handover(secrets, opening, phrase)
 
 
 def define_export(parser: CommandParser) -> None:
@@ -180,11 +187,13 @@ def define_export(parser: CommandParser) -> None:
         "on it, with the network file if they have one. It makes the same checks as `verify`, except that it cannot "
         "read a checkpoint file, and it loads and sends nothing. Get the page from a source that you trust: "
         "anyone who sends a forged bundle can send a forged page with it.",
-        "`--in-page` writes one HTML file that contains the bundle (at most 50 MB), verifies it when opened, "
-        "and can save it for checking by other means.",
+        "`--in-page` writes one HTML file that contains the bundle, verifies it when opened, and can save it for "
+        "checking by other means. A bundle of more than 50 MB is written beside the page instead, with the extension "
+        ".tar. With `--playable`, either page plays the recording and its audit trail once the passphrase is entered.",
         examples=[
             "lucid-node export last --with-chunks --page --out proof.tar",
             "lucid-node export last --in-page --out proof.html",
+            "lucid-node export last --in-page --playable --out review.html",
             "lucid-node export last --playable --out review.tar",
         ],
     )
@@ -204,7 +213,7 @@ def define_export(parser: CommandParser) -> None:
     page = parser.add_mutually_exclusive_group()
     page.add_argument("--page", action="store_true", help="also write a web page that verifies the bundle offline")
     page.add_argument(
-        "--in-page", action="store_true", help="write a single web page that contains the bundle and verifies it"
+        "--in-page", action="store_true", help="write a web page that contains the bundle and verifies it"
     )
     parser.add_argument(
         "--playable",

@@ -10,7 +10,7 @@ from functools import partial
 from typing import BinaryIO, Final, NamedTuple
 
 from node import value_parsers
-from node.commands.bundle_files import check_bundle_exists, open_bundle_file, warn_if_misnamed
+from node.commands.bundle_files import check_bundle_exists, open_bundle_file, starts_as_bundle, warn_if_misnamed
 from node.commands.options import CommandParser
 from node.commands.restore import fetch_session
 from node.commands.sharp_videos import SHARP_HINT, report_tiles, sharp_export
@@ -202,12 +202,14 @@ def open_recording(name: str, home: Home, passphrase_file: str | None, stack: co
 
 def _open_bundle(name: str, home: Home, passphrase_file: str | None, stack: contextlib.ExitStack) -> Recording:
     """Verify a bundle and open the session in it."""
-    file = stack.enter_context(open_bundle_file(name))
+    name, file = stack.enter_context(open_bundle_file(name))
+    if file.problem is not None:
+        raise CheckFailedError(f"{name} cannot be opened: {file.problem}; nothing was written")
     view = file.data
     verdict = verify_bundle(view, check_in_parallel)
     if verdict.faults or verdict.opening is None or verdict.manifest is None:
-        if (problem := file.problem()) is not None:
-            raise CheckFailedError(f"{name} {problem}; nothing was written")
+        if not starts_as_bundle(file):
+            raise CheckFailedError(f"{name} is not a proof bundle, or its start is damaged; nothing was written")
         first = verdict.faults[0]
         raise CheckFailedError(
             f"{name} was changed or damaged: {first.chunk or first.part}: {first.reason}; nothing was written"

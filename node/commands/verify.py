@@ -4,11 +4,11 @@ import argparse
 import contextlib
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from consensus.ids import SessionId
 from node import value_parsers
-from node.commands.bundle_files import check_bundle_exists, open_bundle_file
+from node.commands.bundle_files import check_bundle_exists, open_bundle_file, starts_as_bundle
 from node.commands.finality_text import describe_trust, plain_statement
 from node.commands.options import CommandParser
 from node.commands.restore import fetch_session
@@ -26,6 +26,7 @@ from node.sessions.verification import VerificationResult, verify_session_or_bun
 from node.sharing.policy import describe_policy
 from node.sharing.view_receipts import count_guest_views
 from pipeline.proofs.link_guests import LINK_CAVEAT, event_incidents
+from pipeline.proofs.packaging import EMPTY_PAGE, Unpacked
 from pipeline.proofs.timestamps import TimestampVerdict
 
 if TYPE_CHECKING:
@@ -34,6 +35,8 @@ if TYPE_CHECKING:
     from consensus.ids import NodeId
     from node.chain.evidence import AnchoredAt
     from node.sharing.view_receipts import ViewCount
+
+_CONTAINERS: Final = {"zip": "a ZIP file", "gzip": "a gzip file", "tar": "another tar archive", "page": "a web page"}
 
 
 def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -47,8 +50,10 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
             pass
     trusted_voters = load_trusted_voters(args.trusted_voters) if args.trusted_voters is not None else None
     with contextlib.ExitStack() as stack:
-        file = stack.enter_context(open_bundle_file(args.what)) if Path(args.what).is_file() else None
-        of = _session(args, home, console) if file is None else file.data
+        name, file = args.what, None
+        if Path(name).is_file():
+            name, file = stack.enter_context(open_bundle_file(name))
+        of = _session(args, home, console) if file is None else file
         progress = console.progress("verified")
         stack.callback(progress.end)
 
@@ -66,22 +71,24 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
             timestamp_roots=args.timestamp_root or (),
             progress=show,
         )
-        problem = None if file is None or found.verdict.valid else file.problem()
+        is_bundle = file is None or found.verdict.valid or starts_as_bundle(file)
     found = _with_requirements(found, args.require)
     for warning in found.warnings:
         console.warn(warning)
-    if file is not None and file.is_blank_page:
-        console.say(f"Nothing to verify: {args.what} {problem}.")
-    elif problem is not None:
-        console.say(f"NOT VALID: {args.what} {problem}.")
+    seen = _count_views(args, home) if args.seen and found.verdict.valid else None
+    is_as_seen = seen is None or all(sight.signed == sight.same for sight in seen.values())
+    if file is not None and file.problem == EMPTY_PAGE:
+        console.say(f"Nothing to verify in {name}: {file.problem}.")
+    elif file is not None and file.problem is not None:
+        console.say(f"NOT CHECKED: {name} cannot be unpacked: {file.problem}.")
+        console.say("  This is a problem of the packaging. It says nothing about the recording.")
+    elif not is_bundle:
+        console.say(f"NOT VALID: {name} is not a proof bundle, or its start is damaged.")
         console.say("  A bundle is the tar file that `lucid-node export SESSION --out FILE` writes.")
     else:
-        _print_verdict(found, args, console)
-    if file is not None and file.is_page and problem is None:
-        (console.warn if console.as_json else console.say)(
-            f"Only the bundle inside {args.what} was checked, not the page's code, "
-            "which could show something else in a browser."
-        )
+        _print_verdict(found, args, console, is_as_seen=is_as_seen)
+        if file is not None:
+            _print_packaging(args.what, name, file, console)
     if file is None and any(fault.chunk and fault.reason == "missing" for fault in found.verdict.faults):
         console.say(
             "Missing chunks can be restored from a backup that includes them (`lucid-node backup restore DIR`), "
@@ -93,15 +100,29 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(_unmet(found))
     policy = found.verdict.policy
     facts = {**found.to_json(), "policy": None if policy is None else [*describe_policy(policy)]}
-    if not args.seen or not found.verdict.valid:
-        console.result(facts)
-        return DONE if found.is_good else NO
-    seen = _check_view_receipts(args, home, console, found.verdict.link_guests)
-    receipts = {
-        node.hex(): {**sight._asdict(), "by_link": node in found.verdict.link_guests} for node, sight in seen.items()
-    }
-    console.result({**facts, "seen": receipts})
-    return DONE if found.is_good and all(sight.signed == sight.same for sight in seen.values()) else NO
+    facts["packaging"] = [] if file is None else file.layers
+    facts["ok"] = found.is_good and is_as_seen
+    if seen is not None:
+        by_link = found.verdict.link_guests
+        _print_views(seen, by_link, console)
+        facts["seen"] = {node.hex(): {**sight._asdict(), "by_link": node in by_link} for node, sight in seen.items()}
+    console.result(facts)
+    return DONE if facts["ok"] else NO
+
+
+def _print_packaging(given: str, name: str, file: Unpacked, console: Console) -> None:
+    """State where the bundle was found, because the verdict does not cover what was around it."""
+    caution = console.warn if console.as_json else console.say
+    if name != given:
+        caution(f"{given} contains no bundle. The bundle beside it, {name}, was checked, but not the page's code.")
+    if "page" in file.layers:
+        caution(
+            f"Only the bundle inside {name} was checked, not the page's code, "
+            "which could show something else in a browser."
+        )
+    elif file.layers:
+        containers = " in ".join([_CONTAINERS[layer] for layer in reversed(file.layers)])
+        console.say(f"The bundle was unpacked from {containers}. Nothing else in {name} was checked.")
 
 
 def _with_requirements(found: VerificationResult, requirements: list[str]) -> VerificationResult:
@@ -113,14 +134,15 @@ def _with_requirements(found: VerificationResult, requirements: list[str]) -> Ve
     return found
 
 
-def _check_view_receipts(
-    args: argparse.Namespace, home: Home, console: Console, by_link: "list[NodeId]"
-) -> "Mapping[NodeId, ViewCount]":
+def _count_views(args: argparse.Namespace, home: Home) -> "Mapping[NodeId, ViewCount]":
     """Compare the guests' view receipts with the recording, which must be decrypted for this."""
     from node.commands.extract import open_recording  # loads the key handling, which only --seen needs
 
     with contextlib.ExitStack() as stack:
-        found = count_guest_views(open_recording(args.what, home, args.passphrase_file, stack))
+        return count_guest_views(open_recording(args.what, home, args.passphrase_file, stack))
+
+
+def _print_views(found: "Mapping[NodeId, ViewCount]", by_link: "list[NodeId]", console: Console) -> None:
     for node, sight in found.items():
         same = (
             "and they match the recording"
@@ -135,7 +157,6 @@ def _check_view_receipts(
             console.say(f"           This guest came by link: {LINK_CAVEAT}.")
     if not found:
         console.say("  seen     no guest signed for any frame")
-    return found
 
 
 def _session(args: argparse.Namespace, home: Home, console: Console) -> SessionId:
@@ -167,7 +188,7 @@ def _unmet(found: VerificationResult) -> str:
             return f"Required: anchored as {level}. It is not: {why}."
 
 
-def _print_verdict(found: VerificationResult, args: argparse.Namespace, console: Console) -> None:
+def _print_verdict(found: VerificationResult, args: argparse.Namespace, console: Console, *, is_as_seen: bool) -> None:
     verdict = found.verdict
     opening = found.verdict.opening
     manifest = found.verdict.manifest
@@ -176,6 +197,8 @@ def _print_verdict(found: VerificationResult, args: argparse.Namespace, console:
         for fault in verdict.faults[:50]:
             console.say(f"  {fault.chunk or fault.part}: {fault.reason}")
         return
+    if not is_as_seen:
+        console.say("NOT ACCEPTED: a guest signed for frames that do not match the recording.")
     failure = "the anchors are not verified" if found.is_met else f"--require {found.required} is not met"
     for line in headline(args, is_trusted=found.is_trusted, failure=None if found.is_good else failure):
         console.say(line)
@@ -265,7 +288,8 @@ def define_verify(parser: CommandParser) -> None:
         "With `--network`, the anchors on the chain are checked too, still offline.",
         "A bundle from a large or old network starts at recent voters. It requires `--trusted-voters` or "
         "`--checkpoint` as well, and the command exits with 1 without them.",
-        "BUNDLE can also be a page from `export --in-page`. Only the bundle inside it is checked, not the page's code.",
+        "BUNDLE can be zipped, gzipped or repacked, or be a page from `export`. Only the bundle is checked, not the "
+        "page's code or any other file in the archive.",
         "VISIT is the MP4 file that a guest saved. It proves which frames and chat lines the owner sent to that guest.",
         examples=["lucid-node verify last", "lucid-node verify proof.tar --network club.network --require final"],
     )

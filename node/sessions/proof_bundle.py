@@ -91,6 +91,13 @@ def bundle(
     yield end()
 
 
+def bundle_size(kept: SessionRecords, added: Mapping[str, bytes], *, with_chunks: bool) -> int:
+    """Return the size of a bundle in bytes, without reading its chunks."""
+    chunks = kept.chunks if with_chunks else ()
+    sealed = sum(len(header(chunk_name(chunk), chunk.size)) + chunk.size + len(padding(chunk.size)) for chunk in chunks)
+    return sum(map(len, bundle(kept, added, None))) + sealed
+
+
 def proofs(chunks: Sequence[Chunk]) -> bytes:
     """Return the inclusion proofs of all chunks in the bundle encoding."""
     return encode([list(proof) for proof in merkle.prove_all([chunk.leaf() for chunk in chunks])])

@@ -1,7 +1,10 @@
-"""The auditor's page (pipeline/proofs/page), empty or with an embedded bundle that it verifies when it is opened."""
+"""The auditor's page (pipeline/proofs/page), with a bundle inside it or beside it."""
 
+import html
+import time
+import zipfile
 from base64 import b64encode
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from importlib.resources import files
 from typing import Final
 
@@ -11,7 +14,13 @@ from node.exits import UsageError
 PAGE: Final = files("pipeline.proofs") / "page" / "verify.html"
 EMBEDDED_BYTES_MAX: Final = 50_000_000
 """The size limit of an embedded bundle. A browser holds several copies of it in memory."""
-_PLACE: Final = b'<template id="carried">'
+_INSIDE: Final = b'<template id="carried">'
+_BESIDE: Final = b'<template id="beside">'
+
+
+def fits_in_page(bundle_bytes: int) -> bool:
+    """Return whether a bundle of this size can be embedded."""
+    return bundle_bytes <= EMBEDDED_BYTES_MAX
 
 
 def page_with(parts: Iterable[bytes]) -> bytes:
@@ -19,9 +28,48 @@ def page_with(parts: Iterable[bytes]) -> bytes:
     data = bytearray()
     for part in parts:
         data += part
-        if len(data) > EMBEDDED_BYTES_MAX:
+        if not fits_in_page(len(data)):
             raise UsageError(
                 f"a page can embed a bundle of at most {size(EMBEDDED_BYTES_MAX)}: omit the chunks, "
                 "or write the page beside the bundle with `lucid-node export SESSION --out FILE --page`"
             )
-    return PAGE.read_bytes().replace(_PLACE, _PLACE + b64encode(data), 1)
+    return PAGE.read_bytes().replace(_INSIDE, _INSIDE + b64encode(data), 1)
+
+
+def page_beside(name: str) -> bytes:
+    """Return a page that asks for the bundle with this file name. Browsers let no page open a file by itself."""
+    return PAGE.read_bytes().replace(_BESIDE, _BESIDE + html.escape(name).encode(errors="replace"), 1)
+
+
+def zip_with_page(stem: str, parts: Iterable[bytes]) -> Iterator[bytes]:
+    """Stream a ZIP file with the bundle `stem`.tar and its page `stem`.html, for a download of any size."""
+    sink = _Sink()
+    now = time.localtime()[:6]
+    with zipfile.ZipFile(sink, "w") as archive:
+        archive.writestr(zipfile.ZipInfo(f"{stem}.html", now), page_beside(f"{stem}.tar"))
+        with archive.open(zipfile.ZipInfo(f"{stem}.tar", now), "w", force_zip64=True) as member:
+            for part in parts:
+                member.write(part)
+                yield from sink.take()
+    yield from sink.take()
+
+
+class _Sink:
+    """A file that cannot seek, and keeps what is written until it is taken."""
+
+    def __init__(self) -> None:
+        self._written = list[bytes]()
+
+    def write(self, data: bytes, /) -> int:
+        self._written.append(data)
+        return len(data)
+
+    def take(self) -> list[bytes]:
+        taken, self._written = self._written, []
+        return taken
+
+    def flush(self) -> None:
+        pass
+
+    def close(self) -> None:
+        pass

@@ -27,6 +27,7 @@ from pipeline.proofs.bundle import NO_SIGNER, NO_TIME, Fault, Read, Verdict, ver
 from pipeline.proofs.deletion import deletion_to_json
 from pipeline.proofs.link_guests import event_incidents
 from pipeline.proofs.manifest import Chunk
+from pipeline.proofs.packaging import Unpacked
 from pipeline.proofs.timestamps import SignedRecords, TimestampVerdict, verify_timestamps
 from pipeline.sealing.sealed_file import OVERHEAD, PLAIN_BYTES_MAX
 
@@ -122,7 +123,7 @@ class VerificationResult:
 
 
 def verify_session_or_bundle(
-    of: SessionId | memoryview,
+    of: SessionId | memoryview | Unpacked,
     local: LocalSessions,
     *,
     network: NetworkTerms | None = None,
@@ -133,17 +134,21 @@ def verify_session_or_bundle(
     timestamp_roots: Sequence[str] = (),
     progress: Progress = lambda _done, _total: None,
 ) -> VerificationResult:
-    """Verify a closed local session, or the bytes of a bundle.
+    """Verify a closed local session, the bytes of a bundle, or the result of unpacking one.
 
     The anchors are verified against `network` (default: the joined network), from its genesis, the `checkpoint` file or
     the fingerprints in `trusted_voters`. `signer` is the key that the caller trusts, in hex. `timestamp_roots` are PEM
     files with roots to trust besides the pinned ones. Raises UnavailableError, CheckFailedError, UsageError.
     """
     roots = load_roots(timestamp_roots)
-    if isinstance(of, memoryview):
-        verdict = verify_bundle(of, check_in_parallel)
+    if isinstance(of, memoryview | Unpacked):
+        file = Unpacked(of) if isinstance(of, memoryview) else of
+        if file.problem is None:
+            verdict = verify_bundle(file.data, check_in_parallel)
+        else:
+            verdict = Verdict((Fault("packaging", file.problem),))
         missing = "the bundle contains no anchors"
-        stamps = _timestamps_in(of, verdict)
+        stamps = _timestamps_in(file.data, verdict)
     else:
         verdict, missing, stamps = _verify_session(of, local, progress)
     if network is None and verdict.valid and verdict.anchors is not None:

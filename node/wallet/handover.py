@@ -27,10 +27,27 @@ from consensus.ids import SessionId
 from consensus.signing import KeyPair
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.wallet.pairing import USUAL, Cost
-from pipeline.proofs.handover import Handover, Recipient
+from node.wallet.vault import Secrets
+from pipeline.proofs.handover import Handover, Recipient, sign_handover
+from pipeline.proofs.manifest import Opening
 
 _NONCE: Final = 24
 _WRONG: Final = "the passphrase is wrong: use the one that was chosen for this bundle; nothing was written"
+
+
+def own_session_secret(secrets: Secrets, opening: Opening) -> bytes:
+    """Return the secret of a session that this node can hand over. Raises UnavailableError for another node's."""
+    if secrets.identity.public != opening.identity:
+        raise UnavailableError(
+            f"this session was recorded by {opening.identity.hex()}: only that node can export it as playable"
+        )
+    return secrets.session_secret(opening.key_generation, opening.session)
+
+
+def passphrase_handover(secrets: Secrets, opening: Opening, phrase: bytes) -> bytes:
+    """Return the signed `handover.cbor` with which a passphrase plays a session. Blocks; raises UnavailableError."""
+    recipient = to_passphrase(opening.session, own_session_secret(secrets, opening), phrase)
+    return sign_handover(Handover(opening.session, (recipient,)), secrets.identity, opening)
 
 
 def to_passphrase(

@@ -12,8 +12,8 @@ from node.exits import CheckFailedError
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.local import LocalSessions
 from node.sessions.onchain.verdict import anchors_of
-from node.sessions.proof_bundle import bundle, check_records, intact_chunk
-from node.sessions.proof_page import page_with
+from node.sessions.proof_bundle import bundle, bundle_size, check_records, intact_chunk
+from node.sessions.proof_page import fits_in_page, page_with, zip_with_page
 from node.sessions.read_home import closed_session, open_for_reading, resolve_session
 from node.sessions.repair_client import repair_session
 from node.web.accounts import Scope
@@ -21,13 +21,32 @@ from node.web.auth import accounts, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.process import web_urls
 from node.web.rendering import page, see_other
-from pipeline.proofs.archive import ANCHORS, DELETION, TIMESTAMPS
+from pipeline.proofs.archive import ANCHORS, DELETION, HANDOVER, TIMESTAMPS
 
 router: Final = APIRouter(include_in_schema=False)
 
 
 def build_bundle(home: Home, session: str, *, with_chunks: bool) -> tuple[str, Iterable[bytes]]:
     """Return the file name and the parts of a closed session's proof bundle. Blocks; raises CommandError."""
+    name, _, parts = _prepare_bundle(home, session, None, with_chunks=with_chunks)
+    return name, parts
+
+
+def playable_download(home: Home, session: str, handover: bytes) -> tuple[str, str, Iterable[bytes]]:
+    """Return the file name, media type and parts of the page that plays a session. Blocks; raises CommandError.
+
+    If the bundle is too large to embed, the download is a ZIP file with the page and the bundle.
+    """
+    name, length, parts = _prepare_bundle(home, session, handover, with_chunks=True)
+    if fits_in_page(length):
+        return f"{name}.html", "text/html", [page_with(parts)]
+    return f"{name}.zip", "application/zip", zip_with_page(name, parts)
+
+
+def _prepare_bundle(
+    home: Home, session: str, handover: bytes | None, *, with_chunks: bool
+) -> tuple[str, int, Iterable[bytes]]:
+    """Check a session, and return the name, size and parts of its bundle."""
     local = LocalSessions.of(home)
     with open_for_reading(local.records) as reader:
         kept = closed_session(reader, resolve_session(reader, session))
@@ -35,7 +54,12 @@ def build_bundle(home: Home, session: str, *, with_chunks: bool) -> tuple[str, I
         deletion = reader.get(DELETIONS, (kept.opening.session,))
     if with_chunks and deletion is not None:
         raise CheckFailedError("the chunks of this session were deleted: request its proof without chunks")
-    optional = {ANCHORS: anchors, DELETION: deletion, TIMESTAMPS: local.timestamps.load(kept).encoded}
+    optional = {
+        ANCHORS: anchors,
+        DELETION: deletion,
+        HANDOVER: handover,
+        TIMESTAMPS: local.timestamps.load(kept).encoded,
+    }
     added = {name: data for name, data in optional.items() if data is not None}
     check_records(local, kept, anchors, deletion)
     files = local.open_chunks()
@@ -43,7 +67,8 @@ def build_bundle(home: Home, session: str, *, with_chunks: bool) -> tuple[str, I
     for chunk in kept.chunks if with_chunks else ():  # a response that has started cannot report an error
         intact_chunk(files, chunk, repair)
     parts = bundle(kept, added, files if with_chunks else None, repair)
-    return f"lucid-{kept.opening.session.hex()[:16]}", parts if with_chunks else list(parts)
+    length = bundle_size(kept, added, with_chunks=with_chunks)
+    return f"lucid-{kept.opening.session.hex()[:16]}", length, parts if with_chunks else list(parts)
 
 
 def _closed_session_id(home: Home, wanted: str) -> str:

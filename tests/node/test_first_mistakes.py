@@ -66,7 +66,7 @@ def test_verify_recognises_a_file_that_is_not_a_bundle(recorded, typed, home, tm
     bundle = tmp_path / "proof.tar"
     assert typed("export", recorded, "--out", bundle)[0] == 0
     (tmp_path / "notes.txt").write_text("hello\n")
-    (tmp_path / "proof.tar.gz").write_bytes(gzip.compress(bundle.read_bytes()))
+    (tmp_path / "proof.tar.gz").write_bytes(gzip.compress(b"hello\n"))
     bundle.write_bytes(bundle.read_bytes()[:-2000])
     for name, is_bundle in [("notes.txt", False), ("proof.tar.gz", False), ("proof.tar", True)]:
         assert main(["--home", str(home), "verify", str(tmp_path / name)]) == 1
@@ -96,6 +96,10 @@ def test_verify_and_extract_read_the_bundle_in_a_proof_page(recorded, typed, hom
 def test_page_without_a_bundle_is_not_reported_as_damaged(recorded, typed, home, tmp_path, capsys):
     assert typed("export", recorded, "--page", "--out", tmp_path / "proof.tar")[0] == 0
     page = tmp_path / "proof.tar.html"
+    code, verdict, warning = typed("verify", page)
+    assert (code, verdict["session"]) == (0, recorded)
+    assert "The bundle beside it" in warning
+    (tmp_path / "proof.tar").unlink()
     assert main(["--home", str(home), "verify", str(page)]) == 1
     assert capsys.readouterr().out.startswith("Nothing to verify")
     code, _, error = typed("extract", page, "--out", tmp_path / "video.mp4")

@@ -1,0 +1,250 @@
+"""Unpacks a proof bundle from whatever it was sent in: a ZIP file, gzip, another tar archive or its own web page.
+
+Packaging is not signed, so a problem with it is never a verdict on the recording. Unpacked data goes to unnamed
+temporary files; it is still encrypted. The auditor's page (page/packaging.mjs) implements the same rules with the same
+messages. Source: "Packaging" in docs/formats.md.
+"""
+
+import binascii
+import html
+import io
+import mmap
+import re
+import tempfile
+import zipfile
+import zlib
+from base64 import b64decode
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+from pipeline.proofs.archive import VERSION_NAME, Entry, header, optional_files
+from pipeline.proofs.repacked import (
+    PackagingError,
+    bundle_files,
+    by_name,
+    damaged,
+    encode_bundle,
+    is_encoded_as,
+    is_tar_header,
+    tar_files,
+)
+
+LAYERS_MAX: Final = 4
+GROWTH_MAX: Final = 2
+"""How many times the size of the file one layer may unpack to, plus SLACK_BYTES. Encrypted chunks do not compress."""
+SLACK_BYTES: Final = 64_000_000
+"""The allowance for a bundle's records, which do compress."""
+PAGE_BYTES: Final = 100_000_000
+"""How much of a page is searched. It is enough for the largest embedded bundle in base64."""
+
+_BLOCK: Final = 512
+_PIECE: Final = 1 << 20
+_DOCTYPE: Final = re.compile(rb"(?:\xef\xbb\xbf)?<!doctype html>", re.IGNORECASE)
+_EMBEDDED: Final = re.compile(rb'<template id="carried">([^<]*)(<?)')
+_BESIDE: Final = re.compile(rb'<template id="beside">([^<]+)<')
+_UNSUPPORTED: Final = {
+    b"\xfd7zXZ\0": "xz",
+    b"BZh": "bzip2",
+    b"\x28\xb5\x2f\xfd": "zstd",
+    b"7z\xbc\xaf": "7-Zip",
+    b"Rar!": "RAR",
+}
+EMPTY_PAGE: Final = "it is a verification page that contains no proof bundle: use the tar file that came with it"
+
+
+@dataclass(frozen=True, slots=True)
+class Unpacked:
+    """The result of unpacking a file."""
+
+    data: memoryview
+    """The bundle, unverified. A file that is no known container is passed on as it is."""
+    layers: tuple[str, ...] = ()
+    """The containers that were removed, from the outside: "zip", "gzip", "tar" or "page"."""
+    problem: str | None = None
+    """Why the file cannot be unpacked. If so, `data` is empty."""
+
+
+def unpack_bundle(file: memoryview) -> Unpacked:
+    """Remove a bundle's packaging. Raises OSError if a temporary file cannot be written."""
+    layers = list[str]()
+    data = file
+    most = SLACK_BYTES + GROWTH_MAX * len(file)
+    try:
+        while (kind := _kind_of(data)) is not None and (inner := _unwrap(kind, data, most)) is not None:
+            if len(layers) == LAYERS_MAX:
+                problem = f"it is packed more than {LAYERS_MAX} times: unpack it yourself"
+                return Unpacked(memoryview(b""), tuple(layers), problem)
+            layers.append(kind)
+            data = inner
+    except PackagingError as error:
+        return Unpacked(memoryview(b""), tuple(layers), str(error))
+    return Unpacked(data, tuple(layers))
+
+
+def name_beside(page: memoryview) -> str | None:
+    """Return the name of the bundle that was written beside a page, if the page states one."""
+    found = _BESIDE.search(page, 0, PAGE_BYTES)
+    return None if found is None else html.unescape(bytes(found[1]).decode(errors="replace"))
+
+
+def _kind_of(data: memoryview) -> str | None:
+    start = bytes(data[:_BLOCK])
+    if is_tar_header(start):
+        return "tar"
+    if start.startswith(b"\x1f\x8b\x08"):
+        return "gzip"
+    if start.startswith(b"PK\3\4"):
+        return "zip"
+    if _DOCTYPE.match(start) and _EMBEDDED.search(data, 0, PAGE_BYTES):
+        return "page"
+    return next((name for magic, name in _UNSUPPORTED.items() if start.startswith(magic)), None)
+
+
+def _unwrap(kind: str, data: memoryview, most: int) -> memoryview | None:
+    """Return the content of one container, or None if `data` is a bundle as Lucid writes it."""
+    match kind:
+        case "tar":
+            return _from_tar(data, most)
+        case "gzip":
+            return _spool(_gunzip(data), most)
+        case "zip":
+            files = by_name(_zip_files(data, most))
+            extracted = bundle_files(files)
+            return _only_bundle(files) if extracted is None else _spool(encode_bundle(extracted), most)
+        case "page":
+            return _from_page(data)
+        case _:
+            raise PackagingError(f"it is packed with {kind}: unpack it first")
+
+
+def _from_tar(data: memoryview, most: int) -> memoryview | None:
+    try:
+        listed = list(tar_files(data))
+    except PackagingError:
+        if _starts_as_bundle(data):
+            return None  # nobody repacked it, so the verifier reports where it is damaged
+        raise
+    if _starts_as_bundle(data) and optional_files(bytes(listed[0].data)) is None:
+        return None  # the verifier reports the unknown layout
+    files = by_name(listed)
+    extracted = bundle_files(files)
+    if extracted is None:
+        return _only_bundle(files)
+    return None if is_encoded_as(data, extracted) else _spool(encode_bundle(extracted), most)
+
+
+def _starts_as_bundle(data: memoryview) -> bool:
+    size = bytes(data[124:135])
+    return re.fullmatch(rb"[0-7]{11}", size) is not None and data[:_BLOCK] == header(VERSION_NAME, int(size, 8))
+
+
+def _only_bundle(files: Mapping[str, memoryview]) -> memoryview:
+    """Return the one file that holds a bundle. Other archives count only as a last resort: a letter may be one."""
+    kinds = [(_kind_of(data), data) for data in files.values()]
+    found = [data for kind, data in kinds if _starts_as_bundle(data) or (kind == "page" and _embedded(data)[0])]
+    found = found or [data for kind, data in kinds if kind not in {None, "page"}]
+    if not found:
+        raise PackagingError("the archive contains no proof bundle: unpack it, and check its files one by one")
+    if len(found) > 1:
+        raise PackagingError("the archive contains several bundles or archives: unpack it, and check them one by one")
+    return found[0]
+
+
+def _embedded(page: memoryview) -> tuple[bytes, bool]:
+    """Return the base64 text in a page, and whether its end is there."""
+    found = _EMBEDDED.search(page, 0, PAGE_BYTES)
+    assert found is not None
+    return bytes(found[1]).translate(None, b" \t\r\n"), bool(found[2])
+
+
+def _from_page(page: memoryview) -> memoryview:
+    text, is_whole = _embedded(page)
+    if not is_whole or len(text) % 4:
+        raise damaged("web page")
+    if not text:
+        raise PackagingError(EMPTY_PAGE)
+    try:
+        return memoryview(b64decode(text, validate=True))
+    except binascii.Error:
+        raise damaged("web page") from None
+
+
+def _gunzip(data: memoryview) -> Iterator[bytes]:
+    inflater = zlib.decompressobj(wbits=31)
+    try:
+        for at in range(0, len(data), _PIECE):
+            pending = bytes(data[at : at + _PIECE])
+            while pending:
+                yield inflater.decompress(pending, _PIECE)
+                if inflater.unused_data:
+                    raise damaged("gzip file")
+                pending = inflater.unconsumed_tail
+        yield inflater.flush()
+    except zlib.error:
+        raise damaged("gzip file") from None
+    if not inflater.eof:
+        raise damaged("gzip file")
+
+
+def _zip_files(data: memoryview, most: int) -> Iterator[Entry]:
+    def pieces() -> Iterator[bytes]:
+        for member in members:
+            with archive.open(member) as file:
+                while piece := file.read(_PIECE):
+                    yield piece
+
+    try:
+        with zipfile.ZipFile(_ViewFile(data)) as archive:
+            members = [member for member in archive.infolist() if not member.filename.endswith(("/", "\\"))]
+            if any(member.flag_bits & 1 for member in members):
+                raise PackagingError("the ZIP file has a password: unpack it first")
+            if any(member.compress_type not in {zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED} for member in members):
+                raise damaged("ZIP file")
+            if (total := sum(member.file_size for member in members)) > most:
+                raise _too_large()
+            content = _spool(pieces(), most)
+    except (zipfile.BadZipFile, zlib.error, EOFError, NotImplementedError, ValueError):
+        raise damaged("ZIP file") from None
+    if len(content) != total:
+        raise damaged("ZIP file")
+    at = 0
+    for member in members:
+        yield Entry(member.filename, content[at : at + member.file_size])
+        at += member.file_size
+
+
+def _too_large() -> PackagingError:
+    return PackagingError("it unpacks to far more data than a bundle of its size: ask for the original file")
+
+
+def _spool(parts: Iterable[bytes | memoryview], most: int) -> memoryview:
+    """Write parts to a temporary file and map it. The file disappears with the last reference to the view."""
+    with tempfile.TemporaryFile() as file:
+        for part in parts:
+            if file.tell() + len(part) > most:
+                raise _too_large()
+            file.write(part)
+        file.flush()
+        return memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) if file.tell() else b"")
+
+
+class _ViewFile(io.RawIOBase):
+    """A seekable file over a view. Unlike BytesIO, it does not copy the view."""
+
+    def __init__(self, view: memoryview) -> None:
+        self._view = view
+        self._at = 0
+
+    def seekable(self) -> bool:
+        return True
+
+    def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
+        self._at = max(0, offset + (0, self._at, len(self._view))[whence])
+        return self._at
+
+    def readinto(self, buffer: Any) -> int:
+        piece = self._view[self._at : self._at + len(buffer)]
+        buffer[: len(piece)] = piece
+        self._at += len(piece)
+        return len(piece)

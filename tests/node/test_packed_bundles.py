@@ -1,0 +1,110 @@
+"""A bundle opens in any packaging, and a problem of the packaging is never reported as a changed recording."""
+
+import io
+import json
+import random
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from node.cli import main
+from node.config import Home
+from node.sessions import proof_page
+from node.wallet.handover import passphrase_handover
+from node.wallet.passphrases import unlock
+from node.web.proofs import playable_download
+from pipeline.proofs.archive import VERSION_NAME
+from pipeline.proofs.bundle import verify_bundle
+from pipeline.proofs.packaging import unpack_bundle
+from pipeline.stream import Stream
+from tests.node.test_cli import home, passphrase, recorded, typed
+from tests.pipeline import films
+from tests.pipeline.packagings import PHRASE, playable, readable, refused, tarred
+from tests.pipeline.sessions import archived, seal, small, terms
+
+__all__ = ["home", "passphrase", "recorded", "typed"]
+pytestmark = pytest.mark.component
+
+PARTS = small().parts()
+
+
+def test_every_packaging_unpacks_to_the_original_bundle(tmp_path: Path) -> None:
+    assert unpack_bundle(memoryview(archived(PARTS))).layers == ()
+    for name, (file, layers) in readable(PARTS, tmp_path).items():
+        found = unpack_bundle(memoryview(file))
+        assert (found.problem, list(found.layers)) == (None, layers), name
+        assert found.data == archived(PARTS), name
+
+
+def test_packaging_problem_is_not_called_a_change(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    path = tmp_path / "sent"
+    for file, words in refused(PARTS):
+        path.write_bytes(file)
+        assert main(["--home", str(tmp_path / "none"), "verify", str(path)]) == 1
+        printed = capsys.readouterr().out
+        assert printed.startswith("NOT CHECKED"), words
+        assert words in printed
+        assert "changed" not in printed
+    assert main(["--home", str(tmp_path / "none"), "extract", str(path), "--out", str(tmp_path / "out")]) == 1
+    assert "cannot be opened: it unpacks to far more data" in capsys.readouterr().err
+
+
+def test_unpacking_hides_no_change() -> None:
+    bundle, rng = archived(PARTS), random.Random(37)
+    for at in [*range(512), *rng.sample(range(len(bundle)), 300), len(bundle) - 1]:
+        changed = bytearray(bundle)
+        changed[at] ^= 1 << rng.randrange(8)
+        found = unpack_bundle(memoryview(changed))
+        assert found.problem or not verify_bundle(found.data).valid, at
+    last = list(PARTS)[-1]
+    found = unpack_bundle(memoryview(tarred((PARTS | {last: PARTS[last][:-1] + b"?"}).items())))
+    assert [fault.reason for fault in verify_bundle(found.data).faults] == ["its bytes were changed"]
+    newer = unpack_bundle(memoryview(archived(PARTS | {VERSION_NAME: b"4\n", "new.cbor": b""})))
+    assert newer.layers == ()
+    assert "use a newer version" in verify_bundle(newer.data).faults[0].reason
+
+
+def test_large_export_is_written_beside_its_page(recorded, typed, tmp_path, monkeypatch):
+    (tmp_path / "phrase").write_text(PHRASE)
+    options = ("export", recorded, "--in-page", "--playable", "--playable-passphrase-file", tmp_path / "phrase")
+    length = typed(*options[:2], *options[3:], "--out", tmp_path / "plain.tar")[1]["bytes"]
+    monkeypatch.setattr(proof_page, "EMBEDDED_BYTES_MAX", length)
+    assert typed(*options, "--out", tmp_path / "one.html")[1]["bundle"] == str(tmp_path / "one.html")
+    monkeypatch.setattr(proof_page, "EMBEDDED_BYTES_MAX", length - 1)
+    page, bundle = tmp_path / "a<b.html", tmp_path / "a<b.tar"
+    code, result, warning = typed(*options, "--out", page)
+    assert (code, result["page"], result["bundle"]) == (0, str(page), str(bundle))
+    assert f"send both {page} and {bundle}" in warning
+    assert typed("extract", page, "--passphrase-file", tmp_path / "phrase", "--out", tmp_path / "copy")[0] == 0
+    assert (tmp_path / "copy").read_bytes() == (tmp_path / "input").read_bytes()
+    page.unlink()
+    assert typed(*options, "--out", page)[0] == 2
+    assert not page.exists()
+
+
+def test_download_is_one_page_or_one_zip_file(recorded, home, passphrase, typed, tmp_path, monkeypatch):
+    assert typed("export", recorded, "--out", tmp_path / "plain.tar")[0] == 0
+    opening = verify_bundle(memoryview((tmp_path / "plain.tar").read_bytes())).opening
+    handover = passphrase_handover(unlock(Home(home), str(passphrase)), opening, PHRASE.encode())
+    for limit, media_type, layer in ((10**8, "text/html", "page"), (1, "application/zip", "zip")):
+        monkeypatch.setattr(proof_page, "EMBEDDED_BYTES_MAX", limit)
+        name, found_type, parts = playable_download(Home(home), recorded, handover)
+        (tmp_path / name).write_bytes(content := b"".join(parts))
+        code, verdict, _ = typed("verify", tmp_path / name)
+        assert (code, found_type, verdict["playable"], verdict["packaging"]) == (0, media_type, True, [layer])
+    assert zipfile.ZipFile(io.BytesIO(content)).namelist() == [f"{name[:-4]}.html", f"{name[:-4]}.tar"]
+
+
+def test_receipt_that_does_not_match_is_the_first_line(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    receipt = {"k": "seen", "t": 1, "node": "ab" * 32, "first": 0, "last": 0, "frames": 1}
+    trail = json.dumps(receipt | {"digest": "00" * 32, "signature": "00" * 64}, separators=(",", ":")) + "\n"
+    made = seal(terms(), {Stream.VIDEO: [films.recorded({0: b"K"})], Stream.AUDIT: [trail.encode()]})
+    (tmp_path / "proof.tar").write_bytes(playable(made))
+    (tmp_path / "phrase").write_text(PHRASE)
+    words = ["--home", str(tmp_path / "none"), "--passphrase-file", str(tmp_path / "phrase")]
+    words += ["verify", str(tmp_path / "proof.tar"), "--seen"]
+    assert main(words) == 1
+    assert capsys.readouterr().out.startswith("NOT ACCEPTED: a guest signed for frames that do not match")
+    assert main(["--json", *words]) == 1
+    assert json.loads(capsys.readouterr().out)["ok"] is False
