@@ -3,6 +3,7 @@
 import argparse
 import os
 import signal
+from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
@@ -37,11 +38,17 @@ from node.wallet.vault import Secrets
 from pipeline.proofs.link_guests import event_incidents
 from pipeline.proofs.manifest import Manifest, Opening
 from pipeline.sealing.chunk import Bounds
+from pipeline.sources.audit_programs import EventSink, poll_programs
+from pipeline.sources.audit_trace import DesktopTrace
 from pipeline.sources.portal.session import PortalSession
 from pipeline.stores import Ledger
 
 PICK_WINDOW: Final = "\0"
 """The value of --window without a title. No command line can contain it."""
+NEEDS_AUDIT: Final = (
+    "programs and files are recorded in the audit trail, which is off: set audit = true under [record] in config.toml, "
+    "and leave --no-audit out"
+)
 
 
 def run_record(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -53,6 +60,7 @@ def run_record(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def _refuse_screen_options(args: argparse.Namespace) -> None:
     given = [f"--{name}" for name in ("monitor", "window", "fps", "encoder", "audit") if getattr(args, name)]
+    given += ["--audit-programs"] if args.audit_programs else []
     given += ["--choose-again"] if args.choose_again else []
     given += ["--sound"] if args.sound not in {None, "off"} else []
     if given:
@@ -186,8 +194,20 @@ async def _subject(
         baseline=args.baseline,
         picks_window=picks_window,
         open_portal=open_portal,
+        watch_resources=_resource_watcher(args, name),
     )
+    if options.watch_resources is not None and not options.audit:
+        raise UsageError(NEEDS_AUDIT)
     return await recorder.screen(name, options)
+
+
+def _resource_watcher(args: argparse.Namespace, name: str) -> Callable[[EventSink], Awaitable[None]] | None:
+    """Return the task that reports the programs and files of the display `name`, if they are to be recorded."""
+    trace: DesktopTrace | None = args.trace
+    if trace is not None:
+        return trace.follow
+    is_wanted = args.audit_programs or args.audit_files
+    return partial(poll_programs, name, wants_files=args.audit_files) if is_wanted else None
 
 
 def _report(manifest: Manifest, recorder: Recorder, secrets: Secrets, console: Console) -> int:
@@ -446,10 +466,21 @@ def define_record(parser: CommandParser) -> None:
         type=value_parsers.chunk_bytes,
         help="the minimum and maximum size of a chunk (default: 8000000:16000000)",
     )
-    parser.keep_abbreviations("--chunk-bytes")
+    parser.keep_abbreviations("--chunk-bytes", "--audit")
+    add_programs_option(parser)
     add_sound_option(parser)
     add_portal_options(parser)
-    parser.set_defaults(policy=None, live=False, baseline=False)
+    parser.set_defaults(policy=None, live=False, baseline=False, audit_files=False)
+
+
+def add_programs_option(parser: CommandParser) -> None:
+    """Add the option that records which programs start."""
+    parser.add_argument(
+        "--audit-programs",
+        action="store_true",
+        help="record the name of each program that starts on the desktop in the audit trail, without its arguments",
+    )
+    parser.set_defaults(trace=None)
 
 
 def add_portal_options(parser: CommandParser) -> None:

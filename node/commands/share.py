@@ -21,7 +21,15 @@ from node.commands.init import BACK_UP_KEYS, open_or_create
 from node.commands.options import CommandParser, SingleValue
 from node.commands.policy import policy_from_options
 from node.commands.qr import render_qr
-from node.commands.record import PICK_WINDOW, add_portal_options, add_sound_option, record_with, status_line
+from node.commands.record import (
+    NEEDS_AUDIT,
+    PICK_WINDOW,
+    add_portal_options,
+    add_programs_option,
+    add_sound_option,
+    record_with,
+    status_line,
+)
 from node.commands.recover import run_guarded
 from node.commands.share_link import LinkSharing
 from node.commands.timestamps import ask_once
@@ -63,6 +71,7 @@ from pipeline.proofs.link_guests import link_guest_incident, link_guests
 from pipeline.proofs.manifest import Opening, Role
 from pipeline.proofs.policy import extract_policy
 from pipeline.sealing.participants import save_link_guests, save_participants
+from pipeline.sources.audit_trace import DesktopTrace
 from pipeline.sources.desktop import virtual_display, virtual_speaker
 
 FRESH_SIZE: Final = (1280, 720)
@@ -138,6 +147,10 @@ def _check_options(args: argparse.Namespace) -> None:
         raise UsageError(f"{WINDOW_ONLY}: allow neither keyboard nor mouse, or leave --window out")
     if args.files and not {UPLOAD, DOWNLOAD} & {*policy.rights}:
         raise UsageError("the policy allows no file transfers: leave --files out")
+    if args.audit_files and not (args.rdp or args.fresh is not None):
+        raise UsageError("opened files can only be traced on a new desktop: add --fresh, or use --audit-programs")
+    if (args.audit_programs or args.audit_files) and not args.audit:
+        raise UsageError(NEEDS_AUDIT)
     if policy.ends and not args.audit:
         raise UsageError(
             'others = "end" in the policy needs the audit trail: set audit = true under [record] in config.toml'
@@ -161,7 +174,9 @@ async def _start_fresh(
         args.display = resizer.display
     if (args.sound or home.config().sound) == "desktop":
         await stack.enter_async_context(virtual_speaker())
-    await stack.enter_async_context(fresh_desktop(args.display, home.path, console.warn, maximised=resizer is not None))
+    trace = DesktopTrace(files=args.audit_files) if args.audit_programs or args.audit_files else None
+    desktop = fresh_desktop(args.display, home.path, console.warn, maximised=resizer is not None, trace=trace)
+    args.trace = await stack.enter_async_context(desktop)
     console.say("Guests get a separate virtual desktop. Programs on it run as you and can access your files.")
     return resizer
 
@@ -523,6 +538,12 @@ def define_share(parser: CommandParser) -> None:
         "--alone",
         action="store_true",
         help="end all other sessions that this node shares (default: only those of the same display)",
+    )
+    add_programs_option(parser)
+    parser.add_argument(
+        "--audit-files",
+        action="store_true",
+        help="with --fresh or --rdp, record the programs that start and the paths of the files that they open",
     )
     add_sound_option(parser)
     add_portal_options(parser)

@@ -45,6 +45,7 @@ from pipeline.session import RecordingParams, SessionStorage, Source, SourceLost
 from pipeline.sources import sound
 from pipeline.sources.audit import audit
 from pipeline.sources.audit_buffer import WINDOW_MS, AuditBuffer, line
+from pipeline.sources.audit_programs import EventSink
 from pipeline.sources.audit_wayland import audit_wayland
 from pipeline.sources.capture import (
     CaptureControl,
@@ -89,6 +90,8 @@ class DesktopOptions:
     """Whether to record a window that the owner picks in the desktop portal's dialog."""
     open_portal: Callable[[], Awaitable[PortalSession]] | None = None
     """Asks for the owner's consent if the desktop needs it. The session must stay open until the recording ends."""
+    watch_resources: Callable[[EventSink], Awaitable[None]] | None = None
+    """Reports the programs that start and the files that they open, until cancelled."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -315,7 +318,7 @@ class Recorder:
 
         sources: dict[Stream, Source | int] = {Stream.VIDEO: self._breaks.source(video, self._on_frame)}
         if options.audit:
-            sources[Stream.AUDIT] = partial(self._trail, display, options.titles, view)
+            sources[Stream.AUDIT] = partial(self._trail, display, options, view)
         elif options.live:
             sources[Stream.AUDIT] = partial(self._guests_trail, display)
         if options.sound != "off":
@@ -397,7 +400,21 @@ class Recorder:
     def _count_bytes(self, fragment: Fragment) -> None:
         self.figures.taken += len(fragment.data)
 
-    async def _trail(self, display: str, titles: bool, view: CaptureView, send: trio.MemorySendChannel[Piece]) -> None:
+    async def _log_resources(self, watch: Callable[[EventSink], Awaitable[None]]) -> None:
+        """Add programs and files to the audit trail until the recording ends, except during a pause."""
+
+        def log(kind: str, **fields: object) -> None:
+            if not self.paused or kind == "gap":
+                self.log_event(kind, **fields)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(_cancel_when, self.stop, nursery.cancel_scope)
+            await watch(log)
+
+    async def _trail(
+        self, display: str, options: DesktopOptions, view: CaptureView, send: trio.MemorySendChannel[Piece]
+    ) -> None:
+        titles = options.titles
         lines, waiting = trio.open_memory_channel[bytes](float("inf"))
 
         async def emit(data: bytes) -> None:
@@ -435,6 +452,8 @@ class Recorder:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(pass_on)
             self._append_audit_line = partial(_send, lines)
+            if options.watch_resources is not None:
+                nursery.start_soon(self._log_resources, options.watch_resources)
             try:
                 await self._breaks.source(watch, self._on_trail_entry)(send)
             except* NoDisplayError as errors:

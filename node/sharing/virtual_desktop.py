@@ -10,7 +10,7 @@ and can access the owner's files.
 import os
 import shutil
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from pathlib import Path
 from typing import Final
 
@@ -21,6 +21,7 @@ from Xlib.protocol.event import ClientMessage
 from node.exits import UnavailableError
 from node.net.nursery import bare_nursery
 from pipeline.child import child
+from pipeline.sources.audit_trace import DesktopTrace
 from pipeline.sources.display import NoDisplayError, open_display
 from pipeline.sources.viewport import XErrorTranslator
 
@@ -38,6 +39,10 @@ RUNTIME: Final = "/run/user"
 FORBIDDEN: Final = (
     "this system does not let bubblewrap create namespaces (on Ubuntu, "
     "`sysctl kernel.apparmor_restrict_unprivileged_userns=0` allows it)"
+)
+NOT_TRACED: Final = (
+    "The desktop's programs cannot be traced, so the audit trail misses short-lived programs and all opened files. "
+    "Tracing needs a system that allows ptrace, and these packages: apt-get install strace bubblewrap"
 )
 POLL_S: Final = 0.25
 _ADD_STATE: Final = 1
@@ -57,11 +62,12 @@ It stops once its parent is gone, because without a sandbox nothing else would e
 
 @asynccontextmanager
 async def fresh_desktop(
-    display: str, home: Path, warn: Callable[[str], None], *, maximised: bool = False
-) -> AsyncIterator[None]:
+    display: str, home: Path, warn: Callable[[str], None], *, maximised: bool = False, trace: DesktopTrace | None = None
+) -> AsyncIterator[DesktopTrace | None]:
     """Run a window manager and a terminal on an empty display until the context exits.
 
-    A `maximised` terminal follows the size of the display. Raises UnavailableError or NoDisplayError.
+    A `maximised` terminal follows the size of the display. Yields `trace` if the desktop can be traced. Raises
+    UnavailableError or NoDisplayError.
     """
     manager, terminal = (
         next((command for command in some if shutil.which(command.split()[0])), None) for some in (MANAGERS, TERMINALS)
@@ -75,15 +81,36 @@ async def fresh_desktop(
             + (FORBIDDEN if shutil.which("bwrap") else "apt-get install bubblewrap")
         )
         wall = []
+    if trace is not None and not (wall and await _can_sandbox([*trace.command(), *wall])):
+        warn(NOT_TRACED)
+        trace = None
     bus = ["dbus-run-session", "--"] if shutil.which("dbus-run-session") else []
     clean = [part for name in OF_OTHER_SESSIONS for part in ("-u", name)]
     begin = ["env", "-C", os.path.expanduser("~"), *clean, f"DISPLAY={display}"]
     await trio.to_thread.run_sync(_paint, display)
-    async with child([*begin, *wall, *bus, "sh", "-c", _DESKTOP, "sh", manager, terminal]), bare_nursery() as nursery:
+    session = [*wall, *bus, "sh", "-c", _DESKTOP, "sh", manager, terminal]
+    running = child([*begin, *session]) if trace is None else _traced([*begin, *trace.command(), *session], trace)
+    async with running, bare_nursery() as nursery:
         if maximised:
             nursery.start_soon(_maximise_terminal, display)
-        yield
+        yield trace
         nursery.cancel_scope.cancel()
+
+
+@asynccontextmanager
+async def _traced(command: Sequence[str], trace: DesktopTrace) -> AsyncIterator[None]:
+    """Run a command whose standard error is a trace, and read that until the context exits."""
+    reading, writing = os.pipe()
+    async with AsyncExitStack() as stack:
+        pipe = await stack.enter_async_context(trio.lowlevel.FdStream(reading))
+        try:
+            await stack.enter_async_context(child(command, stderr=writing))
+        finally:
+            os.close(writing)
+        async with bare_nursery() as nursery:
+            nursery.start_soon(trace.read, pipe)
+            yield
+            nursery.cancel_scope.cancel()
 
 
 async def _maximise_terminal(display: str) -> None:

@@ -1,5 +1,6 @@
 """A session being recorded: its incident notes and metrics."""
 
+import json
 import time
 from functools import partial
 from pathlib import Path
@@ -65,3 +66,19 @@ def test_manifest_notes_when_clock_change_list_is_truncated() -> None:
         recorder._clock_set(ClockSet(STARTED, STARTED, STARTED + 5_000))
     assert len(recorder.notes) == NOTES_MAX + 1
     assert "only the audit trail lists" in recorder.notes[-1].what
+
+
+async def test_programs_are_not_logged_during_a_pause():
+    recorder, lines = Recorder(), []
+    recorder._append_audit_line = lines.append
+
+    async def watch(log):
+        log("program", name="before")
+        recorder.pause()
+        log("program", name="during")
+        log("gap", source="programs")
+        recorder.stop.set()
+        await trio.sleep_forever()
+
+    await recorder._log_resources(watch)
+    assert [json.loads(line).get("name") for line in lines] == ["before", None]
