@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from node import config, entrypoint, portability, value_parsers
+from node.commands import logged
 from node.commands.options import CommandParser
 from node.console import Console, shell_word
 from node.exits import UsageError
@@ -63,6 +64,7 @@ COMMANDS: Final = {
         ("run", "run the node in the foreground", "run"),
         ("service", "run the node as a systemd service", "service"),
         ("web", "manage access to the web UI and the HTTP API", "web"),
+        ("log", "show who watched, exported or changed what", "log"),
         ("alerts", "show active and recent alerts", "alerts"),
         ("report", "summarise the node's recent activity", "report"),
         ("metrics", "print the node's metrics in Prometheus text format", "metrics"),
@@ -166,12 +168,14 @@ def main(argv: Sequence[str] | None = None) -> int:
         other_home = home if args.home and not _is_default(home) else None
         if getattr(args, "from_network", False):
             portability.require_linux("--from-network")
+        is_logged = portability.IS_LINUX and logged.is_logged(args.command_name)
+        args.actor = logged.local_actor() if is_logged else ""  # before root becomes the owner
         if portability.IS_LINUX and os.geteuid() == 0 and not args.keeps_root:
             _work_as_owner(home, console)
         if home.path.is_dir():
             crash_directories.append(home.path)
         _resolve_last(args, home)
-        code: int = args.handler(args, home, console)
+        code: int = (logged.run_logged if is_logged else args.handler)(args, home, console)
         return code
 
     code = entrypoint.run(quit_as_terminate()(work), report_error, crash_directories)

@@ -125,6 +125,8 @@ class Home:
     """Directory of the status of the last backup (node/backup/last_run)."""
     alerts = _HomePath("alerts")
     """Directory of the alerts for the owner (node/alerts)."""
+    admin_log = _HomePath("admin-log")
+    """Directory of the administrative log (node/admin_log)."""
     restoring = _HomePath("restoring")
     """Exists while a backup is being restored, and marks the directory as incomplete."""
     log = _HomePath("log")

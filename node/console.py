@@ -25,6 +25,8 @@ class Console:
     err: TextIO = field(default_factory=lambda: sys.stderr)
     has_suggested: bool = field(default=False, init=False)
     """Whether the output has suggested a `lucid-node` command line that does not include --home."""
+    last_result: Mapping[str, object] = field(default_factory=dict, init=False, repr=False)
+    """The most recent result, whether or not it was printed."""
     _on_failure: Callable[[OSError], None] | None = field(default=None, init=False, repr=False)
 
     @contextmanager
@@ -56,6 +58,7 @@ class Console:
 
     def result(self, facts: Mapping[str, object]) -> None:
         """Print the result as one line of JSON, if that was requested. Bytes are encoded as lowercase hex."""
+        self.last_result = facts
         if self.as_json:
             # Use JSON's own escapes unless the stream is UTF-8: Python's backslashreplace escapes are not valid JSON.
             is_whole = (getattr(self.out, "encoding", None) or "utf-8").lower().replace("-", "") == "utf8"

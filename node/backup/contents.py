@@ -33,7 +33,18 @@ TABLES: Final = (LOGGED - {"journal", "tron", "replicas", "holdings"}) | {"summa
 so a restored node has none, as after `keys import`. Replicas stored for other owners are excluded too.
 """
 
-_LINKABLE: Final = {"agreements", "alerts", "eras", "journals", "moved", "payrolls", "policies", "timestamps", "web"}
+_LINKABLE: Final = {
+    "admin-log",
+    "agreements",
+    "alerts",
+    "eras",
+    "journals",
+    "moved",
+    "payrolls",
+    "policies",
+    "timestamps",
+    "web",
+}
 """Subdirectories that may be symbolic links to another disk. Other links to directories are not followed."""
 _ROW: Final = struct.Struct(">HI")
 _ENDS: Final = 1024

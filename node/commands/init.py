@@ -4,6 +4,7 @@ import argparse
 from typing import TYPE_CHECKING, Final
 
 from node import value_parsers
+from node.admin_log.unlocked import offer_identity
 from node.commands.keys import print_keys, write_new_file
 from node.commands.network import advise_admission, choose_quota, open_source, text_of
 from node.commands.options import CommandParser
@@ -52,6 +53,7 @@ def init(args: argparse.Namespace, home: Home, console: Console) -> int:
         pair.introduce(home, secrets)
     home.node_id.write_text(f"{secrets.identity.public.hex()}\n")
     write_new_file(home.vault, data)  # written last, because the vault marks the directory as initialised
+    offer_identity(home.admin_log, secrets.identity)
     if phrase is None:
         console.warn("the keys are stored unencrypted: use this for tests only")
     console.say(f"Created {home.path}.")
@@ -87,6 +89,7 @@ def open_or_create(home: Home, passphrase_file: str | None, console: Console) ->
     home.create(INITIAL_SETTINGS)
     home.node_id.write_text(f"{secrets.identity.public.hex()}\n")
     write_new_file(home.vault, data)
+    offer_identity(home.admin_log, secrets.identity)
     return secrets, True
 
 

@@ -72,7 +72,7 @@ class CommandParser(argparse.ArgumentParser):
         self.details = details
         self._examples = examples
         if handler is not None:
-            self.set_defaults(handler=handler)
+            self.set_defaults(handler=handler, command_name=self.prog.partition(" ")[2])
 
     def add_command(
         self,

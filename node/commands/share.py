@@ -18,6 +18,7 @@ from node.alerts import queue_alert as tell_owner
 from node.alerts.anomalies import RefusedGuests
 from node.command_tor import CommandTor, open_command_tor
 from node.commands.init import BACK_UP_KEYS, open_or_create
+from node.commands.logged import log_host_command
 from node.commands.options import CommandParser, SingleValue
 from node.commands.policy import policy_from_options
 from node.commands.qr import render_qr
@@ -281,6 +282,7 @@ async def _host(
     desktop.refused_guest = door.refused_guest = RefusedGuests(recorder.now, partial(tell_owner, home)).note
     door.reserve = desktop.invitations.reserve
     orders = HostCommandHandler(desktop, door, files, recorder, invite, console.say)
+    orders.on_executed = partial(log_host_command, home, args.actor, opening.session)
     desktop.used_up = lambda right: console.say(f"`{right}` was allowed once, and has ended.")
     for right in dict.fromkeys((*(args.allow or ()), *desktop.policy.begin)):
         if right in devices.refusals:
@@ -418,7 +420,7 @@ async def _serve_owner(
         return orders.to_json() | {"display": args.display, "window": bool(args.window)}
 
     async def obey(request: Request) -> Mapping[str, Any]:
-        return await orders.execute(command_from_args(request.args))
+        return await orders.execute(command_from_args(request.args), is_relayed=True)
 
     async def film(request: Request) -> Mapping[str, Any]:
         await orders.desktop.serve_owner(lambda data: request.progress({"data": b64encode(data).decode()}))

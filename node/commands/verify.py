@@ -10,6 +10,7 @@ from consensus.ids import SessionId
 from node import value_parsers
 from node.commands.bundle_files import check_bundle_exists, open_bundle_file, starts_as_bundle
 from node.commands.finality_text import describe_trust, plain_statement
+from node.commands.log_verdict import names_admin_log, run_verify_log
 from node.commands.options import CommandParser
 from node.commands.restore import fetch_session
 from node.commands.visit_files import headline, names_visit_file, run_verify_visit
@@ -41,6 +42,8 @@ _CONTAINERS: Final = {"zip": "a ZIP file", "gzip": "a gzip file", "tar": "anothe
 
 def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Verify a session, a bundle or a visit file. Exit with 0 if it is intact and meets --require, else with 1."""
+    if names_admin_log(args.what):
+        return run_verify_log(args, home, console)
     if names_visit_file(args.what):
         return run_verify_visit(args, console)
     # Report a bad --network or --checkpoint file even if there are no anchors to check with it.
@@ -291,12 +294,13 @@ def define_verify(parser: CommandParser) -> None:
         "BUNDLE can be zipped, gzipped or repacked, or be a page from `export`. Only the bundle is checked, not the "
         "page's code or any other file in the archive.",
         "VISIT is the MP4 file that a guest saved. It proves which frames and chat lines the owner sent to that guest.",
+        "`lucid-node verify log` checks this node's administrative log. A file from `log export` is checked likewise.",
         examples=["lucid-node verify last", "lucid-node verify proof.tar --network club.network --require final"],
     )
     parser.add_argument(
         "what",
         metavar="SESSION|BUNDLE|VISIT",
-        help="a session ID, a unique prefix of one, `last`, a bundle file or a visit file",
+        help="a session ID, a unique prefix of one, `last`, a bundle file, a visit file, `log` or an exported log",
     )
     parser.add_argument(
         "--network",

@@ -19,6 +19,7 @@ from typing import Final
 import trio
 
 from consensus.ids import Millis, NodeId
+from node.admin_log.signing import keep_signed
 from node.alerts.delivery import ConfiguredAlertSender
 from node.appliance.notify import extend, extend_while_busy, ping_watchdog, send
 from node.backup.api import BackupApi
@@ -80,11 +81,12 @@ async def run_node(
 def _start_alerts(
     home: Home, reloader: SettingsReloader, secrets: Secrets, log: EventLog, tasks: SupervisedTasks
 ) -> None:
-    """Start alert delivery and the health monitor, which keep running while the daemon is down."""
+    """Start alert delivery, the health monitor and log signing, which keep running while the daemon is down."""
     node = secrets.identity.public.hex()
     sender = ConfiguredAlertSender(home, node, reloader.saved, lambda: onion_socks_endpoint(home, reloader.config), log)
     tasks.keep("alerts", sender.run)
     tasks.keep("looks", HealthMonitor(home).run)
+    tasks.keep("admin log", partial(keep_signed, home.admin_log, secrets.identity, log))
 
 
 class _RestartLoop:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
+from node.admin_log.writer import AdminLog
 from node.exits import UnavailableError
 from node.layout import Journals
 from node.sessions.journal_lock import LOCK_FILE, is_recording
@@ -35,6 +36,7 @@ class SessionLibrary:
     chunks: ChunkFiles
     journals: Journals
     timestamps: TimestampFiles
+    admin_log: AdminLog
 
     def places(self, session: SessionId) -> SessionStorage:
         """Return the storage locations of a session, creating its journal directory."""

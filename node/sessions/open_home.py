@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 
 import trio
 
+from node.admin_log.writer import AdminLog
 from node.config import Home
 from node.sessions.journal_lock import is_recording
 from node.sessions.library import SessionLibrary, import_spools
@@ -35,8 +36,9 @@ class OpenHome:
     @property
     def library(self) -> SessionLibrary:
         """The sessions, without the settings and the other paths."""
+        admin_log = AdminLog(self.home.admin_log, self.secrets.identity)
         return SessionLibrary(
-            self.secrets, self.store, self.chunks, self.home.journals, TimestampFiles(self.home.timestamps)
+            self.secrets, self.store, self.chunks, self.home.journals, TimestampFiles(self.home.timestamps), admin_log
         )
 
 

@@ -98,23 +98,36 @@ class HostCommandHandler:
         self._say = say
         self.on_allow: Callable[[Collection[str]], None] = lambda _rights: None
         """Called with the rights that the owner has allowed, even if they were allowed already."""
+        self.on_executed: Callable[[HostCommand, bool], None] = lambda _order, _has_succeeded: None
+        """Called with each command from the terminal or the indicator that changes access, and whether it succeeded."""
         self.confirmations = Confirmations[HostCommand](desktop)
 
-    async def execute(self, order: HostCommand) -> dict[str, Any]:
+    async def execute(self, order: HostCommand, *, is_relayed: bool = False) -> dict[str, Any]:
         """Execute a command, and return any resulting invitation or confirmation.
 
-        Raises CheckFailedError or UsageError.
+        `is_relayed` marks a command from the web UI or the API, which log it themselves. Raises CheckFailedError or
+        UsageError.
         """
         if order.interactive and order.do in GRANTS:
             question = await self.confirmations.open(order._replace(interactive=False), self._question(order))
             return {"confirmation": {"text": question.text, "code": question.code}}
+        if order.do == "confirm":
+            if (confirmed := self.confirmations.answer(order.code)) is None:
+                raise CheckFailedError(
+                    "the code was wrong or the question has expired, so nothing was granted: repeat the command"
+                )
+            return await self.execute(confirmed, is_relayed=is_relayed)
+        has_succeeded = False
+        try:
+            result = await self._carry_out(order)
+            has_succeeded = True
+        finally:
+            if not is_relayed and order.do not in {"say", "cancel"}:
+                self.on_executed(order, has_succeeded)
+        return result
+
+    async def _carry_out(self, order: HostCommand) -> dict[str, Any]:
         match order.do:
-            case "confirm":
-                if (confirmed := self.confirmations.answer(order.code)) is None:
-                    raise CheckFailedError(
-                        "the code was wrong or the question has expired, so nothing was granted: repeat the command"
-                    )
-                return await self.execute(confirmed)
             case "cancel":
                 self.confirmations.answer("")
                 self._say(f"Nothing was granted. {self.describe_rights()}")

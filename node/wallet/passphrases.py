@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from node import portability, value_parsers
+from node.admin_log.unlocked import offer_identity
 from node.config import Home, passphrase_file
 from node.exits import UnavailableError, UsageError, reason
 from node.input_files import read_input
@@ -128,7 +129,9 @@ def passphrase_from_others(option: str | None, what: str) -> bytes:
 
 def unlock(home: Home, option: str | None) -> Secrets:
     """Unlock a node's vault. Raises UnavailableError for a wrong passphrase, and UsageError if none is available."""
-    return _unlock(vault_bytes(home), option, str(home.vault), home.tpm)[1]
+    secrets = _unlock(vault_bytes(home), option, str(home.vault), home.tpm)[1]
+    offer_identity(home.admin_log, secrets.identity)
+    return secrets
 
 
 def vault_bytes(home: Home) -> bytes:

@@ -38,7 +38,7 @@ class Scope(StrEnum):
     OPERATE = "operate"
     PAY = "pay"
     READ_LOG = "read:log"
-    """Read the administrative log, which names people, their reasons and the words that they searched for."""
+    """Read the administrative log, which names people and their reasons."""
 
 
 ROLES: Final[Mapping[str, frozenset[Scope]]] = {

@@ -30,6 +30,7 @@ from node.sessions.listing import Selection
 from node.sessions.proof_page import page_with
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import opened_at
+from node.web import log_api
 from node.web.accounts import Scope
 from node.web.auth import Authenticated, needs, rate_limit_key, still_has_scope
 from node.web.daemon_client import DaemonClientDep
@@ -93,6 +94,7 @@ def _add_route(call: DaemonCall[Any, Any], route: HttpRoute) -> None:
 for _call in CALLS.values():
     if _call.http is not None:
         _add_route(_call, _call.http)
+router.include_router(log_api.router)
 
 
 @router.get(

@@ -11,6 +11,7 @@ from starlette.exceptions import HTTPException
 from starlette.requests import ClientDisconnect
 from starlette.staticfiles import StaticFiles
 
+from node.admin_log.writer import AdminLog
 from node.config import Home
 from node.exits import CheckFailedError, CommandError, NotFoundError, UnavailableError, UsageError
 from node.web import api, login, proofs
@@ -24,6 +25,7 @@ from node.web.playback.recordings import Recordings
 from node.web.playback.routes import router as playback
 from node.web.query_check import check_query
 from node.web.rendering import HERE, page, see_other
+from node.web.request_log import RequestLogMiddleware
 
 STATUS: Final = {
     NotAuthenticatedError: 401,
@@ -63,6 +65,7 @@ def make_app(home: Home) -> App:
     app.add_exception_handler(HTTPException, _handle_http_error)
     app.add_exception_handler(ClientDisconnect, _handle_disconnect)
     app.add_exception_handler(Exception, _handle_crash)
+    app.add_middleware(RequestLogMiddleware, log=AdminLog(home.admin_log))
     return SecurityMiddleware(app)
 
 

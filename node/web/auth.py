@@ -104,7 +104,7 @@ Form = Annotated[dict[str, str], Depends(form)]
 """The type of a route argument that receives the submitted form."""
 
 
-def _identify(request: Request) -> Visitor | None:
+def identify(request: Request) -> Visitor | None:
     """Return the owner of the request's token or login cookie, or None."""
     kind, _, token = request.headers.get("authorization", "").partition(" ")
     known = accounts(request)
@@ -120,7 +120,7 @@ def rate_limit_key(who: Visitor) -> str:
 
 def still_has_scope(request: Request, scope: Scope) -> bool:
     """Return whether the client still has a scope, so that a streaming response ends when its token is revoked."""
-    found = _identify(request)
+    found = identify(request)
     return found is not None and scope in found.scopes
 
 
@@ -129,7 +129,7 @@ async def visitor(request: Request) -> Visitor:
 
     Raises NotAuthenticatedError, RateLimitError, or CheckFailedError if the CSRF token is wrong.
     """
-    found = _identify(request)
+    found = identify(request)
     if found is None:
         raise NotAuthenticatedError(
             "sign in, or send a valid API token: create one with `lucid-node web token add NAME --scope SCOPE`"
@@ -150,7 +150,8 @@ Authenticated = Annotated[Visitor, Depends(visitor)]
 def needs(scope: Scope) -> Any:
     """Return a route dependency that requires a scope."""
 
-    async def check(who: Authenticated) -> None:
+    async def check(request: Request, who: Authenticated) -> None:
+        await request.state.on_scope_check(request, scope, who)  # see node.web.request_log
         if scope not in who.scopes:
             raise CheckFailedError(f"this requires the scope {scope}, which you do not have")
 

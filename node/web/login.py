@@ -39,7 +39,7 @@ async def show_link(request: Request, secret: str) -> Response:
 
 
 @router.post("/link/{secret}")
-async def follow(request: Request, secret: str) -> Response:
+async def sign_in_with_link(request: Request, secret: str) -> Response:
     """Sign in with a one-time link."""
     return _start_login(request, accounts(request).redeem_link(secret))
 

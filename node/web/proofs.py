@@ -21,6 +21,7 @@ from node.web.auth import accounts, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.process import web_urls
 from node.web.rendering import page, see_other
+from node.web.request_log import add_log_details
 from pipeline.proofs.archive import ANCHORS, DELETION, HANDOVER, TIMESTAMPS
 
 router: Final = APIRouter(include_in_schema=False)
@@ -77,7 +78,7 @@ def _closed_session_id(home: Home, wanted: str) -> str:
 
 
 @router.post("/sessions/{wanted}/link", dependencies=[needs(Scope.OPERATE), needs(Scope.READ_PROOFS)])
-async def create_link(request: Request, ask: DaemonClientDep, wanted: str) -> Response:
+async def create_proof_link(request: Request, ask: DaemonClientDep, wanted: str) -> Response:
     """Create a link to a session's proof and show it once."""
     session = await ask.run_in_thread(_closed_session_id, wanted)
     secret = accounts(request).link_proof(session)
@@ -86,7 +87,7 @@ async def create_link(request: Request, ask: DaemonClientDep, wanted: str) -> Re
 
 
 @router.post("/sessions/{wanted}/unlink", dependencies=[needs(Scope.OPERATE)])
-async def revoke_links(request: Request, ask: DaemonClientDep, wanted: str) -> Response:
+async def revoke_proof_links(request: Request, ask: DaemonClientDep, wanted: str) -> Response:
     """Revoke all links to a session's proof."""
     session = await ask.run_in_thread(_closed_session_id, wanted)
     accounts(request).unlink_proof(session)
@@ -97,6 +98,7 @@ async def revoke_links(request: Request, ask: DaemonClientDep, wanted: str) -> R
 async def show(request: Request, ask: DaemonClientDep, secret: str) -> Response:
     """Serve the self-verifying proof page that a link points to."""
     session = accounts(request).session_of_link(secret)
+    add_log_details(request, session=session)
     request.app.state.pace.take(f"proof {session}")
     _, parts = await ask.run_in_thread(partial(build_bundle, with_chunks=False), session)
     # The page has its own policy, which allows its one script and no connections. Only a header can forbid framing.

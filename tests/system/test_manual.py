@@ -59,6 +59,7 @@ class Prerequisites:
 
 PREREQUISITES: Final = {
     "README.md": Prerequisites((("", INIT),), display=True),
+    "docs/admin-log.md": Prerequisites((("", INIT), ("", RECORD))),
     "docs/alerts.md": Prerequisites(
         (("", INIT), ("", """printf '[alerts]\\nfile = "%s"\\n' ~/alerts.jsonl > ~/.lucid/config.toml"""))
     ),

@@ -42,6 +42,7 @@ PAGES = (
     "/keys",
     "/backups",
     "/updates",
+    "/log",
 )
 
 

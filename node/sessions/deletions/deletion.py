@@ -19,6 +19,7 @@ import trio
 
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, NodeId, SessionId
+from node.admin_log.entries import NODE, SUCCEEDED, AdminEvent
 from node.exits import CheckFailedError, NotFoundError, UnavailableError
 from node.sessions.deletions.queries import DELETIONS, LEAVING
 from node.sessions.index.annotations import Annotations
@@ -115,8 +116,15 @@ class SessionDeleter:
             await self._commit_deletion(kept, sign_deletion(found, secrets.identity, opening))
         except CommitConflictError:  # a concurrent legal hold or deletion was committed first
             return await self.delete(session, cause, reason)
+        if cause is Cause.RETENTION:  # any other deletion is logged by the command or request that asked for it
+            await self._log_automatic(session, f"retention: {reason}")
         await self.finish()
         return found
+
+    async def _log_automatic(self, session: SessionId, reason: str) -> None:
+        event = AdminEvent(NODE, NODE, "delete", SUCCEEDED, {"session": session.hex(), "reason": reason})
+        with trio.CancelScope(shield=True):
+            await trio.to_thread.run_sync(self.library.admin_log.try_append, event)
 
     async def _commit_deletion(self, kept: SessionRecords, signed: bytes) -> None:
         """Commit the deletion of a session. Raises CommitConflictError if it is on hold or already deleted."""
@@ -184,6 +192,7 @@ class SessionDeleter:
             with suppress(MalformedError):  # written by a newer release, or refers to a different manifest
                 verify_deletion(entry.deletion, kept.opening, kept.manifest)
                 await self._commit_deletion(kept, entry.deletion)
+                await self._log_automatic(session, "deleted on another device")
                 done.append(session)
         if done:
             await self.finish()

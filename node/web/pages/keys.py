@@ -51,7 +51,7 @@ async def _check_repeated_passphrase(sent: Form) -> None:
     "/keys/export",
     dependencies=[needs(Scope.OPERATE), needs(Scope.WATCH), Depends(_check_repeated_passphrase), requires_totp],
 )
-async def export(ask: DaemonClientDep, sent: Form) -> Response:
+async def export_keys(ask: DaemonClientDep, sent: Form) -> Response:
     """Download the keys, encrypted with the given passphrase. They can decrypt every recording."""
     made = await ask(
         EXPORT_KEYS, ExportKeysArguments(vault=sent["vault"], passphrase=sent["passphrase"], again=sent["again"])
@@ -62,7 +62,7 @@ async def export(ask: DaemonClientDep, sent: Form) -> Response:
 
 
 @router.post("/keys/drill", dependencies=[needs(Scope.OPERATE)])
-async def drill(ask: DaemonClientDep, sent: Form) -> Response:
+async def check_keys(ask: DaemonClientDep, sent: Form) -> Response:
     """Test a key export against this node's recordings. Only the result is stored."""
     await ask.with_file(
         sent["export"].encode("latin-1"), DRILL_KEYS, DrillKeysArguments(name="uploaded", passphrase=sent["passphrase"])
@@ -71,7 +71,7 @@ async def drill(ask: DaemonClientDep, sent: Form) -> Response:
 
 
 @router.post("/keys/rotate", dependencies=[needs(Scope.OPERATE), requires_totp])
-async def rotate(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
+async def rotate_keys(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Rotate the master key or the account key, given the vault's passphrase."""
     await ask(ROTATE_KEYS, RotateKeysArguments(passphrase=sent["passphrase"], account=sent["what"] == "account"))
     return restart_page(request, "/keys")

@@ -128,7 +128,7 @@ def _read(reader: Callable[[str], _Amount], text: str) -> _Amount:
 
 
 @router.post("/prepare", dependencies=[needs(Scope.PAY)])
-async def prepare(ask: DaemonClientDep, sent: Form) -> Response:
+async def prepare_batch(ask: DaemonClientDep, sent: Form) -> Response:
     """Prepare a payout period's batch and distribute it to the signers. Nothing is signed or paid."""
     if not sent["month"].isdecimal():
         raise UsageError("enter the payout period as a number")
@@ -139,7 +139,7 @@ async def prepare(ask: DaemonClientDep, sent: Form) -> Response:
 
 
 @router.post("/attest", dependencies=PAYS)
-async def attest(ask: DaemonClientDep, sent: Form) -> Response:
+async def attest_batch(ask: DaemonClientDep, sent: Form) -> Response:
     """Attest the recipients' identity checks (KYC) with the compliance key."""
     await ask.with_file(
         await ask.run_in_thread(_find_batch, sent["batch"]), ATTEST_BATCH, AttestBatchArguments(people=sent["people"])
@@ -148,21 +148,21 @@ async def attest(ask: DaemonClientDep, sent: Form) -> Response:
 
 
 @router.post("/sign", dependencies=PAYS)
-async def sign(ask: DaemonClientDep, sent: Form) -> Response:
+async def sign_batch(ask: DaemonClientDep, sent: Form) -> Response:
     """Sign the payment batch that the page showed."""
     await ask.with_file(await ask.run_in_thread(_find_batch, sent["batch"]), SIGN_BATCH)
     return see_other("/payouts")
 
 
 @router.post("/send", dependencies=PAYS)
-async def send(ask: DaemonClientDep, sent: Form) -> Response:
+async def send_batch(ask: DaemonClientDep, sent: Form) -> Response:
     """Start sending a batch that has two signatures. The page shows the progress."""
     await ask.with_file(await ask.run_in_thread(_find_batch, sent["batch"]), SEND_BATCH, WaitArguments(wait=False))
     return see_other("/payouts")
 
 
 @router.post("/pause", dependencies=PAYS)
-async def pause(ask: DaemonClientDep, sent: Form) -> Response:
+async def pause_payouts(ask: DaemonClientDep, sent: Form) -> Response:
     """Pause or resume all payouts."""
     await ask(PAUSE_PAYOUTS, PausePayoutsArguments(pause=sent["do"] == "stop"))
     return see_other("/payouts")

@@ -18,6 +18,7 @@ from node.web.pages.earnings import earnings
 from node.web.pages.governance import governance, vote
 from node.web.pages.keys import keys
 from node.web.pages.keys import router as keeping
+from node.web.pages.log import router as admin_log
 from node.web.pages.names import router as naming
 from node.web.pages.network import network
 from node.web.pages.network import router as joining
@@ -35,6 +36,7 @@ from node.web.rendering import page, see_other
 router: Final = APIRouter()
 for _part in (remote, naming, keeping, copying, paying, allowing, joining):
     router.include_router(_part)
+router.include_router(admin_log)
 PLAIN: Final = {
     "/": ("overview.html", overview),
     "/network": ("network.html", network),
@@ -101,7 +103,7 @@ async def cast_vote(ask: DaemonClientDep, sent: Form) -> Response:
 
 
 @router.post("/updates", dependencies=[needs(Scope.OPERATE), requires_totp])
-async def update(ask: DaemonClientDep, sent: Form) -> Response:
+async def control_updates(ask: DaemonClientDep, sent: Form) -> Response:
     """Install the latest release now, pin the running version, or unpin it."""
     await ask.run_in_thread(set_preference, sent["do"])
     return see_other("/updates")

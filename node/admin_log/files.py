@@ -1,0 +1,119 @@
+"""Reads the files of the administrative log. This needs no lock, no keys and no write access.
+
+    latest                        the signed number and hash of the newest signed entry
+    entries/000000000001.jsonl    a segment, named after its first entry
+
+A reader, such as a backup, reads `latest` first, so that the entries that it reads afterwards reach at least that far.
+"""
+
+import os
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from consensus.signing import KeyPair, verify
+from node.admin_log.entries import NO_NETWORK, START_HASH, AdminEntry, decode_entry
+
+_SEGMENT: Final = re.compile(r"[0-9]{12,}\.jsonl")
+_LATEST: Final = re.compile(rb"([0-9]{1,18} [0-9a-f]{64}) ([0-9a-f]{64}) ([0-9a-f]{128})\n")
+_LATEST_DOMAIN: Final = "admin-log-latest"
+
+
+class LogPosition(NamedTuple):
+    """The number and hash of an entry. The default is the position before the first entry."""
+
+    seq: int = 0
+    hash: str = START_HASH
+
+    @classmethod
+    def of(cls, entry: AdminEntry | None) -> "LogPosition":
+        """Return the position of an entry."""
+        return cls() if entry is None else cls(entry["seq"], entry["hash"])
+
+    @property
+    def cursor(self) -> str:
+        """The position as users see it."""
+        return f"{self.seq}:{self.hash}"
+
+
+def encode_latest(position: LogPosition, identity: KeyPair) -> bytes:
+    """Return the content of the file `latest`. Its signature has its own domain, so no entry can stand in for it."""
+    text = f"{position.seq} {position.hash}"
+    return f"{text} {identity.public.hex()} {identity.sign(_LATEST_DOMAIN, NO_NETWORK, text.encode()).hex()}\n".encode()
+
+
+class LogFiles:
+    """The files of one administrative log. All methods raise OSError if a file cannot be read."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.latest_file = folder / "latest"
+        self.entries_folder = folder / "entries"
+
+    def segment_for(self, seq: int) -> Path:
+        """Return the path of a segment that starts with this entry."""
+        return self.entries_folder / f"{seq:012}.jsonl"
+
+    def segments(self) -> list[Path]:
+        """Return the segments, oldest first."""
+        try:
+            names = os.listdir(self.entries_folder)
+        except FileNotFoundError:
+            return []
+        return [self.entries_folder / name for name in sorted(names) if _SEGMENT.fullmatch(name)]
+
+    def lines(self, first: int = 0) -> Iterator[bytes]:
+        """Yield the lines without their line feeds, from the start of the segment that contains entry `first`."""
+        segments = self.segments()
+        earlier = sum(int(segment.stem) <= first for segment in segments)
+        for segment in segments[max(earlier - 1, 0) :]:
+            yield from _complete_lines(segment)
+
+    def newest_first(self, last: int | None = None, containing: bytes = b"") -> Iterator[AdminEntry]:
+        """Yield the entries from number `last` backwards, skipping damaged lines and those without `containing`."""
+        for segment in reversed(self.segments()):
+            if last is None or int(segment.stem) <= last:
+                for line in reversed(_complete_lines(segment)):
+                    entry = decode_entry(line) if containing in line else None
+                    if entry is not None and (last is None or entry["seq"] <= last):
+                        yield entry
+
+    def last(self) -> AdminEntry | None:
+        """Return the newest entry."""
+        return next(self.newest_first(), None)
+
+    def has(self, position: LogPosition) -> bool:
+        """Return whether the log contains the entry with this number and hash."""
+        if position == LogPosition():
+            return True
+        found = self.newest_first(position.seq, b'"seq":%d,' % position.seq)
+        return LogPosition.of(next(found, None)) == position
+
+    def truncation(self, signer: str | None) -> str | None:
+        """Compare the log with the file `latest`, and describe the loss of signed entries, if any.
+
+        `signer` is the key that must have signed that file, if it is known.
+        """
+        try:
+            found = _LATEST.fullmatch(self.latest_file.read_bytes())
+        except FileNotFoundError:
+            is_signed = any(self.newest_first(containing=b'"signature":'))
+            # The file is written before the first signature, which may have been made in the meantime.
+            is_lost = is_signed and not self.latest_file.exists()
+            return "the record of the newest signed entry is missing" if is_lost else None
+        if found is None:
+            return "the record of the newest signed entry is damaged"
+        text, key, signature = (part.decode() for part in found.groups())
+        is_valid = verify(bytes.fromhex(key), bytes.fromhex(signature), _LATEST_DOMAIN, NO_NETWORK, text.encode())
+        if not is_valid or signer not in {None, key}:
+            return "the record of the newest signed entry was not signed by this node"
+        seq, entry_hash = text.split()
+        return (
+            None if self.has(LogPosition(int(seq), entry_hash)) else f"the signed entry {seq} was removed or replaced"
+        )
+
+
+def _complete_lines(segment: Path) -> list[bytes]:
+    """Return a segment's lines. What follows the last line feed is still being written, or was torn by a crash."""
+    return segment.read_bytes().split(b"\n")[:-1]

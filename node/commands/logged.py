@@ -1,0 +1,122 @@
+"""Writes each command to the administrative log, when it starts and when it ends.
+
+A command is logged unless it is listed here, so a new one is covered by default. It runs even if the log cannot be
+written: its user has access to the files anyway, and must be able to record, to free a full disk, and to rescue data
+from a read-only one.
+"""
+
+import argparse
+import os
+import threading
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from node.admin_log.details import loggable
+from node.admin_log.unlocked import take_identity
+from node.config import Home
+from node.console import Console
+from node.exits import DONE, NO, CommandError, reason
+from node.ownership import as_owner
+
+if TYPE_CHECKING:
+    from consensus.signing import KeyPair
+    from node.admin_log.entries import AdminEvent
+    from node.sharing.host_commands import HostCommand
+
+READ_ONLY: Final = frozenset(
+    {
+        *("sessions", "verify", "status", "doctor", "scrub", "report", "metrics", "log", "log export"),
+        *("policy check", "keys show", "keys client-auth", "pair devices", "store status", "service status"),
+        *("network show", "network members", "checkpoint show", "onion", "alerts", "alerts rules", "update status"),
+        *("web account list", "web token list", "earnings", "explain", "pool show", "pool list", "governance list"),
+        *("wallet", "wallet keys", "wallet read", "payroll show", "payroll check", "backup list", "backup check"),
+    }
+)
+"""The commands that change nothing and reveal no recorded content."""
+ROUTINE: Final = frozenset({"backup", "update run"})
+"""Commands for timers, which keep their own history. An entry for `backup` would also outdate each snapshot at once."""
+WITHOUT_HOME: Final = frozenset({"install-tor", "completion", "image", "release", "devnet", "sandbox"})
+"""The commands that, with all their subcommands, do not act on a data directory."""
+_NO_LOGIN_USER: Final = 2**32 - 1
+
+
+def is_logged(command: str) -> bool:
+    """Return whether a command, such as `web token add`, is written to the log."""
+    return command not in READ_ONLY | ROUTINE and command.partition(" ")[0] not in WITHOUT_HOME
+
+
+def local_actor() -> str:
+    """Name the user of this process. After sudo or su, that is still the user who logged in."""
+    import pwd  # Unix only
+
+    user = os.getuid()
+    with suppress(OSError, ValueError):
+        login = int(Path("/proc/self/loginuid").read_text())
+        user = user if login == _NO_LOGIN_USER else login
+    with suppress(KeyError):
+        return f"user:{pwd.getpwuid(user).pw_name}"
+    return f"user:{user}"
+
+
+def run_logged(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Run a command between its two entries, and return its exit code."""
+    from node.admin_log.entries import FAILED, REFUSED, STARTED, SUCCEEDED, AdminEvent
+
+    action = "release" if args.command_name == "hold" and args.release else args.command_name
+    logged_home = Home(Path(args.folder).absolute()) if action == "backup restore" else home
+    writer = _CommandLog(logged_home, console)
+    take_identity(logged_home.admin_log)  # an earlier command of this process may have left one
+    started = writer.append(AdminEvent(args.actor, "command", action, STARTED, loggable(vars(args))))
+    code = None
+    try:
+        code = int(args.handler(args, home, console))
+    except CommandError as error:
+        code = error.code
+        raise
+    finally:
+        # The command may have asked for a reason, and its result has the full ID of its session.
+        details = loggable(vars(args)) | loggable({"session": console.last_result.get("session")})
+        if code:
+            details["exit_code"] = str(code)
+        outcome = SUCCEEDED if code == DONE else REFUSED if code == NO else FAILED
+        event = AdminEvent(args.actor, "command", action, outcome, details, started)
+        writer.append(event, take_identity(logged_home.admin_log))
+    return code
+
+
+def log_host_command(home: Home, actor: str, session: bytes, order: "HostCommand", has_succeeded: bool) -> None:
+    """Log what the owner of a shared desktop typed or clicked. A thread does it, so a revocation never has to wait."""
+    from node.admin_log.entries import REFUSED, SUCCEEDED, AdminEvent
+    from node.admin_log.writer import AdminLog
+
+    days = order.days if order.do == "again" else None
+    details = loggable(order._asdict() | {"session": session, "rights": [*order.rights], "days": days})
+    event = AdminEvent(actor, "command", f"desk {order.do}", SUCCEEDED if has_succeeded else REFUSED, details)
+    threading.Thread(target=AdminLog(home.admin_log).try_append, args=(event,)).start()
+
+
+class _CommandLog:
+    """Appends a command's entries, and warns once if that fails."""
+
+    def __init__(self, home: Home, console: Console) -> None:
+        self._home = home
+        self._console = console
+        self._has_warned = False
+
+    def append(self, event: "AdminEvent", identity: "KeyPair | None" = None) -> int | None:
+        """Return the number of the new entry, or None if there is no usable data directory or writing failed."""
+        from node.admin_log.writer import AdminLog
+
+        try:
+            self._home.check()
+        except (CommandError, OSError):
+            return None
+        try:
+            with as_owner(self._home.path):
+                return AdminLog(self._home.admin_log, identity).append(event)
+        except OSError as error:
+            if not self._has_warned:
+                self._console.warn(f"this command cannot be written to the administrative log: {reason(error)}")
+            self._has_warned = True
+            return None

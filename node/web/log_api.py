@@ -1,0 +1,61 @@
+"""The API's routes of the administrative log. They read its files, and need no daemon."""
+
+from typing import Annotated, Final, Literal
+
+from fastapi import APIRouter, Query
+from fastapi.responses import JSONResponse, Response, StreamingResponse
+
+from node.admin_log.export import export_log
+from node.admin_log.search import AdminLogPage, LogQuery, search_log
+from node.exits import CheckFailedError
+from node.web.accounts import Scope
+from node.web.auth import needs
+from node.web.daemon_client import DaemonClientDep
+from node.web.openapi import ErrorBody, result_model
+
+_Outcome = Literal["", "started", "succeeded", "refused", "failed"]
+PAGE_MAX: Final = 1_000
+JSON_LINES: Final = "application/x-ndjson"
+
+router: Final = APIRouter(dependencies=[needs(Scope.READ_LOG)])
+
+
+@router.get("/log", operation_id="log", responses={200: {"model": result_model(AdminLogPage)}})
+async def log(
+    ask: DaemonClientDep,
+    search: Annotated[str, Query(description="Words that must all occur in the actor, action or details.")] = "",
+    session: Annotated[str, Query(description="A session's ID or ID prefix.")] = "",
+    outcome: Annotated[_Outcome, Query(description="`started`, `succeeded`, `refused` or `failed`.")] = "",
+    since: Annotated[int, Query(ge=0, description="The earliest time, in milliseconds since 1970.")] = 0,
+    until: Annotated[int, Query(ge=0, description="The first time to leave out; 0 for none.")] = 0,
+    limit: Annotated[int, Query(ge=1, le=PAGE_MAX, description=f"The page size, from 1 to {PAGE_MAX:,}.")] = 100,
+    before: Annotated[int, Query(ge=0, description="The `next` of the previous page.")] = 0,
+) -> Response:
+    """Search the administrative log, one page at a time. Requires the scope `read:log`."""
+    query = LogQuery(search, session, outcome, since, until or None)
+    found = await ask.run_in_thread(lambda home: search_log(home.admin_log, query, limit, before or None))
+    return JSONResponse(found)
+
+
+@router.get(
+    "/log/export",
+    operation_id="log_export",
+    response_class=Response,
+    responses={
+        200: {"content": {JSON_LINES: {"schema": {"type": "string"}}}},
+        409: {"model": ErrorBody, "description": "The cursor's entry is no longer in the log."},
+    },
+)
+async def log_export(
+    ask: DaemonClientDep,
+    after: Annotated[str, Query(description="A cursor: the `seq` and `hash` of an entry, joined by a colon.")] = "",
+) -> Response:
+    """Return every entry of the administrative log after a cursor, as JSON Lines.
+
+    The header `Lucid-Cursor` has the cursor for the next request. Requires the scope `read:log`.
+    """
+    try:
+        export = await ask.run_in_thread(lambda home: export_log(home.admin_log, after))
+    except CheckFailedError as error:
+        return JSONResponse({"error": str(error)}, 409)
+    return StreamingResponse(export.blocks, media_type=JSON_LINES, headers={"lucid-cursor": export.cursor})

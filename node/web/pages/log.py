@@ -1,0 +1,54 @@
+"""The page of the administrative log."""
+
+from collections.abc import Mapping
+from typing import Annotated, Any, Final
+
+from fastapi import APIRouter, Query, Request
+from fastapi.responses import Response, StreamingResponse
+
+from node.admin_log.export import export_log
+from node.admin_log.search import LogQuery, search_log
+from node.admin_log.verification import verify_folder
+from node.config import Home
+from node.exits import UsageError
+from node.web.accounts import Scope
+from node.web.auth import needs
+from node.web.daemon_client import DaemonClientDep
+from node.web.log_api import JSON_LINES
+from node.web.pages.sessions import selection
+from node.web.rendering import page
+
+PAGE: Final = 100
+FILTERS: Final = ("search", "session", "outcome", "from", "to")
+
+router: Final = APIRouter(prefix="/log", dependencies=[needs(Scope.READ_LOG)])
+
+
+def _entries(home: Home, asked: Mapping[str, str], before: int | None) -> dict[str, Any]:
+    """Return one page of the entries that match the filter form, or the error in that form. Blocks."""
+    try:
+        dates = selection(asked["from"], asked["to"], "", (), held=False)
+    except UsageError as error:
+        return {"entries": [], "next": None, "wrong": str(error)}
+    query = LogQuery(asked["search"], asked["session"], asked["outcome"], dates.begin, dates.end)
+    return {**search_log(home.admin_log, query, PAGE, before), "wrong": ""}
+
+
+@router.get("")
+async def show_log(
+    request: Request, ask: DaemonClientDep, before: Annotated[int | None, Query(ge=1)] = None, verify: bool = False
+) -> Response:
+    """List the entries that match the filter form. With `verify`, also check the whole log."""
+    asked = {name: request.query_params.get(name, "").strip() for name in FILTERS}
+    facts = await ask.run_in_thread(_entries, asked, before)
+    verdict = await ask.run_in_thread(lambda home: verify_folder(home.admin_log, home.node_id)) if verify else None
+    chosen = {name: value for name, value in asked.items() if value}
+    return page(request, "log.html", **facts, asked=asked, chosen=chosen, is_first=before is None, verdict=verdict)
+
+
+@router.get("/export")
+async def download_log(ask: DaemonClientDep) -> Response:
+    """Download the whole log as JSON Lines."""
+    export = await ask.run_in_thread(lambda home: export_log(home.admin_log))
+    headers = {"content-disposition": 'attachment; filename="lucid-log.jsonl"'}
+    return StreamingResponse(export.blocks, media_type=JSON_LINES, headers=headers)

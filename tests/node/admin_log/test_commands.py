@@ -1,0 +1,122 @@
+"""The commands in the administrative log, and `log`, `log export` and `verify log`."""
+
+import argparse
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from node import cli
+from node.admin_log.files import LogFiles
+from node.commands.logged import READ_ONLY, ROUTINE, WITHOUT_HOME, is_logged, local_actor
+from node.config import Home
+from tests.node.test_cli import Typed, home, passphrase, recorded, typed
+from tests.system.breaking import namespace_error, within_namespaces
+
+__all__ = ["home", "passphrase", "recorded", "typed"]
+pytestmark = pytest.mark.component
+
+
+def test_every_command_is_logged_unless_it_is_exempt_by_name(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    commands = [command for command in cli.parser().walk() if command.get_default("handler")]
+    names = {command.get_default("command_name") for command in commands}
+    assert names == {command.prog.removeprefix("lucid-node ") for command in commands}
+    assert names >= READ_ONLY | ROUTINE
+    assert {name.split()[0] for name in names} >= WITHOUT_HOME
+    for name in filter(is_logged, names):
+        (command,) = (command for command in commands if command.get_default("command_name") == name)
+        arguments = {action.dest: None for action in command._actions} | {"folder": str(home), "keeps_root": True}
+        parsed = argparse.Namespace(**arguments | {"home": str(home), "handler": lambda *_: 0, "command_name": name})
+        monkeypatch.setattr(cli.CommandParser, "parse_args", lambda *_, parsed=parsed: parsed)
+        assert cli.main([]) == 0
+        assert LogFiles(Home(home).admin_log).last()["action"] == name
+
+
+def test_commands_are_logged_with_their_outcome(recorded: str, typed: Typed, home: Path, tmp_path: Path) -> None:
+    typed("hold", "last", "--reason", "case 17")
+    typed("delete", recorded, "--yes")
+    typed("label", recorded[:8], "a secret label")
+    typed("extract", recorded, "--out", tmp_path / "video")
+    typed("hold", recorded, "--release", "--reason", "settled")
+    typed("delete", recorded, "--yes", "--reason", "on request")
+    token = typed("web", "token", "add", "siem", "--scope", "read:log")[1]["token"]
+    typed("web", "token", "revoke", "nobody")
+    stored = [*LogFiles(Home(home).admin_log).lines()]
+    for words in (("sessions",), ("verify", recorded), ("status",), ("log",), ("verify", "log")):
+        typed(*words)
+    assert [*LogFiles(Home(home).admin_log).lines()] == stored
+    assert not [line for line in stored if token.encode() in line or b"secret label" in line]
+    entries = typed("log")[1]["entries"]
+    assert {(entry["actor"], entry["via"]) for entry in entries} == {(local_actor(), "command")}
+    assert [(entry["action"], entry["outcome"], entry["details"].get("reason")) for entry in entries] == [
+        ("init", "succeeded", None),
+        ("record", "succeeded", None),
+        ("hold", "succeeded", "case 17"),
+        ("delete", "refused", None),
+        ("label", "succeeded", None),
+        ("extract", "succeeded", None),
+        ("release", "succeeded", "settled"),
+        ("delete", "succeeded", "on request"),
+        ("web token add", "succeeded", None),
+        ("web token revoke", "failed", None),
+    ]
+    assert typed("log", "--session", "last")[1]["entries"] == entries[1:8]
+    assert typed("log", "--search", "siem")[1]["entries"][0]["details"] == {"name": "siem", "scope": "read:log"}
+    assert typed("log", "--last", "2")[1] == {"entries": entries[-2:], "more": True}
+    code, verdict, _ = typed("verify", "log")
+    assert (code, verdict["unsigned"], verdict["signer"]) == (0, 4, Home(home).node_id.read_text().strip())
+    assert typed("verify", "log", "--signer", verdict["signer"], "--require", "signer")[0] == 1
+
+
+def test_an_export_verifies_without_a_data_directory(recorded: str, typed: Typed, tmp_path: Path) -> None:
+    cursor, first, second = ("--cursor-file", tmp_path / "cursor"), tmp_path / "1.jsonl", tmp_path / "2.jsonl"
+    assert typed("log", "export", *cursor, "--out", first)[1]["entries"] == 3
+    typed("hold", recorded, "--reason", "case 17")
+    assert typed("log", "export", *cursor, "--out", second)[1]["entries"] == 2
+    first.write_bytes(first.read_bytes() + second.read_bytes())
+    nowhere = ("--home", tmp_path / "nowhere")
+    signer = typed("keys", "show")[1]["identity"]
+    code, verdict, _ = typed("verify", first, *nowhere, "--signer", signer, "--require", "signer")
+    assert (code, verdict["entries"], verdict["cursor"]) == (0, 5, (tmp_path / "cursor").read_text().strip())
+    first.write_bytes(first.read_bytes().replace(b"case 17", b"case 18", 1))
+    code, verdict, _ = typed("verify", first, *nowhere)
+    assert (code, verdict["faults"]) == (1, ["entry 4 was changed"])
+    second.write_bytes(second.read_bytes().splitlines()[0])
+    assert typed("verify", second, *nowhere)[0] == 1, "it has no signature"
+    assert not (tmp_path / "nowhere").exists()
+
+
+def test_a_restored_log_continues(recorded: str, typed: Typed, home: Path, tmp_path: Path) -> None:
+    (place := tmp_path / "place").mkdir()
+    typed("backup", "--to", place)
+    restored = ("--home", tmp_path / "new")
+    assert typed("backup", "restore", tmp_path / "new", "--to", place, "--keys", home / "vault")[0] == 0
+    typed("label", recorded, "back", *restored)
+    actions = [entry["action"] for entry in typed("log", *restored)[1]["entries"]]
+    assert actions == ["init", "record", "backup restore", "label"]
+    code, verdict, _ = typed("verify", "log", *restored)
+    assert (code, verdict["unsigned"]) == (0, 0)
+
+
+@pytest.mark.system
+def test_a_full_disk_still_logs_a_deletion_and_a_read_only_one_still_exports(tmp_path: Path) -> None:
+    if why := namespace_error():
+        pytest.skip(f"no disk can be mounted here: {why}")
+    script = f"""
+        node() {{ '{sys.executable}' -P -m node --home disk/home "$@"; }}
+        mkdir disk; mount -t tmpfs -o size=100m disk disk; echo recorded >input
+        node init --insecure-plaintext-keys; node record --input input
+        cat /dev/zero >disk/rest || true
+        node delete --yes {"last " * 70}  # the entries need new blocks
+        mount -o remount,ro disk
+        node export last --out proof.tar
+        node log export >log.jsonl
+    """
+    words = within_namespaces(["sh", "-ec", script])
+    done = subprocess.run(words, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    assert done.stderr.count("cannot be written to the administrative log: the file system is read-only") == 1
+    *_, last = map(json.loads, (tmp_path / "log.jsonl").read_text().splitlines())
+    assert (last["seq"], last["action"], last["outcome"]) == (5, "delete", "succeeded")

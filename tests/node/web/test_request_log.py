@@ -1,0 +1,192 @@
+"""The requests in the administrative log, the reviewer role, and the log's page and API."""
+
+import json
+import re
+from pathlib import Path
+from typing import Any
+
+import httpx
+import pytest
+import trio
+from fastapi.routing import iter_route_contexts
+
+from consensus.signing import KeyPair
+from node.admin_log.entries import REFUSED, AdminEvent
+from node.admin_log.files import LogFiles
+from node.admin_log.search import LogQuery, search_log
+from node.admin_log.writer import AdminLog
+from node.config import Home
+from node.web.accounts import STEP_S, Scope, code_at
+from node.web.auth import RequestRateLimiter
+from node.web.pages.log import PAGE
+from node.web.refusals import BURST, INTERVAL_S, KINDS_LISTED, RefusalLog
+from node.web.request_log import ESSENTIAL
+from tests.node.web.test_app import bearer, served, signed_in
+from tests.node.web.test_playback import part, recorded, store_records
+from tests.system.homes import typed_here
+
+SESSION = "ab" * 32
+OWN_LOGIN = {"/login", "/link/{secret}", "/logout"}
+"""The routes that change nothing but the client's own login."""
+
+
+def logged(path: Path) -> list[tuple[str, str, str, dict[str, str]]]:
+    entries = search_log(Home(path).admin_log, LogQuery(), None)["entries"][::-1]
+    return [(entry["actor"], entry["action"], entry["outcome"], entry["details"]) for entry in entries]
+
+
+def changing_routes(client: httpx.AsyncClient) -> list[tuple[str, str]]:
+    routes = iter_route_contexts(client.app.routes)
+    found = [(method, route.path) for route in routes for method in (route.methods or set()) - {"GET", "HEAD"}]
+    assert len(found) > 30
+    client.app.state.pace = RequestRateLimiter(10_000, 10_000)
+    return found
+
+
+async def test_every_changing_route_refuses_a_reviewer_and_logs_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.web.refusals.BURST", 10_000)
+    files = LogFiles(Home(tmp_path).admin_log)
+    async with served(tmp_path) as (client, accounts, _):
+        csrf = await signed_in(client, accounts, "reviewer")
+        reviewer = files.last()["actor"]
+        for method, path in changing_routes(client):
+            if path not in OWN_LOGIN:
+                before = files.last()["seq"]
+                answer = await client.request(method, re.sub("{.*?}", SESSION, path), json={}, headers={"x-csrf": csrf})
+                entry = files.last()
+                assert (answer.status_code, "requires the scope" in answer.text) == (403, True), path
+                assert (entry["seq"], entry["actor"], entry["outcome"]) == (before + 1, reviewer, "refused"), path
+
+
+async def test_no_route_changes_anything_without_the_log_unless_it_is_essential(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    attempts = list[Any]()
+
+    def fail(_log: AdminLog, event: AdminEvent) -> None:
+        attempts.append(event)
+        raise OSError(28, "full")
+
+    async with served(tmp_path) as (client, accounts, node):
+        csrf = await signed_in(client, accounts)
+        monkeypatch.setattr(AdminLog, "append", fail)
+        for method, path in changing_routes(client):
+            if path not in OWN_LOGIN:
+                attempts.clear()
+                answer = await client.request(method, re.sub("{.*?}", SESSION, path), json={}, headers={"x-csrf": csrf})
+                assert attempts[0].outcome == "started", path
+                assert ("administrative log cannot be written" in answer.text) != (attempts[0].action in ESSENTIAL), (
+                    path
+                )
+        assert node.asked == []
+        denied = await client.post("/remote", data={"csrf": csrf, "do": "deny", "session": SESSION})
+        assert (denied.status_code, node.asked[0]["do"]) == (303, "deny")
+        withheld = await client.get("/log/export")
+        assert (withheld.status_code, "seq" in withheld.text) == (503, False)
+
+
+async def test_sign_ins_and_changes_name_their_actor_and_no_secret(tmp_path: Path) -> None:
+    async with served(tmp_path) as (client, accounts, _):
+        secret = accounts.add("ann", "operator", b"correct horse")
+        code = code_at(secret, int(accounts._now()) // STEP_S)
+        for name, phrase in (("correct horse", ""), ("Mallory", "correct horse"), ("ann", "correct horse")):
+            await client.post("/login", data={"name": name, "passphrase": phrase, "code": code})
+        token = bearer(accounts, Scope.OPERATE)
+        await client.post("/api/v1/label", json={"session": "abcd", "text": "correct horse"}, headers=token)
+        await client.post("/api/v1/label", json={"session": "abcd", "text": ""}, headers=token)
+        await client.post(f"/sessions/{SESSION}", data={"do": "release", "csrf": "forged"})
+        await client.get("/api/v1/status", headers={"authorization": "Bearer correct horse"})
+        await client.get("/api/v1/status", headers=bearer(accounts, Scope.READ_SESSIONS))
+    assert logged(tmp_path) == [
+        ("anonymous", "sign in", "refused", {"status": "403"}),
+        ("anonymous", "sign in", "refused", {"name": "mallory", "status": "403"}),
+        ("account:ann", "sign in", "succeeded", {"name": "ann"}),
+        ("token:operate", "label", "succeeded", {"session": "abcd"}),
+        ("token:operate", "label", "failed", {"session": "abcd", "status": "400"}),
+        ("account:ann", "release", "refused", {"session": SESSION, "status": "403"}),
+        ("anonymous", "use token", "refused", {"status": "401"}),
+    ]
+
+
+@pytest.mark.component
+async def test_a_viewing_is_one_entry_and_each_download_another(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    typed_here(tmp_path, "init", "--insecure-plaintext-keys")
+    made = recorded(Home(tmp_path), "short", [part(0)], count=1)
+    session = await store_records(Home(tmp_path), made)
+    video = f"/play/{session}/video.mp4"
+    async with served(tmp_path) as (client, accounts, node):
+        node.secret = made.terms.secret
+        watcher, auditor = bearer(accounts, Scope.WATCH), bearer(accounts, Scope.READ_PROOFS)
+
+        async def fetch(at: int) -> None:
+            assert (await client.get(video, headers=watcher | {"range": f"bytes={at}-{at + 9}"})).status_code == 206
+
+        async with trio.open_nursery() as nursery:
+            for at in range(5):
+                nursery.start_soon(fetch, at)
+        await client.get(video, headers=auditor)
+        for _ in range(2):
+            await client.get(f"/api/v1/sessions/{session}/proof?chunks=true", headers=auditor)
+        await client.get(f"/proof/{accounts.link_proof(session)}")
+        monkeypatch.setattr("node.web.request_log.VIEWING_S", 0)
+        await fetch(0)
+    viewing = ("token:watch", "watch", "succeeded", {"session": session})
+    export = ("token:read_proofs", "export", "succeeded", {"session": session, "chunks": "yes"})
+    assert logged(tmp_path)[1:] == [
+        viewing,
+        ("token:read_proofs", "watch", "refused", {"session": session, "status": "403"}),
+        export,
+        export,
+        ("anonymous", "open proof link", "succeeded", {"session": session}),
+        viewing,
+    ]
+
+
+async def test_a_flood_of_failures_is_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    refusals = RefusalLog(AdminLog(Home(tmp_path).admin_log))
+    refusals._pace = RequestRateLimiter(BURST, 1 / INTERVAL_S, lambda: 0)
+    monkeypatch.setattr("node.web.refusals.INTERVAL_S", 0)
+    for number in range(BURST + 1000):
+        await refusals.add(AdminEvent("anonymous", "web", "sign in", REFUSED, {"name": f"guess{number}"}))
+    while len(logged(tmp_path)) == BURST:
+        await trio.sleep(0.01)
+    *single, (_, action, _, summary) = logged(tmp_path)
+    assert (len(single), action, summary["count"]) == (BURST, "many requests", "1000")
+    assert summary["requests"].startswith(f"others ({1000 - KINDS_LISTED}), sign in as guess{BURST} (1)")
+
+
+async def test_the_page_and_the_api_list_export_and_verify_the_log(tmp_path: Path) -> None:
+    folder = Home(tmp_path).admin_log
+    for number in range(PAGE + 1):
+        details = {"session": SESSION, "reason": f"<b>case {number}."}
+        AdminLog(folder).append(AdminEvent("account:ann", "web", "hold", "succeeded", details))
+    async with served(tmp_path) as (client, accounts, _):
+        for role in ("observer", "auditor"):
+            await signed_in(client, accounts, role)
+            for path in ("/log", "/log/export", "/api/v1/log", "/api/v1/log/export"):
+                assert (await client.get(path)).status_code == 403
+        await signed_in(client, accounts, "reviewer")
+        AdminLog(folder, KeyPair.from_seed(bytes(32))).sign()
+        first = (await client.get("/log?search=ann+hold&verify=true")).text
+        assert (first.count("&lt;b&gt;case"), "The log is intact: 105 entries" in first) == (PAGE, True)
+        older = re.search(r'rel="next" href="(.*?)"', first)[1].replace("&amp;", "&")
+        assert re.findall(r"case \d+", (await client.get(older)).text) == ["case 0"]
+        assert 'role="alert"' in (await client.get("/log?from=never")).text
+
+        siem = bearer(accounts, Scope.READ_LOG)
+        page = (await client.get("/api/v1/log", params={"session": "abab", "limit": 2}, headers=siem)).json()
+        assert ([entry["seq"] for entry in page["entries"]], page["next"]) == ([101, 100], 100)
+        whole = await client.get("/api/v1/log/export", headers=siem)
+        assert (await client.get("/log/export")).text == whole.text
+        rest = await client.get("/api/v1/log/export", params={"after": whole.headers["lucid-cursor"]}, headers=siem)
+        assert json.loads(rest.text)["action"] == "download log"
+
+        segment = LogFiles(folder).segment_for(1)
+        segment.write_bytes(b"".join(segment.read_bytes().splitlines(keepends=True)[:50]))
+        assert "the signed entry 105 was removed" in (await client.get("/log?verify=true")).text
+        gone = await client.get("/api/v1/log/export", params={"after": whole.headers["lucid-cursor"]}, headers=siem)
+        assert gone.status_code == 409
