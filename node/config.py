@@ -67,6 +67,8 @@ class Home:
     """Exists once this node is leaving its network permanently (node/sessions/replicas/quota)."""
     traffic = _HomePath("traffic")
     """The bytes received and sent in this month (node/net/traffic)."""
+    history = _HomePath("history")
+    """The measurements for the charts of the web UI (node/health/history)."""
     chunks = _HomePath("chunks")
     """Directory of the sealed chunks of this node's sessions, named by content hash."""
     moved = _HomePath("moved")

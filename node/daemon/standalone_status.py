@@ -22,7 +22,6 @@ from node.sessions import summaries
 from node.sessions.calls import ANCHORS, SESSIONS, AnchorList, AnchorsArguments
 from node.sessions.open_home import OpenHome
 from node.sessions.progress import SessionProgress
-from node.sessions.replicas.placement import NEWEST
 from node.sessions.replication_status import ReplicationTally
 from node.store.replicas import ReplicaFiles
 from node.supervisor import TaskSupervisor
@@ -72,7 +71,7 @@ class StandaloneStatusApi:
             "tor": tor_summary(self._tor),
             **cast(DiskSpace, self._replicas.disk()),
             **ReplicationTally(sessions=self._opened.store.count(summaries.TABLE)).to_json(0),
-            "newest": (await self._progress.rows(most=NEWEST))[::-1],
+            "newest": await self._progress.newest(),
             "failures": count_failures(self._parts, [control.serving]),
             "hour": 0,
             "addresses": [],

@@ -59,7 +59,6 @@ from node.sessions.calls import (
 from node.sessions.lifecycle import SessionLifecycle
 from node.sessions.onchain.anchoring import ABANDONED_HOURS, SessionAnchorer, anchored_session_json
 from node.sessions.progress import SessionProgress
-from node.sessions.replicas.placement import NEWEST
 from node.sessions.replicas.quota import StorageAdvertiser
 from node.sessions.services import StorageServices
 from node.store.replicas import ReplicaFiles
@@ -164,7 +163,7 @@ class StatusApi:
             **await daemon.storage.review.totals(),
             "sessions_missing": daemon.storage.restoration.unrestored,
             "index": daemon.storage.catalog.status(daemon.storage.replication.copies_wanted()),
-            "newest": (await daemon.sessions.progress(most=NEWEST))[::-1],
+            "newest": await daemon.sessions.listing.newest(),
             "queues": _queues(daemon),
             "offsets": {log.name.lower(): _offset(daemon, log) for log in LogName},
             "steps": daemon.host.steps,

@@ -96,9 +96,8 @@ def disk(home: Home) -> Iterator[Finding]:
         config = home.config()
     except CommandError:
         return  # reported by the check of the settings
-    own = ChunkFiles(home.chunks).usage()
     most = config.quota_gb * 10**9
-    if most and own >= most:
+    if most and (own := ChunkFiles(home.chunks).usage()) >= most:
         remedy = f"raise store.quota_gb in {home.settings} to continue recording"
         yield Finding("quota.full", f"your own chunks use {size(own)} of the {config.quota_gb} GB quota: {remedy}")
     promised = config.replicas_gb * 10**9 - (ReplicaFiles(home.replicas).usage() if home.replicas.exists() else 0)

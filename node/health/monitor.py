@@ -2,6 +2,8 @@
 
     python -P -m node.health.monitor HOME [quiet]
 
+It also takes the samples for the charts of the web UI (node/health/history).
+
 With `quiet`, alerts that cannot be written to disk are not sent directly, because that was done recently. The check
 runs in a separate process because the daemon has the store open, and a process cannot open it twice.
 """
@@ -35,6 +37,7 @@ from node.health import check_home as at_home
 from node.health.calls import ChainStatus
 from node.health.check_sessions import held_bytes, session_alerts
 from node.health.finality import adoption_findings, explain_stall
+from node.health.history import Measures, record_sample
 from node.health.isolation import reaches_no_member
 from node.health.report_data import collect_report_data
 from node.health.status import NodeStatus, RunningStatus, status_of
@@ -44,6 +47,7 @@ from node.network_spec.membership import joined_network
 from node.network_spec.timeline import calendar_of
 from node.overlay.consensus.witness_frames import ENTRIES_MAX
 from node.sessions.read_home import open_for_reading
+from node.store.files import ChunkFiles
 from node.store.reading import has_store
 from node.transport_setup import onion_socks_endpoint
 from node.updates.status import updates
@@ -111,6 +115,9 @@ def check_once(home: Home, now: Millis) -> HealthState:
     for _, findings in doctor.run_checks(home, checks):
         for finding in findings:
             found[finding.code] = f"{found[finding.code]}; {finding.mend}" if finding.code in found else finding.mend
+    if status is not None and status["running"]:
+        with suppress(CommandError, OSError):  # the checks above report the cause, and the charts show a gap
+            record_sample(home.history, now, _sample(home, status))
     measured = {} if status is None else _measurements(status)
     has_new_limit = "traffic_limit" in measured and measured["traffic_limit"] != before.figures.get("traffic_limit")
     held, alerts = evaluate_rules(
@@ -137,6 +144,23 @@ def check_once(home: Home, now: Millis) -> HealthState:
         raise AlertWriteError(lost, status["node"] if status is not None and status["running"] else "")
     store_health_state(home, after := HealthState(now, found, held, figures))
     return after
+
+
+def _sample(home: Home, status: RunningStatus) -> Measures:
+    """Return the values for the charts of the web UI."""
+    own = ChunkFiles(home.chunks).usage()
+    if (terms := joined_network(home)) is None:
+        return Measures(own)
+    traffic, account, chain = status.get("traffic"), status["account"], status["chain"]
+    starts = calendar_of(terms).starts
+    return Measures(
+        own,
+        held_bytes=status["replica_bytes"],
+        received=None if traffic is None else traffic["received"],
+        sent=None if traffic is None else traffic["sent"],
+        balance=None if account is None else int(account["lucid"]),
+        finality_ms=None if chain is None else max(0, starts(status["hour"]) - starts(chain["final_hour"])),
+    )
 
 
 def _measurements(status: NodeStatus) -> dict[str, int]:

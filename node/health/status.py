@@ -109,10 +109,10 @@ def status_of(home: Home) -> NodeStatus:
             "daemon": state,
             "reason": str(error),
             **_on_disk(home),
-            **_stored_status(home),
+            **stored_status(home),
         }
         return stopped
-    running: RunningStatus = {"running": True, **reported, **_stored_status(home)}
+    running: RunningStatus = {"running": True, **reported, **stored_status(home)}
     return running
 
 
@@ -181,7 +181,7 @@ def _backup(home: Home) -> BackupSummary | None:
     }
 
 
-def _stored_status(home: Home) -> StoredStatus:
+def stored_status(home: Home) -> StoredStatus:
     """Return the status fields that always come from disk, such as items that need a decision or `recover`."""
     return {
         **_store_status(home),

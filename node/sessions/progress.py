@@ -1,6 +1,9 @@
 """The daemon's list of the owner's sessions, each with its state and number of copies."""
 
 from collections.abc import Callable
+from typing import Final, NamedTuple
+
+import trio
 
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, SessionId
@@ -10,10 +13,23 @@ from node.sessions.calls import SessionRow
 from node.sessions.deletions.queries import DELETIONS, adjust_for_deletion
 from node.sessions.library import SessionLibrary
 from node.sessions.records import load_one, opened_at
-from node.sessions.replicas.placement import DOSSIERS, Placement, session_replication
+from node.sessions.replicas.placement import DOSSIERS, NEWEST, Placement, session_replication
 from node.sessions.summaries import Summary, read_row
 from node.store import Key, Store
 from pipeline.proofs.deletion import read_deletion
+
+LONG_CHUNKS: Final = 64
+RECHECK_S: Final = 10.0
+"""The time after which `newest` looks again for the files of a session with more than LONG_CHUNKS chunks, in case
+something other than Lucid has removed one.
+"""
+
+
+class _Counted(NamedTuple):
+    """A session's row, and the files that it counts."""
+
+    row: SessionRow
+    files: tuple[Digest, ...]
 
 
 class SessionProgress:
@@ -25,6 +41,24 @@ class SessionProgress:
         self._library = library
         self._copies = copies
         self._copies_wanted = copies_wanted
+        self._newest = list[_Counted]()
+        self._newest_version: tuple[int, int, int] | None = None
+        """The state of the records, the chunk files and the network for which `_newest` was counted."""
+        self._recheck_at = 0.0
+
+    async def newest(self) -> list[SessionRow]:
+        """Return the rows for `status`, newest first. They are counted again only if something has changed."""
+        version = self._library.store.commits(), self._library.chunks.changes, self._copies_wanted()
+        now = trio.current_time()
+        if version != self._newest_version or now >= self._recheck_at or self._has_file_changed():
+            self._newest = await self._count(None, NEWEST)
+            self._newest_version = version
+            self._recheck_at = now + RECHECK_S
+        return [counted.row for counted in self._newest]
+
+    def _has_file_changed(self) -> bool:
+        has = self._library.chunks.has
+        return any(len(files) <= LONG_CHUNKS and sum(map(has, files)) != row["here"] for row, files in self._newest)
 
     async def rows(self, before: SessionId | None = None, most: int | None = None) -> list[SessionRow]:
         """Return the replication status of each session, newest last. Raises KeyError if `before` is unknown.
@@ -32,6 +66,9 @@ class SessionProgress:
         `before` selects the sessions that started before that session, and `most` limits them to the newest. No others
         are read.
         """
+        return [counted.row for counted in reversed(await self._count(before, most))]
+
+    async def _count(self, before: SessionId | None, most: int | None) -> list[_Counted]:
         start = None
         store = self._library.store
         if before is not None:
@@ -41,9 +78,9 @@ class SessionProgress:
             start = opened_at(opening), before
         limit = None if most is None else most + (start is not None)
         scan = store.scan(summaries.TABLE, start=start, reverse=True, limit=limit)
-        return [await self._progress_of(key, value) async for key, value in scan if key != start][:most][::-1]
+        return [await self._progress_of(key, value) async for key, value in scan if key != start][:most]
 
-    async def _progress_of(self, key: Key, value: bytes) -> SessionRow:
+    async def _progress_of(self, key: Key, value: bytes) -> _Counted:
         session = SessionId(bytes(key[1]))  # type: ignore[arg-type]
         try:
             of = read_row(key, value) or await load_summary(self._library.store, session)
@@ -54,11 +91,11 @@ class SessionProgress:
         dossier = None if filed is None else unpack(Placement, filed).chunk
         wanted = self._copies_wanted()
         row = session_replication(of, dossier, self._copies, self._library.chunks.has, wanted)
-        return adjust_for_deletion(row, None if deletion is None else read_deletion(deletion))
+        return _Counted(adjust_for_deletion(row, None if deletion is None else read_deletion(deletion)), of.files)
 
 
 async def load_summary(store: Store, session: SessionId) -> Summary:
-    """Compute the summary of a stored session from all its records. Raises MalformedError."""
-    kept = await load_one(store, session)
+    """Compute the summary of a stored session from its records. Raises MalformedError."""
+    kept = await load_one(store, session, with_heads=False)
     assert kept is not None
     return kept.summary()

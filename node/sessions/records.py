@@ -161,13 +161,16 @@ def load(reader: RowSource, session: SessionId) -> SessionRecords | None:
     return _decode_records(opening, reader.get("manifests", (session,)), rows, heads)
 
 
-async def load_one(store: Store, session: SessionId) -> SessionRecords | None:
-    """Return a session's records from the store that this process owns, or None if there is no such session."""
+async def load_one(store: Store, session: SessionId, *, with_heads: bool = True) -> SessionRecords | None:
+    """Return a session's records from the store that this process owns, or None if there is no such session.
+
+    The heads are most of a long session's records, and its summary does not need them.
+    """
     opening = await store.get("sessions", (session,))
     if opening is None:
         return None
     rows = [value async for _, value in store.scan("chunks", (session,))]
-    heads = [value async for _, value in store.scan("heads", (session,))]
+    heads = [value async for _, value in store.scan("heads", (session,))] if with_heads else []
     return _decode_records(opening, await store.get("manifests", (session,)), rows, heads)
 
 

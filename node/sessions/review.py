@@ -117,7 +117,7 @@ class SessionReview:
         await self._follow_copies_wanted()
         for key, _ in self._store.peek_rows(STANDING, ("stale",), None, FRESH):
             self.note(SessionId(bytes(key[2])))  # type: ignore[arg-type]
-        if len(self._changed) <= FRESH:
+        if len(self._changed) <= FRESH and (self._changed or self._lock.locked()):
             for _ in range(FRESH // BATCH):
                 await self._review_batch()
         oldest = self._store.peek_rows(STANDING, ("owed",), None, 1)

@@ -109,6 +109,9 @@ class Store(Protocol):
     def count(self, table: str) -> int:
         """Return the number of rows in a table, in constant time and without yielding to trio."""
 
+    def commits(self) -> int:
+        """Return the number of the last commit. While it stays the same, so does every row."""
+
     async def commit(self, ops: Sequence[Put | Delete]) -> int:
         """Apply changes atomically and durably, and return the commit number, which is one more than the previous one.
 

@@ -67,6 +67,8 @@ class ChunkFiles:
         self._pending = 0
         self._held: frozenset[Digest] = frozenset()
         self._folders: set[Path] = set()
+        self.changes = 0
+        """A number that changes whenever this object has stored or removed a chunk."""
 
     def put(self, digest: Digest, sealed: memoryview, *, reserve: bool = False) -> None:
         """Store a chunk as `ChunkSink.put` specifies. It is fastest from a page-aligned buffer.
@@ -86,6 +88,7 @@ class ChunkFiles:
             if not present:
                 with self._reserve_space(len(data), reserve):
                     self._write(path, data)
+                self.changes += 1
             # Sync even if the file was present: the writer that renamed it may have died or not reached this line yet.
             sync(path.parent)
             self._sync_directory_entry(path.parent)
@@ -271,6 +274,7 @@ class ChunkFiles:
         length = file_size(path)
         if length is not None:
             path.unlink()
+            self.changes += 1
             self._used = None if self._used is None else self._used - length
 
 

@@ -58,6 +58,9 @@ class MemoryStore:
         span = interval(table, (), None, reverse=False)
         return bisect_left(self._keys, span.high) - bisect_left(self._keys, span.low)
 
+    def commits(self) -> int:
+        return self._sequence
+
     async def commit(self, ops: Sequence[Put | Delete]) -> int:
         wanted = changes(ops)
         self._check_open()

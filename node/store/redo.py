@@ -187,6 +187,10 @@ class LoggedStore:
         """Return the number of rows in a table; see `Store.count`."""
         return self._store.count(table)
 
+    def commits(self) -> int:
+        """Return the number of the last commit; see `Store.commits`."""
+        return self._store.commits()
+
     async def commit(self, ops: Sequence[Put | Delete]) -> int:
         """Commit like `Store.commit`. Commits that change LOGGED tables cost an extra flush and are serialised."""
         logged = {row_key(op.table, op.key): _value(op) for op in ops if op.table in self._tables}

@@ -21,7 +21,7 @@ from fastapi.security import HTTPBearer
 from node.alerts.state import load_health_state
 from node.call_catalog import CALLS
 from node.config import Home
-from node.control.declaration import DaemonCall, HttpRoute
+from node.control.declaration import DaemonCall, HttpRoute, NoFields
 from node.exits import CheckFailedError, UsageError
 from node.health.calls import STATUS
 from node.health.metrics import format_metrics
@@ -72,6 +72,9 @@ def _add_route(call: DaemonCall[Any, Any], route: HttpRoute) -> None:
     async def forward(ask: DaemonClientDep, arguments: Any) -> Response:
         return JSONResponse(await ask(call, arguments.model_dump(exclude_none=True)))
 
+    async def forward_without_arguments(ask: DaemonClientDep) -> Response:
+        return JSONResponse(await ask(call))
+
     result: type = call.result
     source = Query() if route.method == "GET" else Body()
     forward.__annotations__["arguments"] = Annotated[arguments_model(call), source]
@@ -81,7 +84,7 @@ def _add_route(call: DaemonCall[Any, Any], route: HttpRoute) -> None:
         checks.append(Depends(_require_token))
     router.add_api_route(
         f"/{call.name}",
-        forward,
+        forward_without_arguments if route.method == "GET" and call.arguments is NoFields else forward,
         methods=[route.method],
         dependencies=checks,
         summary=call.summary,

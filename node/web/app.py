@@ -20,6 +20,7 @@ from node.web.auth import NotAuthenticatedError, RateLimitError, RequestRateLimi
 from node.web.daemon_client import DaemonClient
 from node.web.events import ChangeFeed
 from node.web.middleware import App, SecurityMiddleware
+from node.web.pages.diagnosis import Diagnoses
 from node.web.pages.routes import router as pages
 from node.web.playback.recordings import Recordings
 from node.web.playback.routes import router as playback
@@ -51,6 +52,7 @@ def make_app(home: Home) -> App:
     app.router.dependencies.append(Depends(check_query))
     app.state.ask, app.state.accounts = DaemonClient(home), Accounts(home.web)
     app.state.recordings, app.state.opening = Recordings(home), trio.Lock()
+    app.state.diagnoses = Diagnoses(home)
     app.state.changes = ChangeFeed(app.state.ask)
     app.state.pace, app.state.attempts = RequestRateLimiter(200, 20), RequestRateLimiter(5, 1 / 30)
     app.include_router(login.router)

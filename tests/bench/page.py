@@ -2,7 +2,8 @@
 
 Playback is compared with the players of Guacamole and asciinema, whose pages are in `others/`. All play the same hour
 (tests/bench/hour.py) in Chromium, through a relay that counts the bytes received. API calls are made one at a time on
-one connection, and compared with an empty application on the same server. The private Tor network runs on this machine,
+one connection, and compared with an empty application on the same server. Their CPU time is the sum over the daemon,
+the web process and their children. The private Tor network runs on this machine,
 so a request passes six relays but has no real network latency.
 """
 
@@ -15,7 +16,7 @@ import sys
 import tempfile
 import time
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager, contextmanager, redirect_stderr, redirect_stdout
+from contextlib import asynccontextmanager, contextmanager, redirect_stderr, redirect_stdout, suppress
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -33,7 +34,7 @@ from node.web.accounts import Accounts, Scope
 from node.web.process import ONION_PORT
 from pipeline.child import child
 from tests.bench.hour import MINUTES, as_cast, as_film, as_instructions
-from tests.bench.measure import spread, table
+from tests.bench.measure import cpu_of, spread, table
 from tests.bench.play import of_frames
 from tests.bench.relay import Relay, relayed
 from tests.bench.sessions import fill
@@ -47,6 +48,13 @@ SEEKS: Final = (1800, 600, 1500)
 CALLS: Final = 100
 """Within a token's burst limit of 200."""
 MANY: Final = 10_000
+MAINNET_SLOTS: Final = "slot_ms=120000"
+"""A devnet's fast slots and epochs would add their own CPU time to that of the requests."""
+LONG_HOURS: Final = 8
+DAEMON: Final = "\0run\0"
+"""The part of a command line that identifies the daemon."""
+IDLE_CPU_S: Final = 0.15
+"""The CPU time in three seconds below which the node counts as idle."""
 OTHER: Final = """<!doctype html><link rel="stylesheet" href="/node_modules/asciinema-player/dist/bundle/asciinema-player.css">
 <div id="screen" style="width: 1280px"></div>
 <script type="module">import { open } from "/NAME.mjs"; window.opened = open(document.getElementById("screen"), "/hour.NAME")</script>"""  # noqa: E501
@@ -109,10 +117,10 @@ def _is_ours(folder: Path) -> bool:
     return False
 
 
-def _create_home(homes: Homes) -> None:
+def _create_home(homes: Homes, *timing: str) -> None:
     """Create the first data directory, with output suppressed."""
     with redirect_stdout(io.StringIO()), redirect_stderr(io.StringIO()):
-        homes.make([0])
+        homes.make([0], *timing)
 
 
 @asynccontextmanager
@@ -195,8 +203,21 @@ def _rate(port: int, path: str, token: str) -> float:
         return CALLS / (time.perf_counter() - began)
 
 
-async def _calls(homes: Homes, rounds: int) -> Mapping[str, list[float]]:
-    """Measure the requests per second of a node with many sessions, and of an empty application."""
+def _cpu_of_descendants(words: str = "") -> float:
+    """Return the CPU seconds of the descendant processes whose command line contains `words`."""
+    used = 0.0
+    for folder in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):  # the process has just exited
+            used += (
+                cpu_of(int(folder.name), children=True)
+                if _is_ours(folder) and words in (folder / "cmdline").read_text()
+                else 0
+            )
+    return used
+
+
+async def _calls(homes: Homes, rounds: int) -> Mapping[str, list[dict[str, float]]]:
+    """Measure the requests of a node with many sessions, and of an empty application. The first round is a warm-up."""
     bare, accounts = free_port(), Accounts(Home(homes.path(0)).web)
     asked = {
         "an application that does nothing": "/",
@@ -204,16 +225,34 @@ async def _calls(homes: Homes, rounds: int) -> Mapping[str, list[float]]:
         "/api/v1/sessions?limit=20": "/api/v1/sessions?limit=20",
         "/ (the overview)": "/",
     }
-    seen: dict[str, list[float]] = {name: [] for name in asked}
+    seen: dict[str, list[dict[str, float]]] = {name: [] for name in asked}
     async with child([sys.executable, "-P", "-m", "tests.bench.bare", str(bare)]), _daemon_with_web_ui(homes) as port:
         with trio.fail_after(60):
             while not await _listens(bare):
                 await trio.sleep(0.1)
-        for _ in range(rounds):
+        await _until_idle()
+        for turn in range(rounds + 1):
             for at, (name, path) in enumerate(asked.items()):
                 token = accounts.issue_token(f"{time.time_ns()}", frozenset(Scope))
-                seen[name].append(await trio.to_thread.run_sync(_rate, port if at else bare, path, token))
+                before = _cpu_of_descendants(), _cpu_of_descendants(DAEMON)
+                rate = await trio.to_thread.run_sync(_rate, port if at else bare, path, token)
+                measured = {
+                    "CPU per request, ms": 1000 * (_cpu_of_descendants() - before[0]) / CALLS,
+                    "of which in the daemon": 1000 * (_cpu_of_descendants(DAEMON) - before[1]) / CALLS,
+                    "requests per second": rate,
+                }
+                seen[name] += [measured] if turn else []
     return seen
+
+
+async def _until_idle() -> None:
+    """Wait until the daemon has finished its first review of the generated sessions."""
+    with trio.fail_after(PATIENCE_S):
+        while True:
+            before = _cpu_of_descendants()
+            await trio.sleep(3)
+            if _cpu_of_descendants() - before < IDLE_CPU_S:
+                return
 
 
 async def _listens(port: int) -> bool:
@@ -262,18 +301,13 @@ def main(folder: Path, rounds: int) -> dict[str, Any]:
     """Run the benchmark, print its table and return the measurements."""
     with tempfile.TemporaryDirectory(dir=folder) as name:
         homes, many = Homes(Path(name) / "one"), Homes(Path(name) / "many")
-        for one in (homes, many):
-            _create_home(one)
+        _create_home(homes)
+        _create_home(many, MAINNET_SLOTS)
         played = trio.run(_players, Path(name), homes, rounds)
         table(_columns("an hour, played", played))
-        trio.run(fill, Home(many.path(0)), MANY)
+        trio.run(fill, Home(many.path(0)), MANY, LONG_HOURS)
         calls = trio.run(_calls, many, rounds)
-        table(
-            [
-                [f"{MANY} sessions", "requests per second"],
-                *([what, spread(found, "{:.0f}")] for what, found in calls.items()),
-            ]
-        )
+        table(_columns(f"{MANY} sessions, the newest of {LONG_HOURS} hours", calls))
     with tempfile.TemporaryDirectory(prefix="bp") as name:  # short, because socket paths are limited to 107 bytes
         over_tor = trio.run(_over_tor, Path(name), rounds)
         table(_columns("the overview", {"over Tor": over_tor}))

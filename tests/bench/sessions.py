@@ -59,20 +59,23 @@ WATCHED_S = 20
 Programs = Mapping[str, str]
 
 
-async def fill(home: Home, count: int) -> None:
-    """Add `count` closed sessions to a data directory, each 40 minutes long and an hour apart."""
+async def fill(home: Home, count: int, newest_hours: int = 0) -> None:
+    """Add `count` closed sessions to a data directory, each 40 minutes long and an hour apart.
+
+    With `newest_hours`, the newest lasts that long instead, and has a chunk per stream for every five minutes.
+    """
     secrets = unlock(home, None)
     address = secrets.address
     async with open_store(home) as store:
         ops = list[Put | Delete]()
         for number in range(count):
-            ops += rows_of(secrets, address, number)
+            ops += rows_of(secrets, address, number, newest_hours if number == count - 1 else 0)
             if number % BATCH == BATCH - 1 or number == count - 1:
                 await store.commit(ops)
                 ops.clear()
 
 
-def rows_of(secrets: Secrets, address: Address, number: int) -> Iterator[Put]:
+def rows_of(secrets: Secrets, address: Address, number: int, hours: int = 0) -> Iterator[Put]:
     """Yield one session's rows: an opening, a chunk per stream, a head, a manifest and its metadata archive's
     placement.
     """
@@ -96,10 +99,23 @@ def rows_of(secrets: Secrets, address: Address, number: int) -> Iterator[Put]:
         chunk_age_ms=300_000,
         key_generation=0,
     )
-    ended, names = Millis(started + 2_400_000), [Digest(os.urandom(32)) for _ in range(5)]
+    ended, names = Millis(started + (hours * 3_600_000 or 2_400_000)), [Digest(os.urandom(32)) for _ in range(5)]
     chunks = tuple(
-        Chunk(stream, 0, names[stream], names[2], names[3], 9_000_000, 9_000_000, 1, 0, Millis(started), ended)
+        Chunk(
+            stream,
+            index,
+            Digest(os.urandom(32)),
+            names[2],
+            names[3],
+            9_000_000,
+            9_000_000,
+            1,
+            0,
+            Millis(started),
+            ended,
+        )
         for stream in opening.streams
+        for index in range(12 * hours or 1)
     )
     leaves = [chunk.leaf() for chunk in chunks]
     head = Head(session, 0, ended, identity(opening, NO_NETWORK), tuple(leaves), ())

@@ -1,41 +1,70 @@
-"""The overview page: the node's health, its problems, and the replication state of recent recordings."""
+"""The overview page: the main jobs, the node's health and problems, its recent recordings, and its charts."""
 
 from collections.abc import Mapping
 from typing import Any, Final
 
-from node.alerts.findings import Finding
-from node.alerts.rules import RULES
-from node.alerts.state import load_health_state
+from fastapi import APIRouter, Request
+from fastapi.responses import Response
+
 from node.config import Home
-from node.health.check_system import free_bytes
-from node.health.doctor import machine_checks, run_checks, status_findings
+from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, ask
+from node.health.calls import STATUS
+from node.health.doctor import check_daemon, run_checks, status_findings
 from node.health.isolation import reaches_no_member
 from node.health.status import status_of
 from node.sessions.index.lookup_client import annotations_of
 from node.sessions.listing import recorder_of
 from node.web.accounts import Accounts
+from node.web.daemon_client import DaemonClientDep
+from node.web.pages.charts import charts_of
+from node.web.pages.diagnosis import Diagnoses
+from node.web.rendering import page
 
+router: Final = APIRouter()
 UNKNOWN: Final[Mapping[str, Any]] = {"account": None, "chain": None, "failures": {}, "leaving": False}
 """Defaults for the fields that only a running daemon reports."""
 
 
-def overview(home: Home) -> dict[str, Any]:
-    """Return the data of `status` and `doctor`. Blocks."""
-    status = status_of(home)
-    checks = machine_checks()
-    if status["running"]:  # reuse the status: with many sessions each request takes seconds
-        checks["daemon"] = lambda _home: status_findings(status, is_isolated=reaches_no_member(home, status))
-    found = [(name, finding) for name, findings in run_checks(home, checks) for finding in findings]
+@router.get("/")
+async def show_overview(request: Request, ask: DaemonClientDep) -> Response:
+    """Show the overview. Browsers send Cache-Control when the user reloads a page, which repeats all checks."""
+    period = request.query_params.get("period", "day")
+    is_reloaded = "cache-control" in request.headers
+    facts = await ask.run_in_thread(overview, request.app.state.diagnoses, period, is_reloaded)
+    return page(request, "overview.html", **facts)
+
+
+@router.get("/history")
+async def show_history(request: Request, ask: DaemonClientDep, period: str = "day") -> Response:
+    """Show the values of the charts as a table."""
+    return page(request, "history.html", history=await ask.run_in_thread(charts_of, period))
+
+
+def overview(home: Home, diagnoses: Diagnoses, period: str, is_reloaded: bool) -> dict[str, Any]:
+    """Return the data of `status` and `doctor`, and the charts of a period. Blocks."""
+    diagnosis = diagnoses.current(is_forced=is_reloaded)
+    status: Mapping[str, Any]
+    try:
+        reported = ask(home.path, STATUS)
+    except (NoDaemonError, DaemonUnresponsiveError, DaemonStartingError):
+        status = status_of(home)
+        ((_, of_daemon),) = run_checks(home, {"daemon": check_daemon})
+        annotations = {}
+    else:
+        status = {"running": True, **reported, **diagnosis.stored}
+        of_daemon = [*status_findings(reported, is_isolated=reaches_no_member(home, reported))]
+        annotations = annotations_of(home.path, [row["session"] for row in reported["newest"]])
+    found = [*diagnosis.findings, *(("daemon", finding) for finding in of_daemon)]
     seen = {finding.code for _, finding in found}
-    firing = load_health_state(home).firing
-    lasting = [rule for rule in RULES if rule.alert in firing and not seen & {*rule.codes}]
-    found += [("daemon", Finding(rule.codes[0], firing[rule.alert].says)) for rule in lasting]
-    newest = [{**row, "recorder": recorder_of(home.journals, row["session"])} for row in status.get("newest") or ()]
-    annotations = annotations_of(home.path, [row["session"] for row in status["newest"]]) if status["running"] else {}
+    found += [("daemon", alert) for codes, alert in diagnosis.alerts if not seen & codes]
+    newest = [
+        {**row, "recorder": recorder_of(home.journals, row["session"]) if row["state"] == "open" else None}
+        for row in status["newest"]
+    ]
     return {
         "facts": {**UNKNOWN, **status, "newest": newest},
-        "free_gb": max(1, min(50, free_bytes(home) // 5_000_000_000)),
         "has_accounts": bool(Accounts(home.web).all()),
         "findings": sorted(found, key=lambda item: not item[1].stops),
         "labels": {session: entry["label"] for session, entry in annotations.items()},
+        "history": charts_of(home, period),
     }

@@ -22,7 +22,7 @@ from node.web.pages.log import router as admin_log
 from node.web.pages.names import router as naming
 from node.web.pages.network import network
 from node.web.pages.network import router as joining
-from node.web.pages.overview import overview
+from node.web.pages.overview import router as dashboard
 from node.web.pages.payouts import payouts
 from node.web.pages.payouts import router as paying
 from node.web.pages.policies import policies
@@ -34,11 +34,10 @@ from node.web.pages.updates import set_preference, updates
 from node.web.rendering import page, see_other
 
 router: Final = APIRouter()
-for _part in (remote, naming, keeping, copying, paying, allowing, joining):
+for _part in (dashboard, remote, naming, keeping, copying, paying, allowing, joining):
     router.include_router(_part)
 router.include_router(admin_log)
 PLAIN: Final = {
-    "/": ("overview.html", overview),
     "/network": ("network.html", network),
     "/governance": ("governance.html", governance),
     "/keys": ("keys.html", keys),
