@@ -11,6 +11,7 @@ from node.chain import governance_calls as governance
 from node.chain import pool_calls as pools
 from node.control.declaration import DaemonCall
 from node.health import calls as health
+from node.jobs import calls as jobs
 from node.network_spec import calls as network
 from node.payouts import calls as payouts
 from node.sessions import calls as sessions
@@ -26,6 +27,7 @@ BY_FEATURE: Final[Mapping[str, tuple[DaemonCall[Any, Any], ...]]] = {
     "Status": _declared_in(health),
     "Sessions": _declared_in(sessions),
     "Shared desktops": _declared_in(sharing),
+    "Jobs": _declared_in(jobs),
     "Network membership": _declared_in(network),
     "Keys": _declared_in(keys),
     "Settings": _declared_in(settings),

@@ -109,6 +109,8 @@ class Home:
     """The seed of the JSON-RPC onion service."""
     web = _HomePath("web")
     """Directory of the web UI's accounts and API tokens (node/web/accounts)."""
+    jobs = _HomePath("jobs")
+    """Directory of the commands that were started in the web UI (node/jobs/directory)."""
     updates = _HomePath("updates")
     """The owner's update preferences (node/updates/preferences)."""
     web_onion = _HomePath("web.onion")

@@ -53,6 +53,14 @@ class Console:
             self._note_suggestion(sentence)
             self._print(_escape_controls(sentence))
 
+    def report(self, sentence: str, **_facts: object) -> None:
+        """Print an event that matters without a terminal too. The web UI gets its facts, or else the sentence."""
+        self.say(sentence)
+
+    def report_wait(self, sentence: str) -> None:
+        """Print what the command is waiting for. In the web UI, it replaces the previous such line."""
+        self.report(sentence, progress=sentence)
+
     def _note_suggestion(self, sentence: str) -> None:
         self.has_suggested |= _SUGGESTION.search(sentence) is not None
 

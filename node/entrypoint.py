@@ -20,6 +20,7 @@ from node.portability import IS_LINUX
 
 ErrorReporter = Callable[[str, int], None]
 """A callback that reports an error message and the exit code."""
+INTERRUPTED: Final = "interrupted"
 STOP_GRACE_S: Final = 30.0
 """Time for cleanup after SIGTERM or SIGHUP; well below the 90 s after which systemd sends SIGKILL by default."""
 _STOP_SIGNALS: Final = [getattr(signal, name) for name in ("SIGTERM", "SIGHUP", "SIGBREAK") if hasattr(signal, name)]
@@ -52,7 +53,7 @@ def explain(error: BaseException, folders: Sequence[Path] = ()) -> tuple[str, in
         case CommandError():
             return str(error), error.code
         case KeyboardInterrupt():
-            return "interrupted", UNAVAILABLE
+            return INTERRUPTED, UNAVAILABLE
         case BrokenPipeError():
             return "", UNAVAILABLE
         case MemoryError():
@@ -114,7 +115,7 @@ def _handle_stop_signals(report: ErrorReporter) -> Iterator[None]:
     def abandon() -> None:
         # Cleanup is waiting for a thread or a server. Every write is safe against a crash at any point, so exit now.
         with suppress(OSError, CommandError):
-            report("interrupted", UNAVAILABLE)
+            report(INTERRUPTED, UNAVAILABLE)
         os._exit(UNAVAILABLE)
 
     deadline = threading.Timer(STOP_GRACE_S, abandon)

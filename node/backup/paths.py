@@ -46,7 +46,7 @@ class BackupSource:
         """Return the data of a data directory. Raises the errors of `Home.config`."""
         excluded = {
             Path(home.config().store_chunks_to),
-            *(home.store, home.redo, home.ballast, home.chunks, home.replicas, home.chain, home.drill),
+            *(home.store, home.redo, home.ballast, home.chunks, home.replicas, home.chain, home.drill, home.jobs),
             *(home.control, home.tor, home.log, home.tpm, home.vault, home.backups, home.restoring, home.traffic),
         }
         return cls(BackupPaths.of(home), LocalSessions.of(home), home.vault, frozenset(excluded))

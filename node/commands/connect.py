@@ -93,8 +93,8 @@ def _connect_by_link(args: argparse.Namespace, home: Home, console: Console, lin
 
     async def stay() -> None:
         async with open_command_tor(home, home.config()) as tor:
-            dialer = await tor.onion_dialer(console.say)
-            console.say("Connecting to the link.")
+            dialer = await tor.onion_dialer(console.report_wait)
+            console.report_wait("Connecting to the link.")
             dial = partial(dialer.dial, link.onion, PORT, link.address)
             connector = LinkConnector(link, secrets.identity, dial)
             try:
@@ -152,7 +152,7 @@ def _saving(name: str | None, console: Console) -> Iterator[BinaryIO | None]:
 def _announce(
     args: argparse.Namespace, console: Console, facts: Mapping[str, object], sentence: str, url: str = ""
 ) -> None:
-    console.say(sentence)
+    (console.say if url else console.report)(sentence)
     if url:
         console.result({"url": url, **facts})
     elif console.as_json and args.rdp:  # there is no viewer to show the policy, the question and the phrase

@@ -147,8 +147,7 @@ def _is_page_name(name: str) -> bool:
 def _handover(args: argparse.Namespace, home: Home, opening: Opening) -> bytes:
     """Encrypt the session's secret for its recipients. Raise UsageError if there is no acceptable passphrase."""
     from node.wallet.handover import own_session_secret, passphrase_handover, to_identity
-    from node.wallet.passphrases import new_passphrase, unlock, vault_bytes
-    from node.wallet.vault import needs_passphrase, open_vault
+    from node.wallet.passphrases import new_passphrase, refuse_vault_passphrase, unlock
     from pipeline.proofs.handover import RECIPIENTS_MAX, Handover, sign_handover
 
     if not (args.to or args.playable_passphrase_file or sys.stdin.isatty()):
@@ -164,15 +163,7 @@ def _handover(args: argparse.Namespace, home: Home, opening: Opening) -> bytes:
         recipients = tuple(to_identity(secret, bytes.fromhex(key)) for key in dict.fromkeys(args.to))
         return sign_handover(Handover(opening.session, recipients), secrets.identity, opening)
     phrase = new_passphrase(args.playable_passphrase_file, "the playable bundle", for_others=True)
-    if needs_passphrase(vault := vault_bytes(home)):
-        try:
-            open_vault(vault, phrase)
-        except UnavailableError:
-            pass
-        else:
-            raise UsageError(
-                "this passphrase unlocks your own key vault: choose a different one to share; nothing was written"
-            )
+    refuse_vault_passphrase(home, phrase)
     return passphrase_handover(secrets, opening, phrase)
 
 

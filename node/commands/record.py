@@ -59,7 +59,9 @@ def run_record(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _refuse_screen_options(args: argparse.Namespace) -> None:
-    given = [f"--{name}" for name in ("monitor", "window", "fps", "encoder", "audit") if getattr(args, name)]
+    given = [
+        f"--{name}" for name in ("monitor", "window", "fps", "encoder", "audit", "indicator") if getattr(args, name)
+    ]
     given += ["--audit-programs"] if args.audit_programs else []
     given += ["--choose-again"] if args.choose_again else []
     given += ["--sound"] if args.sound not in {None, "off"} else []
@@ -114,7 +116,7 @@ async def _record_into(
     is_attended = subject.can_pause and not is_ignored(signal.SIGHUP)
 
     def begun(session: SessionId) -> None:
-        console.say(f"Recording session {session.hex()}")
+        console.report(f"Recording session {session.hex()}", session=session)
         if subject.can_pause:
             console.say(
                 "Ctrl-C stops the recording. Ctrl-Z or `lucid-node pause` pauses it; "
@@ -132,6 +134,8 @@ async def _record_into(
                 nursery.start_soon(_stop_after, args.duration, recorder, subject)
             if subject.can_pause:
                 nursery.start_soon(_handle_suspend, recorder)
+            if args.indicator:
+                nursery.start_soon(_indicate, recorder, args.display or display() or "", console)
             if is_attended:
                 nursery.start_soon(_stop_when_disconnected, recorder, console)
             manifest = await record(
@@ -303,6 +307,22 @@ def status_line(recorder: Recorder, *, has_pictures: bool) -> str:
     return "  ".join(parts)
 
 
+async def _indicate(recorder: Recorder, name: str, console: Console) -> None:
+    """Show on the desktop that it is being recorded, with a button that stops the recording."""
+    from node.sharing.indicator import DesktopView, OwnerDesktop  # most recordings do not need its libraries
+
+    desktop = OwnerDesktop(name, recorder.stop.set, lambda: None, lambda _key, _decision: None, console.warn)
+
+    def show() -> None:
+        desktop.show(DesktopView((), None, "paused" if recorder.paused else "", is_shared=False))
+
+    recorder.on_state = show
+    show()
+    async with trio.open_nursery() as nursery:
+        await nursery.start(desktop.run)
+        desktop.announce("recording", "Lucid is recording this screen.")
+
+
 async def _signals(recorder: Recorder, scope: trio.CancelScope, console: Console) -> None:
     """Seal the session at the first signal; abandon that only after a second Ctrl-C or SIGTERM."""
     from_terminal = terminal_signals()
@@ -466,7 +486,10 @@ def define_record(parser: CommandParser) -> None:
         type=value_parsers.chunk_bytes,
         help="the minimum and maximum size of a chunk (default: 8000000:16000000)",
     )
-    parser.keep_abbreviations("--chunk-bytes", "--audit")
+    parser.add_argument(
+        "--indicator", action="store_true", help="show on the screen that it is being recorded, with a Stop button"
+    )
+    parser.keep_abbreviations("--chunk-bytes", "--audit", "--input")
     add_programs_option(parser)
     add_sound_option(parser)
     add_portal_options(parser)

@@ -266,14 +266,15 @@ async def _host(
     def invite(role: Role = Role.CLIENT) -> str:
         if links:
             return links.invite(role)
-        text = invitation(role).text()
+        made = invitation(role)
+        text = made.text()
         watches = role is Role.OBSERVER
         console.draw(partial(render_qr, text.upper()))
         console.say(
             f"Invitation for one {'view-only ' if watches else ''}guest, valid for {clock(args.invitation_lasts)}:\n"
         )
         console.say(f"  lucid-node connect {text}\n")
-        console.result({"session": opening.session, "invitation": text, "watches": watches})
+        console.result({"session": opening.session, "invitation": text, "watches": watches, "expires": made.expires})
         return text
 
     door = ReconnectEndpoint(
@@ -356,7 +357,7 @@ async def _attend(
 def _report_event(recorder: Recorder, console: Console, names: PeerNames, kind: str, **fields: Any) -> None:
     recorder.log_event(kind, **fields)
     if sentence := describe_event(kind, fields, names):
-        console.say(sentence)
+        (console.say if kind == "ask" else console.report)(sentence)  # a request names the terminal's commands
 
 
 async def _sign_grant(home: Home, agreement: GuestAgreement) -> bytes:
@@ -549,4 +550,6 @@ def define_share(parser: CommandParser) -> None:
     )
     add_sound_option(parser)
     add_portal_options(parser)
-    parser.set_defaults(input=None, encoder=None, audit=True, chunk_bytes=None, live=True, baseline=False)
+    parser.set_defaults(
+        indicator=False, input=None, encoder=None, audit=True, chunk_bytes=None, live=True, baseline=False
+    )

@@ -55,7 +55,7 @@ class LinkSharing:
             gateway = Gateway(self._address, self._desktop, self._identity, self._announce)
             gateway.declined = lambda key: self._console.say(f"{key.hex()[:12]} has left without agreeing.")
             await nursery.start(gateway.run, listener)
-            await publish_link(home.path, tor, self._seed, port, self._console.say, self._reachable)
+            await publish_link(home.path, tor, self._seed, port, self._console.report_wait, self._reachable)
 
     def _reachable(self) -> None:
         self._console.say("The link is reachable now.")

@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from consensus.ids import Millis, SessionId
 from node.control.server import ControlServer
+from node.jobs.api import JobApi
 from node.sessions.index.annotation_api import AnnotationApi
 from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import OpenHome
@@ -21,4 +22,5 @@ def register_local_calls(
     """Register the calls for recording, annotation and playback. `on_record` is called after each new record."""
     RecorderApi(opened.store, on_record).register(control)
     AnnotationApi(opened.store, annotations, now).register(control)
+    JobApi(opened.home, opened.secrets).register(control)
     PlaybackKeyApi(opened.store, opened.secrets).register(control)

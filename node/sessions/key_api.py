@@ -1,4 +1,4 @@
-"""Handlers that let the web UI export, test and rotate the node's keys.
+"""Handlers that let the web UI export, test and rotate the node's keys, and hand over one session's key.
 
 The daemon holds the keys but never the vault's passphrase, so the caller must supply it. Passphrases are never logged.
 """
@@ -12,7 +12,7 @@ import trio
 
 from consensus.ids import SessionId
 from node.control.server import ControlServer, Request
-from node.exits import UnavailableError, UsageError
+from node.exits import NotFoundError, UnavailableError, UsageError
 from node.sessions import key_calls
 from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.key_calls import (
@@ -20,6 +20,8 @@ from node.sessions.key_calls import (
     DrillKeysResult,
     ExportKeysArguments,
     ExportKeysResult,
+    HandOverArguments,
+    HandOverResult,
     KeyTestReport,
     RotateKeysArguments,
     RotateKeysResult,
@@ -28,7 +30,8 @@ from node.sessions.key_export import check_export, export
 from node.sessions.missing_keys import ROTATION_REFUSED
 from node.sessions.open_home import OpenHome
 from node.sessions.records import SessionRecords, load_one
-from node.wallet.passphrases import open_typed, validate_new_passphrase, vault_bytes
+from node.wallet.handover import passphrase_handover
+from node.wallet.passphrases import open_typed, refuse_vault_passphrase, validate_new_passphrase, vault_bytes
 from node.wallet.rotation import rotate
 from node.wallet.vault import Secrets
 
@@ -49,6 +52,7 @@ class KeyApi:
         control.register(key_calls.EXPORT_KEYS, self._export)
         control.register(key_calls.DRILL_KEYS, self._drill)
         control.register(key_calls.ROTATE_KEYS, self._rotate)
+        control.register(key_calls.HAND_OVER, self._hand_over)
 
     def _is_missing_keys(self) -> bool:
         return bool(self._opened.store.peek_rows(CATALOG, ("unreadable",), None, 1))
@@ -65,6 +69,23 @@ class KeyApi:
 
         data, export_warning = await trio.to_thread.run_sync(sealed, limiter=VAULT_LIMITER)
         return {"export": b64encode(data).decode(), "lacks": export_warning}
+
+    async def _hand_over(self, request: Request[HandOverArguments]) -> HandOverResult:
+        """Encrypt one session's secret under a passphrase, and sign the result."""
+        opened = self._opened
+        phrase = validate_new_passphrase(request.args["passphrase"], request.args["passphrase"])
+        try:
+            session = SessionId(bytes.fromhex(request.args["session"]))
+        except ValueError as error:
+            raise UsageError("a session ID must be 64 hex digits") from error
+        if (kept := await load_one(opened.store, session)) is None:
+            raise NotFoundError("this data directory has no such session")
+
+        def signed() -> bytes:
+            refuse_vault_passphrase(opened.home, phrase)
+            return passphrase_handover(opened.secrets, kept.opening, phrase)
+
+        return {"handover": (await trio.to_thread.run_sync(signed, limiter=VAULT_LIMITER)).hex()}
 
     async def _drill(self, request: Request[DrillKeysArguments]) -> DrillKeysResult:
         """Test a key export, sent as a file descriptor, against the recordings in this data directory."""

@@ -22,6 +22,24 @@ SESSION_KEY: Final = DaemonCall(
 )
 
 
+class HandOverArguments(TypedDict):
+    """The arguments of `hand_over`."""
+
+    session: Hex
+    passphrase: Annotated[str, "The passphrase that will open the recording. It must not be that of the vault."]
+
+
+class HandOverResult(TypedDict):
+    """The result of `hand_over`."""
+
+    handover: Annotated[Hex, "The signed record that makes a bundle playable."]
+
+
+HAND_OVER: Final = DaemonCall(
+    "hand_over", HandOverArguments, HandOverResult, "Encrypt the secret of one session for a playable bundle."
+)
+
+
 class ExportKeysArguments(TypedDict):
     """The arguments of `export_keys`."""
 

@@ -88,16 +88,45 @@ def _write_missing(recorder: Recorder, missing: Path) -> None:
 
 def wait_for_video(folder: Path) -> str:
     """Wait briefly until the recorder of a journal directory has video. Return why it has none, or an empty string."""
-    missing = folder / "missing"
     given_up = time.monotonic() + VIDEO_S
-    while missing.exists() and time.monotonic() < given_up:
+    while (folder / "missing").exists() and time.monotonic() < given_up:
         time.sleep(POLL_S)
-    return read_word(missing)
+    return missing_video(folder)
+
+
+def missing_video(folder: Path) -> str:
+    """Return why the recorder of a journal directory has no video, or an empty string."""
+    return read_word(folder / "missing")
 
 
 def recorder_state(folder: Path) -> str:
     """Return the state of the recorder that holds a journal directory, or an empty string if it publishes none."""
     return read_word(folder / "doing")
+
+
+def screen_recorders(journals: Journals) -> dict[SessionId, Path]:
+    """Return the journal directories of the running recorders that can be paused."""
+    return {
+        SessionId(bytes.fromhex(folder.name)): folder
+        for folder in journals.directories()
+        if recorder_state(folder) and is_recording(folder)
+    }
+
+
+def request_end(journals: Journals, wanted: str) -> None:
+    """Ask the recorder of the session with this ID to seal it, and wait until it has. Raises UnavailableError."""
+    folder = next((path for path in screen_recorders(journals).values() if path.name == wanted), None)
+    if folder is None:
+        raise UnavailableError("this session is not being recorded: it may have just ended")
+    given_up = time.monotonic() + TIMEOUT_S
+    with suppress(FileNotFoundError):  # it has just ended
+        (folder / "wanted").write_text(END)
+    while recorder_state(folder) and is_recording(folder):
+        if time.monotonic() > given_up:
+            raise UnavailableError(
+                f"the recorder of session {wanted} has not stopped yet: if Ctrl-Z suspended it, type fg in its terminal"
+            )
+        time.sleep(POLL_S)
 
 
 def request_state(journals: Journals, what: str, wanted: str | None) -> tuple[SessionId, bool]:
@@ -106,16 +135,13 @@ def request_state(journals: Journals, what: str, wanted: str | None) -> tuple[Se
     `wanted` is a prefix of the session ID, required if several are being recorded. Raises UsageError, UnavailableError.
     """
     done = PAUSED if what == PAUSE else RECORDING
-    running = {
-        SessionId(bytes.fromhex(folder.name)): folder for folder in journals.directories() if is_recording(folder)
-    }
-    able = {session: folder for session, folder in running.items() if recorder_state(folder)}
+    able = screen_recorders(journals)
     if wanted is not None and not is_id_prefix(wanted):
         raise UsageError(f"{wanted} is not a session ID or a prefix of one: `lucid-node sessions` lists them")
     if not able:
         raise UnavailableError(
             "the recording reads from a file or a pipe, which cannot be paused"
-            if running
+            if any(map(is_recording, journals.directories()))
             else "nothing is being recorded"
         )
     # Without an ID, prefer the sessions that are not in the requested state yet.

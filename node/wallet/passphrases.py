@@ -23,6 +23,7 @@ from node.wallet.vault import MEMORY_BYTES, Secrets, WrongPassphraseError, memor
 PASSPHRASE_BYTES_MIN = 8
 _OPTION: Final = "--passphrase-file"
 _PIPED: Final[dict[str, bytes]] = {}
+_UNLOCKED: Final[dict[Home, Secrets]] = {}
 
 
 def from_file(name: str) -> bytes:
@@ -112,6 +113,16 @@ def validate_new_passphrase(typed: str, again: str) -> bytes:
     return _long_enough(phrase)
 
 
+def refuse_vault_passphrase(home: Home, phrase: bytes) -> None:
+    """Raise UsageError if a passphrase that is meant for someone else unlocks the vault."""
+    if needs_passphrase(vault := vault_bytes(home)):
+        with suppress(UnavailableError):
+            open_vault(vault, phrase)
+            raise UsageError(
+                "this passphrase unlocks your own key vault: choose a different one to share; nothing was written"
+            )
+
+
 def _long_enough(phrase: bytes) -> bytes:
     if len(phrase) < PASSPHRASE_BYTES_MIN:
         raise UsageError(f"the passphrase is too short: use {PASSPHRASE_BYTES_MIN} characters or more")
@@ -129,9 +140,22 @@ def passphrase_from_others(option: str | None, what: str) -> bytes:
 
 def unlock(home: Home, option: str | None) -> Secrets:
     """Unlock a node's vault. Raises UnavailableError for a wrong passphrase, and UsageError if none is available."""
-    secrets = _unlock(vault_bytes(home), option, str(home.vault), home.tpm)[1]
+    secrets = _UNLOCKED.get(home) or _unlock(vault_bytes(home), option, str(home.vault), home.tpm)[1]
     offer_identity(home.admin_log, secrets.identity)
     return secrets
+
+
+def use_unlocked(home: Home, secrets: Secrets) -> None:
+    """Make `unlock` return keys that the daemon has handed to this process, and disable core dumps."""
+    _disable_core_dumps()
+    _UNLOCKED[home] = secrets
+
+
+def _disable_core_dumps() -> None:
+    if not portability.IS_WINDOWS:
+        import resource  # Unix only
+
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
 
 
 def vault_bytes(home: Home) -> bytes:
@@ -171,10 +195,7 @@ def passphrase_of(
 def _unlock(
     data: bytes, option: str | None, what: str, sealed: Path | None = None, *, flag: str = _OPTION
 ) -> tuple[bytes | None, Secrets]:
-    if not portability.IS_WINDOWS:
-        import resource  # Unix only
-
-        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    _disable_core_dumps()
     try:
         if not needs_passphrase(data):
             return None, open_vault(data, None)

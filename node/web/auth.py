@@ -16,6 +16,7 @@ import trio
 from fastapi import Depends, Request
 
 from node.exits import CheckFailedError, CommandError, UsageError
+from node.tor.onion import SUFFIX
 from node.web.accounts import Accounts, Scope, Visitor
 
 FIELDS_MAX: Final = 100
@@ -167,3 +168,27 @@ async def _check_totp(request: Request, who: Authenticated, sent: Form) -> None:
 
 requires_totp: Final = Depends(_check_totp)
 """The dependency of routes that affect money or keys: the form's `code` must be an unused TOTP code."""
+
+
+async def _check_login(who: Authenticated) -> None:
+    if not who.csrf:
+        raise CheckFailedError("this is not available to API tokens: sign in to the web UI")
+
+
+requires_login: Final = Depends(_check_login)
+"""The dependency of routes that would give a token more than its scopes promise."""
+
+
+def may_be_remote(request: Request) -> bool:
+    """Return whether a request may have come through Tor.
+
+    tor forwards to the local address, and the client chooses the Host header. A web UI with an onion service therefore
+    cannot tell its local visitors from the others.
+    """
+    return (request.url.hostname or "").endswith(SUFFIX) or bool(request.app.state.ask.home.config().web_reader)
+
+
+async def check_totp_if_remote(request: Request) -> None:
+    """Require a TOTP code in the form of an authenticated request that may have come through Tor."""
+    if may_be_remote(request):
+        await _check_totp(request, request.state.visitor, await form(request))

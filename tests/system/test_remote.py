@@ -79,7 +79,7 @@ async def check_guest_requests(tab: Browser, sharing: Program, guest: WebSocketC
     await awaited("what the guest typed", lambda: received.read_text() == "grueß\n")
     await press_button(tab, "Deny")
     await wait_for_script(
-        tab, "return document.title === 'Remote sessions · Lucid' && !document.querySelector('.asks li')"
+        tab, "return document.title === 'Record and share · Lucid' && !document.querySelector('.asks li')"
     )
     assert await tab.run("return film.isConnected && film.readyState > 1"), "he goes on looking at it"
     await tab.run("film.closest('details').open = false")
@@ -124,7 +124,7 @@ async def test_owner_grants_and_revokes_guest_rights_in_web_ui(folder: Path) -> 
                 await wait_for_script(tab, "return document.getElementById('away').textContent.includes('Retrying')")
                 nursery.start_soon(daemon, trio.Event())
                 await wait_for_script(tab, "return document.getElementById('away').textContent === ''")
-                await press_button(tab, "End it now")
+                await press_button(tab, "Stop sharing")
                 assert await sharing.wait() == 0
             await wait_for_script(tab, f"{MAIN_TEXT}.includes('No desktop is being shared')")
             assert received.read_text() == "grueß\n"

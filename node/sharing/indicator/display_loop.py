@@ -42,7 +42,8 @@ class DisplayLoop:
         self._display = display
         self._wakeups = wakeups
         self._callbacks = callbacks
-        self._is_at_top = True
+        self._is_shared = callbacks.view().is_shared
+        self._is_at_top = self._is_shared  # a recording's indicator leaves the top to that of a shared session
         self._is_outdated = self._is_stopped = False
 
     def run(self) -> None:
@@ -65,9 +66,9 @@ class DisplayLoop:
     def _serve(self, connection: Any) -> None:
         with ExitStack() as stack:
             stack.callback(_disconnect, connection)
-            hotkey = Hotkey(connection)
+            hotkey = Hotkey(connection) if self._is_shared else None
             window = None
-            if hotkey.problem:
+            if hotkey and hotkey.problem:
                 self._callbacks.warn(
                     f"There is no hotkey to revoke all rights, because {hotkey.problem}: "
                     "use the indicator's “Revoke rights” button, or type `deny`"
@@ -77,7 +78,7 @@ class DisplayLoop:
                 self._callbacks.on_indicator(True)
             except CannotDrawError as problem:
                 self._warn_of_no_indicator(problem)
-            self._callbacks.on_ready(hotkey.name)
+            self._callbacks.on_ready(hotkey.name if hotkey else "")
             checked_at = check_at = 0.0
             while not self._is_stopped:
                 view = self._callbacks.view()
@@ -90,11 +91,11 @@ class DisplayLoop:
                 while connection.pending_events():
                     event = connection.next_event()
                     check_at = min(check_at, checked_at + CHECK_S)
-                    if hotkey.is_pressed(event):
+                    if hotkey and hotkey.is_pressed(event):
                         self._callbacks.on_action("revoke", None)
                     elif window:
                         window.handle(event)
-                is_visible = window and (view.guests or view.question)
+                is_visible = window and view.is_visible
                 self._wait([connection], max(0, check_at - time.monotonic()) if is_visible else None)
 
     def _wait(self, connections: list[Any], seconds: float | None) -> None:
@@ -113,7 +114,8 @@ class DisplayLoop:
 
     def _warn_of_no_indicator(self, problem: Exception) -> None:
         self._callbacks.on_indicator(False)
-        self._callbacks.warn(f"Your desktop cannot show who is connected, because {problem}")
+        what = "who is connected" if self._is_shared else "that it is being recorded"
+        self._callbacks.warn(f"Your desktop cannot show {what}, because {problem}")
 
 
 def _disconnect(connection: Any) -> None:

@@ -45,13 +45,13 @@ def lay_out(canvas: Canvas, view: DesktopView, placement: PanelPlace, *, is_arme
     monitor = placement.monitor
     builder = _PanelBuilder(canvas, placement)
     if placement.is_at_top:
-        builder.add_header(view.note)
+        builder.add_header(view)
         builder.add_guests(view.guests)
     if view.question is not None:
         builder.add_question(view.question, is_armed=is_armed)
     if not placement.is_at_top:
         builder.add_guests(view.guests)
-        builder.add_header(view.note)
+        builder.add_header(view)
     width = builder.width
     height = builder.y
     frame = Shape(Box(0, 0, width, height), BORDER), Shape(Box(1, 1, width - 2, height - 2), BACKGROUND)
@@ -75,11 +75,13 @@ class _PanelBuilder:
         self.shapes = list[Shape]()
         self.buttons = dict[Action, Box]()
 
-    def add_header(self, note: str) -> None:
+    def add_header(self, view: DesktopView) -> None:
         left = self._add_button("move", "↓" if self._placement.is_at_top else "↑", GREY, self._right)
         left = self._add_button("stop", "Stop", RED, left)
-        left = self._add_button("revoke", "Revoke rights", GREY, left)
-        title = Label(f"Screen shared: {plain_text(note)}" if note else "Screen shared", self._font, is_bold=True)
+        if view.is_shared:
+            left = self._add_button("revoke", "Revoke rights", GREY, left)
+        state = "Screen shared" if view.is_shared else "Screen recording"
+        title = Label(f"{state}: {plain_text(view.note)}" if view.note else state, self._font, is_bold=True)
         self.shapes.append(Shape(Box(self._left, self.y, left - self._left, self._button), BORDER, title))
         self.y += self._button + self._gap
 

@@ -43,6 +43,13 @@ class DesktopView(NamedTuple):
     guests: tuple[GuestView, ...]
     question: Question | None
     note: str
+    is_shared: bool = True
+    """False for a recording without guests, which has no rights to revoke."""
+
+    @property
+    def is_visible(self) -> bool:
+        """Whether there is anything to show."""
+        return bool(self.guests) or self.question is not None or not self.is_shared
 
 
 def plain_text(text: str) -> str:

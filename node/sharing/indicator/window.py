@@ -62,7 +62,7 @@ class IndicatorWindow:
 
     def update(self, view: DesktopView, *, is_at_top: bool) -> None:
         """Bring the window up to date, and restore it if it was moved, hidden, covered or destroyed."""
-        if not view.guests and view.question is None:
+        if not view.is_visible:
             self._destroy()
             self._watch_screen(yes=False)
             return

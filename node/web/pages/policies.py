@@ -148,7 +148,12 @@ def save_policy(home: Home, sent: Mapping[str, str]) -> None:
         raise UnavailableError(f"cannot write {place}: {reason(error)}") from error
 
 
-def _policy_path(home: Home, name: str) -> Path:
+def policy_names(home: Home) -> list[str]:
+    """Return the names of the policy files."""
+    return sorted(place.name.removesuffix(SUFFIX) for place in home.policies.glob(f"*{SUFFIX}"))
+
+
+def policy_path(home: Home, name: str) -> Path:
     """Return the path of an existing policy file. A name cannot escape the policies directory."""
     place = home.policies / f"{name}{SUFFIX}"
     if place not in home.policies.glob(f"*{SUFFIX}"):
@@ -169,13 +174,13 @@ async def create(request: Request, ask: DaemonClientDep, sent: Form) -> Response
 @router.post("/remove", dependencies=[needs(Scope.OPERATE)])
 async def remove(ask: DaemonClientDep, sent: Form) -> Response:
     """Remove a policy file. Sessions that used it keep a copy in their records."""
-    (await ask.run_in_thread(_policy_path, sent["name"])).unlink(missing_ok=True)
+    (await ask.run_in_thread(policy_path, sent["name"])).unlink(missing_ok=True)
     return see_other("/policies")
 
 
 @router.get("/{name}")
 async def fetch(ask: DaemonClientDep, name: str) -> Response:
     """Download a policy file."""
-    place = await ask.run_in_thread(_policy_path, name.removesuffix(SUFFIX))
+    place = await ask.run_in_thread(policy_path, name.removesuffix(SUFFIX))
     headers = {"content-disposition": f"attachment; filename*=UTF-8''{quote(place.name)}"}
     return Response(place.read_bytes(), media_type="text/plain; charset=utf-8", headers=headers)

@@ -1,19 +1,23 @@
-"""The page of shared desktops: connected guests, their requests, and the owner's controls."""
+"""The page of running recordings, visits and shared desktops: guests, their requests, and the owner's controls."""
 
 import re
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from contextlib import aclosing
-from typing import Final
+from typing import Any, Final
 
 from fastapi import APIRouter, Request
 from fastapi.responses import Response, StreamingResponse
 
+from node.config import Home
 from node.exits import CommandError, NotFoundError, UsageError
+from node.jobs.command_line import SHARE
+from node.jobs.directory import current_jobs
+from node.sessions.pause_control import PAUSED, missing_video, recorder_state, screen_recorders
 from node.sharing.calls import DESK, DESKS, DeskArguments
 from node.sharing.desktop_api import OVER, stream_live_video
 from node.web.accounts import Scope
-from node.web.auth import Form, needs, still_has_scope
-from node.web.daemon_client import DaemonClientDep
+from node.web.auth import Form, may_be_remote, needs, still_has_scope
+from node.web.daemon_client import DaemonClient, DaemonClientDep
 from node.web.rendering import page, see_other
 
 router: Final = APIRouter()
@@ -22,8 +26,45 @@ FULL_ID: Final = re.compile(r"[0-9a-f]{64}")
 
 @router.get("/remote")
 async def remote(request: Request, ask: DaemonClientDep) -> Response:
-    """Show all shared desktops."""
-    return page(request, "remote.html", **await ask(DESKS), invitation="", wrong="", confirmation=None)
+    """Show all running recordings, shared desktops and visits."""
+    return await render_remote(request, ask)
+
+
+async def render_remote(
+    request: Request,
+    ask: DaemonClient,
+    *,
+    wrong: str = "",
+    invitation: str = "",
+    confirmation: Mapping[str, str] | None = None,
+) -> Response:
+    """Render the page, with the error, invitation or confirmation that a form resulted in."""
+    who = request.state.visitor
+    may_start = bool(who.csrf) and Scope.OPERATE in who.scopes
+    desks = (await ask(DESKS))["desks"]
+    facts = await ask.run_in_thread(_activity, {desk["session"] for desk in desks}, may_start)
+    facts |= {"desks": desks, "may_start": may_start, "needs_code": may_be_remote(request)}
+    facts |= {"wrong": wrong, "invitation": invitation, "confirmation": confirmation}
+    return page(request, "remote.html", status=409 if wrong else 200, **facts)
+
+
+def _activity(home: Home, shared: set[str], with_jobs: bool) -> dict[str, Any]:
+    """Return the recordings that are not shared, and the jobs, which hold links and guests' messages. Blocks."""
+    jobs = current_jobs(home.jobs) if with_jobs else []
+    running = [job for job in jobs if not job.has_ended]
+    starting = {job.session for job in running if job.command == SHARE}
+    recordings = [
+        {"session": folder.name, "is_paused": recorder_state(folder) == PAUSED, "missing": missing_video(folder)}
+        for folder in screen_recorders(home.journals).values()
+        if folder.name not in shared | starting
+    ]
+    shown = shared | {recording["session"] for recording in recordings}
+    return {
+        "recordings": recordings,
+        "job_of": {job.session: job for job in running},
+        "other_jobs": [job for job in running if job.session not in shown],
+        "ended_jobs": [job for job in jobs if job.has_ended],
+    }
 
 
 @router.get("/remote/{session}/film.mp4", dependencies=[needs(Scope.WATCH)])
@@ -68,6 +109,8 @@ async def order(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
             interactive=True,
             code=sent["code"],
         )
+        if sent["do"] == "say":
+            arguments["text"] = sent["text"]
         done = await ask(DESK, arguments)
         invitation = done.get("invitation", "")
         if "confirmation" in done:
@@ -76,13 +119,4 @@ async def order(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
         wrong = str(error)
     if not (invitation or wrong or confirmation):
         return see_other("/remote")
-    facts = await ask(DESKS)
-    return page(
-        request,
-        "remote.html",
-        status=409 if wrong else 200,
-        **facts,
-        invitation=invitation,
-        wrong=wrong,
-        confirmation=confirmation,
-    )
+    return await render_remote(request, ask, wrong=wrong, invitation=invitation, confirmation=confirmation)

@@ -14,8 +14,11 @@ from node.web.auth import Form, accounts, needs, requires_totp
 from node.web.daemon_client import DaemonClientDep
 from node.web.pages.backups import backups
 from node.web.pages.backups import router as copying
+from node.web.pages.deleting import router as deleting
 from node.web.pages.earnings import earnings
+from node.web.pages.exporting import router as exporting
 from node.web.pages.governance import governance, vote
+from node.web.pages.jobs import router as jobs
 from node.web.pages.keys import keys
 from node.web.pages.keys import router as keeping
 from node.web.pages.log import router as admin_log
@@ -34,7 +37,7 @@ from node.web.pages.updates import set_preference, updates
 from node.web.rendering import page, see_other
 
 router: Final = APIRouter()
-for _part in (dashboard, remote, naming, keeping, copying, paying, allowing, joining):
+for _part in (dashboard, remote, jobs, deleting, exporting, naming, keeping, copying, paying, allowing, joining):
     router.include_router(_part)
 router.include_router(admin_log)
 PLAIN: Final = {

@@ -69,6 +69,25 @@ def session(home: Home, wanted: str) -> dict[str, Any]:
     }
 
 
+def session_heading(home: Home, wanted: str) -> dict[str, Any]:
+    """Return what the pages that export and delete a session say about it. Blocks; raises CommandError."""
+    with open_for_reading(home.records) as reader:
+        kept = records_of(reader, resolve_session(reader, wanted))
+        is_deleted = deletion_of(reader, kept.opening.session) is not None
+    name = kept.opening.session.hex()
+    annotations = annotations_of(home.path, [name]).get(name)
+    return {
+        "session": name,
+        "started": kept.opening.started,
+        "size": sum(chunk.size for chunk in kept.chunks),
+        "label": annotations["label"] if annotations else "",
+        "is_held": bool(annotations and annotations["holds"]),
+        "is_closed": kept.manifest is not None,
+        "is_deleted": is_deleted,
+        "is_video": bool(kept.rows) and kept.opening.codec != "bytes",
+    }
+
+
 def recorded_spans(chunks: Iterable[Chunk], unit_ms: int) -> list[dict[str, int]]:
     """Merge the times of all chunks into the spans that the timeline can distinguish."""
     spans = list[dict[str, int]]()

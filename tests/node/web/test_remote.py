@@ -36,7 +36,7 @@ SILENT = {"session": "ef" * 32, "since": 0, "answers": False}
 async def test_operator_controls_sharing_by_forms_and_observer_only_views(tmp_path: Path) -> None:
     async with served(tmp_path) as (client, accounts, node):
         csrf = await signed_in(client, accounts)
-        assert "lucid-node share" in (await client.get("/remote")).text
+        assert "/remote/share" in (await client.get("/remote")).text
         node.shared = [DESK, SILENT]
         page = (await client.get("/remote")).text
         for said in (

@@ -3,7 +3,7 @@
 {
   const main = document.getElementById("main"), away = document.getElementById("away"), waits = document.getElementById("waits")
   const kinds = main.dataset.live.split(" ").filter(Boolean), about = main.dataset.about
-  const SETTLE_MS = 400, RETRY_MS = 2000, HIDDEN_MS = 15000
+  const SETTLE_MS = 400, RETRY_MS = 2000, HIDDEN_MS = 15000, POLL_MS = 2000
   let stream = null, title = document.title, waiting = 0, busy = false, due = false, isOut = false, moved = 0
 
   // On a phone the menu is a single line that scrolls horizontally.
@@ -130,5 +130,7 @@
   // Browsers allow few connections per host, so a hidden page closes its stream and only polls for guests' requests.
   document.addEventListener("visibilitychange", () => { if (document.hidden) stream.close(); else listen() })
   setInterval(() => { if (document.hidden && !isOut) countRequests().catch(() => {}) }, HIDDEN_MS)
+  // Recorders and jobs are separate processes, whose changes the node does not report.
+  setInterval(() => { if (!document.hidden && !isOut && main.querySelector("[data-poll]")) refresh() }, POLL_MS)
   listen()
 }

@@ -1,0 +1,134 @@
+"""The process of a job (node/jobs): `python -P -m node.commands.job HOME ID`.
+
+It reads its command line and the unlocked keys from standard input, because other users can see a process's arguments.
+"""
+
+import json
+import signal
+import sys
+import threading
+from collections import deque
+from collections.abc import Mapping
+from importlib import import_module
+from pathlib import Path
+from typing import Any, Final
+
+import trio
+
+from node import entrypoint
+from node.commands.options import CommandParser
+from node.config import Home
+from node.console import Console
+from node.control.server import ControlServer, Request
+from node.jobs.directory import update_record
+from node.shutdown import quit_as_terminate
+from node.startup import permanent_imports
+from node.wallet.passphrases import use_unlocked
+from node.wallet.vault import open_vault
+
+MESSAGES_KEPT: Final = 100
+"""The number of events, and of warnings, that a job keeps for the web UI."""
+_SERVED: Final = frozenset({"progress", "invitation", "expires", "reachable", "url", "code"})
+"""The facts of a command's results that the web UI gets."""
+
+
+class JobConsole(Console):
+    """A console that keeps a command's reports and results, and serves them on the job's socket."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__()
+        self._folder = folder
+        self._main_thread = threading.get_ident()
+        self._lock = threading.Lock()
+        self._facts = dict[str, object]()
+        self._warnings = deque[str](maxlen=MESSAGES_KEPT)
+        self._messages = deque[str](maxlen=MESSAGES_KEPT)
+        self._message_count = 0
+        self.was_stopped = False
+        self.error = ""
+
+    def report(self, sentence: str, **facts: object) -> None:
+        """Keep the facts, or the sentence if there are none."""
+        self.result(facts)
+        if not facts:
+            with self._lock:
+                self._messages.append(sentence)
+                self._message_count += 1
+        elif isinstance(session := facts.get("session"), bytes):
+            update_record(self._folder, session=session.hex())
+
+    def result(self, facts: Mapping[str, object]) -> None:
+        """Keep the facts that the web UI shows."""
+        with self._lock:
+            self._facts |= {name: value for name, value in facts.items() if name in _SERVED}
+            if "complete" in facts:  # the session is closed
+                self._facts["is_ending"] = True
+                self.error = "" if facts["complete"] else f"the recording ended early: {facts['reason']}"
+
+    def warn(self, sentence: str) -> None:
+        """Keep a warning."""
+        with self._lock:
+            if sentence not in self._warnings:
+                self._warnings.append(sentence)
+
+    def fail(self, message: str, _code: int) -> None:
+        """Keep the error that ended the command. A start that was cancelled is no failure."""
+        if not (self.was_stopped and message == entrypoint.INTERRUPTED):
+            self.error = message
+
+    def start_serving(self) -> None:
+        """Serve the job's socket from a thread, since the command runs its own event loop in the main thread."""
+        control = ControlServer(self._folder)
+        control.add("state", self._state)
+        control.add("stop", self._stop)
+        listening = threading.Event()
+
+        async def serve() -> None:
+            async with trio.open_nursery() as nursery:
+                try:
+                    await nursery.start(control.serve)
+                finally:
+                    listening.set()
+
+        threading.Thread(target=trio.run, args=(serve,), daemon=True).start()
+        listening.wait()  # binding changes the umask of the whole process for a moment
+
+    async def _state(self, _request: Request[Any]) -> Mapping[str, Any]:
+        with self._lock:
+            dropped = self._message_count - len(self._messages)
+            lists = {"warnings": [*self._warnings], "messages": [*self._messages], "messages_dropped": dropped}
+            return {"is_ending": self.was_stopped, **self._facts, **lists}
+
+    async def _stop(self, _request: Request[Any]) -> Mapping[str, Any]:
+        if not self.was_stopped:  # a second signal would abandon the sealing of the session
+            self.was_stopped = True
+            signal.pthread_kill(self._main_thread, signal.SIGTERM)
+        return {}
+
+
+def main(directory: str, job: str) -> int:
+    """Run the command, record how it ended, and return its exit code."""
+    entrypoint.open_streams()
+    home = Home(Path(directory))
+    order = json.load(sys.stdin)
+    name, *words = order["words"]
+    console = JobConsole(home.jobs / job)
+
+    def work() -> int:
+        use_unlocked(home, open_vault(bytes.fromhex(order["keys"]), None))
+        console.start_serving()
+        parser = CommandParser(prog=f"lucid-node {name}")
+        with permanent_imports():
+            getattr(import_module(f"node.commands.{name}"), f"define_{name}")(parser)
+        parser.set_defaults(passphrase_file=None)
+        args = parser.parse_args(words)
+        code: int = args.handler(args, home, console)
+        return code
+
+    code = entrypoint.run(quit_as_terminate()(work), console.fail, [home.path])
+    update_record(home.jobs / job, has_ended=True, error=console.error)
+    return code
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))

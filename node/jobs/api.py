@@ -1,0 +1,58 @@
+"""The handler that starts jobs. It runs in the daemon, so that the web UI's process never holds the node's keys."""
+
+import json
+import subprocess
+import sys
+from dataclasses import replace
+from typing import Final
+
+import trio
+
+from node.config import Home
+from node.control.server import ControlServer, Request
+from node.exits import CheckFailedError, UnavailableError, reason
+from node.jobs.calls import START_JOB, StartJobArguments, StartJobResult
+from node.jobs.command_line import RECORD, command_line
+from node.jobs.directory import new_job, stored_jobs
+from node.wallet.vault import Secrets, seal_vault
+
+JOBS_MAX: Final = 4
+"""The number of jobs that run at once. Each may encode video and run a tor."""
+
+
+class JobApi:
+    """The handler of `start_job`."""
+
+    def __init__(self, home: Home, secrets: Secrets) -> None:
+        self._home = home
+        self._secrets = secrets
+
+    def register(self, control: ControlServer) -> None:
+        """Register the handler."""
+        control.register(START_JOB, self._start)
+
+    async def _start(self, request: Request[StartJobArguments]) -> StartJobResult:
+        """Start a job, and return without waiting for its command to succeed."""
+        words = command_line(request.args)
+        running = [job.command for job in stored_jobs(self._home.jobs) if not job.has_ended]
+        if words[0] == RECORD and RECORD in running:
+            raise CheckFailedError("a recording that was started here is still running: stop it first")
+        if len(running) >= JOBS_MAX:
+            raise CheckFailedError(f"{JOBS_MAX} recordings, shared desktops and visits are running: end one first")
+        keys = seal_vault(replace(self._secrets, eras=None), None)
+        order = json.dumps({"words": words, "keys": keys.hex()}).encode()
+        try:
+            with new_job(self._home.jobs, words[0]) as (folder, lock), trio.CancelScope(shield=True):
+                # setsid exits at once, so the job is not this process's child, and gets none of its terminal's signals.
+                program = ["setsid", "--fork", sys.executable, "-P", "-m", "node.commands.job"]
+                await trio.run_process(
+                    [*program, str(self._home.path), folder.name],
+                    stdin=order,
+                    stdout=subprocess.DEVNULL,
+                    stderr=subprocess.DEVNULL,
+                    pass_fds=(lock,),
+                    check=False,
+                )
+        except OSError as error:
+            raise UnavailableError(f"`{words[0]}` cannot be started: {reason(error)}") from error
+        return {"job": folder.name}

@@ -1,0 +1,141 @@
+"""The jobs of a data directory. Each has a directory in HOME/jobs, with these entries:
+
+    lock      locked for as long as the job's process lives
+    record    JSON: the command and its start, then its session and how it ended
+    control   the socket on which the process reports its state
+
+Links, viewers' addresses and guests' messages stay in the memory of the process, and never reach the disk.
+"""
+
+import fcntl
+import json
+import os
+import secrets
+import shutil
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, Final
+
+from node.control.client import ask
+from node.exits import CommandError, UnavailableError, UsageError
+from node.sessions.journal_lock import LOCK_FILE, is_recording
+from pipeline import durable
+
+RECORD_FILE: Final = "record"
+ENDED_KEPT: Final = 5
+"""The number of ended jobs whose outcome is kept when another job starts."""
+ANSWER_S: Final = 3.0
+KILLED: Final = "its process was killed or the computer was switched off; what was recorded until then is kept"
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """A running or ended job. The fields from `answers` on are known only while its process responds."""
+
+    id: str
+    command: str
+    started: int
+    session: str = ""
+    """The ID of the session that it records. A visit to another desktop has none."""
+    has_ended: bool = False
+    error: str = ""
+    answers: bool = False
+    is_ending: bool = False
+    progress: str = ""
+    """What the command is waiting for, such as tor."""
+    invitation: str = ""
+    """The newest link or invitation of a shared desktop."""
+    expires: int = 0
+    reachable: bool = False
+    """Whether the onion service of the link is published."""
+    url: str = ""
+    """The address of the viewer of a visit."""
+    code: str = ""
+    """The verification code of a visit."""
+    warnings: Sequence[str] = ()
+    messages: Sequence[str] = ()
+    """The newest events, such as a guest's arrival or chat message."""
+    messages_dropped: int = 0
+
+
+@contextmanager
+def new_job(jobs: Path, command: str) -> Iterator[tuple[Path, int]]:
+    """Create a job's directory, and yield it with the descriptor of its lock, for the process to inherit.
+
+    Raises OSError.
+    """
+    for old in [job for job in stored_jobs(jobs) if job.has_ended][ENDED_KEPT:]:
+        shutil.rmtree(jobs / old.id, ignore_errors=True)
+    folder = jobs / secrets.token_hex(8)
+    for path in (jobs, folder):
+        path.mkdir(mode=0o700, exist_ok=True)
+    lock = os.open(folder / LOCK_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        _write_record(folder, {"command": command, "started": time.time_ns() // 1_000_000})
+        yield folder, lock
+    except OSError:
+        shutil.rmtree(folder, ignore_errors=True)
+        raise
+    finally:
+        os.close(lock)
+
+
+def update_record(folder: Path, **fields: object) -> None:
+    """Add fields to a job's record. A full disk is reported where the recording is written."""
+    with suppress(OSError):
+        _write_record(folder, json.loads((folder / RECORD_FILE).read_bytes()) | fields)
+
+
+def _write_record(folder: Path, fields: Mapping[str, Any]) -> None:
+    durable.replace(folder / RECORD_FILE, json.dumps(fields).encode(), 0o600)
+
+
+def stored_jobs(jobs: Path) -> list[Job]:
+    """Return the jobs as their records describe them, newest first."""
+    found = list[Job]()
+    for file in jobs.glob(f"*/{RECORD_FILE}"):
+        is_alive = is_recording(file.parent)  # first, because a process writes its outcome before it exits
+        with suppress(OSError, ValueError, TypeError):  # it has just been dismissed, or is damaged
+            job = Job(file.parent.name, **json.loads(file.read_bytes()))
+            found.append(job if is_alive or job.has_ended else replace(job, has_ended=True, error=KILLED))
+    return sorted(found, key=lambda job: -job.started)
+
+
+def current_jobs(jobs: Path) -> list[Job]:
+    """Return the jobs with the state that their processes report, newest first. Blocks."""
+    return [job if job.has_ended else _with_state(jobs, job) for job in stored_jobs(jobs)]
+
+
+def _with_state(jobs: Path, job: Job) -> Job:
+    try:
+        return replace(job, answers=True, **ask(jobs / job.id, "state", patience_s=ANSWER_S))
+    except (CommandError, OSError):  # it is starting, or has just ended
+        return job
+
+
+def stop_job(jobs: Path, wanted: str) -> None:
+    """Ask a job to end as it would on Ctrl-C. Blocks; raises CommandError."""
+    if _find(jobs, wanted).has_ended:
+        return
+    try:
+        ask(jobs / wanted, "stop", patience_s=ANSWER_S)
+    except (CommandError, OSError) as error:
+        raise UnavailableError("this job does not respond, and may still be starting: try again") from error
+
+
+def dismiss_job(jobs: Path, wanted: str) -> None:
+    """Forget the outcome of a job that has ended. Raises UsageError."""
+    if not _find(jobs, wanted).has_ended:
+        raise UsageError("this job is still running: stop it first")
+    shutil.rmtree(jobs / wanted, ignore_errors=True)
+
+
+def _find(jobs: Path, wanted: str) -> Job:
+    for job in stored_jobs(jobs):
+        if job.id == wanted:
+            return job
+    raise UsageError("there is no such job: reload the page")

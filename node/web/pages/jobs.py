@@ -1,0 +1,145 @@
+"""The forms that start a recording, share a desktop or connect to one, and the buttons that control them."""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+import trio
+from fastapi import APIRouter, Request
+from fastapi.responses import Response
+
+from node.config import Home, display
+from node.exits import CheckFailedError, CommandError, UsageError
+from node.jobs.calls import START_JOB, StartJobArguments
+from node.jobs.command_line import CONNECT, RECORD, SHARE, is_headless_service
+from node.jobs.directory import dismiss_job, stop_job
+from node.sessions.pause_control import PAUSE, RESUME, request_end, request_state
+from node.sharing.calls import DESKS
+from node.sharing.grants import CONTROL
+from node.web.accounts import Scope
+from node.web.auth import Form, check_totp_if_remote, may_be_remote, needs, requires_login
+from node.web.daemon_client import DaemonClient, DaemonClientDep
+from node.web.pages.policies import policy_names, policy_path
+from node.web.pages.remote import render_remote
+from node.web.rendering import page, see_other
+
+router: Final = APIRouter(prefix="/remote", dependencies=[needs(Scope.OPERATE), requires_login])
+
+
+@router.get("/record")
+async def show_record_form(request: Request, ask: DaemonClientDep) -> Response:
+    """Show the form that starts a recording."""
+    return await _render_form(request, ask, RECORD, {})
+
+
+@router.get("/share")
+async def show_share_form(request: Request, ask: DaemonClientDep) -> Response:
+    """Show the form that shares a desktop."""
+    return await _render_form(request, ask, SHARE, {})
+
+
+@router.get("/connect")
+async def show_connect_form(request: Request, ask: DaemonClientDep) -> Response:
+    """Show the form that connects to another desktop."""
+    return await _render_form(request, ask, CONNECT, {})
+
+
+@router.post("/record")
+async def start_recording(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
+    """Start recording the node's display."""
+    return await _start(request, ask, RECORD, sent)
+
+
+@router.post("/share")
+async def start_sharing(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
+    """Start sharing the node's display or a fresh desktop."""
+    return await _start(request, ask, SHARE, sent)
+
+
+@router.post("/connect")
+async def connect_to_desktop(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
+    """Connect to the desktop of a link or an invitation."""
+    return await _start(request, ask, CONNECT, sent)
+
+
+@router.post("/recording")
+async def control_recording(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
+    """Pause, resume or stop a recording, even one that was started in a terminal."""
+    journals = ask.home.journals
+    try:
+        if sent["do"] == RESUME:
+            await check_totp_if_remote(request)
+        if sent["do"] in {PAUSE, RESUME}:
+            await trio.to_thread.run_sync(request_state, journals, sent["do"], sent["session"])
+        elif sent["do"] == "stop":
+            await trio.to_thread.run_sync(request_end, journals, sent["session"])
+        else:
+            raise UsageError("the field `do` must be one of pause, resume, stop")
+    except CommandError as error:
+        return await render_remote(request, ask, wrong=str(error))
+    return see_other("/remote")
+
+
+@router.post("/job")
+async def end_job(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
+    """Stop a job, or remove the notice of one that has ended."""
+    try:
+        if (action := {"stop": stop_job, "dismiss": dismiss_job}.get(sent["do"])) is None:
+            raise UsageError("the field `do` must be stop or dismiss")
+        await trio.to_thread.run_sync(action, ask.home.jobs, sent["job"])
+    except CommandError as error:
+        return await render_remote(request, ask, wrong=str(error))
+    return see_other("/remote")
+
+
+async def _start(request: Request, ask: DaemonClient, command: str, sent: Mapping[str, str]) -> Response:
+    """Start a job. An error is shown above the form, which keeps its values."""
+    try:
+        await check_totp_if_remote(request)
+        if command == SHARE:
+            await _refuse_if_guests_have_control(ask)
+        await ask(START_JOB, await ask.run_in_thread(_arguments, command, sent))
+    except CommandError as error:
+        return await _render_form(request, ask, command, sent, str(error))
+    return see_other("/remote")
+
+
+async def _refuse_if_guests_have_control(ask: DaemonClient) -> None:
+    """Keep a guest who operates this browser from starting a session with more rights or without the policy."""
+    for desk in (await ask(DESKS))["desks"]:
+        if desk.get("display") == display() and desk.get("guests") and CONTROL & {*desk.get("allowed", ())}:
+            raise CheckFailedError(
+                "a guest can use your keyboard or mouse, and could have sent this form: revoke these permissions first"
+            )
+
+
+def _arguments(home: Home, command: str, sent: Mapping[str, str]) -> StartJobArguments:
+    return StartJobArguments(
+        command=command,
+        area=sent["area"] or "screen",
+        area_name=sent["area_name"],
+        sound=sent["sound"],
+        duration=sent["duration"],
+        link=sent["way"] != "invitation",
+        control=sent["rights"] == "control",
+        policy=str(policy_path(home, sent["policy"])) if sent["policy"] else "",
+        invitation=sent["invitation"],
+        name=sent["name"],
+    )
+
+
+async def _render_form(
+    request: Request, ask: DaemonClient, command: str, sent: Mapping[str, str], wrong: str = ""
+) -> Response:
+    facts = await ask.run_in_thread(_form_facts)
+    facts |= {"sent": sent, "wrong": wrong, "needs_code": may_be_remote(request)}
+    return page(request, f"{command}.html", status=409 if wrong else 200, **facts)
+
+
+def _form_facts(home: Home) -> dict[str, Any]:
+    return {
+        "display": display(),
+        "is_service": is_headless_service(),
+        "has_network": home.network.exists(),
+        "usual_sound": home.config().sound,
+        "policies": policy_names(home),
+    }

@@ -1,0 +1,251 @@
+"""An owner without a terminal records, shares, connects, exports and deletes in the web UI."""
+
+import json
+import re
+import signal
+import sys
+import tempfile
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, suppress
+from html import unescape
+from pathlib import Path
+
+import httpx
+import pytest
+import trio
+
+from node.config import Home
+from node.exits import CommandError
+from node.jobs.directory import stop_job, stored_jobs
+from node.web.accounts import Accounts
+from pipeline.child import Child, child
+from pipeline.sources.desktop import virtual_display
+from tests.browser import Browser, browser
+from tests.node.web.test_app import csrf_of
+from tests.reservations import free_port
+from tests.system.homes import Homes, poll_until, typed, typed_here
+from tests.system.indicator import indicator
+from tests.system.test_link import watch
+from tests.system.test_pages import AXE, AXE_VIOLATIONS
+from tests.system.waiting import awaited, within
+from tests.websocket_client import websocket
+
+pytestmark = pytest.mark.system
+
+TAB, ENTER = "\ue004", "\ue007"
+VAULT_PHRASE = "correct horse battery"
+EXPORT_PHRASE = "a phrase for the auditor"
+
+
+@pytest.fixture
+def folder() -> Iterator[Path]:
+    with tempfile.TemporaryDirectory(prefix="jb") as name:  # short, because socket paths are limited to 107 bytes
+        homes = Path(name)
+        (homes / "phrase").write_text(VAULT_PHRASE)
+        yield homes
+        for jobs in homes.glob("*/jobs"):  # jobs outlive their daemon
+            for job in stored_jobs(jobs):
+                with suppress(CommandError):
+                    stop_job(jobs, job.id)
+
+
+def standalone(folder: Path, name: str, torrc: str = "") -> Home:
+    """Create a data directory with an encrypted vault and no network."""
+    home = Home(folder / name)
+    typed_here(home.path, "init", "--passphrase-file", str(folder / "phrase"))
+    home.torrc.write_text(torrc)
+    return with_web_ui(home)
+
+
+def with_web_ui(home: Home) -> Home:
+    home.write_settings({"web_listen": f"127.0.0.1:{free_port()}"})
+    return home
+
+
+@asynccontextmanager
+async def daemon(home: Home, display: str) -> AsyncIterator[Child]:
+    """Run a daemon on a desktop. Only the daemon is told where the passphrase is."""
+    words = ["run", "--standalone", "--home", str(home.path), "--passphrase-file", str(home.path.parent / "phrase")]
+    with home.log.open("ab") as log:
+        command = ["env", f"DISPLAY={display}", sys.executable, "-P", "-m", "node", *words]
+        async with child(command, stderr=log.fileno(), ending=signal.SIGTERM) as running:
+            await poll_until(home.path, lambda facts: facts["web"] is not None)
+            yield running
+
+
+def sign_in_link(home: Home) -> str:
+    return f"http://{home.config().web_listen}/link/{Accounts(home.web).create_link('operator')}"
+
+
+async def click(tab: Browser, text: str) -> None:
+    """Click the link, button or label with this text, once the page has stopped moving, as the page requires."""
+    find = f"""
+        const one = [...document.querySelectorAll("main :is(a, button, label)")]
+            .find(one => one.innerText.trim().split("\\n")[0] === {json.dumps(text)})
+        if (!one) return null
+        one.scrollIntoView({{block: "center"}})
+        window.wasIgnored = null
+        one.addEventListener("click", event => {{ window.wasIgnored = event.defaultPrevented }}, {{once: true}})
+        const box = one.getBoundingClientRect()
+        return [box.x + box.width / 2, box.y + box.height / 2]"""
+    with within(lambda: f"no click on {text!r} was accepted"):
+        while True:
+            await tab.click(*map(round, await awaited(text, lambda: tab.run(find))))
+            if await tab.run("return !window.wasIgnored && window.wasIgnored !== null"):
+                return
+
+
+async def check_page(tab: Browser, words: str) -> None:
+    """Wait for a text, and check that its page is accessible."""
+    await tab.says(words)
+    assert await tab.run(f"{await trio.Path(AXE).read_text()}; {AXE_VIOLATIONS}") == [], words
+
+
+async def downloaded(folder: Path, pattern: str) -> Path:
+    found: Path = await awaited(f"download of {pattern}", lambda: next(folder.glob(pattern), None))
+    return found
+
+
+async def export_and_delete(tab: Browser, folder: Path, page: str) -> None:
+    """Export the session of a page as a video and as a playable file, then delete it."""
+    await tab.show(page)
+    await click(tab, "Export")
+    await check_page(tab, "Export a session")
+    await click(tab, "Download the video")
+    assert (await downloaded(folder, "lucid-*.mp4")).read_bytes()[4:8] == b"ftyp"
+    await click(tab, "New passphrase for the export")
+    await tab.type(f"{VAULT_PHRASE}{TAB}{VAULT_PHRASE}{ENTER}")
+    await tab.says("unlocks your own key vault")
+    await click(tab, "New passphrase for the export")
+    await tab.type(f"{EXPORT_PHRASE}{TAB}{EXPORT_PHRASE}{ENTER}")
+    playable = await downloaded(folder, "lucid-*.html")
+    (folder / "auditor").write_text(EXPORT_PHRASE)
+    options = "--passphrase-file", str(folder / "auditor"), "--out", str(folder / "seen.mp4")
+    assert (await typed(folder / "nobody", "extract", str(playable), *options))["bytes"]
+
+    session = page.rpartition("/")[2]
+    await typed(folder / "owner", "hold", session, "--reason", "case 7")
+    await tab.show(f"{page}/delete")
+    await tab.says("on legal hold, so it cannot be deleted")
+    await typed(folder / "owner", "hold", session, "--release")
+    await tab.show(page)
+    await click(tab, "Delete")
+    await check_page(tab, "are deleted permanently")
+    await click(tab, "Reason for the deletion")
+    await tab.type(f"a test{TAB} {TAB}{ENTER}")
+    await tab.says(": a test")
+    assert await tab.run("return location.href") == page
+
+
+async def test_record_pause_restart_stop_play_export_and_delete(folder: Path) -> None:
+    home = standalone(folder, "owner")
+    async with virtual_display(640, 360) as display, browser("chromium", folder) as tab:
+        async with daemon(home, display) as first:
+            await tab.show(sign_in_link(home))
+            await click(tab, "Sign in")
+            await tab.says("Sign out")
+            await tab.show(f"http://{home.config().web_listen}/remote")
+            await click(tab, "Record the screen")
+            await click(tab, "Start recording")
+            await check_page(tab, "The screen is being recorded")
+            assert (await indicator(display)).buttons.keys() >= {"stop"}
+            await click(tab, "Pause")
+            await tab.says("The recording is paused")
+            first.signal(signal.SIGKILL)
+            await tab.says("The node is not responding")
+        async with daemon(home, display):
+            await click(tab, "Resume")
+            await tab.says("The screen is being recorded")
+            await click(tab, "Stop recording")
+            await check_page(tab, "The recording is saved.")
+            await click(tab, "Open the session")
+            await tab.says("Timeline")
+            page = await tab.run("return location.href")
+            verdict = await typed(home.path, "verify", "last")
+            assert (verdict["valid"], verdict["complete"], verdict["session"]) == (True, True, page[-64:])
+            await click(tab, "Play")
+            await awaited("video", lambda: tab.run("return document.querySelector('video')?.videoWidth === 640"))
+            await export_and_delete(tab, folder, page)
+
+
+class Visitor:
+    """An operator whose browser has no JavaScript."""
+
+    def __init__(self, client: httpx.AsyncClient) -> None:
+        self._client = client
+
+    async def send(self, path: str, **fields: str) -> None:
+        csrf = csrf_of(await self._client.get("/remote"))
+        answer = await self._client.post(path, data={"csrf": csrf, **fields})
+        assert answer.status_code == 200, answer.text
+
+    async def sees(self, pattern: str) -> str:
+        """Reload the page until it matches a pattern, and return the pattern's group, if any."""
+        text = ""
+        with within(lambda: f"the page does not match {pattern!r}: {text}"):
+            while not (found := re.search(pattern, text := unescape((await self._client.get("/remote")).text))):
+                await trio.sleep(0.5)
+        return found[found.lastindex or 0]
+
+
+@asynccontextmanager
+async def visitor(home: Home, display: str) -> AsyncIterator[Visitor]:
+    address = f"http://{home.config().web_listen}"
+    async with daemon(home, display), httpx.AsyncClient(base_url=address, follow_redirects=True, timeout=60) as client:
+        await client.post(sign_in_link(home))
+        yield Visitor(client)
+
+
+async def visit_and_stop(owner: Visitor, guest: Visitor, invitation: str) -> None:
+    """Connect the guest, exchange messages, and end the session."""
+    await guest.send("/remote/connect", invitation=invitation, name="Ann")
+    url = await guest.sees(r'href="(http://127\.0\.0\.1:\d+/[^"]+)"')
+    async with websocket(f"{url.replace('http', 'ws', 1)}desk") as page:
+        await watch(page, b"W")
+        await page.send_message(b'O["chat"]')
+        await page.send_message(b"c<b>hello")
+        assert invitation not in await owner.sees("(?s).*writes: <b>hello.*")
+        if invitation.startswith("http"):
+            code = r'verification code[^<]*<b class="id">([^<]+)'
+            assert await owner.sees(code) == await guest.sees(code)
+        session = await owner.sees(r'name="session" value="(\w+)"')
+        await watch(page, b"c")
+        await owner.send("/remote", session=session, do="say", text="Hello, Ann")
+        assert json.loads(await watch(page, b"c"))["text"] == "Hello, Ann"
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(watch, page, b"N")
+            await owner.send("/remote/recording", session=session, do="stop")
+    await owner.sees("Sharing has ended, and its recording is saved")
+    await guest.sees("The visit has ended")
+
+
+async def test_share_and_connect_by_link(folder: Path, private_tor) -> None:
+    homes = [standalone(folder, name, private_tor.torrc) for name in ("owner", "guest")]
+    async with (
+        virtual_display(320, 240) as display,
+        visitor(homes[0], display) as owner,
+        visitor(homes[1], "") as guest,
+    ):
+        await owner.send("/remote/share", area="window", area_name="--no such window")
+        await owner.sees("(?s)Sharing failed.*--no such window")
+        await owner.send("/remote/share", rights="watch")
+        link = await owner.sees("<code>(http[^<]+)</code>")
+        await owner.sees("The link is reachable")
+        await visit_and_stop(owner, guest, link)
+
+
+@pytest.mark.long
+async def test_share_a_fresh_desktop_and_connect_by_invitation(folder: Path) -> None:
+    network = Homes(folder)
+    network.make([0, 1])
+    homes = [with_web_ui(Home(network.path(number))) for number in (0, 1)]
+    async with visitor(homes[0], "") as owner, visitor(homes[1], "") as guest:
+        await network.met([0, 1])
+        await owner.send("/remote/share", area="fresh", way="invitation", rights="control")
+        invitation = await owner.sees("<code>lucid-node connect ([^<]+)</code>")
+        await owner.sees('aria-checked="true">Keyboard')
+        await visit_and_stop(owner, guest, invitation)
+        await guest.send("/remote/connect", invitation=invitation)
+        await guest.sees("The desktop is ready to open")
+        await guest.send("/remote/job", job=await guest.sees(r'name="job" value="(\w+)"'), do="stop")
+        await guest.sees("No desktop is being shared")
