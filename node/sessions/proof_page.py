@@ -33,7 +33,20 @@ def page_with(parts: Iterable[bytes]) -> bytes:
                 f"a page can embed a bundle of at most {size(EMBEDDED_BYTES_MAX)}: omit the chunks, "
                 "or write the page beside the bundle with `lucid-node export SESSION --out FILE --page`"
             )
-    return PAGE.read_bytes().replace(_INSIDE, _INSIDE + b64encode(data), 1)
+    return b"".join(stream_page_with([bytes(data)]))
+
+
+def stream_page_with(parts: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield the page with a bundle that is known to fit, without holding the bundle in memory."""
+    before, _, after = PAGE.read_bytes().partition(_INSIDE)
+    yield before + _INSIDE
+    rest = b""
+    for part in parts:
+        rest += part
+        whole = len(rest) - len(rest) % 3  # base64 pads any other length
+        yield b64encode(rest[:whole])
+        rest = rest[whole:]
+    yield b64encode(rest) + after
 
 
 def page_beside(name: str) -> bytes:

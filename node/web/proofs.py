@@ -13,7 +13,7 @@ from node.sessions.deletions.queries import DELETIONS
 from node.sessions.local import LocalSessions
 from node.sessions.onchain.verdict import anchors_of
 from node.sessions.proof_bundle import bundle, bundle_size, check_records, intact_chunk
-from node.sessions.proof_page import fits_in_page, page_with, zip_with_page
+from node.sessions.proof_page import fits_in_page, page_with, stream_page_with, zip_with_page
 from node.sessions.read_home import closed_session, open_for_reading, resolve_session
 from node.sessions.repair_client import repair_session
 from node.web.accounts import Scope
@@ -40,7 +40,7 @@ def playable_download(home: Home, session: str, handover: bytes) -> tuple[str, s
     """
     name, length, parts = _prepare_bundle(home, session, handover, with_chunks=True)
     if fits_in_page(length):
-        return f"{name}.html", "text/html", [page_with(parts)]
+        return f"{name}.html", "text/html", stream_page_with(parts)
     return f"{name}.zip", "application/zip", zip_with_page(name, parts)
 
 
