@@ -13,6 +13,8 @@ class StartJobArguments(TypedDict):
     area_name: NotRequired[Annotated[str, "The monitor's name or number, or the window's title."]]
     sound: NotRequired[Annotated[str, "The value of `--sound`."]]
     duration: NotRequired[Annotated[str, "The value of `--duration`."]]
+    audit_programs: NotRequired[Annotated[bool, "Record which programs are started."]]
+    audit_files: NotRequired[Annotated[bool, "For a fresh desktop: record which files are opened."]]
     link: NotRequired[Annotated[bool, "For `share`: admit guests by link instead of by invitation."]]
     control: NotRequired[Annotated[bool, "For `share`: allow keyboard and mouse from the start."]]
     policy: NotRequired[Annotated[str, "For `share`: the path of a policy file."]]

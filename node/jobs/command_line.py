@@ -31,8 +31,10 @@ def command_line(args: StartJobArguments) -> list[str]:
         raise UsageError(f"the argument command must be one of {RECORD}, {SHARE}, {CONNECT}")
     words = [command, *_area(args)]
     words += _option("sound", args.get("sound", "")) + _option("duration", args.get("duration", ""))
+    words += ["--audit-programs"] if args.get("audit_programs") else []
     if command == RECORD:
         return [*words, "--indicator"]
+    words += ["--audit-files"] if args.get("audit_files") else []
     words += ["--link"] if args.get("link") else []
     words += ["--allow=keyboard", "--allow=mouse"] if args.get("control") else []
     return words + _option("policy", args.get("policy", ""))

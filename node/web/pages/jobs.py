@@ -119,6 +119,8 @@ def _arguments(home: Home, command: str, sent: Mapping[str, str]) -> StartJobArg
         area_name=sent["area_name"],
         sound=sent["sound"],
         duration=sent["duration"],
+        audit_programs=bool(sent["audit_programs"]),
+        audit_files=bool(sent["audit_files"]),
         link=sent["way"] != "invitation",
         control=sent["rights"] == "control",
         policy=str(policy_path(home, sent["policy"])) if sent["policy"] else "",

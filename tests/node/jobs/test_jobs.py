@@ -44,12 +44,12 @@ def test_text_never_becomes_an_option() -> None:
 
 
 def test_every_choice_reaches_the_command() -> None:
-    choices = {"sound": "mic", "duration": "1h"}
+    choices = {"sound": "mic", "duration": "1h", "audit_programs": True}
     recording = parsed(command="record", area="window", **choices)
     assert (recording.window, recording.sound, recording.duration) == (PICK_WINDOW, "mic", 3600)
-    assert recording.indicator
-    shared = parsed(command="share", area="fresh", link=True, control=True)
-    assert (shared.fresh, shared.link, shared.allow) == ((), True, ["keyboard", "mouse"])
+    assert (recording.indicator, recording.audit_programs) == (True, True)
+    shared = parsed(command="share", area="fresh", link=True, control=True, audit_files=True)
+    assert (shared.fresh, shared.link, shared.allow, shared.audit_files) == ((), True, ["keyboard", "mouse"], True)
 
 
 @pytest.mark.parametrize(
