@@ -12,7 +12,7 @@ from node.web.accounts import Scope
 from node.web.auth import Form, needs, requires_login, still_has_scope
 from node.web.daemon_client import DaemonClient, DaemonClientDep
 from node.web.pages.session import session_heading
-from node.web.playback.routes import stream_while_allowed
+from node.web.playback.routes import stream_while_allowed, video
 from node.web.proofs import playable_download
 from node.web.rendering import page
 
@@ -40,6 +40,15 @@ async def export_playable_file(request: Request, ask: DaemonClientDep, wanted: s
     body = stream_while_allowed(iter(parts), lambda: still_has_scope(request, Scope.WATCH))
     headers = {"content-disposition": f'attachment; filename="{name}"'}
     return StreamingResponse(body, media_type=media_type, headers=headers)
+
+
+@router.get("/sessions/{wanted}/video.mp4", dependencies=[needs(Scope.WATCH)])
+async def export_video(request: Request, ask: DaemonClientDep, wanted: str) -> Response:
+    """Stream the player's video as a download."""
+    session = (await ask.run_in_thread(session_heading, wanted))["session"]
+    answer = await video(request, session)
+    answer.headers["content-disposition"] = f'attachment; filename="lucid-{session[:16]}.mp4"'
+    return answer
 
 
 async def _render_exports(request: Request, ask: DaemonClient, wanted: str, wrong: str = "") -> Response:

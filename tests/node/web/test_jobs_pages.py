@@ -39,6 +39,8 @@ async def test_only_signed_in_operators_start_and_see_jobs(tmp_path: Path) -> No
                 assert (await client.post(path, data={"csrf": csrf})).status_code == 403, (role, path)
             for path in (*FORMS, DELETE):
                 assert (await client.get(path)).status_code == 403, (role, path)
+            video = await client.get(f"/sessions/{'ab' * 32}/video.mp4")
+            assert (video.status_code == 403) == (Scope.WATCH not in ROLES[role])
             assert "&lt;b&gt;tor" not in (await client.get("/remote")).text
         csrf = await signed_in(client, accounts)
         for path in FORMS:
