@@ -127,6 +127,8 @@ class Home:
     """Optional extra configuration for the managed tor process."""
     backups = _HomePath("backups")
     """Directory of the status of the last backup (node/backup/last_run)."""
+    backup_keys = _HomePath("backup.keys")
+    """The credentials of the backup bucket, if they were entered in the web UI (node/web/settings/backups)."""
     alerts = _HomePath("alerts")
     """Directory of the alerts for the owner (node/alerts)."""
     admin_log = _HomePath("admin-log")

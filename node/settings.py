@@ -33,6 +33,8 @@ class TextFormat:
 
     pattern: str
     description: str
+    choices: tuple[str, ...] = ()
+    """All values, if they are a fixed list."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +120,7 @@ def _between(low: int, high: int) -> range:
 
 def _one_of(*words: str) -> TextFormat:
     *others, last = map(json.dumps, words)
-    return TextFormat("|".join(words), f"{', '.join(others)} or {last}")
+    return TextFormat("|".join(words), f"{', '.join(others)} or {last}", words)
 
 
 _PORT: Final = "(?:[1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])"
@@ -516,7 +518,7 @@ _REQUIRED_BY_TOR_MODE: Final[Mapping[str, tuple[str, ...]]] = {
     "system": ("tor_control",),
     "external": ("tor_socks", "tor_onion"),
 }
-_READ_AT_EACH_USE: Final = frozenset(
+READ_AT_EACH_USE: Final = frozenset(
     {key for section in ("record", "backup", "alerts", "wallet") for key in SECTIONS[section].values()}
     - {"backup_chain"}
 )
@@ -529,7 +531,7 @@ _VALUE: Final = rf"""(?:{_STRING})(?![^\s#])|\[(?:{_STRING}|#.*|[^]"'#])*+\]|[^#
 
 def needing_restart(running: Config, saved: Config) -> list[str]:
     """Return the field names of the changed settings that a running node cannot apply."""
-    return [key for key in SETTINGS if key not in _READ_AT_EACH_USE and getattr(running, key) != getattr(saved, key)]
+    return [key for key in SETTINGS if key not in READ_AT_EACH_USE and getattr(running, key) != getattr(saved, key)]
 
 
 def check_onion_services(config: Config) -> None:

@@ -50,6 +50,14 @@ def settings_version(home: Home) -> str:
     return _digest(_read(home))
 
 
+def parse_setting(key: str, text: str) -> Any:
+    """Convert typed text to the value of a field of `Config`. Raises UsageError."""
+    try:
+        return SETTINGS[key].read(text)
+    except ArgumentTypeError as error:
+        raise UsageError(f"{SETTINGS[key].path} {error}") from error
+
+
 def is_editable(home: Home) -> bool:
     """Return whether this process may replace config.toml. A file without write permission is left alone."""
     file = home.settings.resolve()

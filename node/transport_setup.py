@@ -91,12 +91,18 @@ async def open_transport(
         yield OpenTransport(OnionTransport(tor, ours, home.onion_socket), tor, ours)
 
 
+def settings_needing_tor(config: Config) -> list[str]:
+    """Return the field names of the settings for which a standalone node runs tor."""
+    remote = [
+        key for key in ("alerts_webhook", "backup_to", "store_chunks_to") if _ELSEWHERE.match(getattr(config, key))
+    ]
+    return [*remote, "web_reader"] if config.web_reader else remote
+
+
 @asynccontextmanager
 async def open_standalone_tor(home: Home, config: Config, log: EventLog) -> AsyncIterator[Tor | None]:
     """Provide a standalone node with tor, but only if a setting needs it. Raises UnavailableError, UsageError."""
-    if not config.web_reader and not any(
-        map(_ELSEWHERE.match, (config.alerts_webhook, config.backup_to, config.store_chunks_to))
-    ):
+    if not settings_needing_tor(config):
         yield None
         return
     async with _open_node_tor(home, config, log) as (tor, _mode):

@@ -42,6 +42,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/sharing/policy_file.py",
         "node/value_parsers.py",
         "node/settings.py",
+        "node/settings_file.py",
         "node/testbed/",
         "node/tor/network.py",
         "node/web/pages/",

@@ -8,6 +8,7 @@ Source: Prometheus, "Alerting: Configuration, webhook_config" (version 4).
 import json
 import os
 import stat
+import time
 import zlib
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
@@ -16,8 +17,9 @@ from http import HTTPStatus
 from typing import Any, Final, Protocol
 from urllib.parse import urlsplit
 
-from node.alerts import Alert, AlertState
-from node.exits import UnavailableError, reason
+from consensus.ids import Millis
+from node.alerts import Alert, AlertState, Severity
+from node.exits import CommandError, UnavailableError, reason
 from node.net.endpoints import Endpoint
 from node.settings import Config
 
@@ -148,3 +150,16 @@ def channels_of(config: Config, socks: Callable[[], Endpoint]) -> dict[str, Aler
     if config.alerts_webhook:
         found["webhook"] = AlertWebhook(config.alerts_webhook, socks)
     return found
+
+
+def send_test_alert(channels: Mapping[str, AlertChannel], node: str) -> dict[str, dict[str, Any]]:
+    """Send a test alert to each channel, and return by channel whether it was `taken` and what the channel `says`."""
+    message = "this is a test: the node sends its alerts here"
+    alert = Alert("Test", message, Severity.INFO, since=Millis(time.time_ns() // 1_000_000))
+    outcomes = dict[str, dict[str, Any]]()
+    for name, channel in channels.items():
+        try:
+            outcomes[name] = {"taken": True, "says": channel.send([alert], node)}
+        except CommandError as error:
+            outcomes[name] = {"taken": False, "says": str(error)}
+    return outcomes

@@ -20,7 +20,7 @@ class BackupApi:
     async def _backups(self, request: Request[BackupsArguments]) -> BackupsResult:
         """Queue the job named by `do`, if any, and return the job that is running."""
         if not self._daily.is_enabled():
-            raise UsageError("no backup destination is set: choose one in the web UI, or set backup.to in config.toml")
+            raise UsageError("no backup destination is in use: set backup.to, and restart the node if the web UI asks")
         if wanted := request.args.get("do"):
             try:
                 self._daily.request(BackupJob(wanted))

@@ -1,19 +1,17 @@
 """The `alerts` commands: show active and recent alerts, and test their delivery."""
 
 import argparse
-import time
 from collections.abc import Mapping
 from functools import partial
 from typing import Final
 
-from consensus.ids import Millis
-from node.alerts import Alert, Severity, StoredAlert, load_alerts
-from node.alerts.channels import AlertChannel, alert_to_json, channels_of
+from node.alerts import StoredAlert, load_alerts
+from node.alerts.channels import AlertChannel, alert_to_json, channels_of, send_test_alert
 from node.alerts.state import load_health_state
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, format_time
-from node.exits import DONE, UNAVAILABLE, CommandError, UsageError
+from node.exits import DONE, UNAVAILABLE, UsageError
 from node.health.metrics import alerting_rules
 from node.health.status import status_of
 from node.net.leaks import forbid_leaks
@@ -55,22 +53,12 @@ def test(_args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     forbid_leaks()
     channels = _channels(home)
-    came = dict[str, dict[str, object]]()
     if not channels:
         raise UsageError(f"no alert channel is configured: set a file or a webhook under [alerts] in {home.settings}")
-    message = "this is a test: the node sends its alerts here"
-    alert = Alert("Test", message, Severity.INFO, since=Millis(time.time_ns() // 1_000_000))
     status = status_of(home)
-    node = status["node"] if status["running"] else ""
-    for name, channel in channels.items():
-        try:
-            outcome = channel.send([alert], node)
-            is_taken = True
-        except CommandError as error:
-            outcome = str(error)
-            is_taken = False
-        came[name] = {"taken": is_taken, "says": outcome}
-        console.say(f"{name}: {'delivered to ' if is_taken else 'NOT DELIVERED, '}{outcome}")
+    came = send_test_alert(channels, status["node"] if status["running"] else "")
+    for name, outcome in came.items():
+        console.say(f"{name}: {'delivered to ' if outcome['taken'] else 'NOT DELIVERED, '}{outcome['says']}")
     console.result({"channels": came})
     return DONE if all(one["taken"] for one in came.values()) else UNAVAILABLE
 

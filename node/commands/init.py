@@ -6,12 +6,13 @@ from typing import TYPE_CHECKING, Final
 from node import value_parsers
 from node.admin_log.unlocked import offer_identity
 from node.commands.keys import print_keys, write_new_file
-from node.commands.network import advise_admission, choose_quota, open_source, text_of
+from node.commands.network import advise_admission, choose_quota, open_source
 from node.commands.options import CommandParser
 from node.commands.traffic_text import show_expected_traffic
 from node.config import Home
 from node.console import Console
 from node.exits import DONE
+from node.network_spec.description import text_of
 from node.network_spec.membership import carrier_of, save_network_file
 from node.settings import INITIAL_SETTINGS
 from node.wallet.passphrases import new_passphrase, unlock

@@ -8,7 +8,6 @@ from dataclasses import fields, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from consensus.params import RULES_1, RULES_2, LeaderRule
 from consensus.records import pack
@@ -17,29 +16,25 @@ from node.commands import upgrade, voters
 from node.commands.options import CommandParser
 from node.commands.traffic_text import show_expected_traffic
 from node.config import Home
-from node.console import Console, format_time, shell_word
+from node.console import Console, shell_word
 from node.exits import DONE, CommandError, UsageError
-from node.health.check_system import free_bytes
+from node.health.check_system import default_offer_gb
 from node.health.finality import ID_DIGITS
-from node.network_spec.membership import joined_network, load, save_network_file
+from node.network_spec.description import describe_network, text_of
+from node.network_spec.membership import joined_network, load, save_network_file, sign_terms
 from node.network_spec.network_file import (
     ADMISSION_BITS,
     TIMINGS,
     BootstrapNode,
     Carrier,
-    Genesis,
     Mode,
     NetworkTerms,
     Timing,
     newer,
-    open_terms,
     payouts_of,
     qr_text,
-    seal_terms,
-    write_file,
 )
 from node.output_files import output
-from node.tron.addresses import format_address
 from node.wallet.passphrases import unlock
 from pipeline.proofs.manifest import Signed
 
@@ -51,37 +46,27 @@ _BOOTSTRAP_HELP: Final = (
 )
 _SOURCE_HELP: Final = "an invitation link, a file that contains one, or a network file"
 
-QUOTA_GB_MAX: Final = 50
-"""The upper limit of the disk space offered to other nodes by default, which is otherwise a fifth of the free space."""
-
 
 def create(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Create a network, sign its file with this node's identity, and join it."""
     home.check()
     identity = unlock(home, args.passphrase_file).identity
     author = NodeId(identity.public)
+    # imported here because they load the network stack, which the other commands do not need
+    from node.joining.founding import default_genesis, first_terms
+    from node.transport_setup import own_address
+
     mode = Mode[args.mode.upper()]
-    now = Millis(time.time_ns() // 1_000_000)
-    genesis = Genesis(
-        name=args.name,
-        mode=mode,
-        author=author,
-        created=now,
+    genesis = replace(
+        default_genesis(args.name, mode, author, Carrier[args.transport.upper()]),
         timing=_timing(TIMINGS[mode], args.set or []),
         leader_rule=LeaderRule[args.leader_rule.upper()],
         founders=tuple(NodeId(bytes.fromhex(key)) for key in args.founder or [author.hex()]),
         admission_bits=ADMISSION_BITS[mode] if args.admission_bits is None else args.admission_bits,
-        carrier=Carrier[args.transport.upper()],
         rules=args.rules,
     )
-    # imported here because they load the network stack, which the other commands do not need
-    from node.transport_setup import own_address
-    from node.wallet.eras import reset_for_new_network
-
-    if home.eras.exists() and not home.network.exists():
-        reset_for_new_network(home.eras, identity)
     bootstrap = _bootstrap(args.bootstrap or [own_address(home, genesis.carrier)], author)
-    terms = NetworkTerms(genesis, 1, now, bootstrap)
+    terms = first_terms(home, identity, genesis, bootstrap)
     out, signed = _sign_to_file(terms, args, home)
     console.say(f"Wrote {out}, the network file. Auditors need it to verify this network's proofs.")
     facts: dict[str, object] = {"out": str(out), "joined": _join_created(signed, terms, args, home, console)}
@@ -104,7 +89,9 @@ def _join_created(signed: Signed, terms: NetworkTerms, args: argparse.Namespace,
     try:
         check_can_join(home, terms)
         if args.replicas_gb is not None or home.is_unset("replicas_gb"):
-            home.write_settings({"replicas_gb": _default_quota(home) if args.replicas_gb is None else args.replicas_gb})
+            home.write_settings(
+                {"replicas_gb": default_offer_gb(home) if args.replicas_gb is None else args.replicas_gb}
+            )
         enrol(home, terms, text_of(signed, terms), provisional=True)
     except CommandError as error:
         console.warn(f"warning: the network was created, but this node cannot join it: {error}")
@@ -149,11 +136,7 @@ def _sign_to_file(terms: NetworkTerms, args: argparse.Namespace, home: Home) -> 
                 f"revise its network file, and this is node {identity.public.hex()[:ID_DIGITS]}: ask its operator, or "
                 "use `lucid-node network invite` to give someone the members' current addresses"
             )
-        try:
-            signed = seal_terms(terms, identity)
-            open_terms(signed)
-        except MalformedError as error:
-            raise UsageError(f"invalid network specification: {error}") from error
+        signed = sign_terms(terms, identity)
         file.write(text_of(signed, terms).encode())
     return out, signed
 
@@ -247,10 +230,6 @@ def advise_admission(terms: NetworkTerms, home: Home, console: Console) -> None:
         console.say("NODE is the node ID, which `lucid-node keys show` prints as the identity.")
 
 
-def _default_quota(home: Home) -> int:
-    return max(1, min(QUOTA_GB_MAX, free_bytes(home) // 5_000_000_000))
-
-
 def choose_quota(chosen: int | None, home: Home, console: Console, besides: str = "") -> int:
     """Return the gigabytes to offer to other nodes: the chosen value, else the answer to a prompt, else the default.
 
@@ -258,7 +237,7 @@ def choose_quota(chosen: int | None, home: Home, console: Console, besides: str 
     """
     if chosen is not None:
         return chosen
-    usual = _default_quota(home)
+    usual = default_offer_gb(home)
     if console.as_json or not sys.stdin.isatty():
         return usual
     answer = input(f"Gigabytes of disk for {besides}other nodes' chunks [{usual}]: ").strip()
@@ -296,56 +275,15 @@ def update(args: argparse.Namespace, home: Home, console: Console) -> int:
         )
     else:
         upgrade.check_revision(home, held, terms, args.file)
-        save_network_file(home, write_file(signed, _comments(terms)), first=False)
+        save_network_file(home, text_of(signed, terms), first=False)
         console.say(f"{home.path} now has sequence {terms.sequence} of {terms.genesis.name}.")
         upgrade.announce_adoption(home, held, terms, console)
     _show(signed, terms, console, {})
     return DONE
 
 
-def text_of(signed: Signed, terms: NetworkTerms) -> str:
-    """Return the text of a network file, including its comments."""
-    return write_file(signed, _comments(terms))
-
-
-def _comments(terms: NetworkTerms) -> list[str]:
-    """Return a network file's comments, which the program never parses."""
-    lines = ["These comments are informational and not signed; only the encoded text below counts.", *_lines(terms)]
-    return [*lines, "To verify this file: lucid-node network show FILE"]
-
-
-def _lines(terms: NetworkTerms) -> list[str]:
-    genesis = terms.genesis
-    timing = genesis.timing
-    lines = [
-        f"network    {genesis.name} ({genesis.mode.name.lower()} over {genesis.carrier.name.lower()})",
-        f"id         {terms.network.hex()}",
-        f"created    {format_time(genesis.created)}; sequence {terms.sequence} of {format_time(terms.issued)}",
-        f"author     {genesis.author.hex()}",
-        (
-            f"slots      {timing.slot_s} s, leader timeout {timing.rank_ms} ms, votes at {timing.vote_ms} ms, "
-            f"leaders by {genesis.leader_rule.name.lower()}"
-        ),
-        (
-            f"periods    epoch {timing.hour_slots} slots, era {timing.era_hours} epochs, "
-            f"payout period {timing.month_hours} epochs, window {timing.window_days} days"
-        ),
-        f"rules      {genesis.rules}" + (f", and 2 from era {terms.adoption_era}" if terms.adoption_era else ""),
-        f"admission  2^{genesis.admission_bits} hashes",
-    ]
-    if (payouts := payouts_of(terms)) is not None:
-        lines += [
-            f"treasury   {format_address(payouts.treasury)} on TRON, USDT contract {format_address(payouts.usdt)}",
-            f"routers    {format_address(payouts.router)}, and {format_address(payouts.kyc_router)} with KYC",
-            f"signers    {', '.join(map(format_address, payouts.signers))}, until a vote replaces them",
-        ]
-    first = "fallback" if genesis.rules == RULES_1 else "founder"
-    lines += [f"{'founder' if at else first:<11}{node.hex()}" for at, node in enumerate(genesis.founders)]
-    return lines + [f"bootstrap  {one.node.hex()}@{where}" for one in terms.bootstrap for where in one.addresses]
-
-
 def _show(signed: Signed, terms: NetworkTerms, console: Console, more: dict[str, object]) -> None:
-    for line in _lines(terms):
+    for line in describe_network(terms):
         console.say(f"  {line}")
     console.draw(lambda columns: _qr_code(signed, terms, columns))
     genesis = terms.genesis

@@ -15,13 +15,13 @@ import trio
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from consensus.records import pack, unpack
-from node.commands.network import text_of
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, format_time
 from node.control.declaration import NoFields
 from node.exits import DONE, NO, UnavailableError, UsageError
 from node.input_files import read_input
+from node.network_spec.description import text_of
 from node.network_spec.membership import load
 from node.network_spec.network_file import NetworkTerms, open_terms
 from node.output_files import output

@@ -18,6 +18,7 @@ from node.control.client import NoDaemonError, ask
 from node.exits import DONE, NO, CheckFailedError, CommandError, UsageError
 from node.health.finality import ID_DIGITS
 from node.network_spec.calls import RELOAD_NETWORK
+from node.network_spec.description import text_of
 from node.network_spec.membership import joined_network, save_network_file
 from node.network_spec.network_file import NetworkTerms, newer, seal_terms
 from node.network_spec.timeline import calendar_of, era_start
@@ -35,8 +36,6 @@ NOTICE_ERAS_MAX: Final = 520
 
 def upgrade(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Sign and install the revision with which the joined network adopts consensus rules 2."""
-    from node.commands.network import text_of  # that module imports this one
-
     home.check()
     held = joined_network(home)
     if held is None:

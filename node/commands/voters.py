@@ -5,22 +5,21 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
-from consensus.params import RULES_1
 from node.commands.member_ids import PREFIX_DIGITS, find_member, id_prefix
 from node.commands.options import CommandParser
 from node.config import Home
-from node.console import Console, format_count, format_time
+from node.console import Console, format_count
 from node.control.client import ask
-from node.exits import DONE, NO, CheckFailedError, UnavailableError
-from node.health.finality import ID_DIGITS, describe_finality, describe_tolerance, describe_wait, is_waiting, tolerance
+from node.exits import DONE, NO, UnavailableError
+from node.health.finality import ID_DIGITS, describe_finality, describe_wait, is_waiting
 from node.health.isolation import ISOLATED
+from node.health.voter_changes import describe_last_seen, endorsement_warnings
 from node.network_spec.calls import (
     ENDORSE,
     MEMBERS,
     RESUME_VOTING,
     EndorseArguments,
     EndorseResult,
-    MemberList,
     MemberRow,
 )
 from node.network_spec.membership import joined_network
@@ -45,7 +44,11 @@ def members(_args: argparse.Namespace, home: Home, console: Console) -> int:
     table += [
         (
             PeerNames(home.names).title(row["node"], ID_DIGITS),
-            "this node" if row["node"] == facts["node"] else "connected" if row["connected"] else _last_seen(row),
+            "this node"
+            if row["node"] == facts["node"]
+            else "connected"
+            if row["connected"]
+            else describe_last_seen(row),
             "known" if row["has_address"] else "unknown",
             _describe_role(row, facts["finality"]["quorum"]),
         )
@@ -66,10 +69,6 @@ def members(_args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(ISOLATED)
     console.result(facts)
     return DONE
-
-
-def _last_seen(row: MemberRow) -> str:
-    return "unknown" if row["last_seen"] is None else format_time(row["last_seen"])
 
 
 def _describe_role(row: MemberRow, quorum: int) -> str:
@@ -99,11 +98,9 @@ def _endorse(args: argparse.Namespace, home: Home, console: Console, *, admit: b
     home.check()
     facts = ask(home.path, MEMBERS)
     rows = [*{row["node"]: row for row in (find_member(facts, prefix) for prefix in args.nodes)}.values()]
-    weakening = _warning(facts, rows, admit=admit)
-    absent = [row for row in _undecided(facts, rows, admit=admit) if admit and not row["connected"]]
-    for warning in [*map(_describe_absence, absent), *([weakening] if weakening else [])]:
+    warnings, needs_confirmation = endorsement_warnings(facts, rows, admit=admit)
+    for warning in warnings:
         console.warn(f"warning: {warning}")
-    needs_confirmation = weakening is not None or any(row["admitted"] is False for row in absent)
     if needs_confirmation and not console.confirm("Continue?", "nothing was endorsed", yes=args.yes):
         return NO
     requests = [EndorseArguments(node=row["node"], admit=admit) for row in rows]
@@ -119,46 +116,6 @@ def _endorse(args: argparse.Namespace, home: Home, console: Console, *, admit: b
         console.warn(f"warning: the voters cannot change while {describe_wait(facts['finality'])}")
     console.result({"endorsements": results})
     return DONE
-
-
-def _undecided(facts: MemberList, rows: Sequence[MemberRow], *, admit: bool) -> list[MemberRow]:
-    """Return the nodes for which an endorsement would be new. There are none if the daemon will refuse it."""
-    if facts["finality"]["rules"] == RULES_1 or not facts["finality"]["is_voter"]:
-        return []
-    return [
-        row for row in rows if row["admitted"] != admit and facts["node"] not in row["admit" if admit else "dismiss"]
-    ]
-
-
-def _describe_absence(row: MemberRow) -> str:
-    dismissed = "was dismissed and " if row["admitted"] is False else ""
-    return (
-        f"{row['node'][:ID_DIGITS]} {dismissed}is not connected to this node (last seen: {_last_seen(row)}): "
-        "if admitted, whoever has its keys becomes a voter as soon as it is online"
-    )
-
-
-def _warning(facts: MemberList, rows: Sequence[MemberRow], *, admit: bool) -> str | None:
-    """Describe how a request would weaken the network, or return None. Raise CheckFailedError if no voter is left."""
-    new = {row["node"] for row in _undecided(facts, rows, admit=admit)}
-    if not new:
-        return None
-    before = {
-        row["node"] for row in facts["members"] if row["role"] in {"voter", "admitted"} and row["admitted"] is not False
-    }
-    after = len(before | new if admit else before - new)
-    if not after:
-        raise CheckFailedError("a network cannot lose its last voter: admit another node first")
-    if admit:
-        is_weaker = len(before) < after == 2
-    else:
-        is_weaker = after < len(before) and (
-            after <= 2 or any(now < was for now, was in zip(tolerance(after), tolerance(len(before)), strict=True))
-        )
-    if not is_weaker:
-        return None
-    advice = ". Admit two nodes at once to avoid this" if admit else ""
-    return f"with {format_count(after, 'voter')}, {describe_tolerance(after)}{advice}"
 
 
 def _wait_for_block(home: Home, requests: Sequence[EndorseArguments]) -> list[EndorseResult]:

@@ -73,9 +73,23 @@ def add_account(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def remove_account(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Remove an account and end its sign-ins."""
-    _accounts(home).remove(args.name)
+    known = _accounts(home)
+    had_operator = bool(known.operators())
+    known.remove(args.name)
+    if had_operator and not known.operators():
+        console.warn("warning: that was the last operator account: sign in with `lucid-node web link` to add another")
     console.say(f"Removed the account {args.name} and signed it out.")
     console.result({"name": args.name})
+    return DONE
+
+
+def new_recovery_codes(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Replace an account's recovery codes and print them once."""
+    codes = _accounts(home).new_recovery_codes(args.name)
+    console.say(f"Each code signs {args.name} in once, in place of a TOTP code. They are not shown again:")
+    for code in codes:
+        console.say(f"  {code}")
+    console.result({"name": args.name, "codes": codes})
     return DONE
 
 
@@ -150,6 +164,7 @@ def _define_account(parser: CommandParser) -> None:
         "add", "add an account with a passphrase and TOTP two-factor authentication", _define_account_add
     )
     parser.add_command("remove", "remove an account and sign it out", _define_account_remove)
+    parser.add_command("recovery-codes", "create one-time codes for a lost TOTP device", _define_account_recovery)
     parser.add_command("list", "list the accounts and their roles", _define_account_list)
 
 
@@ -166,6 +181,15 @@ def _define_account_add(parser: CommandParser) -> None:
 
 def _define_account_remove(parser: CommandParser) -> None:
     parser.describe(remove_account, examples=["lucid-node web account remove ann"])
+    parser.add_argument("name", metavar="NAME", help="the account name, as `web account list` shows it")
+
+
+def _define_account_recovery(parser: CommandParser) -> None:
+    parser.describe(
+        new_recovery_codes,
+        "The account's earlier recovery codes stop working. Signing in still requires the passphrase.",
+        examples=["lucid-node web account recovery-codes ann"],
+    )
     parser.add_argument("name", metavar="NAME", help="the account name, as `web account list` shows it")
 
 

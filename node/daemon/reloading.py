@@ -18,6 +18,7 @@ from node.log import EventLog
 from node.settings import SETTINGS, Config, check_onion_services, needing_restart
 from node.settings_calls import PENDING_SETTINGS, RESTART, PendingSettings
 from node.settings_file import SettingsEdit, SettingsFollower, settings_version
+from node.transport_setup import settings_needing_tor
 from pipeline import durable
 from pipeline.session import cause
 
@@ -39,6 +40,7 @@ class SettingsReloader:
         self._working: Config | None = None
         """The settings with which the node was last up."""
         self._next = config
+        self._may_fall_back = True
         self._requested = trio.Event()
         self._is_restarting = False
         self._trial = trio.CancelScope()
@@ -58,9 +60,18 @@ class SettingsReloader:
         """Return whether the node was up with these settings before, so that a failure is worth a retry."""
         return self._working is not None and not self._on_trial()
 
-    async def restart(self) -> PendingSettings:
-        """Schedule a restart with the settings in config.toml. Raises CommandError if they are invalid."""
+    def has_backups(self) -> bool:
+        """Return whether a backup destination is set, and can be reached without a restart."""
+        saved = self.saved.current()
+        return bool(saved.backup_to) and "backup_to" not in self._differences(self.config, saved)
+
+    async def restart(self, *, may_fall_back: bool = True) -> PendingSettings:
+        """Schedule a restart with the settings in config.toml. Raises CommandError if they are invalid.
+
+        A node that has just joined a network must not fall back: it is the network that delays its start.
+        """
         self._next = await trio.to_thread.run_sync(self._load)
+        self._may_fall_back = may_fall_back
         self._failure = ""
         result = self._compare(self._next)
         self._log.info("node.restarting", changed=",".join(result["pending"]))
@@ -84,6 +95,7 @@ class SettingsReloader:
                 self._fall_back(failure)
             elif self._is_restarting:
                 self.config = self._next
+                self._working = self._working if self._may_fall_back else self._next
             else:
                 return
 
@@ -101,7 +113,14 @@ class SettingsReloader:
 
     def _on_trial(self) -> list[str]:
         """Return the settings with which the node has not been up yet. At its first start there are none."""
-        return [] if self._working is None else needing_restart(self._working, self.config)
+        return [] if self._working is None else self._differences(self._working, self.config)
+
+    def _differences(self, running: Config, saved: Config) -> list[str]:
+        """Return the changed settings that need a restart. So do those for which a standalone node must start tor."""
+        has_tor = self._home.network.exists() or settings_needing_tor(running)
+        return list(
+            dict.fromkeys([*needing_restart(running, saved), *([] if has_tor else settings_needing_tor(saved))])
+        )
 
     def _fall_back(self, why: str) -> None:
         """Return to the previous settings, also in the file: the next boot would fail too, and leave no web UI."""
@@ -125,7 +144,7 @@ class SettingsReloader:
         return config
 
     def _compare(self, saved: Config) -> PendingSettings:
-        pending = [SETTINGS[key].path for key in needing_restart(self.config, saved)]
+        pending = [SETTINGS[key].path for key in self._differences(self.config, saved)]
         return {"pending": pending, "invalid": "", "failure": self._failure}
 
     async def _pending_settings(self, _request: Request[NoFields]) -> PendingSettings:

@@ -34,6 +34,7 @@ from node.daemon.standalone import StandaloneDaemon
 from node.daemon.wiring import Daemon, build
 from node.exits import UNAVAILABLE
 from node.health.monitor import HealthMonitor
+from node.joining.founding import FoundingApi
 from node.libp2p.swarm import Libp2pSwarm
 from node.log import EventLog
 from node.net.addresses import AddressBook
@@ -167,7 +168,7 @@ class _RestartLoop:
         while not self._home.network.exists():  # noqa: ASYNC110 - another process writes it
             await trio.sleep(JOIN_POLL_S)
         self._log.info("network.joined")
-        await self._reloader.restart()
+        await self._reloader.restart(may_fall_back=False)
 
     async def _run_daemons(self, opened: OpenHome, carried: OpenTransport) -> None:
         """Run a daemon built from the store, and replace it whenever the keys, network file or clock change."""
@@ -208,7 +209,7 @@ class _RestartLoop:
             self._secrets,
             self._log,
             now,
-            is_enabled=lambda: bool(self._reloader.saved.current().backup_to),
+            is_enabled=self._reloader.has_backups,
         )
         BackupApi(daily).register(control)
         tasks.keep("backup", daily.run)
@@ -238,6 +239,7 @@ class _RestartLoop:
         """Register the calls that replace the daemon."""
         KeyApi(daemon.opened, self._on_new_keys).register(daemon.control)
         daemon.control.register(RELOAD_NETWORK, self._reload_network)
+        FoundingApi(self._home, self._secrets.identity).register(daemon.control)
         self._reloader.register(daemon.control)
 
     def _on_new_keys(self, secrets: Secrets) -> None:

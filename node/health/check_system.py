@@ -22,6 +22,8 @@ from node.network_spec.membership import joined_network
 from node.store.files import ChunkFiles
 from node.store.replicas import ReplicaFiles
 
+QUOTA_GB_MAX: Final = 50
+"""The most disk space that is offered to other nodes by default."""
 PYTHON_MIN: Final = (3, 11)
 DISK_LOW_BYTES: Final = 1_000_000_000
 DISK_FULL_BYTES: Final = 100_000_000
@@ -207,3 +209,8 @@ def screen(wanted: str | None, home: Home) -> Iterator[Finding]:
         yield from check_portal(home)
     except NoDisplayError as error:
         yield Finding("display.unseen" if isinstance(error, CaptureUnavailableError) else "display.closed", str(error))
+
+
+def default_offer_gb(home: Home) -> int:
+    """Return the gigabytes that a new member offers to other nodes by default: a fifth of the free space."""
+    return max(1, min(QUOTA_GB_MAX, free_bytes(home) // 5_000_000_000))

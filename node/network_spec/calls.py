@@ -141,6 +141,22 @@ RESUME_VOTING: Final = DaemonCall(
 )
 
 
+class CreateNetworkArguments(TypedDict):
+    """The arguments of the daemon call `create_network`."""
+
+    name: Annotated[str, "1 to 32 lower-case letters, digits and hyphens."]
+    mode: Annotated[str, "`mainnet`, `sandbox` or `devnet`."]
+    replicas_gb: Annotated[int, "The disk space to offer to other members."]
+
+
+CREATE_NETWORK: Final = DaemonCall(
+    "create_network",
+    CreateNetworkArguments,
+    NoFields,
+    "Create a network with this node as its founder, and join it permanently.",
+    details="Refused if the node has a network. The daemon then restarts.",
+)
+
 RELOAD_NETWORK: Final = DaemonCall(
     "reload_network",
     NoFields,

@@ -4,10 +4,19 @@ from pathlib import Path
 
 from consensus.encoding import MalformedError
 from consensus.ids import NO_NETWORK, Network
+from consensus.signing import KeyPair
 from node.config import Home
 from node.exits import UnavailableError, UsageError
 from node.input_files import read_input
-from node.network_spec.network_file import FILE_CHARACTERS_MAX, Carrier, NetworkTerms, open_terms, payouts_of, read_file
+from node.network_spec.network_file import (
+    FILE_CHARACTERS_MAX,
+    Carrier,
+    NetworkTerms,
+    open_terms,
+    payouts_of,
+    read_file,
+    seal_terms,
+)
 from node.network_spec.payout_config import LedgerMode, ledger_mode
 from node.settings import AUTO
 from node.value_parsers import decode_text
@@ -33,6 +42,16 @@ def parse_network_file(data: bytes, file: str) -> tuple[Signed, NetworkTerms]:
             f"{file} is not a valid network file ({error}): check that it is the right file, "
             "or get a new copy from the network's author"
         ) from error
+
+
+def sign_terms(terms: NetworkTerms, identity: KeyPair) -> Signed:
+    """Sign a network specification. Raises UsageError if other nodes would reject it."""
+    try:
+        signed = seal_terms(terms, identity)
+        open_terms(signed)
+    except MalformedError as error:
+        raise UsageError(f"invalid network specification: {error}") from error
+    return signed
 
 
 def joined_network(home: Home) -> NetworkTerms | None:

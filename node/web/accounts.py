@@ -1,4 +1,4 @@
-"""Credentials for the web UI: accounts with a passphrase and TOTP, one-time links, logins and API tokens.
+"""Credentials for the web UI: accounts (passphrase, TOTP, recovery codes), one-time links, logins and API tokens.
 
 Each is a small file in HOME/web, so the file system settles races: the process that removes a link's file has used the
 link, and the process that creates a code's file has used the code. Secrets are stored only as hashes, except the TOTP
@@ -53,6 +53,10 @@ LOGIN_S: Final = 12 * 3600
 STEP_S: Final = 30
 """The lifetime of a TOTP code. The previous and the next code are accepted too."""
 NAME: Final = re.compile(r"[a-z0-9][a-z0-9._-]{0,31}")
+RECOVERY_CODES: Final = 10
+_RECOVERY_GROUPS: Final = 5
+"""The groups of five digits in a recovery code. With 83 bits, a fast hash is enough to store it."""
+_TOTP_SECRET: Final = re.compile(r"[A-Z2-7]{32}")
 OPS: Final = 3
 MEMORY_BYTES: Final = 64 << 20
 
@@ -76,25 +80,81 @@ class Accounts:
         self._now = now
         self._nobody = ""
 
-    def add(self, name: str, role: str, passphrase: bytes) -> str:
-        """Create a web UI account and return its TOTP secret. Raises UsageError."""
+    def add(self, name: str, role: str, passphrase: bytes, secret: str = "") -> str:
+        """Create a web UI account and return its TOTP secret, which is new by default. Raises UsageError."""
+        name = self.check_unused(name)
+        if role not in ROLES:
+            raise UsageError(f"{role!r} is not a role: choose one of {', '.join(ROLES)}")
+        secret = secret or new_totp_secret()
+        self._forget("recovery", name)
+        self._write("accounts", name, {"role": role, "passphrase": _hash_passphrase(passphrase), "secret": secret})
+        return secret
+
+    def check_unused(self, name: str) -> str:
+        """Return the normalised name for a new account. Raises UsageError if it is invalid or taken."""
         name = _validate_name(name)
-        secret = base64.b32encode(secrets.token_bytes(20)).decode()
-        facts = {"role": role, "passphrase": _hash_passphrase(passphrase), "secret": secret}
         if (self._folder / "accounts" / name).exists():
             raise UsageError(
-                f"account {name} already exists: remove it first with `lucid-node web account remove {name}`"
+                f"account {name} already exists: choose another name, "
+                f"or remove it first with `lucid-node web account remove {name}`"
             )
-        self._write("accounts", name, facts)
-        return secret
+        return name
+
+    def check_authenticator(self, secret: str, code: str) -> None:
+        """Check that an authenticator app has a new TOTP secret, before an account depends on it. Raises UsageError."""
+        if not _TOTP_SECRET.fullmatch(secret) or not self._matching_steps(secret, code):
+            raise UsageError(
+                "the code from the new entry in the authenticator app is wrong: "
+                "scan the QR code, check the device's clock, and enter the code that it shows now"
+            )
+
+    def enrol(self, name: str, role: str, passphrase: bytes, secret: str, code: str) -> None:
+        """Create an account if `code` proves that an authenticator app has its secret. Raises UsageError."""
+        self.check_authenticator(secret, code)
+        self.add(name, role, passphrase, secret)
+        self._consume_code(_validate_name(name), secret, code)
+
+    def change_passphrase(self, name: str, current: bytes, new: bytes) -> None:
+        """Replace an account's passphrase and end its logins. Raises CheckFailedError."""
+        facts = self._with_passphrase(name, current)
+        if facts is None:
+            raise CheckFailedError("the current passphrase is wrong: nothing was changed")
+        self._write("accounts", name, facts | {"passphrase": _hash_passphrase(new)})
+        self._forget("logins", name)
+
+    def replace_authenticator(self, name: str, passphrase: bytes, code: str, secret: str) -> None:
+        """Replace an account's TOTP secret, which ends its logins. `code` is an old TOTP code or a recovery code.
+
+        Raises CheckFailedError.
+        """
+        self._write("accounts", name, self._authenticate(name, passphrase, code) | {"secret": secret})
+
+    def new_recovery_codes(self, name: str) -> list[str]:
+        """Replace an account's recovery codes. Each stands in for one TOTP code at sign-in. Raises UsageError."""
+        name = _validate_name(name)
+        if self._read("accounts", name) is None:
+            raise UsageError(_no_account(name))
+        self._forget("recovery", name)
+        codes = [
+            "-".join(f"{secrets.randbelow(100_000):05}" for _ in range(_RECOVERY_GROUPS)) for _ in range(RECOVERY_CODES)
+        ]
+        for code in codes:
+            self._write("recovery", _recovery_key(name, code), {"name": name})
+        return codes
+
+    def recovery_codes_left(self, name: str) -> int:
+        """Return the number of an account's unused recovery codes."""
+        return sum(facts["name"] == name for _, facts in self._entries("recovery"))
+
+    def operators(self) -> list[str]:
+        """Return the names of the accounts that can manage the others."""
+        return [account["name"] for account in self.all() if account["role"] == "operator"]
 
     def remove(self, name: str) -> None:
         """Remove an account, which also invalidates its logins. Raises UsageError."""
-        self._remove(
-            "accounts",
-            _validate_name(name),
-            f"there is no account {name}: list the accounts with `lucid-node web account list`",
-        )
+        name = _validate_name(name)
+        self._remove("accounts", name, _no_account(name))
+        self._forget("recovery", name)
 
     def all(self) -> list[dict[str, str]]:
         """Return the name and role of each account."""
@@ -138,23 +198,41 @@ class Accounts:
             (self._folder / "proofs" / key).unlink(missing_ok=True)
 
     def sign_in(self, name: str, passphrase: bytes, code: str) -> str:
-        """Check the credentials and return a login; takes a third of a second.
+        """Check the credentials and return a login; takes a third of a second. `code` may be a recovery code.
 
         Raises CheckFailedError, which does not reveal which credential was wrong.
         """
         name = name.strip().lower()
+        return self._issue_login(name, self._authenticate(name, passphrase, code))
+
+    def login_for(self, name: str) -> str:
+        """Return a login for an account whose owner has just set its credentials. Raises UsageError."""
+        if (facts := self._read("accounts", name)) is None:
+            raise UsageError(_no_account(name))
+        return self._issue_login(name, facts)
+
+    def _issue_login(self, name: str, facts: Mapping[str, Any]) -> str:
+        return self._issue("logins", {"name": name, "of": _digest(facts["secret"]), "until": self._now() + LOGIN_S})
+
+    def _authenticate(self, name: str, passphrase: bytes, code: str) -> dict[str, Any]:
+        """Return an account after checking both factors. Only the right passphrase uses up the code."""
+        facts = self._with_passphrase(name, passphrase)
+        if facts is None or not (
+            self._consume_code(name, facts["secret"], code) or self._consume_recovery_code(name, code)
+        ):
+            raise CheckFailedError("wrong name, passphrase or TOTP code; each code works only once")
+        return facts
+
+    def _with_passphrase(self, name: str, passphrase: bytes) -> dict[str, Any] | None:
+        """Return an account if it exists and has this passphrase."""
         facts = self._read("accounts", name) if NAME.fullmatch(name) else None
         # so that an unknown name takes as long as a known one
         self._nobody = self._nobody or _hash_passphrase(secrets.token_bytes())
         try:
             pwhash.verify((self._nobody if facts is None else facts["passphrase"]).encode(), passphrase)
-            is_right = facts is not None
         except nacl.exceptions.InvalidkeyError:
-            is_right = False
-        if facts is None or not is_right or not self._consume_code(name, facts["secret"], code):
-            raise CheckFailedError("wrong name, passphrase or TOTP code; each code works only once")
-        until = self._now() + LOGIN_S
-        return self._issue("logins", {"name": name, "of": _digest(facts["secret"]), "until": until})
+            return None
+        return facts
 
     def confirm(self, visitor: Visitor, code: str) -> None:
         """Require a new TOTP code before an irreversible action. Raises CheckFailedError."""
@@ -162,7 +240,7 @@ class Accounts:
         if facts is None:
             raise CheckFailedError(
                 "this action requires a TOTP code, and therefore an account: "
-                "create one with `lucid-node web account add NAME`"
+                "create one under Settings, or with `lucid-node web account add NAME`"
             )
         if not self._consume_code(visitor.name, facts["secret"], code):
             raise CheckFailedError(
@@ -192,9 +270,15 @@ class Accounts:
 
     def issue_token(self, name: str, scopes: frozenset[Scope]) -> str:
         """Create an API token. Only its hash is stored. Raises UsageError."""
-        if any(facts["name"] == _validate_name(name) for _, facts in self._entries("tokens")):
+        name = self.check_unused_token(name)
+        return self._issue("tokens", {"name": name, "scopes": sorted(scopes), "made": int(self._now())})
+
+    def check_unused_token(self, name: str) -> str:
+        """Return the normalised name for a new token. Raises UsageError if it is invalid or taken."""
+        name = _validate_name(name)
+        if any(facts["name"] == name for _, facts in self._entries("tokens")):
             raise UsageError(f"token {name} already exists: revoke it first with `lucid-node web token revoke {name}`")
-        return self._issue("tokens", {"name": _validate_name(name), "scopes": sorted(scopes), "made": int(self._now())})
+        return name
 
     def revoke(self, name: str) -> None:
         """Revoke an API token. Raises UsageError."""
@@ -210,21 +294,40 @@ class Accounts:
         facts = self._read("tokens", _digest(token))
         return None if facts is None else Visitor(facts["name"], frozenset(map(Scope, facts["scopes"])))
 
+    def _matching_steps(self, secret: str, code: str) -> list[int]:
+        """Return the steps around the current time that have this TOTP code."""
+        now = int(self._now()) // STEP_S
+        digits = _digits(code).encode()
+        return [step for step in (now - 1, now, now + 1) if hmac.compare_digest(code_at(secret, step).encode(), digits)]
+
     def _consume_code(self, name: str, secret: str, code: str) -> bool:
         """Return whether a TOTP code is current and unused, and mark it as used."""
-        now = int(self._now()) // STEP_S
-        digits = re.sub(r"[\s-]", "", code)
-        for step in (now - 1, now, now + 1):
-            if hmac.compare_digest(code_at(secret, step).encode(), digits.encode()):
-                folder = self._folder / "codes"
-                folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-                for old in folder.iterdir():
-                    if int(old.name.rpartition("@")[2]) < now - 1:
-                        old.unlink(missing_ok=True)
-                with suppress(FileExistsError):
-                    (folder / f"{name}@{step}").open("x").close()
-                    return True
+        oldest = int(self._now()) // STEP_S - 1
+        for step in self._matching_steps(secret, code):
+            folder = self._folder / "codes"
+            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            for old in folder.iterdir():
+                if int(old.name.rpartition("@")[2]) < oldest:
+                    old.unlink(missing_ok=True)
+            with suppress(FileExistsError):
+                (folder / f"{name}@{step}").open("x").close()
+                return True
         return False
+
+    def _consume_recovery_code(self, name: str, code: str) -> bool:
+        """Return whether a recovery code is unused, and delete it durably."""
+        try:
+            (self._folder / "recovery" / _recovery_key(name, code)).unlink()
+        except FileNotFoundError:
+            return False
+        durable.sync(self._folder / "recovery")
+        return True
+
+    def _forget(self, kind: str, name: str) -> None:
+        """Delete an account's logins or recovery codes."""
+        for key, facts in self._entries(kind):
+            if facts["name"] == name:
+                (self._folder / kind / key).unlink(missing_ok=True)
 
     def _issue(self, kind: str, facts: Mapping[str, Any]) -> str:
         secret = secrets.token_urlsafe(32)
@@ -262,6 +365,11 @@ class Accounts:
             raise UsageError(otherwise) from None
 
 
+def new_totp_secret() -> str:
+    """Generate a TOTP secret of 160 bits, in base32."""
+    return base64.b32encode(secrets.token_bytes(20)).decode()
+
+
 def code_at(secret: str, step: int) -> str:
     """Return the six-digit TOTP code of a 30-second step (RFC 6238 with its defaults)."""
     mac = hmac.digest(base64.b32decode(secret), step.to_bytes(8, "big"), "sha1")
@@ -270,8 +378,9 @@ def code_at(secret: str, step: int) -> str:
 
 
 def otpauth(name: str, secret: str) -> str:
-    """Return the URI that an authenticator app reads from a QR code."""
-    return f"otpauth://totp/Lucid:{quote(name)}?secret={secret}&issuer=Lucid"
+    """Return the URI that an authenticator app reads from a QR code. The account may not have a name yet."""
+    label = f"Lucid:{quote(name)}" if name else "Lucid"
+    return f"otpauth://totp/{label}?secret={secret}&issuer=Lucid"
 
 
 def _validate_name(name: str) -> str:
@@ -282,6 +391,18 @@ def _validate_name(name: str) -> str:
             "starting with a letter or digit"
         )
     return name
+
+
+def _no_account(name: str) -> str:
+    return f"there is no account {name}: list the accounts with `lucid-node web account list`"
+
+
+def _digits(code: str) -> str:
+    return re.sub(r"[\s-]", "", code)
+
+
+def _recovery_key(name: str, code: str) -> str:
+    return _digest(f"recovery {name} {_digits(code)}")
 
 
 def _hash_passphrase(passphrase: bytes) -> str:

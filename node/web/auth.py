@@ -159,14 +159,15 @@ def needs(scope: Scope) -> Any:
     return Depends(check)
 
 
-async def _check_totp(request: Request, who: Authenticated, sent: Form) -> None:
+async def check_totp(request: Request, who: Authenticated, sent: Form) -> None:
+    """Use up the form's TOTP code. A route calls this itself if it validates the form first. Raises CommandError."""
     if not who.csrf:  # a token may have the same name as an account, and must not pass for it
         raise CheckFailedError("this requires an account and its TOTP code, not an API token: sign in to the web UI")
     request.app.state.attempts.take(who.name)
     await trio.to_thread.run_sync(accounts(request).confirm, who, sent["code"])
 
 
-requires_totp: Final = Depends(_check_totp)
+requires_totp: Final = Depends(check_totp)
 """The dependency of routes that affect money or keys: the form's `code` must be an unused TOTP code."""
 
 

@@ -55,6 +55,10 @@ async def sign_out(request: Request) -> Response:
 
 
 def _start_login(request: Request, login: str) -> Response:
-    answer = see_other("/")
+    return set_login(request, see_other("/"), login)
+
+
+def set_login(request: Request, answer: Response, login: str) -> Response:
+    """Make a response sign the browser in, and return it."""
     answer.set_cookie(cookie(request), login, max_age=LOGIN_S, httponly=True, samesite="strict")
     return answer

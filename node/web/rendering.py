@@ -35,6 +35,7 @@ def page(request: Request, template: str, *, status: int = 200, **facts: Any) ->
     visitor = getattr(request.state, "visitor", None)
     known = {"visitor": visitor, "csrf": "" if visitor is None else visitor.csrf, "path": request.url.path}
     known["peer_names"] = PeerNames(request.app.state.ask.home.names)
+    known["unapplied"] = getattr(request.state, "unapplied", None)  # for the offer to restart
     localizer = Localizer(request.headers.get("accept-language", ""))
     known |= {"w": localizer, "_": localizer.gettext, "ngettext": localizer.ngettext}
     return HTMLResponse(TEMPLATES.get_template(template).render(known | facts), status)

@@ -45,6 +45,13 @@ PAGES = (
     "/keys",
     "/backups",
     "/updates",
+    "/settings",
+    "/settings/backups",
+    "/settings/alerts",
+    "/settings/network",
+    "/settings/accounts",
+    "/settings/tokens",
+    "/settings/account",
     "/log",
 )
 

@@ -4,7 +4,7 @@ import time
 from contextlib import suppress
 from typing import Any, Final
 
-from fastapi import APIRouter
+from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
 from consensus.ids import Millis
@@ -17,9 +17,10 @@ from node.exits import CommandError
 from node.web.accounts import Scope
 from node.web.auth import Form, needs
 from node.web.daemon_client import DaemonClientDep
-from node.web.rendering import see_other
+from node.web.rendering import page, see_other
 
 router: Final = APIRouter()
+RELOAD_S: Final = 5
 
 
 def backups(home: Home) -> dict[str, Any]:
@@ -37,6 +38,16 @@ def backups(home: Home) -> dict[str, Any]:
         "copies": read_cached_snapshots(home.backups, account.place),
         "doing": doing,
     }
+
+
+@router.get("/backups")
+async def show_backups(request: Request, ask: DaemonClientDep) -> Response:
+    """Show the backups. While a job runs, the page reloads until it can show the result."""
+    facts = await ask.run_in_thread(backups)
+    answer = page(request, "backups.html", **facts)
+    if facts["doing"]:
+        answer.headers["refresh"] = str(RELOAD_S)
+    return answer
 
 
 @router.post("/backups", dependencies=[needs(Scope.OPERATE)])

@@ -13,14 +13,15 @@ from node.joining.enrolment import check_can_join, enrol, remember_members
 from node.joining.fetch import network_from
 from node.joining.link import read_link
 from node.network_spec.calls import EXPLAIN
+from node.network_spec.description import text_of
 from node.network_spec.membership import joined_network
-from node.network_spec.network_file import write_file
 from node.network_spec.timeline import calendar_of
 from node.sessions.calls import DEVICES
 from node.web.accounts import Scope
-from node.web.auth import Form, needs
+from node.web.auth import Authenticated, Form, needs
 from node.web.daemon_client import DaemonClientDep
-from node.web.rendering import restart_page
+from node.web.rendering import page, restart_page
+from node.web.settings.network import standalone_facts
 
 router: Final = APIRouter()
 
@@ -50,14 +51,24 @@ def join(home: Home, data: bytes, replicas_gb: int) -> str:
     name = found.terms.genesis.name
     check_can_join(home, found.terms)
     home.write_settings({"replicas_gb": replicas_gb})
-    enrol(home, found.terms, write_file(found.signed, [f"network {name}"]))
+    enrol(home, found.terms, text_of(found.signed, found.terms))
     remember_members(home, found.members)
     return name
 
 
+@router.get("/network")
+async def show_network(request: Request, ask: DaemonClientDep, who: Authenticated) -> Response:
+    """Show the network. Without one, an operator gets the forms that create or join one."""
+    if ask.home.network.exists():
+        return page(request, "network.html", **await ask.run_in_thread(network))
+    if who.csrf and Scope.OPERATE in who.scopes:
+        return page(request, "settings_standalone.html", wrong="", **await ask.run_in_thread(standalone_facts, {}))
+    return page(request, "no_network.html")
+
+
 @router.post("/join", dependencies=[needs(Scope.OPERATE)])
 async def join_from_form(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
-    """Join a network from the overview page. The node then starts."""
+    """Join a network with an invitation or a network file. The daemon notices it and restarts."""
     if not sent["gb"].isdecimal() or len(sent["gb"]) > 6:
         raise UsageError("enter the disk space as a whole number of gigabytes")
     link = sent["invitation"].strip()

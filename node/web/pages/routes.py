@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 from urllib.parse import quote
 
-from fastapi import APIRouter, Request
+from fastapi import APIRouter, Depends, Request
 from fastapi.responses import Response
 
 from node.exits import UsageError
@@ -12,7 +12,6 @@ from node.sessions.calls import HOLD, LABEL, NOTE, RELEASE, HoldArguments, Sessi
 from node.web.accounts import Scope
 from node.web.auth import Form, accounts, needs, requires_totp
 from node.web.daemon_client import DaemonClientDep
-from node.web.pages.backups import backups
 from node.web.pages.backups import router as copying
 from node.web.pages.deleting import router as deleting
 from node.web.pages.earnings import earnings
@@ -23,7 +22,6 @@ from node.web.pages.keys import keys
 from node.web.pages.keys import router as keeping
 from node.web.pages.log import router as admin_log
 from node.web.pages.names import router as naming
-from node.web.pages.network import network
 from node.web.pages.network import router as joining
 from node.web.pages.overview import router as dashboard
 from node.web.pages.payouts import payouts
@@ -35,16 +33,17 @@ from node.web.pages.session import session
 from node.web.pages.sessions import sessions
 from node.web.pages.updates import set_preference, updates
 from node.web.rendering import page, see_other
+from node.web.settings.restart import find_pending_settings
+from node.web.settings.routes import router as settings
 
-router: Final = APIRouter()
+router: Final = APIRouter(dependencies=[Depends(find_pending_settings)])
 for _part in (dashboard, remote, jobs, deleting, exporting, naming, keeping, copying, paying, allowing, joining):
     router.include_router(_part)
 router.include_router(admin_log)
+router.include_router(settings)
 PLAIN: Final = {
-    "/network": ("network.html", network),
     "/governance": ("governance.html", governance),
     "/keys": ("keys.html", keys),
-    "/backups": ("backups.html", backups),
     "/updates": ("updates.html", updates),
     "/policies": ("policies.html", policies),
 }

@@ -22,7 +22,7 @@ async def test_page_shows_destination_snapshots_and_errors(tmp_path: Path) -> No
     home.create({})
     async with served(home.path) as (client, accounts, node):
         csrf = await signed_in(client, accounts)
-        assert "config.toml" in (await client.get("/backups")).text
+        assert 'href="/settings/backups"' in (await client.get("/backups")).text
         home.write_settings({"backup_to": place.title})
         assert "this node was never backed up" in (await client.get("/backups")).text
 

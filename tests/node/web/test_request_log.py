@@ -26,8 +26,10 @@ from tests.node.web.test_playback import part, recorded, store_records
 from tests.system.homes import typed_here
 
 SESSION = "ab" * 32
-OWN_LOGIN = {"/login", "/link/{secret}", "/logout"}
-"""The routes that change nothing but the client's own login."""
+OWN_LOGIN = {"/login", "/link/{secret}", "/logout"} | {
+    f"/settings/account/{part}" for part in ("passphrase", "authenticator", "recovery")
+}
+"""The routes that change nothing but the client's own login or credentials."""
 
 
 def logged(path: Path) -> list[tuple[str, str, str, dict[str, str]]]:

@@ -1,0 +1,52 @@
+"""A network specification as text for people: its summary, and its file with that summary as comments."""
+
+from consensus.params import RULES_1
+from node.console import format_time
+from node.network_spec.network_file import NetworkTerms, payouts_of, write_file
+from node.tron.addresses import format_address
+from pipeline.proofs.manifest import Signed
+
+
+def text_of(signed: Signed, terms: NetworkTerms) -> str:
+    """Return the text of a network file, including its comments."""
+    return write_file(signed, _comments(terms))
+
+
+def _comments(terms: NetworkTerms) -> list[str]:
+    """Return a network file's comments, which the program never parses."""
+    lines = [
+        "These comments are informational and not signed; only the encoded text below counts.",
+        *describe_network(terms),
+    ]
+    return [*lines, "To verify this file: lucid-node network show FILE"]
+
+
+def describe_network(terms: NetworkTerms) -> list[str]:
+    """Return the lines that summarise a network specification."""
+    genesis = terms.genesis
+    timing = genesis.timing
+    lines = [
+        f"network    {genesis.name} ({genesis.mode.name.lower()} over {genesis.carrier.name.lower()})",
+        f"id         {terms.network.hex()}",
+        f"created    {format_time(genesis.created)}; sequence {terms.sequence} of {format_time(terms.issued)}",
+        f"author     {genesis.author.hex()}",
+        (
+            f"slots      {timing.slot_s} s, leader timeout {timing.rank_ms} ms, votes at {timing.vote_ms} ms, "
+            f"leaders by {genesis.leader_rule.name.lower()}"
+        ),
+        (
+            f"periods    epoch {timing.hour_slots} slots, era {timing.era_hours} epochs, "
+            f"payout period {timing.month_hours} epochs, window {timing.window_days} days"
+        ),
+        f"rules      {genesis.rules}" + (f", and 2 from era {terms.adoption_era}" if terms.adoption_era else ""),
+        f"admission  2^{genesis.admission_bits} hashes",
+    ]
+    if (payouts := payouts_of(terms)) is not None:
+        lines += [
+            f"treasury   {format_address(payouts.treasury)} on TRON, USDT contract {format_address(payouts.usdt)}",
+            f"routers    {format_address(payouts.router)}, and {format_address(payouts.kyc_router)} with KYC",
+            f"signers    {', '.join(map(format_address, payouts.signers))}, until a vote replaces them",
+        ]
+    first = "fallback" if genesis.rules == RULES_1 else "founder"
+    lines += [f"{'founder' if at else first:<11}{node.hex()}" for at, node in enumerate(genesis.founders)]
+    return lines + [f"bootstrap  {one.node.hex()}@{where}" for one in terms.bootstrap for where in one.addresses]

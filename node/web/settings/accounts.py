@@ -1,0 +1,98 @@
+"""The pages on which operators add and remove accounts."""
+
+import re
+from collections.abc import Mapping
+from typing import Any, Final
+
+import trio
+from fastapi import APIRouter, Request
+from fastapi.responses import Response
+
+from node.exits import CheckFailedError, CommandError, UsageError
+from node.wallet.passphrases import validate_new_passphrase
+from node.web.accounts import ROLES, Accounts, new_totp_secret, otpauth
+from node.web.auth import Authenticated, Form, accounts, check_totp, cookie
+from node.web.login import PASSPHRASE_CHECKS, set_login
+from node.web.rendering import see_other
+from node.web.request_log import add_log_details
+from node.web.settings.forms import OPERATOR, form_page
+
+router: Final = APIRouter(prefix="/settings/accounts", dependencies=OPERATOR)
+_LOCAL_PATH: Final = re.compile(r"(?:/[a-z]+)+")
+
+
+def authenticator_facts(name: str, sent: Mapping[str, str]) -> dict[str, str]:
+    """Return a TOTP secret to enrol. A refused form keeps its secret, which the app may have scanned already."""
+    secret = sent.get("secret") or new_totp_secret()
+    return {"secret": secret[:32], "otpauth": otpauth(name, secret[:32])}
+
+
+def _page(request: Request, sent: Mapping[str, str], error: CommandError | None = None) -> Response:
+    known = accounts(request)
+    facts: dict[str, Any] = {
+        "accounts": [account | {"codes": known.recovery_codes_left(account["name"])} for account in known.all()],
+        "is_first": not known.operators(),
+        "roles": list(ROLES),
+        "sent": sent,
+        "next": _next_page(sent.get("next") or request.query_params.get("next", "")),
+    }
+    return form_page(request, "settings_accounts.html", error, **facts, **authenticator_facts("", sent))
+
+
+def _next_page(wanted: str) -> str:
+    return wanted if _LOCAL_PATH.fullmatch(wanted) else "/settings/accounts"
+
+
+def _enrol(known: Accounts, sent: Mapping[str, str], passphrase: bytes, *, is_first: bool) -> list[str]:
+    """Create the account and return its recovery codes. Only one call runs at a time."""
+    if is_first and known.operators():
+        raise CheckFailedError("another operator account was created meanwhile: sign in with it to add more")
+    known.enrol(sent["name"], "operator" if is_first else sent["role"], passphrase, sent["secret"], sent["new_code"])
+    return known.new_recovery_codes(sent["name"])
+
+
+@router.get("")
+async def show_accounts(request: Request) -> Response:
+    """List the accounts."""
+    return _page(request, {})
+
+
+@router.post("")
+async def add_account(request: Request, who: Authenticated, sent: Form) -> Response:
+    """Add an account. The first operator account needs no other account's code, and replaces the link's login."""
+    known = accounts(request)
+    is_first = not known.operators()
+    if is_first:
+        add_log_details(request, role="operator")
+    try:
+        name = known.check_unused(sent["name"])
+        passphrase = validate_new_passphrase(sent["passphrase"], sent["again"])
+        known.check_authenticator(sent["secret"], sent["new_code"])
+        if not is_first:
+            await check_totp(request, who, sent)
+        codes = await trio.to_thread.run_sync(
+            lambda: _enrol(known, sent, passphrase, is_first=is_first), limiter=PASSPHRASE_CHECKS
+        )
+    except CommandError as error:
+        return _page(request, sent, error)
+    login = known.login_for(name) if is_first else None
+    if login is not None:
+        known.sign_out(request.cookies[cookie(request)])
+        request.state.visitor = known.visitor(login)  # the page's forms need the new login's CSRF token
+    answer = form_page(request, "settings_codes.html", name=name, codes=codes, next=_next_page(sent["next"]))
+    return answer if login is None else set_login(request, answer, login)
+
+
+@router.post("/remove")
+async def remove_account(request: Request, who: Authenticated, sent: Form) -> Response:
+    """Remove an account. Removing the last operator needs an explicit confirmation."""
+    known = accounts(request)
+    name = sent["name"].strip().lower()
+    try:
+        if known.operators() == [name] and not sent["lock_out"]:
+            raise UsageError(f"{name} is the last operator account: add another first, or confirm that you mean it")
+        await check_totp(request, who, sent)
+        known.remove(name)
+    except CommandError as error:
+        return _page(request, {}, error)
+    return see_other("/settings/accounts")

@@ -1,0 +1,63 @@
+"""The page for alerts: their channels, a test alert, and the most recent alerts."""
+
+from collections.abc import Mapping
+from functools import partial
+from typing import Any, Final
+
+from fastapi import APIRouter, Request
+from fastapi.responses import Response
+
+from node.alerts import load_alerts
+from node.alerts.channels import channels_of, send_test_alert
+from node.config import Home
+from node.exits import CommandError, UnavailableError, UsageError
+from node.joining.enrolment import public_node_id
+from node.transport_setup import onion_socks_endpoint
+from node.web.auth import Authenticated, Form
+from node.web.daemon_client import DaemonClientDep
+from node.web.rendering import see_other
+from node.web.settings.forms import OPERATOR, form_page
+from node.web.settings.sections import save_section, section_forms
+
+router: Final = APIRouter(prefix="/settings/alerts", dependencies=OPERATOR)
+TEMPLATE: Final = "settings_alerts.html"
+
+
+def _facts(home: Home, sent: Mapping[str, str]) -> dict[str, Any]:
+    facts = section_forms(home, sent)
+    config = home.config()
+    return facts | {"has_channel": bool(config.alerts_file or config.alerts_webhook), "alerts": load_alerts(home)[::-1]}
+
+
+def _send_test(home: Home) -> dict[str, dict[str, Any]]:
+    config = home.config()
+    channels = channels_of(config, partial(onion_socks_endpoint, home, config))
+    if not channels:
+        raise UsageError("no alert channel is configured: save a file or a webhook first")
+    return send_test_alert(channels, (public_node_id(home) or b"").hex())
+
+
+@router.get("")
+async def show_alerts(request: Request, ask: DaemonClientDep, saved: str = "") -> Response:
+    """Show the channels and the recent alerts."""
+    return form_page(request, TEMPLATE, saved=saved, outcomes={}, **await ask.run_in_thread(_facts, {}))
+
+
+@router.post("")
+async def change_alert_channels(request: Request, ask: DaemonClientDep, who: Authenticated, sent: Form) -> Response:
+    """Save the channels."""
+    sent["section"] = "alerts"
+    try:
+        await save_section(request, ask, who, sent)
+    except CommandError as error:
+        return form_page(request, TEMPLATE, error, saved="", outcomes={}, **await ask.run_in_thread(_facts, sent))
+    return see_other("/settings/alerts?saved=alerts")
+
+
+@router.post("/test")
+async def test_alert_channels(request: Request, ask: DaemonClientDep) -> Response:
+    """Send a test alert to every channel, and show each outcome."""
+    outcomes = await ask.run_in_thread(_send_test)
+    is_delivered = all(outcome["taken"] for outcome in outcomes.values())
+    error = None if is_delivered else UnavailableError("the test alert did not reach every channel")
+    return form_page(request, TEMPLATE, error, saved="", outcomes=outcomes, **await ask.run_in_thread(_facts, {}))

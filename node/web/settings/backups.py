@@ -1,0 +1,170 @@
+"""The page that sets up backups: it tests a destination, saves it and starts the first backup."""
+
+import json
+import os
+import re
+from collections.abc import Mapping
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+from typing import Any, Final
+
+from fastapi import APIRouter, Request
+from fastapi.responses import Response
+
+from node import mounts
+from node.backup.calls import BACKUPS, BackupsArguments
+from node.config import Home
+from node.control.client import memory_file
+from node.exits import CommandError, UnavailableError, UsageError, reason
+from node.objectstore.backends import ObjectStore, place_at, warnings_of
+from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
+from node.settings import Config
+from node.settings_file import SettingsEdit, parse_setting
+from node.transport_setup import open_exit_socks
+from node.value_parsers import line
+from node.web.auth import Authenticated, Form, check_totp
+from node.web.daemon_client import DaemonClientDep
+from node.web.rendering import see_other
+from node.web.settings.editing import prepare_edit
+from node.web.settings.forms import OPERATOR, form_page
+from node.web.settings.sections import file_facts
+from pipeline import durable
+
+router: Final = APIRouter(prefix="/settings/backups", dependencies=OPERATOR)
+TEMPLATE: Final = "settings_backups.html"
+PROBE: Final = "lucid-connection-test"
+"""The name of the object that a test writes."""
+
+
+def _facts(home: Home, sent: Mapping[str, str]) -> dict[str, Any]:
+    facts = file_facts(home)
+    config = home.config()
+    is_directory = config.backup_to.startswith("/")
+    is_same_disk = False
+    with suppress(OSError):  # the disk is not connected
+        is_same_disk = is_directory and os.stat(config.backup_to).st_dev == home.path.stat().st_dev
+    saved = {
+        "kind": "directory" if is_directory or not config.backup_to else "bucket",
+        "to": config.backup_to,
+        "region": config.backup_region,
+        "chunks": config.backup_chunks or not config.backup_to,
+        "append_only": config.backup_append_only,
+    }
+    values = {name: sent.get(name, "") for name in saved} if sent else saved
+    has_keys = bool(config.backup_keys_file)
+    return facts | {"to": config.backup_to, "values": values, "has_keys": has_keys, "is_same_disk": is_same_disk}
+
+
+def _prepare(home: Home, sent: Mapping[str, str]) -> tuple[SettingsEdit, bytes]:
+    """Return the edit that the form asks for, and the content of a new credentials file, if any. Raises UsageError."""
+    destination = parse_setting("backup_to", sent["to"])
+    is_bucket = sent["kind"] == "bucket"
+    if not destination or destination.startswith("/") == is_bucket:
+        raise UsageError(
+            "enter the bucket's URL, such as https://HOST/BUCKET"
+            if is_bucket
+            else "enter the directory's full path, such as /media/disk/lucid"
+        )
+    changes = {"backup_to": destination, "backup_chunks": "chunks" in sent}
+    keys = b""
+    if is_bucket:
+        changes["backup_region"] = parse_setting("backup_region", sent["region"])
+        changes["backup_append_only"] = "append_only" in sent
+        access, secret = line(sent["access"]), line(sent["secret"])
+        if access or secret or not home.config().backup_keys_file:
+            if not re.fullmatch("[!-~]+", access) or not secret:
+                raise UsageError("a bucket requires credentials: copy both its access key and its secret key")
+            keys = json.dumps({"access_key": access, "secret_key": secret}).encode()
+            changes["backup_keys_file"] = str(home.backup_keys)
+    return prepare_edit(home, changes, sent["version"]), keys
+
+
+def _test_and_save(home: Home, edit: SettingsEdit, keys: bytes) -> None:
+    """Save a destination if it works. Until then, the previous credentials stay in place. Blocks."""
+    config = edit.config
+    if config.backup_to.startswith("/"):
+        _create_directory(Path(config.backup_to))
+    with memory_file(keys) as fd:
+        _test(home, config, f"/proc/self/fd/{fd}" if keys else config.backup_keys_file)
+    if keys:
+        try:
+            durable.replace(home.backup_keys, keys)
+        except OSError as error:
+            raise UnavailableError(f"{home.backup_keys} cannot be written: {reason(error)}") from error
+    edit.save()
+
+
+def _create_directory(directory: Path) -> None:
+    """Create only the last part of a path: a missing parent is usually a disk that is not connected."""
+    if (point := mounts.missing_mount(directory)) is not None:
+        raise UnavailableError(mounts.unmounted_message(directory, point))
+    try:
+        directory.mkdir(mode=0o700, exist_ok=True)
+    except FileNotFoundError:
+        raise UsageError(f"there is no directory {directory.parent}: connect its disk, or check the path") from None
+    except OSError as error:
+        raise UnavailableError(f"cannot create {directory}: {reason(error)}") from error
+
+
+def _test(home: Home, config: Config, keys_file: str) -> list[str]:
+    """Check that a destination can hold backups, and return warnings about it. Blocks; raises CommandError."""
+    with ExitStack() as stack:
+        place = place_at(
+            config.backup_to,
+            keys_file,
+            lambda: stack.enter_context(open_exit_socks(home, config, lambda _progress: None)),
+            region=config.backup_region,
+            addressing=config.backup_addressing,
+        )
+        with closing(place):
+            _probe(place, append_only=config.backup_append_only)
+            return warnings_of(place)
+
+
+def _probe(place: ObjectStore, *, append_only: bool) -> None:
+    """Write, list, read and delete an object, as a backup does."""
+    name = f"{PROBE}-{os.urandom(8).hex()}"
+    data = os.urandom(32)
+    place.put(name, data)
+    is_stored = False
+    with suppress(ObjectNotFoundError):
+        is_stored = name in place.names(name) and place.get(name) == data
+    if not is_stored:
+        raise UnavailableError(f"{place.title} did not return what was written to it: choose another destination")
+    if not append_only:
+        try:
+            place.remove(name)
+        except DeleteRefusedError as error:
+            raise UsageError(f"{error}: allow deleting, or choose never to delete anything there") from error
+
+
+@router.get("")
+async def show_backup_settings(request: Request, ask: DaemonClientDep) -> Response:
+    """Show the forms for a directory and for a bucket."""
+    return form_page(request, TEMPLATE, tested=None, **await ask.run_in_thread(_facts, {}))
+
+
+@router.post("")
+async def set_up_backups(request: Request, ask: DaemonClientDep, who: Authenticated, sent: Form) -> Response:
+    """Test and save a destination, and start a backup to it."""
+    try:
+        edit, keys = await ask.run_in_thread(_prepare, sent)
+        await check_totp(request, who, sent)
+        await ask.run_in_thread(_test_and_save, edit, keys)
+    except CommandError as error:
+        return form_page(request, TEMPLATE, error, tested=None, **await ask.run_in_thread(_facts, sent))
+    with suppress(UsageError):  # a standalone node must restart to run tor, which the next page offers
+        await ask(BACKUPS, BackupsArguments(do="backup"))
+    return see_other("/backups")
+
+
+@router.post("/test")
+async def test_backup_destination(request: Request, ask: DaemonClientDep) -> Response:
+    """Test the saved destination."""
+    facts = await ask.run_in_thread(_facts, {})
+    config = await ask.run_in_thread(Home.config)
+    try:
+        warnings = await ask.run_in_thread(_test, config, config.backup_keys_file)
+    except CommandError as error:
+        return form_page(request, TEMPLATE, error, tested=None, **facts)
+    return form_page(request, TEMPLATE, tested=warnings, **facts)

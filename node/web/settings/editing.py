@@ -1,0 +1,93 @@
+"""The rules for changing settings from a browser, which are stricter than those for editing config.toml.
+
+A person with a shell can already run any program as the node's user. A person with only the web UI must not gain that.
+"""
+
+import stat
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from node.config import Home
+from node.exits import UsageError, reason
+from node.network_spec.membership import joined_network
+from node.settings import AUTO, SECTIONS, SETTINGS
+from node.settings_file import SettingsEdit, parse_setting
+
+HARMLESS: Final = frozenset({"fps", "quota_gb", "replicas_gb", "traffic_gb_per_month", "stripes"})
+"""The settings that need no TOTP code. Any other, including one added later, may expose or delete something."""
+SECRET: Final = frozenset({"alerts_webhook", "tor_bridges", "tron_nodes"})
+"""The settings that are never shown, because their values may contain a password or an API key."""
+LOCKED: Final = frozenset({"store_at"})
+"""The settings that only a command can change, because data must move with them."""
+_ALERT_SUFFIXES: Final = (".jsonl", ".log")
+
+
+def changes_in(home: Home, section: str, sent: Mapping[str, str]) -> dict[str, Any]:
+    """Return the settings that a section's form changes. Raises one UsageError that lists every invalid field."""
+    if section not in SECTIONS:
+        raise UsageError(f"the section must be one of {', '.join(SECTIONS)}")
+    config = home.config()
+    changes = dict[str, Any]()
+    errors = list[str]()
+    for key in SECTIONS[section].values():
+        if (text := _submitted(key, sent)) is None:
+            continue
+        try:
+            value = parse_setting(key, text)
+        except UsageError as error:
+            errors.append(f"{SETTINGS[key].path} must be {SETTINGS[key].accepted}" if key in SECRET else str(error))
+            continue
+        if value != getattr(config, key):
+            changes[key] = value
+    if errors:
+        raise UsageError("; ".join(errors))
+    return changes
+
+
+def _submitted(key: str, sent: Mapping[str, str]) -> str | None:
+    """Return the text that a form gives for a setting, or None to keep its value."""
+    if isinstance(SETTINGS[key].default, bool):
+        return str(key in sent)  # a browser omits an unticked box
+    if key in SECRET and not sent.get(key, "").strip():
+        return "" if f"remove {key}" in sent else None
+    return sent.get(key)
+
+
+def prepare_edit(home: Home, changes: Mapping[str, Any], version: str) -> SettingsEdit:
+    """Validate changes that come from a browser. Raises UsageError or UnavailableError."""
+    for key, value in changes.items():
+        if (refusal := _refusal(home, key, value)) is not None:
+            raise UsageError(f"{SETTINGS[key].path} {refusal}")
+    return SettingsEdit.prepare(home, changes, version)
+
+
+def _refusal(home: Home, key: str, value: Any) -> str | None:
+    """Return the reason why a browser may not choose a value that is valid in the file."""
+    match key:
+        case _ if key in LOCKED:
+            return "cannot be changed here, because the records must move too: use `lucid-node store move URL`"
+        case "web_listen" if not value.startswith("127."):
+            return "would put the web UI out of this browser's reach: if you want that, edit config.toml"
+        case "alerts_file" if value and Path(value).resolve().suffix not in _ALERT_SUFFIXES:
+            return f"must end in {' or '.join(_ALERT_SUFFIXES)}, so that alerts cannot damage another kind of file"
+        case "backup_to" if value.startswith("/") and Path(value).resolve().is_relative_to(home.path.resolve()):
+            return "is inside the data directory, and would be lost with it: choose another disk"
+        case "wallet_pkcs11" if value:
+            return _library_refusal(Path(value))
+        case "transport" if (terms := joined_network(home)) is not None:
+            used = terms.genesis.carrier.name.lower()
+            return None if value in {AUTO, used} else f"must be {AUTO} or {used} in the network {terms.genesis.name}"
+        case _:
+            return None
+
+
+def _library_refusal(library: Path) -> str | None:
+    """Accept only a library that root installed, because loading it runs its code."""
+    try:
+        places = [part.stat() for path in (library, library.resolve()) for part in (path, *path.parents)]
+    except OSError as error:
+        return f"cannot be read: {reason(error)}"
+    if any(place.st_uid != 0 or place.st_mode & (stat.S_IWGRP | stat.S_IWOTH) for place in places):
+        return "must be a library that only root can change: install it system-wide, or edit config.toml"
+    return None

@@ -1,0 +1,137 @@
+"""The pages for network membership: creating a network, inviting members, and admitting or dismissing voters."""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Annotated, Any, Final
+
+from fastapi import APIRouter, Query, Request
+from fastapi.responses import Response
+
+from node.config import Home
+from node.control.client import ask as ask_daemon
+from node.exits import CommandError, UsageError
+from node.health.calls import STATUS
+from node.health.check_system import default_offer_gb
+from node.health.finality import describe_finality
+from node.health.voter_changes import endorsement_warnings
+from node.joining.inviting import create_invitation
+from node.network_spec.calls import (
+    CREATE_NETWORK,
+    ENDORSE,
+    MEMBERS,
+    CreateNetworkArguments,
+    EndorseArguments,
+    MemberList,
+    MemberRow,
+)
+from node.network_spec.membership import joined_network
+from node.settings_file import parse_setting
+from node.value_parsers import line
+from node.web.auth import Authenticated, Form, check_totp
+from node.web.daemon_client import DaemonClientDep
+from node.web.rendering import restart_page, see_other
+from node.web.request_log import add_log_details
+from node.web.settings.forms import OPERATOR, form_page
+
+router: Final = APIRouter(prefix="/settings/network", dependencies=OPERATOR)
+MEMBERS_SHOWN: Final = 100
+"""The number of members on one page."""
+
+
+def standalone_facts(home: Home, sent: Mapping[str, str]) -> dict[str, Any]:
+    """Return the data of the forms that create and join a network. Blocks."""
+    return {"offer_gb": default_offer_gb(home), "is_loopback": home.config().transport == "loopback", "sent": sent}
+
+
+def _member_facts(home: Home, start: int) -> dict[str, Any] | None:
+    """Return the invitation and one page of members, or None if this node has no network. Blocks."""
+    if (terms := joined_network(home)) is None:
+        return None
+    status = ask_daemon(home.path, STATUS)
+    invitation, others = create_invitation(home, terms, status["addresses"], status["peers"])
+    members = None
+    with suppress(CommandError):  # the network has no chain
+        members = ask_daemon(home.path, MEMBERS)
+    return {
+        "name": terms.genesis.name,
+        "invitation": invitation.text(),
+        "others": len(others),
+        "members": members,
+        "finality": [] if members is None else list(describe_finality(members["finality"])),
+        "start": start,
+        "shown": MEMBERS_SHOWN,
+    }
+
+
+def _chosen(members: MemberList, nodes: list[str], action: str) -> list[MemberRow]:
+    """Return the members that a form names. Raises UsageError."""
+    if action not in {"admit", "dismiss"}:
+        raise UsageError("the field `do` must be admit or dismiss")
+    rows = [row for row in members["members"] if row["node"] in nodes]
+    if not rows or len(rows) != len(set(nodes)):
+        raise UsageError("no known member was chosen: go back and tick the members in the list")
+    return rows
+
+
+def _confirmation(
+    request: Request, members: MemberList, rows: list[MemberRow], action: str, error: CommandError | None = None
+) -> Response:
+    warnings, _ = endorsement_warnings(members, rows, admit=action == "admit")
+    quorum = members["finality"]["quorum"]
+    return form_page(request, "settings_voters.html", error, rows=rows, do=action, warnings=warnings, quorum=quorum)
+
+
+@router.get("")
+async def show_membership(
+    request: Request, ask: DaemonClientDep, start: Annotated[int, Query(ge=0)] = 0, saved: str = ""
+) -> Response:
+    """Show the invitation and the members, or the forms that create and join a network."""
+    if (facts := await ask.run_in_thread(_member_facts, start)) is None:
+        return form_page(request, "settings_standalone.html", **await ask.run_in_thread(standalone_facts, {}))
+    return form_page(request, "settings_network.html", saved=saved, **facts)
+
+
+@router.post("/create")
+async def create_network(request: Request, ask: DaemonClientDep, who: Authenticated, sent: Form) -> Response:
+    """Create a network. The daemon notices it and restarts as its founder."""
+    name = line(sent["name"]).lower()
+    try:
+        offer = parse_setting("replicas_gb", sent["gb"])
+        await check_totp(request, who, sent)
+        await ask(CREATE_NETWORK, CreateNetworkArguments(name=name, mode=sent["mode"], replicas_gb=offer))
+    except CommandError as error:
+        return form_page(request, "settings_standalone.html", error, **await ask.run_in_thread(standalone_facts, sent))
+    return restart_page(request, "/settings/network", joined=name)
+
+
+@router.get("/file")
+async def download_network_file(ask: DaemonClientDep) -> Response:
+    """Download the network file, which auditors need to verify this network's proofs."""
+    if (terms := await ask.run_in_thread(joined_network)) is None:
+        raise UsageError("this node has no network file: create or join a network first")
+    headers = {"content-disposition": f'attachment; filename="{terms.genesis.name}.network"'}
+    return Response(ask.home.network.read_bytes(), media_type="text/plain; charset=utf-8", headers=headers)
+
+
+@router.get("/voters")
+async def review_endorsement(request: Request, ask: DaemonClientDep, do: str = "") -> Response:
+    """Show what admitting or dismissing the chosen members would mean."""
+    members = await ask(MEMBERS)
+    return _confirmation(request, members, _chosen(members, request.query_params.getlist("node"), do), do)
+
+
+@router.post("/voters")
+async def endorse_voters(request: Request, ask: DaemonClientDep, who: Authenticated, sent: Form) -> Response:
+    """Endorse the admission or dismissal of voters."""
+    members = await ask(MEMBERS)
+    rows = _chosen(members, sent["nodes"].split(), sent["do"])
+    add_log_details(request, nodes=" ".join(row["node"] for row in rows))
+    admit = sent["do"] == "admit"
+    endorsement_warnings(members, rows, admit=admit)  # refuses to dismiss the last voter
+    try:
+        await check_totp(request, who, sent)
+        for row in rows:
+            await ask(ENDORSE, EndorseArguments(node=row["node"], admit=admit))
+    except CommandError as error:
+        return _confirmation(request, members, rows, sent["do"], error)
+    return see_other("/settings/network?saved=endorsement")

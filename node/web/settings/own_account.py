@@ -1,0 +1,85 @@
+"""The page on which a person of any role changes their own passphrase, authenticator app and recovery codes."""
+
+from collections.abc import Mapping
+from typing import Final
+
+import trio
+from fastapi import APIRouter, Depends, Request
+from fastapi.responses import Response
+
+from node.exits import CheckFailedError, CommandError
+from node.value_parsers import line
+from node.wallet.passphrases import validate_new_passphrase
+from node.web.auth import Authenticated, Form, accounts, check_totp
+from node.web.login import PASSPHRASE_CHECKS, set_login
+from node.web.rendering import see_other
+from node.web.settings.accounts import authenticator_facts
+from node.web.settings.forms import SIGNED_IN, form_page
+
+router: Final = APIRouter(prefix="/settings/account", dependencies=SIGNED_IN)
+
+
+async def _require_account(who: Authenticated) -> None:
+    if not who.name:
+        raise CheckFailedError("you signed in with a link, which has no account: sign in with your name instead")
+
+
+def _page(request: Request, name: str, sent: Mapping[str, str], error: CommandError | None = None) -> Response:
+    return form_page(
+        request,
+        "settings_account.html",
+        error,
+        codes_left=accounts(request).recovery_codes_left(name),
+        saved=request.query_params.get("saved", ""),
+        opened=request.url.path.rpartition("/")[2],
+        **authenticator_facts(name, sent),
+    )
+
+
+def _renew_login(request: Request, name: str, what: str) -> Response:
+    """Keep this browser signed in after a change that ended all of the account's logins."""
+    return set_login(request, see_other(f"/settings/account?saved={what}"), accounts(request).login_for(name))
+
+
+@router.get("")
+async def show_own_account(request: Request, who: Authenticated) -> Response:
+    """Show the forms for the visitor's account."""
+    return _page(request, who.name, {})
+
+
+@router.post("/passphrase", dependencies=[Depends(_require_account)])
+async def change_own_passphrase(request: Request, who: Authenticated, sent: Form) -> Response:
+    """Change the passphrase, and sign out the account's other browsers."""
+    try:
+        new = validate_new_passphrase(sent["passphrase"], sent["again"])
+        await check_totp(request, who, sent)
+        change = accounts(request).change_passphrase
+        await trio.to_thread.run_sync(change, who.name, line(sent["current"]).encode(), new, limiter=PASSPHRASE_CHECKS)
+    except CommandError as error:
+        return _page(request, who.name, {}, error)
+    return _renew_login(request, who.name, "passphrase")
+
+
+@router.post("/authenticator", dependencies=[Depends(_require_account)])
+async def replace_own_authenticator(request: Request, who: Authenticated, sent: Form) -> Response:
+    """Move the account to another authenticator app, given the passphrase and an old TOTP code or a recovery code."""
+    known = accounts(request)
+    try:
+        known.check_authenticator(sent["secret"], sent["new_code"])
+        request.app.state.attempts.take(who.name)
+        arguments = who.name, line(sent["current"]).encode(), sent["code"], sent["secret"]
+        await trio.to_thread.run_sync(known.replace_authenticator, *arguments, limiter=PASSPHRASE_CHECKS)
+    except CommandError as error:
+        return _page(request, who.name, sent, error)
+    return _renew_login(request, who.name, "authenticator")
+
+
+@router.post("/recovery", dependencies=[Depends(_require_account)])
+async def renew_own_recovery_codes(request: Request, who: Authenticated, sent: Form) -> Response:
+    """Replace the recovery codes and show them once."""
+    try:
+        await check_totp(request, who, sent)
+    except CommandError as error:
+        return _page(request, who.name, {}, error)
+    codes = await trio.to_thread.run_sync(accounts(request).new_recovery_codes, who.name)
+    return form_page(request, "settings_codes.html", name=who.name, codes=codes, next="/settings/account")

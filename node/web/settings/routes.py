@@ -1,0 +1,11 @@
+"""The routes of all settings pages."""
+
+from typing import Final
+
+from fastapi import APIRouter
+
+from node.web.settings import accounts, alerts, backups, network, own_account, restart, sections, tokens
+
+router: Final = APIRouter()
+for _part in (sections, restart, backups, alerts, accounts, own_account, tokens, network):
+    router.include_router(_part.router)

@@ -1,0 +1,224 @@
+"""The settings pages: who may use them, config.toml, backups, alerts, accounts and tokens."""
+
+import json
+import re
+import time
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from html import unescape
+from pathlib import Path
+
+import httpx
+import pytest
+
+from node.config import Home
+from node.objectstore.s3_keys import read_keys
+from node.settings import SETTINGS
+from node.settings_file import settings_version
+from node.web.accounts import ROLES, STEP_S, Accounts, Scope, code_at
+from node.web.auth import RequestRateLimiter
+from tests.node.backup.fake_s3 import KEYS, fake_s3
+from tests.node.web.test_accounts import new_code
+from tests.node.web.test_app import Node, bearer, csrf_of, served, signed_in
+from tests.system.homes import typed
+
+PAGES = [f"/settings/{name}" for name in ("backups", "alerts", "network", "network/file", "accounts", "tokens")]
+PHRASE = "correct horse"
+RECOVERY_CODE = r"\d{5}(?:-\d{5}){4}"
+
+
+@dataclass
+class Operator:
+    """A browser that is signed in to the operator account ann."""
+
+    home: Home
+    client: httpx.AsyncClient
+    accounts: Accounts
+    node: Node
+    secret: str
+
+    async def sign_in(self, code: str, passphrase: str = PHRASE) -> int:
+        sent = {"name": "ann", "passphrase": passphrase, "code": code}
+        return (await self.client.post("/login", data=sent)).status_code
+
+    async def post(self, path: str, fields: dict[str, str]) -> tuple[int, str]:
+        """Submit a form with a valid TOTP code, unless `fields` has another, and return the status and the text."""
+        csrf = csrf_of(await self.client.get("/settings/account"))
+        given = {"csrf": csrf, "code": new_code(self.home, self.secret), "version": settings_version(self.home)}
+        answer = await self.client.post(path, data=given | fields)
+        return answer.status_code, unescape(answer.text)
+
+
+@pytest.fixture
+async def ann(tmp_path: Path) -> AsyncIterator[Operator]:
+    home = Home(tmp_path / "home")
+    home.create({"web_listen": "127.0.0.1:8080"})
+    async with served(home.path) as (client, accounts, node):
+        client.app.state.attempts = RequestRateLimiter(1_000, 1_000)
+        operator = Operator(home, client, accounts, node, accounts.add("ann", "operator", PHRASE.encode()))
+        assert await operator.sign_in(new_code(home, operator.secret)) == 303
+        yield operator
+
+
+async def new_authenticator(client: httpx.AsyncClient, page: str) -> dict[str, str]:
+    """Return the fields with which a form enrols the TOTP secret that its page shows."""
+    (secret,) = re.findall(r'name="secret" value="(\w+)"', (await client.get(page)).text)
+    return {"secret": secret, "new_code": code_at(secret, int(time.time()) // STEP_S)}
+
+
+async def test_other_roles_and_all_tokens_are_refused(ann: Operator) -> None:
+    client, token = ann.client, bearer(ann.accounts, Scope.READ_SESSIONS, Scope.OPERATE)
+    forms = ["", "/restart", "/backups", "/alerts/test", "/accounts", "/tokens", "/tokens/revoke", "/network/create"]
+    for page in ("/settings", "/settings/account", *PAGES):
+        assert (await client.get(page, headers=token)).status_code == 403, page
+    for form in (*forms, "/account/recovery"):
+        answer = await client.post(f"/settings{form}", headers=token)
+        assert (answer.status_code, "API token cannot" in answer.text) == (403, True), form
+    for role in ROLES.keys() - {"operator"}:
+        csrf = await signed_in(client, ann.accounts, role)
+        assert (await client.get("/settings")).headers["location"] == "/settings/account"
+        assert {(await client.get(page)).status_code for page in PAGES} == {403}
+        assert {(await client.post(f"/settings{form}", data={"csrf": csrf})).status_code for form in forms} == {403}
+
+
+async def test_every_setting_is_shown_except_the_values_of_secrets(ann: Operator) -> None:
+    hook = "http://127.0.0.1:9/s3cret"
+    assert (await ann.post("/settings/alerts", {"alerts_webhook": hook}))[0] == 303
+    page = (await ann.client.get("/settings")).text
+    assert [key for key in SETTINGS if f'name="{key}"' not in page] == []
+    status, refused = await ann.post("/settings/alerts", {"alerts_webhook": "ftp://s3cret"})
+    assert (status, "s3cret" in page + refused) == (400, False)
+    await ann.post("/settings/alerts", {"alerts_webhook": "", "alerts_report": "on"})
+    assert (ann.home.config().alerts_webhook, ann.home.config().alerts_report) == (hook, True)
+    await ann.post("/settings/alerts", {"remove alerts_webhook": "on"})
+    assert (ann.home.config().alerts_webhook, ann.home.config().alerts_report) == ("", False)
+
+
+async def test_only_harmless_settings_are_saved_without_a_code(ann: Operator) -> None:
+    assert (await ann.post("/settings", {"section": "store", "quota_gb": "50 GB", "code": ""}))[0] == 303
+    status, page = await ann.post("/settings", {"section": "store", "retention": "90 days", "code": ""})
+    assert (status, 'value="90 days"' in page) == (403, True)
+    assert (ann.home.config().quota_gb, ann.home.config().retention) == (50, "")
+    assert (await ann.post("/settings", {"section": "store", "retention": "90 days"}))[0] == 303
+    assert ann.home.config().retention == "90 days"
+
+
+async def test_invalid_dangerous_and_outdated_changes_are_refused(ann: Operator, tmp_path: Path) -> None:
+    before, library = ann.home.settings.read_text(), tmp_path / "uploaded.so"
+    library.touch()
+    library.chmod(0o666)
+    for fields, error in (
+        ({"section": "record", "fps": "99", "sound": "loud"}, "record.fps .*; record.sound"),
+        ({"section": "nothing"}, "the section must be"),
+        ({"section": "tor", "tor_mode": "system"}, "needs tor.control"),
+        ({"section": "web", "web_listen": ""}, "out of this browser's reach"),
+        ({"section": "store", "store_at": "mongodb://127.0.0.1:1/a"}, "store move"),
+        ({"section": "alerts", "alerts_file": str(ann.home.vault)}, "must end in"),
+        ({"section": "backup", "backup_to": str(ann.home.chunks)}, "inside the data directory"),
+        ({"section": "wallet", "wallet_pkcs11": str(library)}, "only root can change"),
+        ({"section": "store", "quota_gb": "77", "version": "earlier"}, "changed meanwhile"),
+    ):
+        status, page = await ann.post("/settings", fields)
+        assert (status, bool(re.search(f'role="alert".*{error}', page))) == (400, True), fields
+    assert 'value="77"' not in page
+    assert ann.home.settings.read_text() == before
+    ann.home.settings.chmod(0o444)
+    assert "is read-only for this node" in (await ann.client.get("/settings")).text
+
+
+async def test_alert_is_sent_to_a_saved_channel(ann: Operator, tmp_path: Path) -> None:
+    file = tmp_path / "log" / "alerts.jsonl"
+    await ann.post("/settings/alerts", {"alerts_file": str(file)})
+    status, page = await ann.post("/settings/alerts/test", {})
+    assert (status, "cannot write alerts" in page) == (503, True)
+    file.parent.mkdir()
+    assert (await ann.post("/settings/alerts/test", {}))[0] == 200
+    assert json.loads(file.read_text())["alert"] == "Test"
+
+
+async def test_backup_destination_is_saved_only_if_it_works(ann: Operator, tmp_path: Path) -> None:
+    directory = {"kind": "directory", "to": str(tmp_path / "disk" / "lucid"), "chunks": "on"}
+    assert "connect its disk" in (await ann.post("/settings/backups", directory))[1]
+    (tmp_path / "disk").mkdir()
+    assert (await ann.post("/settings/backups", directory | {"code": ""}))[0] == 403
+    assert (ann.home.config().backup_to, [*(tmp_path / "disk").iterdir()]) == ("", [])
+    assert (await ann.post("/settings/backups", directory))[0] == 303
+    assert (ann.home.config().backup_chunks, ann.node.asked) == (True, [{"do": "backup"}])
+    with fake_s3() as s3:
+        bucket = {"kind": "bucket", "to": s3.url, "access": KEYS.access}
+        status, page = await ann.post("/settings/backups", bucket | {"secret": "mistyped"})
+        assert (status >= 400, "mistyped" in page, ann.home.backup_keys.exists()) == (True, False, False)
+        assert ann.home.config().backup_to == directory["to"]
+        assert (await ann.post("/settings/backups", bucket | {"secret": KEYS.secret}))[0] == 303
+        assert read_keys(ann.home.config().backup_keys_file) == KEYS
+        assert ann.home.backup_keys.stat().st_mode & 0o777 == 0o600
+        status, page = await ann.post("/settings/backups/test", {})
+        assert (status, KEYS.secret in page, s3.objects) == (200, False, {})
+
+
+async def test_link_creates_the_first_operator_and_no_other(ann: Operator) -> None:
+    client = ann.client
+    sent = {"csrf": await signed_in(client, ann.accounts), "name": "Bob", "passphrase": PHRASE, "again": PHRASE}
+    ann.accounts.remove("ann")
+    sent |= await new_authenticator(client, "/settings/accounts") | {"next": "//elsewhere.example"}
+    ann.accounts.add("ann", "operator", PHRASE.encode())
+    assert (await client.post("/settings/accounts", data=sent | {"role": "operator"})).status_code == 403
+    ann.accounts.remove("ann")
+    refused = await client.post("/settings/accounts", data=sent | {"new_code": "1"})
+    assert (refused.status_code, sent["secret"] in refused.text, ann.accounts.all()) == (400, True, [])
+    page = (await client.post("/settings/accounts", data=sent)).text
+    assert (len(re.findall(RECOVERY_CODE, page)), "elsewhere" in page) == (10, False)
+    assert ann.accounts.operators() == ["bob"]
+    assert "You are signed in as bob" in (await client.get("/settings/account")).text
+
+
+async def test_accounts_are_added_and_the_last_operator_is_not_removed_by_accident(ann: Operator) -> None:
+    sent = {"name": "bob", "role": "reviewer", "passphrase": PHRASE, "again": PHRASE}
+    sent |= await new_authenticator(ann.client, "/settings/accounts")
+    for change, status in (({"code": ""}, 403), ({"role": "king"}, 400), ({"name": "ann"}, 400), ({}, 200)):
+        assert (await ann.post("/settings/accounts", sent | change))[0] == status, change
+    assert ann.accounts.all()[1] == {"name": "bob", "role": "reviewer"}
+    for fields, status in (({"name": "ANN"}, 400), ({"name": "bob", "code": ""}, 403), ({"name": "bob"}, 303)):
+        assert (await ann.post("/settings/accounts/remove", fields))[0] == status, fields
+    assert ann.accounts.recovery_codes_left("bob") == 0
+    await ann.post("/settings/accounts/remove", {"name": "ann", "lock_out": "on"})
+    assert ann.accounts.all() == []
+
+
+async def test_new_passphrase_signs_out_other_browsers(ann: Operator) -> None:
+    other = ann.accounts.login_for("ann")
+    sent = {"current": PHRASE, "passphrase": "battery staple", "again": "battery staple"}
+    for change, status in (({"current": "wrong"}, 403), ({"code": ""}, 403), ({}, 303)):
+        assert (await ann.post("/settings/account/passphrase", sent | change))[0] == status
+    assert (ann.accounts.visitor(other), (await ann.client.get("/settings")).status_code) == (None, 200)
+    assert await ann.sign_in(new_code(ann.home, ann.secret)) == 403
+    assert await ann.sign_in(new_code(ann.home, ann.secret), "battery staple") == 303
+
+
+@pytest.mark.component
+async def test_recovery_codes_replace_a_lost_authenticator(ann: Operator) -> None:
+    outdated = (await typed(ann.home.path, "web", "account", "recovery-codes", "ann"))["codes"]
+    assert await ann.sign_in(outdated[0]) == 303
+    codes = re.findall(RECOVERY_CODE, (await ann.post("/settings/account/recovery", {}))[1])
+    stored = "".join(f"{file}{file.read_text()}" for file in ann.home.web.rglob("*") if file.is_file())
+    assert not any(code in stored or code.replace("-", "") in stored for code in codes)
+    attempts = [(outdated[1], PHRASE), (codes[0], "wrong"), (codes[0], PHRASE), (codes[0], PHRASE)]
+    assert [await ann.sign_in(*attempt) for attempt in attempts] == [403, 403, 303, 403]
+    assert (await ann.post("/settings/tokens", {"name": "a", "scope pay": "on", "code": codes[1]}))[0] == 403
+    sent = await new_authenticator(ann.client, "/settings/account") | {"current": PHRASE}
+    assert (await ann.post("/settings/account/authenticator", sent | {"code": codes[0]}))[0] == 403
+    assert (await ann.post("/settings/account/authenticator", sent | {"code": codes[1]}))[0] == 303
+    assert [await ann.sign_in(new_code(ann.home, secret)) for secret in (ann.secret, sent["secret"])] == [403, 303]
+
+
+async def test_token_is_shown_once_and_revoked(ann: Operator) -> None:
+    sent = {"name": "grafana", "scope read:sessions": "on"}
+    assert (await ann.post("/settings/tokens", {"name": "grafana"}))[0] == 400
+    assert (await ann.post("/settings/tokens", sent | {"code": ""}))[0] == 403
+    (token,) = re.findall(r'id="token">(.+?)<', (await ann.post("/settings/tokens", sent))[1])
+    program = ann.accounts.program(token)
+    assert program is not None
+    assert program.scopes == {Scope.READ_SESSIONS}
+    assert token not in (await ann.client.get("/settings/tokens")).text
+    assert (await ann.post("/settings/tokens/revoke", {"name": "grafana", "code": ""}))[0] == 303
+    assert ann.accounts.program(token) is None

@@ -1,0 +1,106 @@
+"""A node is set up with only a browser's mouse and keyboard: account, settings, backups, a network and its voters."""
+
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import trio
+
+from node.config import Home
+from node.web.accounts import STEP_S, Accounts, code_at
+from tests.browser import Browser, browser
+from tests.node.web.test_accounts import new_code
+from tests.reservations import free_port
+from tests.system.homes import Homes, poll_until, typed, typed_here
+from tests.system.test_pages import AXE, AXE_VIOLATIONS
+
+pytestmark = pytest.mark.system
+
+ENTER, END, BACKSPACE = "\ue007", "\ue010", "\ue003"
+
+
+@pytest.fixture
+def homes() -> Iterator[Homes]:
+    with tempfile.TemporaryDirectory(prefix="ls-") as name:
+        made = Homes(Path(name))
+        for number in (0, 1):
+            typed_here(made.path(number), "init", "--insecure-plaintext-keys")
+            made.set(number, f'[network]\ntransport = "loopback"\nlisten = "127.0.0.1:{free_port()}"\n')
+        yield made
+
+
+async def click(tab: Browser, selector: str) -> None:
+    middle = await tab.run(
+        f"const found = document.querySelector({selector!r}); found.scrollIntoView({{block: 'center'}});"
+        "const box = found.getBoundingClientRect(); return [box.x + box.width / 2, box.y + box.height / 2]"
+    )
+    await tab.click(*map(round, middle))
+
+
+async def submit(tab: Browser, form: str, **fields: str) -> None:
+    """Type into the fields of a form, and press Enter."""
+    for name, text in fields.items():
+        await click(tab, f"{form} [name={name}]")
+        await tab.type(text)
+    await tab.type(ENTER)
+
+
+async def shows(tab: Browser, words: str) -> None:
+    """Wait for a page that only a form leads to, and check its accessibility."""
+    await tab.says(words)
+    assert await tab.run(f"{await trio.Path(AXE).read_text()}; {AXE_VIOLATIONS}") == []
+
+
+async def test_node_is_set_up_in_a_browser(homes: Homes) -> None:
+    home, port = Home(homes.path(0)), free_port()
+    home.write_settings({"web_listen": f"127.0.0.1:{port}"})
+    where = f"http://127.0.0.1:{port}"
+    async with homes.daemon(0), browser("chromium") as tab:
+        await homes.until(0, lambda facts: True)
+        await tab.show(f"{where}/link/{Accounts(home.web).create_link('operator')}")
+        await click(tab, "main button")
+        await tab.says("Sign out")
+
+        await tab.show(f"{where}/settings/accounts")
+        secret = (await tab.run("return document.getElementById('key').textContent")).replace(" ", "")
+        phrase = {"passphrase": "correct horse", "again": "correct horse"}
+        await submit(tab, "#add", name="ann", **phrase, new_code=code_at(secret, int(time.time()) // STEP_S))
+        await shows(tab, "Recovery codes for ann")
+
+        await tab.show(f"{where}/settings")
+        await click(tab, "#store summary")
+        await submit(tab, "#store", replicas_gb=f"{END}{BACKSPACE}2")
+        await shows(tab, "take effect after a restart: store.replicas_gb")
+        await click(tab, "aside button")
+        await tab.says("The node is restarting")
+        await homes.until(0, lambda facts: facts["replica_bytes_most"] == 2 * 10**9)
+        await tab.says("These are the settings")
+        assert not await tab.run("return !!document.querySelector('aside')")
+
+        await tab.show(f"{where}/settings/backups")
+        await submit(tab, "#directory", to=str(homes.folder / "disk"), code=new_code(home, secret))
+        await tab.says("This node is backed up")
+
+        await tab.show(f"{where}/network")
+        await shows(tab, "Create a network")
+        await submit(tab, "[action$=create]", name="club", code=new_code(home, secret))
+        await shows(tab, "Members of club")
+        await typed(homes.path(1), "network", "join", await tab.run("return invitation.textContent"))
+        async with homes.daemon(1):
+            other = (await homes.until(1, lambda facts: facts["peers"]))[-1]["node"]
+            await poll_until(home.path, lambda facts: len(facts["members"]) == 2, "members")
+            await tab.show(f"{where}/settings/network")
+            await click(tab, f"[value='{other}']")
+            await click(tab, "[value=admit]")
+            await shows(tab, "Admit two nodes at once")
+            await submit(tab, "main form", code=new_code(home, secret))
+            await tab.says("Your endorsement was sent")
+            await poll_until(
+                home.path,
+                lambda facts: any(
+                    row["node"] == other and (row["admit"] or row["admitted"]) for row in facts["members"]
+                ),
+                "members",
+            )
