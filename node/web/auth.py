@@ -192,4 +192,4 @@ def may_be_remote(request: Request) -> bool:
 async def check_totp_if_remote(request: Request) -> None:
     """Require a TOTP code in the form of an authenticated request that may have come through Tor."""
     if may_be_remote(request):
-        await _check_totp(request, request.state.visitor, await form(request))
+        await check_totp(request, request.state.visitor, await form(request))

@@ -21,10 +21,15 @@ pytestmark = pytest.mark.system
 ENTER, END, BACKSPACE = "\ue007", "\ue010", "\ue003"
 
 
+class StandaloneHomes(Homes):
+    def command(self, number: int) -> list[str]:
+        return [*super().command(number), "--standalone"]
+
+
 @pytest.fixture
 def homes() -> Iterator[Homes]:
     with tempfile.TemporaryDirectory(prefix="ls-") as name:
-        made = Homes(Path(name))
+        made = StandaloneHomes(Path(name))
         for number in (0, 1):
             typed_here(made.path(number), "init", "--insecure-plaintext-keys")
             made.set(number, f'[network]\ntransport = "loopback"\nlisten = "127.0.0.1:{free_port()}"\n')

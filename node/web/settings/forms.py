@@ -2,24 +2,16 @@
 
 from typing import Any, Final
 
-from fastapi import Depends, Request
+from fastapi import Request
 from fastapi.responses import Response
 
-from node.exits import NO, USAGE, CheckFailedError, CommandError
+from node.exits import NO, USAGE, CommandError
 from node.web.accounts import Scope
-from node.web.auth import Authenticated, needs
+from node.web.auth import needs, requires_login
 from node.web.rendering import page
 
-
-async def _refuse_tokens(who: Authenticated) -> None:
-    if not who.csrf:
-        raise CheckFailedError("an API token cannot use the settings: sign in to the web UI")
-
-
-SIGNED_IN: Final = [Depends(_refuse_tokens)]
-"""The dependencies of a route for people, whatever their role. A token could otherwise widen its own access."""
-OPERATOR: Final = [needs(Scope.OPERATE), *SIGNED_IN]
-"""The dependencies of a route for operators."""
+OPERATOR: Final = [needs(Scope.OPERATE), requires_login]
+"""The dependencies of a route for operators. Tokens are refused, because they could widen their own access."""
 
 
 def form_page(request: Request, template: str, error: CommandError | None = None, **facts: Any) -> Response:

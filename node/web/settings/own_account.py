@@ -10,13 +10,13 @@ from fastapi.responses import Response
 from node.exits import CheckFailedError, CommandError
 from node.value_parsers import line
 from node.wallet.passphrases import validate_new_passphrase
-from node.web.auth import Authenticated, Form, accounts, check_totp
+from node.web.auth import Authenticated, Form, accounts, check_totp, requires_login
 from node.web.login import PASSPHRASE_CHECKS, set_login
 from node.web.rendering import see_other
 from node.web.settings.accounts import authenticator_facts
-from node.web.settings.forms import SIGNED_IN, form_page
+from node.web.settings.forms import form_page
 
-router: Final = APIRouter(prefix="/settings/account", dependencies=SIGNED_IN)
+router: Final = APIRouter(prefix="/settings/account", dependencies=[requires_login])
 
 
 async def _require_account(who: Authenticated) -> None:

@@ -11,12 +11,12 @@ from node.exits import CommandError
 from node.settings import READ_AT_EACH_USE, SECTIONS, SETTINGS, Config, TextFormat
 from node.settings_file import is_editable, settings_version
 from node.web.accounts import Scope, Visitor
-from node.web.auth import Authenticated, Form, check_totp
+from node.web.auth import Authenticated, Form, check_totp, requires_login
 from node.web.daemon_client import DaemonClient, DaemonClientDep
 from node.web.rendering import see_other
 from node.web.request_log import add_log_details
 from node.web.settings.editing import HARMLESS, LOCKED, SECRET, changes_in, prepare_edit
-from node.web.settings.forms import OPERATOR, SIGNED_IN, form_page
+from node.web.settings.forms import OPERATOR, form_page
 
 router: Final = APIRouter()
 
@@ -73,7 +73,7 @@ async def save_section(request: Request, ask: DaemonClient, who: Visitor, sent: 
         await ask.run_in_thread(lambda _home: edit.save())
 
 
-@router.get("/settings", dependencies=SIGNED_IN)
+@router.get("/settings", dependencies=[requires_login])
 async def show_settings(request: Request, ask: DaemonClientDep, who: Authenticated, saved: str = "") -> Response:
     """Show every setting to an operator, and their own account to anyone else."""
     if Scope.OPERATE not in who.scopes:

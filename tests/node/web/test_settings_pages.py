@@ -73,7 +73,7 @@ async def test_other_roles_and_all_tokens_are_refused(ann: Operator) -> None:
         assert (await client.get(page, headers=token)).status_code == 403, page
     for form in (*forms, "/account/recovery"):
         answer = await client.post(f"/settings{form}", headers=token)
-        assert (answer.status_code, "API token cannot" in answer.text) == (403, True), form
+        assert (answer.status_code, "not available to API tokens" in answer.text) == (403, True), form
     for role in ROLES.keys() - {"operator"}:
         csrf = await signed_in(client, ann.accounts, role)
         assert (await client.get("/settings")).headers["location"] == "/settings/account"
