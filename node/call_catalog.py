@@ -14,6 +14,7 @@ from node.health import calls as health
 from node.jobs import calls as jobs
 from node.network_spec import calls as network
 from node.payouts import calls as payouts
+from node.search import calls as search
 from node.sessions import calls as sessions
 from node.sessions import key_calls as keys
 from node.sharing import calls as sharing
@@ -26,6 +27,7 @@ def _declared_in(module: ModuleType) -> tuple[DaemonCall[Any, Any], ...]:
 BY_FEATURE: Final[Mapping[str, tuple[DaemonCall[Any, Any], ...]]] = {
     "Status": _declared_in(health),
     "Sessions": _declared_in(sessions),
+    "Search": _declared_in(search),
     "Shared desktops": _declared_in(sharing),
     "Jobs": _declared_in(jobs),
     "Network membership": _declared_in(network),

@@ -44,6 +44,7 @@ COMMANDS: Final = {
         ("policy", "check a policy file that limits what guests can do", "policy"),
     ),
     "managing sessions": (
+        ("search", "find labels, guests, files and on-screen text in all sessions", "search"),
         ("extract", "decrypt a recording to a video or audit trail file", "extract"),
         ("export", "write a proof bundle that a third party can verify", "export"),
         ("label", "set or remove the label of a session", "label"),

@@ -14,7 +14,7 @@ from typing import Final
 
 from node import mounts, ownership, portability, value_parsers
 from node.exits import UnavailableError, UsageError, reason
-from node.layout import Journals, RecordPaths
+from node.layout import Journals, RecordPaths, SearchDirectory
 from node.settings import Config, set_values, template, validate
 from pipeline import durable
 
@@ -83,6 +83,8 @@ class Home:
     """Directory of the chunks stored for other nodes."""
     timestamps = _HomePath("timestamps")
     """Directory of the sessions' RFC 3161 timestamps (node/sessions/timestamps/files)."""
+    search_lock = _HomePath("search.lock")
+    """The file that is locked while sessions are added to the search index (node/search/indexer)."""
     agreements = _HomePath("agreements")
     """Directory of the reconnect grants that this node has given and received (node/sharing/reconnect_grants)."""
     names = _HomePath("names")
@@ -147,6 +149,11 @@ class Home:
     def journals(self) -> Journals:
         """The journal directories of the sessions."""
         return Journals(self.path / "journals")
+
+    @property
+    def search(self) -> SearchDirectory:
+        """The directory of the search index."""
+        return SearchDirectory(self.path / "search")
 
     def interrupted_restore(self) -> str | None:
         """Return the advice for a directory that `backup restore` did not finish; None for any other."""

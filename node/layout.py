@@ -1,6 +1,9 @@
 """The parts of a data directory that `Home` hands to features, so that a feature reaches only the files it uses."""
 
+import os
+import re
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -41,3 +44,57 @@ class Journals:
     def directories(self) -> list[Path]:
         """Return the existing journal directories, sorted by session ID."""
         return sorted(path for path in self.path.glob("?" * 64) if path.is_dir()) if self.path.exists() else []
+
+
+@dataclass(frozen=True, slots=True)
+class SearchDirectory:
+    """The directory of the search index (node/search), which may not exist. Its methods block and raise OSError."""
+
+    path: Path
+
+    @property
+    def revision(self) -> Path:
+        """The file that changes whenever the index does."""
+        return self.path / "revision"
+
+    def of(self, session: SessionId) -> Path:
+        """Return a session's directory, which may not exist."""
+        return self.path / session.hex()
+
+    def ensure(self, session: SessionId) -> None:
+        """Create a session's directory if necessary."""
+        for path in (self.path, self.of(session)):
+            path.mkdir(mode=0o700, exist_ok=True)
+
+    def sessions(self) -> set[SessionId]:
+        """Return the sessions that have a directory."""
+        try:
+            names = os.listdir(self.path)
+        except FileNotFoundError:
+            return set()
+        return {SessionId(bytes.fromhex(name)) for name in filter(re.compile("[0-9a-f]{64}").fullmatch, names)}
+
+    def touch(self) -> None:
+        """Change the revision."""
+        with suppress(FileNotFoundError):
+            self.revision.write_bytes(os.urandom(16))
+
+    def remove(self, session: SessionId) -> None:
+        """Remove a session's part of the index."""
+        if self.of(session).exists():
+            _remove_tree(self.of(session))
+            self.touch()
+
+    def remove_all(self) -> None:
+        """Remove the whole index."""
+        _remove_tree(self.path)
+
+
+def _remove_tree(path: Path) -> None:
+    """Remove a directory, even if another process is adding a file to it or is removing it too."""
+    import shutil  # slow to import, and every command imports this module
+
+    for _ in range(2):
+        shutil.rmtree(path, ignore_errors=True)
+    if path.exists():
+        shutil.rmtree(path)

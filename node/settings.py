@@ -251,6 +251,24 @@ class Config:
         _GIGABYTES,
     )
 
+    search_index: bool = _setting(
+        "search.index",
+        default=False,
+        description=(
+            "Index closed sessions, so that a search also finds guests, files, applications and text that was on "
+            "screen. The index can contain anything that was typed in view. It is encrypted, and is removed when you "
+            "turn this off."
+        ),
+    )
+    search_languages: str = _setting(
+        "search.languages",
+        "eng",
+        "The languages of on-screen text. Each needs its package, such as tesseract-ocr-deu, and slows indexing down. "
+        "A change applies to the sessions that are indexed afterwards.",
+        TextFormat("[a-z_]{3,20}(?: [a-z_]{3,20})*", 'language codes of Tesseract, such as "eng deu"'),
+        separator=" ",
+    )
+
     chain_keep: str = _setting(
         "chain.keep",
         AUTO,
@@ -519,7 +537,7 @@ _REQUIRED_BY_TOR_MODE: Final[Mapping[str, tuple[str, ...]]] = {
     "external": ("tor_socks", "tor_onion"),
 }
 READ_AT_EACH_USE: Final = frozenset(
-    {key for section in ("record", "backup", "alerts", "wallet") for key in SECTIONS[section].values()}
+    {key for section in ("record", "search", "backup", "alerts", "wallet") for key in SECTIONS[section].values()}
     - {"backup_chain"}
 )
 """The settings that take effect without a restart. The daemon reads all others when it starts."""

@@ -54,6 +54,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "pipeline/sources/screen.py",
         "pipeline/sources/x264.py",
         "pipeline/video/reencode.py",
+        "pipeline/video/screen_text.py",
         "pipeline/video/sharp_encoder.py",
         "pipeline/video/tile_canvas.py",
         "pipeline/video/tile_layer.py",

@@ -48,5 +48,6 @@ class BackupSource:
             Path(home.config().store_chunks_to),
             *(home.store, home.redo, home.ballast, home.chunks, home.replicas, home.chain, home.drill, home.jobs),
             *(home.control, home.tor, home.log, home.tpm, home.vault, home.backups, home.restoring, home.traffic),
+            *(home.search.path, home.search_lock),  # derived, and must not outlive a deleted session
         }
         return cls(BackupPaths.of(home), LocalSessions.of(home), home.vault, frozenset(excluded))

@@ -12,6 +12,7 @@ from node.console import Console, format_time
 from node.exits import DONE, NO, CommandError
 from node.health import check_system
 from node.health.doctor import machine_checks, run_checks
+from node.search.ocr_check import check_ocr
 from node.sessions.key_restore_test import load_key_test
 
 
@@ -59,7 +60,12 @@ def _has_no_backup(home: Home) -> bool:
 
 
 def _checks(screen: str | None) -> dict[str, Check]:
-    return {**machine_checks(), "video encoder": check_system.encoder, "display": partial(check_system.screen, screen)}
+    return {
+        **machine_checks(),
+        "search index": check_ocr,
+        "video encoder": check_system.encoder,
+        "display": partial(check_system.screen, screen),
+    }
 
 
 def define_doctor(parser: CommandParser) -> None:

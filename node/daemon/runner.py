@@ -30,6 +30,7 @@ from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.daemon.context import SupervisedTasks
 from node.daemon.reloading import ANSWER_S, SettingsReloader
+from node.daemon.search_feature import SearchFeature
 from node.daemon.standalone import StandaloneDaemon
 from node.daemon.wiring import Daemon, build
 from node.exits import UNAVAILABLE
@@ -116,6 +117,8 @@ class _RestartLoop:
         """The kinds of daemon that have been up."""
         self._renewed = trio.Event()
         """Set when the daemon must restart with new keys or a new network file."""
+        self._search: SearchFeature
+        """The search of the current daemon."""
         self._refused = dict[NodeId, None]()
         """Peers whose frames crashed a daemon. The next daemon refuses them for a while."""
 
@@ -194,11 +197,12 @@ class _RestartLoop:
     async def _serve_until_renewed(
         self, daemon: Daemon | StandaloneDaemon, now: Callable[[], Millis], nursery: trio.Nursery
     ) -> None:
-        """Run backups and offloading beside a daemon that is up, and cancel its nursery once it must be replaced."""
+        """Run backups, offloading and indexing beside a daemon, and cancel its nursery once it must be replaced."""
         self._on_up(daemon)
         tasks = SupervisedTasks(nursery, self._supervision)
         self._start_backups(daemon.control, now, tasks)
         self._start_offloading(daemon.opened, tasks)
+        self._search.start(tasks)
         await self._renewed.wait()
         await trio.sleep(ANSWER_S)
         nursery.cancel_scope.cancel()
@@ -236,11 +240,12 @@ class _RestartLoop:
         return daemon
 
     def _register_calls(self, daemon: Daemon | StandaloneDaemon) -> None:
-        """Register the calls that replace the daemon."""
+        """Register the calls that replace the daemon, and those whose tasks start once it is up."""
         KeyApi(daemon.opened, self._on_new_keys).register(daemon.control)
         daemon.control.register(RELOAD_NETWORK, self._reload_network)
         FoundingApi(self._home, self._secrets.identity).register(daemon.control)
         self._reloader.register(daemon.control)
+        self._search = SearchFeature(daemon.opened, daemon.annotations, daemon.control, self._log)
 
     def _on_new_keys(self, secrets: Secrets) -> None:
         self._secrets = secrets

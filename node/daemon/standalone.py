@@ -51,11 +51,11 @@ class StandaloneDaemon:
         """The web UI, if it is enabled."""
         self._log = log
         self._parts = parts
-        self._annotations = Annotations(opened.store, opened.chunks, opened.secrets)
-        self._deletions = SessionDeleter(opened.library, self._annotations, _now)
+        self.annotations = Annotations(opened.store, opened.chunks, opened.secrets)
+        self._deletions = SessionDeleter(opened.library, self.annotations, _now)
         self._open = OpenSessions(opened.library, _now, self._on_record, log)
         self._held_changed = trio.Event()
-        register_local_calls(self.control, opened, self._annotations, _now, self._on_record)
+        register_local_calls(self.control, opened, self.annotations, _now, self._on_record)
         DeletionApi(self._deletions).register(self.control)
         DesktopApi(opened.home).register(self.control)
         LinkApi(tor).register(self.control)
@@ -95,7 +95,7 @@ class StandaloneDaemon:
         """Extend a legal hold to the chunks that its session records afterwards."""
         while True:
             self._held_changed = trio.Event()
-            await self._annotations.hold()
+            await self.annotations.hold()
             await self._held_changed.wait()
 
     async def _delete_expired(self) -> None:

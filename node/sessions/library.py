@@ -9,7 +9,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
 from node.admin_log.writer import AdminLog
 from node.exits import UnavailableError
-from node.layout import Journals
+from node.layout import Journals, SearchDirectory
 from node.sessions.journal_lock import LOCK_FILE, is_recording
 from node.sessions.orphans import OrphanFile, find_orphans, import_metadata_archives, save_orphan_totals, sealed_of
 from node.sessions.records import SessionRecords, StoreLedger, load_open
@@ -37,6 +37,7 @@ class SessionLibrary:
     journals: Journals
     timestamps: TimestampFiles
     admin_log: AdminLog
+    search: SearchDirectory
 
     def places(self, session: SessionId) -> SessionStorage:
         """Return the storage locations of a session, creating its journal directory."""

@@ -1,7 +1,7 @@
 """Runs annotation and deletion calls in the daemon or, if no daemon is running, in this process."""
 
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from consensus.ids import Millis
@@ -11,21 +11,30 @@ from node.control.declaration import DaemonCall
 from node.exits import UnavailableError
 
 if TYPE_CHECKING:
+    from node.control.server import ControlServer
+    from node.sessions.index.annotations import Annotations
+    from node.sessions.open_home import OpenHome
     from node.wallet.vault import Secrets
 
 _Arguments = TypeVar("_Arguments", bound=Mapping[str, object])
 _Result = TypeVar("_Result", bound=Mapping[str, object])
+_Register = Callable[["OpenHome", "Annotations", "ControlServer"], None]
 
 PATIENCE_S: Final = 30
 RETRY_S: Final = 0.2
 
 
 def ask_or_run_locally(
-    home: Home, call: DaemonCall[_Arguments, _Result], asked: _Arguments, passphrase_file: str | None
+    home: Home,
+    call: DaemonCall[_Arguments, _Result],
+    asked: _Arguments,
+    passphrase_file: str | None,
+    register: _Register = lambda *_: None,
 ) -> _Result:
     """Return the result of a call, unlocking the vault if no daemon is running. Raises CommandError.
 
-    A daemon that is starting holds the store but does not serve the call yet, so the call is retried.
+    A daemon that is starting holds the store but does not serve the call yet, so the call is retried. `register`
+    adds the handlers of a feature that this package cannot import.
     """
     from node.store import StoreBusyError
 
@@ -43,7 +52,7 @@ def ask_or_run_locally(
         except NoDaemonError:
             secrets = secrets or _unlock(home, passphrase_file)
         try:
-            return cast("_Result", _run_without_daemon(home, secrets, call.name, asked))
+            return cast("_Result", _run_without_daemon(home, secrets, call.name, asked, register))
         except StoreBusyError as error:
             if time.monotonic() > until:
                 raise UnavailableError(str(error)) from error
@@ -56,7 +65,9 @@ def _unlock(home: Home, passphrase_file: str | None) -> "Secrets":
     return unlock(home, passphrase_file)
 
 
-def _run_without_daemon(home: Home, secrets: "Secrets", call: str, asked: Mapping[str, Any]) -> dict[str, Any]:
+def _run_without_daemon(
+    home: Home, secrets: "Secrets", call: str, asked: Mapping[str, Any], register: _Register
+) -> dict[str, Any]:
     import trio
 
     from node.control.server import ControlServer
@@ -74,6 +85,7 @@ def _run_without_daemon(home: Home, secrets: "Secrets", call: str, asked: Mappin
             control = ControlServer(home.path)  # only its table of handlers is used
             AnnotationApi(opened.store, annotations, now).register(control)
             DeletionApi(SessionDeleter(opened.library, annotations, now)).register(control)
+            register(opened, annotations, control)
             return await run_locally(control.calls[call], asked)
 
     try:

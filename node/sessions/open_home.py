@@ -38,7 +38,13 @@ class OpenHome:
         """The sessions, without the settings and the other paths."""
         admin_log = AdminLog(self.home.admin_log, self.secrets.identity)
         return SessionLibrary(
-            self.secrets, self.store, self.chunks, self.home.journals, TimestampFiles(self.home.timestamps), admin_log
+            self.secrets,
+            self.store,
+            self.chunks,
+            self.home.journals,
+            TimestampFiles(self.home.timestamps),
+            admin_log,
+            self.home.search,
         )
 
 

@@ -36,6 +36,7 @@ from node.web.auth import Authenticated, needs, rate_limit_key, still_has_scope
 from node.web.daemon_client import DaemonClientDep
 from node.web.events import KINDS, ChangeFeed, EventStream
 from node.web.openapi import ERROR_RESPONSES, arguments_model, result_model
+from node.web.pages.search import api_router as search_router
 from node.web.pages.sessions import select_sessions, selection
 from node.web.proofs import build_bundle
 
@@ -98,6 +99,7 @@ for _call in CALLS.values():
     if _call.http is not None:
         _add_route(_call, _call.http)
 router.include_router(log_api.router)
+router.include_router(search_router)
 
 
 @router.get(

@@ -33,6 +33,7 @@ from node.tor.supervisor import open_tor
 from node.web.accounts import Accounts, Scope
 from node.web.process import ONION_PORT
 from pipeline.child import child
+from tests.bench import search
 from tests.bench.hour import MINUTES, as_cast, as_film, as_instructions
 from tests.bench.measure import cpu_of, spread, table
 from tests.bench.play import of_frames
@@ -311,4 +312,4 @@ def main(folder: Path, rounds: int) -> dict[str, Any]:
     with tempfile.TemporaryDirectory(prefix="bp") as name:  # short, because socket paths are limited to 107 bytes
         over_tor = trio.run(_over_tor, Path(name), rounds)
         table(_columns("the overview", {"over Tor": over_tor}))
-    return {"played": played, "calls": calls, "over_tor": over_tor}
+    return {"played": played, "calls": calls, "over_tor": over_tor, "search": search.main(folder, rounds)}

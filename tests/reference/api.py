@@ -12,6 +12,7 @@ from node.call_catalog import BY_FEATURE, CALLS
 from node.control.declaration import DaemonCall, ValueFormat
 from node.control.schema import fields_of, non_null, split_metadata
 from node.control.server import REQUEST_BYTES_MAX
+from node.search.calls import SearchResults
 from node.web.api import SessionsPage, router
 from node.web.openapi import ERRORS
 
@@ -155,7 +156,11 @@ def _link(name: str) -> str:
 def _named_types() -> set[Any]:
     """Return the types that get their own section: nested ones, and results that several calls share."""
     uses = Counter(call.result for call in CALLS.values())
-    named = {SessionsPage, *(record for record, count in uses.items() if count > 1 and fields_of(record))}
+    named = {
+        SessionsPage,
+        SearchResults,
+        *(record for record, count in uses.items() if count > 1 and fields_of(record)),
+    }
     for call in CALLS.values():
         for field in (*fields_of(call.arguments), *fields_of(call.result)):
             named.update(_records_in(field.annotation))

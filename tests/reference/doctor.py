@@ -27,6 +27,12 @@ CODES: Final = {
         ("setpriv.missing", FAIL, "The program `setpriv` is not installed.", "Install the package `util-linux`."),
         ("ffmpeg.missing", WARN, "The program `ffmpeg` is not installed.", "Install the package `ffmpeg`."),
         (
+            "tesseract.missing",
+            WARN,
+            "The search index is on, but `tesseract` or one of the languages in `search.languages` is not installed.",
+            "Install the packages that the message names, such as `tesseract-ocr` and `tesseract-ocr-eng`.",
+        ),
+        (
             "encoder.missing",
             WARN,
             "No H.264 encoder works, so screens cannot be recorded.",

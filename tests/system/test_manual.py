@@ -68,6 +68,7 @@ PREREQUISITES: Final = {
     "docs/network.md": Prerequisites((("alice", INIT), ("bob", INIT))),
     "docs/recording.md": Prerequisites(display=True, sound=True),
     "docs/recovery.md": Prerequisites((("", INIT), ("", RECORD), ("", "rm ~/.lucid/store/data.mdb"))),
+    "docs/search.md": Prerequisites((("", INIT), ("", RECORD), ("", 'lucid-node label last "Invoice run"'))),
     "docs/sharing.md": Prerequisites(
         (("owner", JOIN), ("guest", JOIN), ("owner", RUN), ("guest", RUN)), display=True, network=True
     ),

@@ -33,6 +33,7 @@ return [loaded.length, loaded.reduce((sum, one) => sum + one.transferSize, 0)]""
 PAGES = (
     "/",
     "/sessions",
+    "/search",
     "/remote",
     "/remote/record",
     "/remote/share",

@@ -160,6 +160,7 @@ class SessionDeleter:
             files += [] if kept is None else [chunk.file for chunk in kept.chunks]
             await trio.to_thread.run_sync(self._free, files)
             await trio.to_thread.run_sync(self.library.timestamps.remove, session)
+            await trio.to_thread.run_sync(self.library.search.remove, session)
             for left in self.library.journals.of(session).glob(f"*{DAMAGED}"):
                 left.unlink()
             if signed is not None:

@@ -29,6 +29,7 @@ from node.web.pages.payouts import router as paying
 from node.web.pages.policies import policies
 from node.web.pages.policies import router as allowing
 from node.web.pages.remote import router as remote
+from node.web.pages.search import router as searching
 from node.web.pages.session import session
 from node.web.pages.sessions import sessions
 from node.web.pages.updates import set_preference, updates
@@ -40,6 +41,7 @@ router: Final = APIRouter(dependencies=[Depends(find_pending_settings)])
 for _part in (dashboard, remote, jobs, deleting, exporting, naming, keeping, copying, paying, allowing, joining):
     router.include_router(_part)
 router.include_router(admin_log)
+router.include_router(searching)
 router.include_router(settings)
 PLAIN: Final = {
     "/governance": ("governance.html", governance),

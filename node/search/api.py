@@ -1,0 +1,138 @@
+"""The handler of `search`. It needs no network, so the command runs it directly when no daemon is running."""
+
+import re
+from collections.abc import Callable, Sequence
+from typing import Final
+
+import trio
+
+from consensus.ids import SessionId
+from node.control.server import ControlServer, Request
+from node.exits import CheckFailedError, UnavailableError, UsageError, reason
+from node.peer_names import PeerNames
+from node.search import calls
+from node.search.calls import ANNOTATION_KINDS, KINDS, PAGE, PAGE_MAX, SearchArguments, SearchResults, SessionHits
+from node.search.index_files import SearchIndexFiles
+from node.search.matching import SearchQuery
+from node.search.ocr_check import ocr_problem
+from node.search.searcher import Searcher
+from node.search.session_list import SearchableSession, SearchableSessions
+from node.sessions.id_prefix import is_id_prefix, resolve_prefix
+from node.sessions.index.annotations import Annotations
+from node.sessions.open_home import OpenHome
+
+IDLE_S: Final = 3600.0
+"""The time after the last search at which the memory that searching needs is released."""
+_BAD_CURSOR: Final = "`after` is not the `next` of an earlier page of this search: start again without it"
+
+
+class SearchApi:
+    """The handler of `search`. `on_damage` is called, from a thread, when a session must be indexed again."""
+
+    def __init__(
+        self, opened: OpenHome, annotations: Annotations, on_damage: Callable[[], None] = lambda: None
+    ) -> None:
+        self._opened = opened
+        self._annotations = annotations
+        self._on_damage = on_damage
+        self._lock = trio.Lock()
+        self._caches: tuple[SearchableSessions, Searcher] | None = None
+        self._used = trio.Event()
+        self._usable_languages = ""
+
+    def register(self, control: ControlServer) -> None:
+        """Register the handler."""
+        control.register(calls.SEARCH, self._search)
+
+    async def release_when_idle(self) -> None:
+        """Drop the caches whenever nobody has searched for a while. Runs until cancelled."""
+        while True:
+            self._used = trio.Event()
+            with trio.move_on_after(IDLE_S):
+                await self._used.wait()
+            if not self._used.is_set():
+                self._caches = None
+
+    async def _search(self, request: Request[SearchArguments]) -> SearchResults:
+        arguments = request.args
+        if not 1 <= arguments.get("limit", PAGE) <= PAGE_MAX:
+            raise UsageError(f"the limit must be from 1 to {PAGE_MAX:,}: use `after` to get further pages")
+        only = await self._resolve(arguments["session"]) if arguments.get("session") else None
+        self._used.set()
+        async with self._lock:
+            if self._caches is None:
+                files = SearchIndexFiles(self._opened.home.search, self._opened.secrets.masters)
+                searcher = Searcher(files, trio.from_thread.check_cancelled, self._on_damage)
+                self._caches = SearchableSessions(self._opened.store, self._annotations), searcher
+            listed, searcher = self._caches
+            sessions = await listed.newest_first()
+            try:
+                return await trio.to_thread.run_sync(self._run, searcher, sessions, arguments, only)
+            except OSError as error:
+                raise UnavailableError(f"the search index cannot be read: {reason(error)}") from error
+
+    async def _resolve(self, prefix: str) -> SessionId:
+        if not is_id_prefix(prefix):
+            raise UsageError(f"{prefix} is not a session ID or ID prefix: run `lucid-node sessions` to list them")
+        return resolve_prefix(prefix, await self._annotations.find_by_prefix(prefix))
+
+    def _run(
+        self,
+        searcher: Searcher,
+        sessions: Sequence[SearchableSession],
+        arguments: SearchArguments,
+        only: SessionId | None,
+    ) -> SearchResults:
+        home = self._opened.home
+        config = home.config()
+        if not config.search_index:
+            home.search.remove_all()
+        query = SearchQuery(arguments["query"], PeerNames(home.names).all())
+        kinds = _kinds(arguments)
+        searcher.refresh()
+        found, following = _page(searcher, sessions, query, kinds, arguments, only) if query.words else ([], None)
+        searcher.refresh()  # the search may have removed a damaged index
+        problem = "" if config.search_languages == self._usable_languages else ocr_problem(config.search_languages)
+        self._usable_languages = "" if problem else config.search_languages
+        status = searcher.status(sessions, enabled=config.search_index, ocr_problem=problem)
+        content = arguments["content"] and config.search_index
+        return {"sessions": found, "next": following, "content": content, "index": status}
+
+
+def _kinds(arguments: SearchArguments) -> Sequence[str]:
+    allowed = KINDS if arguments["content"] else ANNOTATION_KINDS
+    kind = arguments.get("kind")
+    if not kind:
+        return allowed
+    if kind not in KINDS:
+        raise UsageError(f"the kind must be one of {', '.join(KINDS)}")
+    if kind not in allowed:
+        raise CheckFailedError(f"a search for the kind {kind} requires the scope watch, which you do not have")
+    return (kind,)
+
+
+def _page(
+    searcher: Searcher,
+    sessions: Sequence[SearchableSession],
+    query: SearchQuery,
+    kinds: Sequence[str],
+    arguments: SearchArguments,
+    only: SessionId | None,
+) -> tuple[list[SessionHits], str | None]:
+    """Return a page and the cursor of the next: the last session as STARTED-ID or, within one session, a hit number."""
+    after = arguments.get("after", "")
+    limit = arguments.get("limit", PAGE)
+    if only is not None:
+        if not re.fullmatch("[0-9]{0,9}", after):
+            raise UsageError(_BAD_CURSOR)
+        first = int(after or 0)
+        session = next((each for each in sessions if each.session == only), None)
+        found = [] if session is None else searcher.search_one(session, query, kinds, first, limit)
+        return found, str(first + limit) if found and found[0]["more"] else None
+    if after:
+        if (cursor := re.fullmatch("([0-9]{1,20})-([0-9a-f]{64})", after)) is None:
+            raise UsageError(_BAD_CURSOR)
+        last = int(cursor[1]), bytes.fromhex(cursor[2])
+        sessions = [each for each in sessions if (each.started, each.session) < last]
+    found, has_more = searcher.search_all(sessions, query, kinds, limit)
+    return found, f"{found[-1]['started'] or 0}-{found[-1]['session']}" if has_more else None

@@ -1,0 +1,97 @@
+"""Declarations of the daemon calls that search sessions and control the search index."""
+
+from typing import Annotated, Final, NotRequired, TypedDict
+
+from node.control.declaration import DaemonCall, Hex, NoFields, Time
+
+ANNOTATION_KINDS: Final = ("label", "note", "hold")
+CONTENT_KINDS: Final = ("guest", "file", "application", "window", "chat", "screen")
+"""The kinds of hits that come from decrypted recordings."""
+KINDS: Final = (*ANNOTATION_KINDS, *CONTENT_KINDS)
+PAGE: Final = 20
+PAGE_MAX: Final = 1_000
+
+
+class SearchArguments(TypedDict):
+    """The arguments of `search`."""
+
+    query: Annotated[str, "The words to find. If there are none, only the state of the index is returned."]
+    content: Annotated[bool, "Whether to search decrypted content, and not only labels, notes and holds."]
+    kind: NotRequired[Annotated[str, "Find only hits of this kind."]]
+    session: NotRequired[Annotated[str, "List all hits in the session with this ID or ID prefix."]]
+    limit: NotRequired[Annotated[int, "The number of sessions on a page or, with `session`, the number of hits."]]
+    after: NotRequired[Annotated[str, "The `next` of the previous page."]]
+
+
+class SearchHit(TypedDict):
+    """One place where all words occur."""
+
+    kind: Annotated[str, "`label`, `note`, `hold`, `guest`, `file`, `application`, `window`, `chat` or `screen`."]
+    snippet: Annotated[str, "The text around the words. For `screen` it was read by OCR and may contain mistakes."]
+    at: Annotated[Time | None, "When it happened or was written; null for a label."]
+    second: Annotated[float | None, "The position in the recording; null for a label, note or hold."]
+    guest: Annotated[Hex | None, "The guest whom the event concerns."]
+    guest_name: Annotated[str, "The unverified name that this guest gave, or empty."]
+    url: Annotated[str, "The path of the moment, or of the session, in the web UI."]
+
+
+class SessionHits(TypedDict):
+    """The hits in one session."""
+
+    session: Hex
+    started: Time | None
+    label: str
+    hits: list[SearchHit]
+    more: Annotated[bool, "Whether the session has further hits, which a search with `session` lists."]
+
+
+class IndexingFailure(TypedDict):
+    """The sessions that could not be indexed for one reason."""
+
+    reason: str
+    sessions: int
+    newest: Annotated[Hex, "The newest of these sessions."]
+
+
+class SearchIndexStatus(TypedDict):
+    """How many of the sessions on this disk are indexed, and why the others are not."""
+
+    enabled: Annotated[bool, "The setting `search.index`."]
+    indexed: int
+    unindexed: Annotated[int, "The sum of `open`, `waiting` and the sessions in `failures`."]
+    open: Annotated[int, "Sessions that are not closed yet."]
+    waiting: Annotated[int, "Closed sessions that have not had their turn, or that wait for `enabled` or for OCR."]
+    failures: list[IndexingFailure]
+    ocr_problem: Annotated[str, "Why on-screen text cannot be read on this machine, with the fix; or empty."]
+
+
+class SearchResults(TypedDict):
+    """One page of search results. They help you to find a moment, and are not proof."""
+
+    sessions: Annotated[list[SessionHits], "Newest first."]
+    next: Annotated[str | None, "The value of `after` for the next page; null on the last page."]
+    content: Annotated[bool, "Whether decrypted content was searched."]
+    index: SearchIndexStatus
+
+
+SEARCH: Final = DaemonCall(
+    "search",
+    SearchArguments,
+    SearchResults,
+    "Search all sessions.",
+    details="Over HTTP, use the route `GET /api/v1/search`.",
+)
+
+
+class SearchIndexingArguments(TypedDict):
+    """The arguments of `search_indexing`."""
+
+    enabled: NotRequired[Annotated[bool, "Turn the index on, or turn it off and remove it."]]
+
+
+SEARCH_INDEXING: Final = DaemonCall(
+    "search_indexing",
+    SearchIndexingArguments,
+    NoFields,
+    "Turn the search index on or off, and start indexing the sessions that are waiting or have failed.",
+)

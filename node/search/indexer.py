@@ -1,0 +1,272 @@
+"""Adds closed sessions to the search index, newest first. A run can be interrupted at any time, and the next resumes.
+
+The daemon runs it as a process with a low priority, which reads the keys from the file descriptor FD as a plain vault:
+
+    python -P -m node.search.indexer HOME FD
+"""
+
+import fcntl
+import os
+import sys
+from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import trio
+
+from consensus.ids import SessionId
+from node.config import Home
+from node.console import clock
+from node.exits import DONE, UNAVAILABLE, CommandError, UnavailableError, reason
+from node.log import EventLog
+from node.net.leaks import forbid_leaks
+from node.search.audit_entries import audit_entries
+from node.search.index_files import IndexedSession, SearchEntry, SearchIndexFiles, encode_part
+from node.search.ocr_check import ocr_problem
+from node.search.screen_entries import ScreenReadingError, read_screen
+from node.sessions.deletions.queries import DELETIONS
+from node.sessions.journal_lock import is_recording
+from node.sessions.playback import Recording
+from node.sessions.read_home import closed_session, open_for_reading
+from node.sessions.records import sessions
+from node.sessions.tiers import chunks_of
+from node.store.reading import has_store
+from node.wallet.vault import Secrets, open_vault
+from pipeline.sealing.restore import DamagedChunkError
+from pipeline.stream import Stream
+from pipeline.video.fmp4 import MalformedVideoError
+
+PART_CHARACTERS: Final = 64_000
+PART_MS: Final = 300_000
+"""A part is stored when it has this much text or covers this much video, so an interruption loses no more."""
+SHARE_WHILE_RECORDING: Final = 0.1
+"""The share of one core during a recording. It is not zero, because some machines record around the clock."""
+SHARE_WITHOUT_PRIORITY: Final = 0.5
+"""The share of one core in a sandbox that forbids lowering the priority, as the systemd service does."""
+_NICENESS: Final = 10
+
+
+class IndexingOutcome(NamedTuple):
+    """The result of one run."""
+
+    indexed: int
+    problems: list[str]
+    """Why sessions are still incomplete."""
+
+
+class SearchIndexer:
+    """The indexer of one data directory. `report` receives a line of progress."""
+
+    def __init__(
+        self, home: Home, secrets: Secrets, report: Callable[[str], None] = lambda _line: None, cpu_share: float = 1
+    ) -> None:
+        self._home = home
+        self._secrets = secrets
+        self._report = report
+        self._usual_share = cpu_share
+        self._files = SearchIndexFiles(home.search, secrets.masters)
+
+    async def run(self, *, rebuild: bool = False) -> IndexingOutcome:
+        """Index the sessions that need it, after any other indexer has finished. Raises CommandError."""
+        try:
+            async with self._lock():
+                if rebuild:
+                    self._home.search.remove_all()
+                return await self._index_all()
+        except OSError as error:
+            raise UnavailableError(f"the search index cannot be written: {reason(error)}") from error
+
+    @asynccontextmanager
+    async def _lock(self) -> AsyncIterator[None]:
+        with open(os.open(self._home.search_lock, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as lock:
+            while True:
+                with suppress(BlockingIOError):
+                    fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                    break
+                self._report(
+                    f"Another process is indexing, and has reached session {len(self._home.search.sessions()):,}"
+                )
+                await trio.sleep(1)
+            yield
+
+    async def _index_all(self) -> IndexingOutcome:
+        languages = self._home.config().search_languages
+        no_ocr = ocr_problem(languages)
+        pending = self._pending()
+        indexed = 0
+        problems = []
+        for number, session in enumerate(pending, 1):
+            if not self._home.config().search_index:
+                break
+            title = f"Indexing session {session.hex()[:12]} ({number:,} of {len(pending):,})"
+            self._report(title)
+            try:
+                summary = await self._index(session, "" if no_ocr else languages, title)
+            except FileNotFoundError:
+                if self._home.search.of(session).exists():
+                    raise
+                continue  # its index was removed meanwhile, with the session or the setting
+            if summary.problem:
+                problems.append(f"session {session.hex()[:12]} is not fully indexed: {summary.problem}")
+            elif summary.is_finished:
+                indexed += 1
+        if no_ocr:
+            problems.append(f"on-screen text is not indexed, because {no_ocr}")
+        return IndexingOutcome(indexed, problems)
+
+    def _pending(self) -> list[SessionId]:
+        """Return the closed sessions whose index is incomplete, and remove the index of all that no longer exist."""
+        closed = list[SessionId]()
+        if has_store(self._home.store):
+            with open_for_reading(self._home.records) as reader:
+                closed = [
+                    session
+                    for session in reversed(sessions(reader))
+                    if reader.get("manifests", (session,)) is not None and reader.get(DELETIONS, (session,)) is None
+                ]
+        for session in self._home.search.sessions().difference(closed):
+            self._home.search.remove(session)
+        return [session for session in closed if not (self._files.summary(session) or IndexedSession()).is_finished]
+
+    async def _index(self, session: SessionId, languages: str, title: str) -> IndexedSession:
+        """Index what is missing of a session; without `languages`, only its audit trail."""
+        self._create_directory(session)
+        writer = _SessionWriter(self._files, session)
+        try:
+            recording = self._open(session)
+            media = [chunk.first for chunk in recording.chunks if chunk.stream is not Stream.AUDIT]
+            zero = min(media, default=recording.opening.started)
+            writer.summary = replace(writer.summary, zero=zero)
+            if not writer.summary.has_events:
+                has_trail = any(chunk.stream is Stream.AUDIT for chunk in recording.chunks)
+                writer.add_events(audit_entries(recording.plain(Stream.AUDIT), zero) if has_trail else ())
+            if languages:
+                await self._index_screen(recording, writer, languages, title)
+        except DamagedChunkError:
+            writer.fail("a chunk is missing or damaged: run `lucid-node scrub`, or `lucid-node restore SESSION`")
+        except MalformedVideoError as error:
+            writer.summary = replace(writer.summary, screen_ms=None)  # another attempt would fail too
+            writer.fail(f"its video cannot be played ({error})")
+        except (ScreenReadingError, CommandError) as error:
+            writer.fail(str(error))
+        return writer.summary
+
+    def _create_directory(self, session: SessionId) -> None:
+        """Create a session's directory, unless the session was deleted or the index turned off.
+
+        Both are checked afterwards, and the directory is never created again. So a concurrent removal either is noticed
+        here, or makes the following writes raise FileNotFoundError.
+        """
+        directory = self._home.search
+        directory.ensure(session)
+        with open_for_reading(self._home.records) as reader:
+            if reader.get(DELETIONS, (session,)) is not None:
+                directory.remove(session)
+        if not self._home.config().search_index:
+            directory.remove_all()
+
+    def _open(self, session: SessionId) -> Recording:
+        with open_for_reading(self._home.records) as reader:
+            kept = closed_session(reader, session)
+            opening, manifest, chunks = kept.opening, kept.manifest, kept.chunks
+        assert manifest is not None
+        files = chunks_of(self._home)
+        secret = self._secrets.session_secret(opening.key_generation, session)
+        return Recording(
+            opening, manifest.gaps, manifest.ended, chunks, kept.heads, lambda chunk: files.read(chunk.file), secret
+        )
+
+    async def _index_screen(self, recording: Recording, writer: "_SessionWriter", languages: str, title: str) -> None:
+        video = recording.opening.streams[0]
+        first = next((chunk.first for chunk in recording.chunks if chunk.stream is video), None)
+        start_ms = writer.summary.screen_ms
+        if start_ms is not None and first is not None and next(recording.plain(video))[4:8] == b"ftyp":
+            movie = recording.movie([video])
+
+            def on_text(ms: int, text: str) -> None:
+                writer.add_screen(ms, SearchEntry(first - writer.summary.zero + ms, "screen", text))
+                self._report(f"{title}: {clock(ms / 1000)} of {clock(movie.duration_ms / 1000)}")
+
+            await read_screen(movie.parts, start_ms, languages, self._cpu_share, on_text)
+        writer.store_screen(None)
+
+    def _cpu_share(self) -> float:
+        is_busy = any(map(is_recording, self._home.journals.directories()))
+        return SHARE_WHILE_RECORDING if is_busy else self._usual_share
+
+
+class _SessionWriter:
+    """Collects a session's entries into parts, and stores them with the progress. Its methods raise OSError."""
+
+    def __init__(self, files: SearchIndexFiles, session: SessionId) -> None:
+        self._files = files
+        self._session = session
+        self.summary = replace(files.summary(session) or IndexedSession(), problem="")
+        self._filters = [*self.summary.filters]
+        self._entries = list[SearchEntry]()
+        self._characters = 0
+
+    def add_events(self, entries: Iterable[SearchEntry]) -> None:
+        """Store all entries of the audit trail."""
+        for entry in entries:
+            self._add(entry)
+            if self._characters >= PART_CHARACTERS:
+                self._store_part()
+        self._store_part()
+        self._commit(replace(self.summary, has_events=True))
+
+    def add_screen(self, video_ms: int, entry: SearchEntry) -> None:
+        """Add the text of the frame at a position in the video."""
+        if entry.text:
+            self._add(entry)
+        if self._characters >= PART_CHARACTERS or video_ms - (self.summary.screen_ms or 0) >= PART_MS:
+            self.store_screen(video_ms)
+
+    def store_screen(self, video_ms: int | None) -> None:
+        """Store the text so far, and the position from which to resume."""
+        self._store_part()
+        self._commit(replace(self.summary, screen_ms=video_ms))
+
+    def fail(self, problem: str) -> None:
+        """Store the reason for a failure. The next attempt repeats what was added since the progress was stored."""
+        self._filters = [*self.summary.filters]
+        self._commit(replace(self.summary, problem=problem))
+
+    def _add(self, entry: SearchEntry) -> None:
+        self._entries.append(entry)
+        self._characters += len(entry.text) + len(entry.guest)
+
+    def _store_part(self) -> None:
+        if self._entries:
+            bits, content = encode_part(self._entries)
+            self._files.write_part(self._session, len(self._filters), content)
+            self._filters.append(bits)
+            self._entries, self._characters = [], 0
+
+    def _commit(self, summary: IndexedSession) -> None:
+        self.summary = replace(summary, filters=tuple(self._filters))
+        self._files.write_summary(self._session, self.summary)
+
+
+def main(folder: str, fd: str) -> int:
+    """Index in the background, and return the exit code."""
+    forbid_leaks()
+    with open(int(fd), "rb") as pipe:
+        secrets = open_vault(pipe.read(), None)
+    share = SHARE_WITHOUT_PRIORITY
+    with suppress(PermissionError):
+        os.nice(_NICENESS)
+        share = 1
+    try:
+        problems = trio.run(SearchIndexer(Home(Path(folder)), secrets, cpu_share=share).run).problems
+    except CommandError as error:
+        problems = [str(error)]
+    if problems:
+        EventLog().warning("search.incomplete", problems=len(problems), reason=problems[-1], next="retrying in an hour")
+    return UNAVAILABLE if problems else DONE
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))

@@ -1,0 +1,143 @@
+"""Finds the hits of a query. The Bloom filters stay in memory, so only the parts that may match are read."""
+
+from collections.abc import Callable, Collection, Iterator, Sequence
+from itertools import islice
+from typing import Final
+
+from consensus.encoding import MalformedError
+from consensus.ids import SessionId
+from node.search.calls import CONTENT_KINDS, IndexingFailure, SearchHit, SearchIndexStatus, SessionHits
+from node.search.index_files import IndexedSession, SearchEntry, SearchIndexFiles
+from node.search.matching import SearchQuery
+from node.search.session_list import AnnotationText, SearchableSession
+
+HITS_SHOWN: Final = 3
+"""The hits that a search of all sessions lists for each one."""
+
+_Found = AnnotationText | SearchEntry
+
+
+class Searcher:
+    """The searcher of one index. Its methods block, and call `checkpoint` often so that it can cancel them.
+
+    `on_damage` is called after a damaged index of a session has been removed.
+    """
+
+    def __init__(self, files: SearchIndexFiles, checkpoint: Callable[[], None], on_damage: Callable[[], None]) -> None:
+        self._files = files
+        self._checkpoint = checkpoint
+        self._on_damage = on_damage
+        self._summaries = dict[SessionId, IndexedSession]()
+        self._stamps = dict[SessionId, object]()
+        self._revision: bytes | None = None
+
+    def refresh(self) -> None:
+        """Read the summaries that have changed. Raises OSError."""
+        revision = self._files.revision()
+        if revision == self._revision:
+            return
+        stamps: dict[SessionId, object] = {name: self._files.stamp(name) for name in self._files.directory.sessions()}
+        for session in self._stamps.keys() | stamps.keys():
+            if self._stamps.get(session) != stamps.get(session):
+                self._checkpoint()
+                self._summaries.pop(session, None)
+                if (summary := self._files.summary(session)) is not None:
+                    self._summaries[session] = summary
+                self._stamps[session] = stamps.get(session)
+        self._revision = revision
+
+    def search_all(
+        self, sessions: Sequence[SearchableSession], query: SearchQuery, kinds: Collection[str], limit: int
+    ) -> tuple[list[SessionHits], bool]:
+        """Return the first hits of up to `limit` sessions, and whether more sessions match."""
+        results = list[SessionHits]()
+        for session in sessions:
+            if found := [*islice(self._find(session, query, kinds), HITS_SHOWN + 1)]:
+                if len(results) == limit:
+                    return results, True
+                results.append(self._format(session, query, found, HITS_SHOWN))
+        return results, False
+
+    def search_one(
+        self, session: SearchableSession, query: SearchQuery, kinds: Collection[str], first: int, limit: int
+    ) -> list[SessionHits]:
+        """Return up to `limit` hits of one session, from hit number `first` on."""
+        found = [*islice(self._find(session, query, kinds), first, first + limit + 1)]
+        return [self._format(session, query, found, limit)] if found else []
+
+    def _find(self, session: SearchableSession, query: SearchQuery, kinds: Collection[str]) -> Iterator[_Found]:
+        for annotation in session.annotations:
+            if annotation.kind in kinds and query.matches(annotation.folded):
+                yield annotation
+        summary = self._summaries.get(session.session)
+        if summary is None or all(kind not in kinds for kind in CONTENT_KINDS):
+            return
+        for number, bits in enumerate(summary.filters):
+            if query.may_match(bits):
+                self._checkpoint()
+                try:
+                    entries = self._files.find_in_part(session.session, number, query)
+                except MalformedError:
+                    self._files.directory.remove(session.session)
+                    self._on_damage()
+                    return
+                yield from (entry for entry in entries if entry.kind in kinds)
+
+    def _format(self, session: SearchableSession, query: SearchQuery, found: list[_Found], limit: int) -> SessionHits:
+        return {
+            "session": session.session.hex(),
+            "started": session.started or None,
+            "label": session.label,
+            "hits": [self._format_hit(session.session, query, each) for each in found[:limit]],
+            "more": len(found) > limit,
+        }
+
+    def _format_hit(self, session: SessionId, query: SearchQuery, found: _Found) -> SearchHit:
+        hit = SearchHit(
+            kind=found.kind,
+            snippet=query.snippet(found.text),
+            at=None,
+            second=None,
+            guest=None,
+            guest_name="",
+            url=f"/sessions/{session.hex()}",
+        )
+        if isinstance(found, AnnotationText):
+            return {**hit, "at": found.at}
+        # The video's times are rounded to ms, so the exact position could show the frame before the text.
+        second = (found.ms // 10 + 1) / 100
+        return {
+            **hit,
+            "at": self._summaries[session].zero + found.ms,
+            "second": second,
+            "guest": found.guest or None,
+            "guest_name": found.guest_name,
+            "url": f"/play/{session.hex()}?t={second}",
+        }
+
+    def status(self, sessions: Sequence[SearchableSession], *, enabled: bool, ocr_problem: str) -> SearchIndexStatus:
+        """Count the indexed sessions and the others."""
+        indexed = unclosed = waiting = 0
+        failures = dict[str, IndexingFailure]()
+        for session in sessions:
+            summary = self._summaries.get(session.session)
+            if session.is_closed is None:
+                continue
+            if not session.is_closed:
+                unclosed += 1
+            elif summary is not None and summary.problem:
+                first = IndexingFailure(reason=summary.problem, sessions=0, newest=session.session.hex())
+                failures.setdefault(summary.problem, first)["sessions"] += 1
+            elif summary is not None and summary.is_finished:
+                indexed += 1
+            else:
+                waiting += 1
+        return {
+            "enabled": enabled,
+            "indexed": indexed,
+            "unindexed": unclosed + waiting + sum(failure["sessions"] for failure in failures.values()),
+            "open": unclosed,
+            "waiting": waiting,
+            "failures": [*failures.values()],
+            "ocr_problem": ocr_problem,
+        }

@@ -1,0 +1,152 @@
+"""Finds the lines of text in a frame, and remembers what was read in them. Only child processes import this module.
+
+Recognition is the expensive step, so a line is read once, however often it scrolls or its window moves or reappears.
+Lines are found by cutting the frame recursively along empty rows and columns (an "XY cut").
+"""
+
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import product
+from typing import Final, NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+Grey = NDArray[np.uint8]
+Mask = NDArray[np.bool_]
+
+_EDGE: Final = 32
+"""The step in brightness that marks an edge. Compression noise stays below it."""
+_DIFFERENT: Final = 64
+"""The difference in one pixel that tells two pictures of a line apart."""
+_RULE: Final = 32
+"""The height from which a vertical edge is a border or a scroll bar, and not a letter."""
+_SMALLEST: Final = 6
+_LINE_HEIGHT: Final = 28
+"""A taller region may contain several lines."""
+_COLUMN_GAP: Final = 8
+
+
+class TextRegion(NamedTuple):
+    """A rectangle of a frame that may contain text."""
+
+    top: int
+    left: int
+    height: int
+    width: int
+
+    @property
+    def is_line(self) -> bool:
+        """Whether the region is too low for several lines."""
+        return self.height <= _LINE_HEIGHT
+
+    def crop(self, grey: Grey) -> Grey:
+        """Return the region's pixels."""
+        return grey[self.top : self.top + self.height, self.left : self.left + self.width]
+
+
+def find_regions(grey: Grey) -> list[TextRegion]:
+    """Return the regions of a frame that may contain text, in reading order."""
+    edges = np.zeros(grey.shape, np.bool_)
+    edges[:, 1:] = _difference(grey[:, 1:], grey[:, :-1]) > _EDGE
+    edges &= ~_rules(edges)
+    found = []
+    waiting = [TextRegion(0, 0, *grey.shape)]
+    while waiting:
+        region = waiting.pop()
+        pieces = [piece for piece in _cut(edges, region) if min(piece.height, piece.width) >= _SMALLEST]
+        if pieces == [region]:
+            found.append(region)
+        else:
+            waiting += reversed(pieces)
+    return found
+
+
+def _difference(first: Grey, second: Grey) -> Grey:
+    difference: Grey = np.maximum(first, second) - np.minimum(first, second)
+    return difference
+
+
+def _rules(edges: Mask) -> Mask:
+    """Return the pixels of long vertical edges, which would join all the lines beside them into one region."""
+    steps = [1 << power for power in range(_RULE.bit_length() - 1)]
+    rules = np.pad(edges, ((0, _RULE), (0, 0)))
+    for step in steps:
+        rules[:-step] &= rules[step:]
+    for step in steps:
+        rules[step:] |= rules[:-step]
+    return rules[:-_RULE]
+
+
+def _cut(edges: Mask, region: TextRegion) -> list[TextRegion]:
+    """Split a region at its empty rows, or else at its wide empty columns, and trim the empty margins."""
+    top, left, height, width = region
+    inside = edges[top : top + height, left : left + width]
+    rows = _runs(inside.any(axis=1), 2 if region.is_line else 1)
+    if rows != [(0, height)]:
+        return [TextRegion(top + start, left, length, width) for start, length in rows]
+    used = inside.any(axis=0)
+    widest = int(np.diff(np.flatnonzero(used)).max(initial=1)) - 1
+    gap = 2 * height if region.is_line else max(_COLUMN_GAP, widest)
+    return [TextRegion(top, left + start, height, length) for start, length in _runs(used, gap)]
+
+
+def _runs(used: Mask, gap: int) -> list[tuple[int, int]]:
+    """Return the start and length of each run of used places. Runs are separated by at least `gap` unused ones."""
+    places = np.flatnonzero(used)
+    runs = np.split(places, np.flatnonzero(np.diff(places) > gap) + 1) if places.size else []
+    return [(int(run[0]), int(run[-1] - run[0]) + 1) for run in runs]
+
+
+def as_dark_on_white(grey: Grey, region: TextRegion) -> Grey:
+    """Return a region as dark text on white with a margin, whatever its colours."""
+    around = TextRegion(max(0, region.top - 1), max(0, region.left - 2), region.height + 2, region.width + 4)
+    pixels = around.crop(grey)
+    ink = np.abs(pixels - np.median(pixels).astype(np.float32))
+    # The words of one line can differ in colour, so the contrast is stretched locally.
+    strongest = np.lib.stride_tricks.sliding_window_view(np.pad(ink.max(axis=0), 8), 17).max(axis=1)
+    ink *= 255 / np.maximum(strongest, 2 * _EDGE)
+    side = 0 if region.is_line else 6  # Tesseract reads punctuation into the empty ends of a line
+    return np.pad((255 - ink).astype(np.uint8), ((3, 3), (side, side)), constant_values=255)
+
+
+@dataclass
+class _Known:
+    pixels: Grey
+    text: str
+    seen_ms: int
+
+
+class RegionMemory:
+    """The text of recently seen regions, which are recognised by their pixels wherever they appear."""
+
+    def __init__(self) -> None:
+        self._by_size = defaultdict[tuple[int, int], list[_Known]](list)
+
+    def recall(self, grey: Grey, region: TextRegion, ms: int) -> str | None:
+        """Return the text of a region, or None if it has not been read."""
+        for known, place in self._candidates(region):
+            pixels = place.crop(grey)
+            if pixels.shape == known.pixels.shape and _difference(pixels, known.pixels).max() < _DIFFERENT:
+                known.seen_ms = ms
+                return known.text
+        return None
+
+    def _candidates(self, region: TextRegion) -> Iterator[tuple[_Known, TextRegion]]:
+        """Yield the known regions of nearly this size, and where they would be: noise can move each side by a pixel."""
+        for taller, wider in product((0, -1, 1), repeat=2):
+            size = region.height + taller, region.width + wider
+            for known, up, back in product(self._by_size.get(size, ()), {0, taller}, {0, wider}):
+                yield known, TextRegion(region.top - up, region.left - back, *size)
+
+    def remember(self, grey: Grey, region: TextRegion, text: str, ms: int) -> None:
+        """Store the text that was read in a region."""
+        self._by_size[region.height, region.width].append(_Known(region.crop(grey).copy(), text, ms))
+
+    def forget_before(self, ms: int) -> None:
+        """Drop the regions that were last seen before a time."""
+        for size, known in list(self._by_size.items()):
+            known[:] = [each for each in known if each.seen_ms >= ms]
+            if not known:
+                del self._by_size[size]

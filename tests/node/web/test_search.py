@@ -1,0 +1,94 @@
+"""The search page and route: permissions, escaping, and the switch of the index."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import httpx
+import pytest
+import trio
+
+from node.config import Home
+from node.control.schema import mismatches
+from node.control.server import ControlServer
+from node.log import EventLog
+from node.search.api import SearchApi
+from node.search.calls import SearchResults
+from node.search.indexer import SearchIndexer
+from node.search.scheduler import IndexingScheduler
+from node.sessions.index.annotations import Annotations
+from node.sessions.open_home import open_for_writing
+from node.wallet.passphrases import unlock
+from node.web.accounts import Accounts, Scope
+from node.web.app import make_app
+from tests.node.search.recordings import GUEST, add_session, event
+from tests.node.web.test_app import bearer, csrf_of
+from tests.system.homes import typed_here
+
+pytestmark = pytest.mark.component
+
+
+@asynccontextmanager
+async def indexed(path: Path) -> AsyncIterator[tuple[httpx.AsyncClient, Accounts]]:
+    """Serve a data directory whose one session has "plan" in its label and in the name of an uploaded file."""
+    typed_here(path, "init", "--insecure-plaintext-keys")
+    home = Home(path)
+    home.write_settings({"search_index": True})
+    made = await add_session(home, "one", trail=[event(75, "upload", node=GUEST, name="<b>secret</b> plan.txt")])
+    secrets = unlock(home, None)
+    await SearchIndexer(home, secrets).run()
+    transport = httpx.ASGITransport(make_app(home))
+    async with (
+        open_for_writing(home, home.config(), secrets) as opened,
+        trio.open_nursery() as nursery,
+        httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1:8080") as client,
+    ):
+        annotations, control = Annotations(opened.store, opened.chunks, secrets), ControlServer(path)
+        await annotations.edit(lambda index: index.label(made.opening.session, "the <i>plan"))
+        SearchApi(opened, annotations).register(control)
+        IndexingScheduler(opened, EventLog()).register(control)
+        await nursery.start(control.serve)
+        yield client, Accounts(home.web)
+        nursery.cancel_scope.cancel()
+
+
+async def test_only_watch_finds_decrypted_content(tmp_path: Path) -> None:
+    async with indexed(tmp_path) as (client, accounts):
+        lister, watcher = bearer(accounts, Scope.READ_SESSIONS), bearer(accounts, Scope.READ_SESSIONS, Scope.WATCH)
+        for who, kinds in ((lister, ["label"]), (watcher, ["label", "file"])):
+            results = (await client.get("/api/v1/search?q=plan", headers=who)).json()
+            assert [hit["kind"] for hit in results["sessions"][0]["hits"]] == kinds
+            assert results["content"] == (who is watcher)
+            assert [*mismatches(SearchResults, results, "results", exact=True)] == []
+        assert (await client.get("/api/v1/search?q=secret", headers=lister)).json()["sessions"] == []
+        for query, who, status in (
+            ("q=plan", {}, 401),
+            ("q=plan", bearer(accounts, Scope.WATCH), 403),
+            ("q=plan&kind=file", lister, 403),
+            ("q=plan&content=true", lister, 400),
+            ("q=plan&kind=other", watcher, 400),
+            ("q=plan&session=ffff", watcher, 404),
+            (f"q={'x' * 501}", watcher, 400),
+        ):
+            assert (await client.get(f"/api/v1/search?{query}", headers=who)).status_code == status, query
+
+
+async def test_the_page_shows_hits_by_role_and_only_an_operator_switches_the_index(tmp_path: Path) -> None:
+    home = Home(tmp_path)
+    async with indexed(tmp_path) as (client, accounts):
+        for role, may_watch in (("observer", False), ("auditor", False), ("reviewer", True), ("operator", True)):
+            await client.post(f"/link/{accounts.create_link(role)}")
+            page = await client.get("/search?q=PLAN")
+            assert "the &lt;i&gt;<mark>plan</mark>" in page.text
+            shown = {text in page.text for text in ("&lt;b&gt;secret", '?t=75.01"', "1:15", "not proof")}
+            assert shown == {may_watch}
+            assert home.search.sessions()
+            answer = await client.post("/search", data={"csrf": csrf_of(page), "do": "off"})
+            assert answer.status_code == (303 if role == "operator" else 403)
+        assert not home.search.path.exists()
+        page = await client.get("/search?q=secret")
+        assert all(text in page.text for text in ("Nothing was found", "1 session is not indexed", 'value="on"'))
+        await client.post("/search", data={"csrf": csrf_of(page), "do": "on"})
+        assert "1 is being indexed" in (await client.get("/search")).text
+        home.write_settings({"search_languages": "not_installed"})
+        assert "tesseract-ocr-not-installed" in (await client.get("/search")).text
