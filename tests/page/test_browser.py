@@ -22,11 +22,13 @@ from tests.vectors.stored import FOLDER
 pytestmark = pytest.mark.component
 
 ANCHORED = FOLDER / "anchored_v1"
-SHOWN = "const result = document.getElementById('result'); return result.hidden ? '' : result.innerText"
+SHOWN = """const result = document.getElementById('result')
+for (const details of result.querySelectorAll('details')) details.open = true
+return result.hidden ? '' : result.innerText"""
 
 
 async def wait_for_result(page: Browser, name: str) -> str:
-    """Wait until the page's result mentions `name`, and return its text."""
+    """Wait until the page's result mentions `name`, and return its text with the details unfolded."""
     with trio.fail_after(90):
         while name not in (text := str(await page.run(SHOWN))):
             await trio.sleep(0.1)

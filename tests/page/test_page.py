@@ -27,8 +27,10 @@ from node.sharing.policy import describe_policy
 from pipeline.proofs.archive import ANCHORS, DELETION, HANDOVER, RECORDS, VERSION_NAME, entries, layout
 from pipeline.proofs.deletion import Cause, Deletion, sign_deletion
 from pipeline.proofs.manifest import Participant, Role, consent, identity
+from pipeline.proofs.packaging import unpack_bundle
 from pipeline.proofs.policy import Policy, policy_digest, policy_incidents, sign_policy
 from tests.page.build import NODE, PAGE, ROOT, build_page
+from tests.pipeline.packagings import readable, refused
 from tests.pipeline.sessions import STARTED, Made, archived, retold, small
 from tests.vectors.handover import handed_on
 from tests.vectors.stored import FOLDER, vector
@@ -77,7 +79,7 @@ def verify_with_both(bundles: Sequence[bytes], home: Home, network: Path | None 
     more = [] if network is None else [network.read_bytes()]
     answers = call_page("verify", [(bundle, *more) for bundle in bundles])
     for number, (bundle, found) in enumerate(zip(bundles, answers, strict=True)):
-        result = verify_session_or_bundle(memoryview(bundle), LocalSessions.of(home), network=terms)
+        result = verify_session_or_bundle(unpack_bundle(memoryview(bundle)), LocalSessions.of(home), network=terms)
         policy = None if result.verdict.policy is None else [*describe_policy(result.verdict.policy)]
         expected = json.loads(json.dumps({**result.to_json(), "policy": policy}, default=bytes.hex))
         for fault in expected["faults"]:  # the exception text depends on the library
@@ -207,7 +209,14 @@ def damaged() -> list[bytes]:
 
 def test_1000_corrupted_bundles_get_same_faults_as_cli(home: Home) -> None:
     valid = [found["valid"] for found in verify_with_both(damaged(), home)]
-    assert valid.count(False) > 0.9 * DAMAGED
+    assert valid.count(False) > 0.85 * DAMAGED  # a fifteenth is only shuffled, which leaves the content intact
+
+
+def test_packed_bundles_get_same_verdict_as_cli(home: Home, tmp_path: Path) -> None:
+    packed = [file for file, _ in readable(SOUND.parts(), tmp_path).values()]
+    assert all(found["valid"] for found in verify_with_both(packed, home))
+    unreadable = verify_with_both([file for file, _ in refused(SOUND.parts())], home)
+    assert {fault["part"] for found in unreadable for fault in found["faults"]} == {"packaging"}
 
 
 def test_corrupted_anchors_get_same_verdict_as_cli(home: Home) -> None:
@@ -249,6 +258,13 @@ def test_finality_proofs_get_same_verdict_as_cli(name: str) -> None:
             assert found.get("wrong", found.get("proven")) == python_verdict(one, unpack(TrustPoint, spelled))
 
 
+def test_every_label_is_translated() -> None:
+    labels = (PAGE.parent / "texts.mjs").read_text().partition("const LABELS")[2].partition("const STATEMENTS")[0]
+    english, german = (re.findall(r"^    (\w+):", part, re.MULTILINE) for part in labels.split("\n  de: {"))
+    assert english == german
+    assert len(set(english)) == len(english) > 100
+
+
 def test_committed_page_matches_its_sources() -> None:
     assert PAGE.read_text() == build_page()
-    assert PAGE.stat().st_size < 220_000
+    assert PAGE.stat().st_size < 500_000

@@ -1,7 +1,12 @@
 // The bundle's container: a plain ustar archive with exactly one valid encoding. It is read without loading it whole.
 import { MalformedError, same } from "./cbor.mjs"
 
-const BLOCK = 512
+export const BLOCK = 512
+export const VERSION_NAME = "lucid-bundle"
+export const RECORDS = ["opening.cbor", "heads.cbor", "listing.cbor", "proofs.cbor", "manifest.cbor", "manifest.json"]
+export const OPTIONAL_FILES = ["anchors.cbor", "deletion.cbor", "handover.cbor", "timestamps.cbor"]
+export const STREAMS = ["video", "audit", "sound"]
+export const [VIDEO, AUDIT, SOUND] = STREAMS.keys()
 
 /** Reads a Blob into memory. */
 export const bytesOf = async (blob) => new Uint8Array(await blob.arrayBuffer())
@@ -15,7 +20,18 @@ export function pythonRepr(bytes) {
   return quote + text.replace(/[^ -~]|\\|['"]/g, (letter) => (letter === "'" || letter === '"') && letter !== quote ? letter : escaped(letter)) + quote
 }
 
-function header(name, size) {
+/** Returns the optional files that a bundle's version file declares, or null for an unknown version. */
+export function optionalFiles(version) {
+  const text = new TextDecoder("utf-8", { ignoreBOM: true }).decode(version)
+  if (text === "1\n") return []
+  if (text === "2\n") return [OPTIONAL_FILES[0]]
+  const added = OPTIONAL_FILES.filter((name) => text.split("\n").includes(name))
+  const isPlain = !added.length || (added.length === 1 && added[0] === OPTIONAL_FILES[0])
+  return !isPlain && text === `3\n${added.map((name) => `${name}\n`).join("")}` ? added : null
+}
+
+/** Returns the header of a file, whose name is given as bytes. */
+export function header(name, size) {
   const block = new Uint8Array(BLOCK)
   const put = (at, text) => block.set(Uint8Array.from(text, (letter) => letter.charCodeAt(0)), at)
   block.set(name)

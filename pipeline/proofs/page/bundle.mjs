@@ -1,7 +1,7 @@
 // Implements "Verify a bundle" in docs/formats.md. The messages must equal those of pipeline/proofs/bundle.py.
 import { keccak_256 } from "@noble/hashes/sha3.js"
 import { anchored } from "./anchors.mjs"
-import { bytesOf, entries, pythonRepr } from "./archive.mjs"
+import { bytesOf, entries, optionalFiles, pythonRepr, RECORDS, STREAMS, VERSION_NAME } from "./archive.mjs"
 import { bigEndian, decode, encode, exact, hex, join, MalformedError, same } from "./cbor.mjs"
 import { isLinkGuestNote, linkParticipants, unprovenByLink } from "./link_guests.mjs"
 import { describePolicy } from "./policy.mjs"
@@ -9,12 +9,11 @@ import { read, unpack } from "./records.mjs"
 import { digest, hasher, leafOf, proofsOf, rootOf, signedBy } from "./signing.mjs"
 import { timestampConclusions, verifyTimestamps } from "./timestamps.mjs"
 
-const RECORDS = ["opening.cbor", "heads.cbor", "listing.cbor", "proofs.cbor", "manifest.cbor", "manifest.json"]
-const ADDED = ["anchors.cbor", "deletion.cbor", "handover.cbor", "timestamps.cbor"]
-const STREAMS = ["video", "audit", "sound"]
-const [LAST, RAW] = [1, 2]
+const LAST = 1
+export const RAW = 2
 const [EPHEMERAL, IDENTITY] = [0, 1]
-const [HEADER_BYTES, OVERHEAD, PLAIN_BYTES_MAX] = [116, 132, 64_000_000]
+export const HEADER_BYTES = 116
+const [OVERHEAD, PLAIN_BYTES_MAX] = [132, 64_000_000]
 const RECORD_BYTES_MAX = 2 ** 29
 const PIECE = 2 ** 22
 const SEGMENT = 16_384
@@ -27,7 +26,7 @@ const NOT_PROVEN = [
 ]
 const ROLE_TEXTS = { 1: "was a guest according to the signer", 2: "was an observer according to the signer" }
 
-const nameOf = ({ stream, index }) => `${STREAMS[stream]}/${index}`
+export const nameOf = ({ stream, index }) => `${STREAMS[stream]}/${index}`
 const fileOf = ({ stream, index }) => `chunks/${STREAMS[stream]}-${String(index).padStart(8, "0")}.sealed`
 const leaf = (chunk) => leafOf(join([chunk.stream], bigEndian(chunk.index, 8), chunk.file, chunk.commitment, chunk.segments, bigEndian(chunk.size, 8)))
 const isZero = (bytes) => !bytes.some(Boolean)
@@ -74,19 +73,18 @@ export async function verifyBundle(archive, networkSpec = null, progress = async
     findings.add("bundle", `${name} is too large for this page: use lucid-node verify`)
     return new Uint8Array()
   }
-  const version = await readRecord("lucid-bundle")
+  const version = await readRecord(VERSION_NAME)
   const added = optionalFiles(version)
   if (added === null) {
     const unknown = version.length ? `of an unsupported layout (b${pythonRepr(version)}): use a newer version of Lucid` : "missing"
     findings.add("bundle", `this is not a readable proof bundle: lucid-bundle is ${unknown}`)
-    const verdict = { faults: findings.faults, chunks: [], heads: [], withChunks: false, bytes: 0, anchored: { level: "none", why: "the bundle contains no anchors" } }
-    return { ...verdict, ...conclusions(verdict) }
+    return unreadVerdict(findings.faults)
   }
   for (const name of [...RECORDS, ...added]) if (!found.has(name)) findings.add("bundle", `${name} is missing from the bundle`)
   const parts = await Promise.all(RECORDS.map(readRecord))
   const withChunks = [...found.keys()].some((name) => name.startsWith("chunks/"))
   const verdict = await verify(parts, withChunks ? (chunk) => found.get(fileOf(chunk)) : null, progress)
-  const expected = ["lucid-bundle", ...RECORDS, ...added, ...(withChunks ? verdict.chunks.map(fileOf) : [])]
+  const expected = [VERSION_NAME, ...RECORDS, ...added, ...(withChunks ? verdict.chunks.map(fileOf) : [])]
   const present = expected.filter((name) => found.has(name))
   if (present.length !== found.size || [...found.keys()].some((name, at) => name !== present[at]))
     findings.add("bundle", "the bundle contains unexpected files, or its files are out of order")
@@ -112,13 +110,10 @@ export async function verifyBundle(archive, networkSpec = null, progress = async
   return { ...verdict, ...conclusions(verdict) }
 }
 
-function optionalFiles(version) {
-  const text = String.fromCharCode(...version)
-  if (text === "1\n") return []
-  if (text === "2\n") return [ADDED[0]]
-  const added = ADDED.filter((name) => text.split("\n").includes(name))
-  const isPlain = !added.length || (added.length === 1 && added[0] === ADDED[0])
-  return !isPlain && text === `3\n${added.map((name) => `${name}\n`).join("")}` ? added : null
+/** Returns the verdict on a file whose records were not even read. */
+export function unreadVerdict(faults) {
+  const verdict = { faults, chunks: [], heads: [], withChunks: false, bytes: 0, anchored: { level: "none", why: "the bundle contains no anchors" } }
+  return { ...verdict, ...conclusions(verdict) }
 }
 
 async function verify([openingBytes, headBytes, listingBytes, proofBytes, manifestBytes, rendered], find, progress) {
@@ -131,7 +126,7 @@ async function verify([openingBytes, headBytes, listingBytes, proofBytes, manife
   const manifest = closing && findings.parsed("manifest", () => unpack("Manifest", closing.body))
   const chunks = listing?.chunks ?? []
   const leaves = chunks.map(leaf)
-  const verdict = { opening, manifest, chunks, heads: heads ?? [], withChunks: find !== null, bytes: 0, policy: null }
+  const verdict = { opening, manifest, chunks, heads: heads ?? [], findChunk: find, withChunks: find !== null, bytes: 0, policy: null }
   if (opening) {
     verdict.openingName = digest("opening", opening.network, signed.body)
     checkOpening(findings, signed, opening)

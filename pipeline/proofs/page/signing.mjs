@@ -28,14 +28,14 @@ export function verify(key, signature, message) {
   }
 }
 
-/** Creates an incremental BLAKE3 hasher. It falls back to JavaScript if a strict security level disables WebAssembly. */
-export async function hasher() {
+/** Creates an incremental BLAKE3 hasher, keyed or not. It falls back to JavaScript if a strict security level disables WebAssembly. */
+export async function hasher(key = undefined) {
   try {
-    const fast = await createBLAKE3()
+    const fast = await createBLAKE3(256, key)
     return { begin: () => fast.init(), update: (data) => fast.update(data), end: () => fast.digest("binary") }
   } catch {
     let plain = null
-    return { begin: () => (plain = blake3.create()), update: (data) => plain.update(data), end: () => plain.digest() }
+    return { begin: () => (plain = blake3.create({ key })), update: (data) => plain.update(data), end: () => plain.digest() }
   }
 }
 

@@ -1,0 +1,164 @@
+// Unpacks a bundle from a ZIP file, gzip, another tar archive or a proof page. The rules, limits and messages are
+// those of pipeline/proofs/packaging.py.
+import { BlobReader, ZipReader } from "@zip.js/zip.js/lib/zip-core.js"
+import { BLOCK, bytesOf, header, optionalFiles, VERSION_NAME } from "./archive.mjs"
+import { same } from "./cbor.mjs"
+import { bundleFiles, byName, encodeBundle, isEncodedAs, isTarHeader, lettersOf, PackagingError, tarFiles } from "./repacked.mjs"
+
+const LAYERS_MAX = 4
+const GROWTH_MAX = 2
+const SLACK_BYTES = 64_000_000
+const PAGE_BYTES = 100_000_000
+const PIECE = 2 ** 22
+// Deflate expands a thousandfold, and a decompressor queues all that one input yields.
+const COMPRESSED_PIECE = 2 ** 16
+const [STORED, DEFLATED] = [0, 8]
+const MAGIC = { "\x1f\x8b\x08": "gzip", "PK\x03\x04": "zip", "\xfd7zXZ\0": "xz", BZh: "bzip2", "\x28\xb5\x2f\xfd": "zstd", "7z\xbc\xaf": "7-Zip", "Rar!": "RAR" }
+
+/**
+ * Removes the packaging of a file (a Blob). Returns the unverified bundle as `data`, the `layers` that were removed, and
+ * a PackagingError as `failure` if there is no single bundle. `pause` is awaited now and then.
+ */
+export async function unpackBundle(file, pause = async () => {}) {
+  const layers = []
+  const most = SLACK_BYTES + GROWTH_MAX * file.size
+  let data = file
+  try {
+    for (let kind, inner; (kind = await kindOf(data)) && (inner = await unwrap(kind, data, most, pause)); data = inner) {
+      if (layers.length === LAYERS_MAX) throw new PackagingError("nested", LAYERS_MAX)
+      layers.push(kind)
+    }
+  } catch (failure) {
+    if (!(failure instanceof PackagingError)) throw failure
+    return { data: new Blob(), layers, failure }
+  }
+  return { data, layers, failure: null }
+}
+
+/** Returns the kind of container that a Blob is, or null. */
+export async function kindOf(data) {
+  const start = await bytesOf(data.slice(0, BLOCK))
+  if (isTarHeader(start)) return "tar"
+  const text = lettersOf(start)
+  if (/^(\xef\xbb\xbf)?<!doctype html>/i.test(text) && (await embedded(data))) return "page"
+  return Object.entries(MAGIC).find(([magic]) => text.startsWith(magic))?.[1] ?? null
+}
+
+async function unwrap(kind, data, most, pause) {
+  if (kind === "tar") return fromTar(data)
+  if (kind === "gzip") return reading("gzip file", () => gunzip(data, most, pause))
+  if (kind === "page") return fromPage(data)
+  if (kind !== "zip") throw new PackagingError("unsupported", kind)
+  const files = byName(await reading("ZIP file", () => zipFiles(data, most, pause)))
+  const extracted = bundleFiles(files)
+  return extracted ? encodeBundle(extracted) : onlyBundle(files)
+}
+
+/** Runs a decompressor, and reports its errors as damage. A DOMException concerns the file on disk, not its content. */
+async function reading(container, read) {
+  try {
+    return await read()
+  } catch (error) {
+    throw error instanceof PackagingError || error instanceof DOMException ? error : new PackagingError("damaged", container)
+  }
+}
+
+async function fromTar(data) {
+  const isOriginal = await startsAsBundle(data)
+  let listed
+  try {
+    listed = await tarFiles(data)
+  } catch (error) {
+    if (error instanceof PackagingError && isOriginal) return null // the verifier reports where it is damaged
+    throw error
+  }
+  if (isOriginal && optionalFiles(await bytesOf(listed[0].data)) === null) return null
+  const files = byName(listed)
+  const extracted = bundleFiles(files)
+  if (!extracted) return onlyBundle(files)
+  return (await isEncodedAs(data, extracted)) ? null : encodeBundle(extracted)
+}
+
+async function startsAsBundle(data) {
+  const block = await bytesOf(data.slice(0, BLOCK))
+  const size = lettersOf(block.subarray(124, 135))
+  return /^[0-7]{11}$/.test(size) && same(block, header(new TextEncoder().encode(VERSION_NAME), parseInt(size, 8)))
+}
+
+async function onlyBundle(files) {
+  const [bundles, archives] = [[], []]
+  for (const data of files.values()) {
+    const kind = await kindOf(data)
+    if ((await startsAsBundle(data)) || (kind === "page" && (await embedded(data)).text)) bundles.push(data)
+    else if (kind && kind !== "page") archives.push(data)
+  }
+  const found = bundles.length ? bundles : archives
+  if (found.length !== 1) throw new PackagingError(found.length ? "several" : "none")
+  return found[0]
+}
+
+/** Returns the base64 text in a proof page and whether its end is there, or null. The page's code is never run. */
+async function embedded(page) {
+  // The brackets keep this pattern from matching its own text in the page.
+  const found = /<template id=["]carried">([^<]*)(<?)/.exec(await page.slice(0, PAGE_BYTES).text())
+  return found && { text: found[1].replace(/[ \t\r\n]/g, ""), isWhole: Boolean(found[2]) }
+}
+
+async function fromPage(page) {
+  const { text, isWhole } = await embedded(page)
+  if (!isWhole) throw new PackagingError("damaged", "web page")
+  if (!text) throw new PackagingError("emptyPage")
+  return decodeEmbedded(text)
+}
+
+/** Decodes the base64 text of an embedded bundle to a Blob. Throws PackagingError. */
+export function decodeEmbedded(base64) {
+  const text = base64.replace(/[ \t\r\n]/g, "")
+  if (text.length % 4 || /[^A-Za-z0-9+/]/.test(text.replace(/==?$/, ""))) throw new PackagingError("damaged", "web page")
+  const parts = []
+  for (let at = 0; at < text.length; at += PIECE) {
+    const letters = atob(text.slice(at, at + PIECE))
+    const bytes = new Uint8Array(letters.length)
+    for (let place = 0; place < bytes.length; place++) bytes[place] = letters.charCodeAt(place)
+    parts.push(new Blob([bytes]))
+  }
+  return new Blob(parts)
+}
+
+/** Passes a writable stream to `fill`, and returns what was written as a Blob, which a browser can keep on disk. */
+async function collect(most, pause, fill) {
+  const blobs = []
+  let [pending, size] = [[], 0]
+  const write = async (piece) => {
+    size += piece.length
+    if (size > most) throw new PackagingError("tooLarge")
+    pending.push(piece.slice())
+    if (size < PIECE * (blobs.length + 1)) return
+    blobs.push(new Blob(pending))
+    pending = []
+    await pause()
+  }
+  await fill(new WritableStream({ write }))
+  return new Blob([...blobs, ...pending])
+}
+
+function gunzip(data, most, pause) {
+  let at = 0
+  const pull = async (controller) => {
+    if (at >= data.size) return controller.close()
+    controller.enqueue(await bytesOf(data.slice(at, at + COMPRESSED_PIECE)))
+    at += COMPRESSED_PIECE
+  }
+  return collect(most, pause, (sink) => new ReadableStream({ pull }).pipeThrough(new DecompressionStream("gzip")).pipeTo(sink))
+}
+
+async function zipFiles(data, most, pause) {
+  const options = { useWebWorkers: false, checkCrc32: true, checkLocalFilename: true, filenameValidation: "tolerant" }
+  const members = (await new ZipReader(new BlobReader(data), options).getEntries()).filter(({ filename }) => !/[/\\]$/.test(filename))
+  if (members.some(({ encrypted }) => encrypted)) throw new PackagingError("password")
+  if (members.some(({ compressionMethod }) => ![STORED, DEFLATED].includes(compressionMethod))) throw new PackagingError("damaged", "ZIP file")
+  if (members.reduce((sum, member) => sum + member.uncompressedSize, 0) > most) throw new PackagingError("tooLarge")
+  const files = []
+  for (const member of members) files.push({ name: member.filename, data: await collect(member.uncompressedSize, pause, (sink) => member.getData(sink)) })
+  return files
+}

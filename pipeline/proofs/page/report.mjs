@@ -1,0 +1,201 @@
+// Turns a verdict into the report: a headline, answers to an auditor's questions, and the technical details.
+import { verdictToJson } from "./bundle.mjs"
+import { hex } from "./cbor.mjs"
+import { createElement, formatEnd, formatLength, formatSize, formatTime, plainText } from "./dom.mjs"
+import { describeEntry, describeGap, unnamed } from "./sentences.mjs"
+import { label, translate } from "./texts.mjs"
+import { isPlayable } from "./watching.mjs"
+
+/** Further items of a list are folded away. */
+const ITEMS_MAX = 50
+
+const paragraph = (text, className = "") => createElement("p", text, { className })
+const section = (title, ...content) => createElement("section", "", {}, createElement("h3", label(title)), ...content)
+const folded = (title, ...content) => createElement("details", "", {}, createElement("summary", title), ...content)
+const table = (rows) => createElement("dl", "", {}, ...rows.flatMap(([name, value]) => [createElement("dt", label(name)), createElement("dd", value)]))
+const withoutSigner = (statements, isTrusted) => statements.filter((sentence) => !(isTrusted && sentence.startsWith("who the signer is")))
+
+/** Returns a list of items, each a kind ("good", "open", "bad" or "plain") and a sentence. */
+function list(items) {
+  const bullets = (some) => {
+    const all = createElement("ul")
+    for (const [kind, sentence] of some) all.append(createElement("li", sentence, { className: kind }))
+    return all
+  }
+  const more = items.length > ITEMS_MAX ? [folded(label("more", items.length - ITEMS_MAX), bullets(items.slice(ITEMS_MAX)))] : []
+  return items.length ? [bullets(items.slice(0, ITEMS_MAX)), ...more] : []
+}
+
+const titledList = (title, kind, sentences) => (sentences.length ? [section(title, ...list(sentences.map((sentence) => [kind, sentence])))] : [])
+const faultList = (faults) => titledList("faults", "bad", faults.map(({ chunk, part, reason }) => `${chunk ?? part}: ${reason}`))
+
+/** Returns the tone and the names of the headline and its explanation for a valid file. */
+function judge(signer, expected) {
+  if (!expected) return ["open", "unconfirmed", "unknown"]
+  return signer === expected ? ["good", "confirmed", "trusted"] : ["bad", "wrongSigner", "otherSigner"]
+}
+
+function whoRecorded(signer, expected, title) {
+  const keyLine = (key) => createElement("p", "", {}, createElement("code", key.match(/.{8}/g).join(" "), { className: "key" }))
+  const other = expected && expected !== signer ? [paragraph(label("expectedKey"), "bad"), keyLine(expected)] : []
+  return section(title, paragraph(label(signer === expected ? "byExpected" : "byHolder")), keyLine(signer), ...other)
+}
+
+function source({ name, layers }) {
+  const packed = layers.includes("page") ? [paragraph(label("pageOnly"), "dim")] : layers.length ? [paragraph(label("unpacked"), "dim")] : []
+  return [paragraph(label("checked", name, formatTime(Date.now())), "dim"), ...packed]
+}
+
+function anchorItems({ level, chain, untrusted }, hasNetwork) {
+  if (untrusted) return [["bad", label(untrusted)]]
+  if (!chain) return [["open", label(level === "unchecked" && hasNetwork ? "other" : level)]]
+  const at = ({ time_s }) => formatTime(1000 * time_s)
+  const closed = chain.closed ? ["good", label("closed", at(chain.closed))] : ["open", label("notClosed")]
+  return [["good", label("opened", at(chain.opened))], closed, ["plain", label("stretch", chain.heads.size, formatLength(1000 * chain.stretch))]]
+}
+
+/** Lists each authority's timestamps of the opening, its last head and the manifest. */
+function timestampItems(all) {
+  const trusted = all.filter((stamp) => stamp.trusted)
+  const last = new Map(trusted.map((stamp) => [`${stamp.record} ${stamp.root_sha256} ${stamp.authority}`, stamp]))
+  const describe = ({ record, no_later_than, authority, root }) => ["good", `${label("stamped")[record]} ${formatTime(no_later_than)}. ${label("authority")} ${authority} (${label("stampRoot")[root]}).`]
+  return [...[...last.values()].map(describe), ...(trusted.length < all.length ? [["open", label("unknownRoot")]] : [])]
+}
+
+function when({ opening: { started }, manifest: { ended }, anchored }, found, hasNetwork) {
+  const period = label("period", formatTime(started), formatEnd(started, ended))
+  const anchors = found.timestamps.length && found.anchored === "none" ? [] : anchorItems(anchored, hasNetwork)
+  return section("when", paragraph(label("recorded", period, formatLength(Number(ended) - Number(started)))), ...list([...timestampItems(found.timestamps), ...anchors]))
+}
+
+function describeGuest(key, found, guest) {
+  const who = guest?.names.length ? label("named", [...new Set(guest.names)].join(" / "), unnamed(key)) : unnamed(key)
+  const visits = (guest?.visits ?? []).map(({ joined, left, watches }) => {
+    const period = left === null ? label("untilEnd", formatTime(joined)) : label("period", formatTime(joined), formatEnd(joined, left))
+    return watches ? `${period} ${label("watchedOnly")}` : period
+  })
+  const consent = label(found.link_guests.includes(key) ? "cameByLink" : found.guests.includes(key) ? "cameByNode" : "onlyInTrail")
+  return ["plain", plainText(`${who}${visits.length ? ` ${label("wasPresent", visits.join("; "))}` : ""}. ${consent}`)]
+}
+
+function whoWasPresent(verdict, found, trail) {
+  const keys = [...new Set([...found.guests, ...(trail?.guests.keys() ?? [])])]
+  const known = !keys.length ? [] : [paragraph(label(trail ? "namesUnverified" : isPlayable(verdict) ? "namesLocked" : "namesAbsent"))]
+  const guests = list(keys.map((key) => describeGuest(key, found, trail?.guests.get(key))))
+  return section("present", paragraph(keys.length ? label("guests", keys.length) : label("noGuests")), ...guests, ...known, paragraph(label("bystanders")))
+}
+
+/** Lists what the recording lacks, and last what the recorder noted without losing anything. */
+function missingItems({ manifest, deletion, withChunks }, found, trail) {
+  const sentences = []
+  if (deletion) sentences.push(`${label("deleted", formatTime(deletion.at))} ${deletion.reason}`)
+  else if (!withChunks) sentences.push(label("recordsOnly"))
+  if (!manifest.complete) sentences.push(`${label("ended")}: ${manifest.reason}`)
+  if (trail) sentences.push(...[...trail.unobserved.values()].map((event) => describeEntry({ event })))
+  if (trail?.dropped) sentences.push(describeEntry({ event: { k: "dropped", n: trail.dropped } }))
+  if (trail?.unreadable) sentences.push(label("unreadableLines", trail.unreadable))
+  const gaps = [...manifest.gaps].sort((a, b) => Number(a.first) - Number(b.first)).map(describeGap)
+  const notes = found.incidents.filter((what) => what !== manifest.reason).map((what) => ["plain", plainText(`${label("recorderNoted")} ${what}`)])
+  return [...[...sentences, ...gaps].map((sentence) => ["open", plainText(sentence)]), ...notes]
+}
+
+/** Returns the sentences under the headline that say whether the recording is complete. */
+function completeness({ manifest, deletion, withChunks }) {
+  const lacks = [deletion ? label("wasDeleted") : !withChunks && label("notIncluded"), manifest.gaps.length && label("hasGaps", manifest.gaps.length), !manifest.complete && label("endedEarly")]
+  return lacks.some(Boolean) ? lacks.filter(Boolean).join(" ") : label("noGaps")
+}
+
+function whatToTrust({ anchored }, found, isTrusted) {
+  const isStamped = found.timestamps.some((stamp) => stamp.trusted)
+  const names = [
+    isTrusted ? "trustKeySource" : "trustKey",
+    "trustScreen",
+    anchored.chain && "trustVoters",
+    isStamped && "trustAuthority",
+    anchored.chain || isStamped ? "trustClockBetween" : "trustClock",
+    found.guests.length && "trustGuests",
+    "giver",
+  ]
+  return section("trust", ...list(names.filter(Boolean).map((name) => ["plain", label(name)])))
+}
+
+function technicalDetails({ handover }, found, isTrusted) {
+  const rows = [["key", found.signer], ["chunks", found.bytes ? `${found.chunks} (${formatSize(found.bytes)})` : `${found.chunks}`], ["root", found.root]]
+  for (const key of new Set(found.guests)) rows.push([found.link_guests.includes(key) ? "linkGuest" : "nodeGuest", key])
+  if (handover) rows.push(["playable", handover.recipients.map(({ key }) => (key.length ? hex(key) : label("passphrase"))).join(", ")])
+  const open = withoutSigner(found.not_proven, isTrusted).map(translate)
+  return folded(label("details"), table(rows), ...titledList("proven", "good", found.proven.map(translate)), ...titledList("notProven", "open", open))
+}
+
+function howToWatch(verdict) {
+  if (isPlayable(verdict)) return [createElement("p", "", { className: "screen" }, createElement("a", label("watch"), { href: "#watch" }))]
+  return verdict.withChunks ? [paragraph(label(verdict.handover ? "forIdentity" : "notPlayable"))] : []
+}
+
+/**
+ * Returns the `tone` of a bundle's report, its `opening` part, which ends with the signer, and the `rest`, which is null
+ * if there is no signer to compare. `trail` and `failure` are known only after the passphrase was entered.
+ */
+export function bundleReport(file, verdict, { expected, hasNetwork, trail, failure }) {
+  const found = verdictToJson(verdict)
+  const brief = (tone, heading, ...content) => ({ tone, opening: [createElement("h2", label(heading)), ...content], rest: null })
+  if (file.failure) {
+    const { problem, detail } = file.failure
+    return brief("open", "notChecked", paragraph(plainText(label("packaging")[problem](detail))), paragraph(label("packagingOnly")), paragraph(file.name, "dim"))
+  }
+  if (!found.valid) {
+    const isNotBundle = found.faults.some(({ reason }) => reason.startsWith("this is not a readable proof bundle"))
+    return brief("bad", "damaged", paragraph(label(isNotBundle ? "notBundle" : "damagedWhy")), ...source(file), ...faultList(found.faults))
+  }
+  if (failure) return brief("bad", "damaged", paragraph(failure), ...source(file))
+  const [tone, heading, why] = judge(found.signer, expected)
+  const isTrusted = tone === "good"
+  const summary = [label(why), completeness(verdict), ...(verdict.anchored.untrusted ? [label("timesUnverified")] : [])]
+  const changes = [["good", label(verdict.withChunks ? "unchanged" : "recordsUnchanged")], ...(verdict.manifest.gaps.length ? [] : [["good", label("noGaps")]])]
+  return {
+    tone: isTrusted && verdict.anchored.untrusted ? "open" : tone,
+    opening: [createElement("h2", label(heading)), paragraph(summary.join(" "), "summary"), ...howToWatch(verdict), whoRecorded(found.signer, expected, "who")],
+    rest: [
+      when(verdict, found, hasNetwork),
+      whoWasPresent(verdict, found, trail),
+      ...titledList("policy", "plain", found.policy ?? []),
+      section("missing", ...list([...changes, ...missingItems(verdict, found, trail)])),
+      whatToTrust(verdict, found, isTrusted),
+      technicalDetails(verdict, found, isTrusted),
+      paragraph(`${label("session")} ${found.session}`, "dim"),
+      ...source(file),
+    ],
+  }
+}
+
+/** Lists a visit file's chat. Each user's text is isolated, so that its direction marks cannot reorder the rest. */
+function chat(lines) {
+  if (!lines.length) return []
+  const all = createElement("dl", "", { className: "chat" })
+  for (const { at, from, name, text } of lines) {
+    const sender = from === "owner" ? label("owner") : unnamed(from)
+    const chosen = name ? [" (", createElement("bdi", name), ")"] : []
+    all.append(createElement("dt", `${formatTime(at)}, ${sender}`, {}, ...chosen), createElement("dd", text))
+  }
+  return [section("chat", all)]
+}
+
+/** Returns the report on a visit file, in the same parts as `bundleReport`. */
+export function visitReport(file, found, { expected }) {
+  if (!found.valid) return { tone: "bad", opening: [createElement("h2", label("damaged")), paragraph(label("visitDamaged")), ...source(file), ...faultList(found.faults)], rest: null }
+  const [tone, heading, why] = judge(found.signer, expected)
+  const rows = [["session", found.session], ["key", found.signer], [found.by_link ? "linkGuest" : "nodeGuest", found.guest]]
+  return {
+    tone,
+    opening: [createElement("h2", label(heading)), paragraph(label(why), "summary"), paragraph(label("visit")), whoRecorded(found.signer, expected, "whoSent")],
+    rest: [
+      ...titledList("proven", "good", found.proven.map(translate)),
+      ...titledList("notProven", "open", withoutSigner(found.not_proven, tone === "good").map(translate)),
+      ...titledList("noted", "open", found.notes.map(translate)),
+      ...chat(found.chat),
+      section("trust", ...list([["plain", label("giver")]])),
+      folded(label("details"), table(rows)),
+      ...source(file),
+    ],
+  }
+}

@@ -1,0 +1,116 @@
+// Audit events as sentences in English and German. The wording follows node/web/playback/sentences.py.
+import { formatEnd, formatLength, formatSize, formatTime, plainText } from "./dom.mjs"
+import { counted, label, LANGUAGE } from "./texts.mjs"
+
+const KEY_DIGITS = 8
+/** Keys and clicks that took less time are listed without it. */
+const BRIEF_MS = 2000
+
+/** Returns the English or the German text. Sentences differ too much in word order to be assembled from labels. */
+const say = (english, german) => (LANGUAGE === "de" ? german : english)
+const because = (sentence, { reason }) => (reason ? `${sentence}: ${reason}` : sentence)
+const files = (count) => say(counted(count, "file", "files"), counted(count, "Datei", "Dateien"))
+const characters = (count) => say(counted(count, "character", "characters"), counted(count, "Zeichen", "Zeichen"))
+const frames = (count) => say(counted(count, "frame", "frames"), counted(count, "Bild", "Bildern"))
+const sized = ({ name, size, files: count }) => `${name} (${count === undefined ? "" : `${files(count)}, `}${formatSize(size)})`
+const application = (name) => name || say("An unknown application", "Eine unbekannte Anwendung")
+
+const ACTIONS = {
+  keyboard: say("use the keyboard", "die Tastatur benutzen"),
+  mouse: say("use the mouse", "die Maus benutzen"),
+  paste: say("paste onto the desktop", "auf dem Desktop einfügen"),
+  copy: say("copy from the desktop", "vom Desktop kopieren"),
+  upload: say("upload files", "Dateien hochladen"),
+  download: say("download files", "Dateien herunterladen"),
+  sound: say("hear audio", "den Ton hören"),
+}
+const action = ({ right }) => (Object.hasOwn(ACTIONS, right) ? ACTIONS[right] : right)
+
+const UNOBSERVED = new Map([
+  ["keys", say("Keys and clicks are not fully recorded", "Tasten und Klicks werden nicht vollständig aufgezeichnet")],
+  ["clipboard", say("Clipboard changes are not fully recorded", "Änderungen der Zwischenablage werden nicht vollständig aufgezeichnet")],
+  ["programs", say("Started programs are not fully recorded", "Gestartete Programme werden nicht vollständig aufgezeichnet")],
+  ["files", say("Opened files are not fully recorded", "Geöffnete Dateien werden nicht vollständig aufgezeichnet")],
+])
+
+// Each function takes the event, and what to call its guest.
+const BY_KIND = {
+  input({ t, until, keys, clicks, steps }) {
+    const parts = [
+      keys && say(counted(keys, "key press", "key presses"), counted(keys, "Tastendruck", "Tastendrücke")),
+      clicks && say(counted(clicks, "click", "clicks"), counted(clicks, "Klick", "Klicks")),
+      steps && say(counted(steps, "scroll step", "scroll steps"), counted(steps, "Scrollschritt", "Scrollschritte")),
+    ]
+    return `${parts.filter(Boolean).join(", ")}${until - t < BRIEF_MS ? "" : ` in ${formatLength(until - t)}`}`
+  },
+  focus({ class: name, title }) {
+    if (!name && !title) return say("No known window is active", "Kein bekanntes Fenster ist aktiv")
+    return because(`${application(name)} ${say("became the active window", "wurde zum aktiven Fenster")}`, { reason: title })
+  },
+  clipboard: ({ class: name, selection }) =>
+    `${application(name)} ${selection === "PRIMARY" ? say("selected text", "hat Text markiert") : say("changed the clipboard", "hat die Zwischenablage geändert")}`,
+  program: ({ name }) => say(`The program ${name} was started`, `Das Programm ${name} wurde gestartet`),
+  file: ({ name, path, write }) =>
+    say(`${application(name)} opened ${path} for ${write ? "writing" : "reading"}`, `${application(name)} hat ${path} zum ${write ? "Schreiben" : "Lesen"} geöffnet`),
+  dropped: ({ n }) =>
+    say(`${counted(n, "event was", "events were")} not recorded because there were too many`, `${counted(n, "Ereignis wurde", "Ereignisse wurden")} nicht aufgezeichnet, weil es zu viele waren`),
+  start: ({ display }) => say(`Recording started on ${display}`, `Die Aufzeichnung begann auf ${display}`),
+  end: (event) => (event.reason ? because(say("Monitoring of the display ended", "Die Beobachtung des Bildschirms endete"), event) : say("Recording ended", "Die Aufzeichnung endete")),
+  pause: (event) => because(say("Recording was paused", "Die Aufzeichnung wurde angehalten"), event),
+  resume: () => say("Recording resumed", "Die Aufzeichnung wurde fortgesetzt"),
+  gap: (event) => because(UNOBSERVED.get(event.source) ?? say("Some events are not recorded", "Manche Ereignisse werden nicht aufgezeichnet"), event),
+  clock: ({ was, shows }) => say(`The clock was changed from ${formatTime(was)} to ${formatTime(shows)}`, `Die Uhr wurde von ${formatTime(was)} auf ${formatTime(shows)} gestellt`),
+  rate: (event) =>
+    event.reason
+      ? because(say(`The frame rate was limited to ${event.fps} per second`, `Die Bildrate wurde auf ${event.fps} pro Sekunde begrenzt`), event)
+      : say("The frame rate is no longer limited", "Die Bildrate ist nicht mehr begrenzt"),
+  breach: (event) => because(say("The policy was violated, which ended the session", "Ein Verstoß gegen die Richtlinie hat die Sitzung beendet"), event),
+  guest: ({ watches }, who) => (watches ? say(`${who} joined to watch only`, `${who} ist zum Zuschauen beigetreten`) : say(`${who} joined`, `${who} ist beigetreten`)),
+  left: (_, who) => say(`${who} left`, `${who} hat die Sitzung verlassen`),
+  name: ({ node, name }) => say(`${unnamed(node)} gave the name “${name}” (not verified)`, `${unnamed(node)} hat den Namen „${name}“ angegeben (nicht geprüft)`),
+  chat: ({ node, text }, who) => say(`${node === "owner" ? "The owner" : who} wrote: “${text}”`, `${node === "owner" ? "Der Eigentümer" : who} schrieb: „${text}“`),
+  agreement: ({ until }, who) => say(`${who} was given standing access until ${formatTime(until)}`, `${who} erhielt Dauerzugang bis ${formatTime(until)}`),
+  again: (_, who) => say(`${who} returned with standing access`, `${who} kam mit Dauerzugang zurück`),
+  ask: (event, who) => say(`${who} asked to ${action(event)}`, `${who} wollte ${action(event)}`),
+  allow: (event) => say(`Guests were allowed to ${action(event)}${event.once ? " once" : ""}`, `Gäste durften ${event.once ? "einmal " : ""}${action(event)}`),
+  deny: (event) => say(`Guests may no longer ${action(event)}`, `Gäste dürfen nicht mehr ${action(event)}`),
+  seen: (event, who) => say(`${who} signed a receipt for seeing ${frames(event.frames)}`, `${who} hat die Anzeige von ${frames(event.frames)} quittiert`),
+  received: (event, who) => say(`${who} signed a receipt for receiving ${frames(event.frames)}`, `${who} hat den Empfang von ${frames(event.frames)} quittiert`),
+  paste(event, who) {
+    const what = "characters" in event ? characters(event.characters) : "files" in event ? files(event.files) : `${say("the image", "das Bild")} ${sized(event)}`
+    return say(`${who} pasted ${what}`, `${who} hat ${what} eingefügt`)
+  },
+  copy: (event, who) =>
+    "characters" in event
+      ? say(`${counted(event.characters, "character was", "characters were")} copied to the guests`, `${counted(event.characters, "Zeichen wurde", "Zeichen wurden")} zu den Gästen kopiert`)
+      : say(`${who} copied the image ${sized(event)}`, `${who} hat das Bild ${sized(event)} kopiert`),
+  upload: (event, who) => say(`${who} uploaded ${sized(event)}`, `${who} hat ${sized(event)} hochgeladen`),
+  download: (event, who) => say(`${who} downloaded ${sized(event)}`, `${who} hat ${sized(event)} heruntergeladen`),
+  refused({ right, name, passed, reason }, who) {
+    const verb = right === "upload" || right === "paste" ? say("upload", "hochladen") : say("download", "herunterladen")
+    const partly = passed ? say(` (${formatSize(passed)} had passed)`, ` (${formatSize(passed)} waren übertragen)`) : ""
+    return because(say(`${who} could not ${verb} ${name}`, `${who} konnte ${name} nicht ${verb}`) + partly, { reason })
+  },
+}
+
+export const shortKey = (key) => plainText(key.slice(0, KEY_DIGITS))
+
+/** Returns what to call a guest whose name is not known. */
+export const unnamed = (key) => `${say("Guest", "Gast")} ${shortKey(key)}`
+
+/** Describes a gap of the manifest, with its times. */
+export function describeGap({ stream, first, last, reason }) {
+  const period = label("period", formatTime(first), formatEnd(first, last))
+  return plainText(because(`${label("nothingOf")[stream]} ${period} (${formatLength(Number(last) - Number(first))})`, { reason }))
+}
+
+/** Describes an entry of a trail. An event of an unknown kind or with unexpected fields is listed as it is. */
+export function describeEntry({ event, guest, name, gap }) {
+  if (gap) return describeGap(gap)
+  const { t: _, k: kind, ...fields } = event
+  try {
+    if (Object.hasOwn(BY_KIND, kind)) return plainText(BY_KIND[kind](event, name ?? guest?.names[0] ?? unnamed(guest?.key ?? "?")))
+  } catch {} // listed below
+  const listed = Object.entries(fields).map(([field, value]) => `${field} ${JSON.stringify(value)}`)
+  return plainText(because(say(`Event “${kind}”`, `Ereignis „${kind}“`), { reason: listed.join(", ") }))
+}

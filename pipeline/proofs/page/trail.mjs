@@ -1,0 +1,85 @@
+// Reads a recording's audit trail: its events, who was present, and what could not be observed.
+import { AUDIT } from "./archive.mjs"
+import { nextTask } from "./dom.mjs"
+
+/** The number of events that are kept for the list. Further ones are counted. */
+const EVENTS_MAX = 200_000
+const LINE_CHARACTERS_MAX = 2 ** 20
+/** Keys and clicks are folded into one event until they pause for this long, or have lasted this long. */
+const [INPUT_PAUSE_MS, INPUT_LENGTH_MS] = [5000, 60_000]
+const WHEEL = ["4", "5", "6", "7"]
+
+export const isReceipt = ({ k }) => k === "seen" || k === "received"
+
+/** Returns the trail of a recording. Throws DamagedChunkError. */
+export async function readTrail(recording, signal) {
+  const trail = new Trail()
+  const decoder = new TextDecoder()
+  let rest = ""
+  for (const chunk of recording.chunksOf(AUDIT)) {
+    const lines = (rest + decoder.decode(await recording.open(chunk), { stream: true })).split("\n")
+    rest = lines.pop()
+    if (rest.length > LINE_CHARACTERS_MAX) rest = "?" // the line is counted as unreadable
+    for (const line of lines) trail.add(line)
+    await nextTask()
+    signal.throwIfAborted()
+  }
+  trail.add(rest)
+  // The signed manifest has every gap, even if the trail has lost its own note of one.
+  for (const gap of recording.manifest.gaps) trail.entries.push({ event: { t: Number(gap.first), k: "gap" }, gap })
+  trail.entries.sort((a, b) => a.event.t - b.event.t)
+  return trail
+}
+
+class Trail {
+  /** Each has the `event`, and its `guest` with the `name` that the guest had then, or a `gap` of the manifest. */
+  entries = []
+  /** By key: the `names` that a guest gave, and the `visits`. */
+  guests = new Map()
+  /** For each kind of event that could not be observed, the first note of it. */
+  unobserved = new Map()
+  dropped = 0
+  unreadable = 0
+  unlisted = 0
+  #input = null
+
+  add(line) {
+    if (!line) return
+    let event = null
+    try {
+      event = JSON.parse(line)
+    } catch {} // counted below
+    if (typeof event?.t !== "number" || typeof event.k !== "string") return void this.unreadable++
+    if (event.k === "key" || event.k === "button") return this.#addInput(event)
+    if (event.k === "gap" && "stream" in event) return
+    if (event.k === "gap" && !this.unobserved.has(event.source)) this.unobserved.set(event.source, event)
+    if (event.k === "dropped") this.dropped += Number(event.n) || 0
+    if (!isReceipt(event)) this.#input = null
+    const guest = typeof event.node === "string" && event.node !== "owner" ? this.#guestOf(event) : null
+    this.#list({ event, guest, name: guest?.names.at(-1) })
+  }
+
+  #list(entry) {
+    if (this.entries.length < EVENTS_MAX) this.entries.push(entry)
+    else this.unlisted++
+  }
+
+  #guestOf({ t, k, node, name, watches }) {
+    if (!this.guests.has(node)) this.guests.set(node, { key: node, names: [], visits: [] })
+    const guest = this.guests.get(node)
+    if (k === "name" && name && name !== guest.names.at(-1)) guest.names.push(String(name))
+    if (k === "guest") guest.visits.push({ joined: t, left: null, watches })
+    if (k === "left" && guest.visits.length) guest.visits.at(-1).left = t
+    return guest
+  }
+
+  #addInput({ t, k, n, w }) {
+    let input = this.#input
+    if (!input || t - input.until > INPUT_PAUSE_MS || t - input.t > INPUT_LENGTH_MS) {
+      input = this.#input = { t, k: "input", until: t, keys: 0, clicks: 0, steps: 0 }
+      this.#list({ event: input })
+    }
+    input.until = Math.max(input.until, t + (Number(w) || 0))
+    for (const [which, count] of Object.entries(n ?? {})) input[k === "key" ? "keys" : WHEEL.includes(which) ? "steps" : "clicks"] += Number(count) || 0
+  }
+}

@@ -1,0 +1,161 @@
+"""The auditor's page plays a recording when it is opened as a file, driven by real clicks and keys."""
+
+import json
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from node.sessions.proof_page import page_beside, page_with
+from tests.browser import BY_ID, Browser, browser
+from tests.page.recordings import MARKUP, WIDE, early_release, shared_desktop
+from tests.pipeline.packagings import PHRASE, playable, zipped
+from tests.pipeline.sessions import small
+from tests.system.scenes import LOWER, SCROLLED, TOLERANCE, UPPER, Scene
+from tests.system.test_pages import AXE, AXE_VIOLATIONS
+from tests.system.waiting import awaited
+
+pytestmark = pytest.mark.system
+
+ENTER = "\ue007"
+PIXELS = """const context = document.querySelector('#picture.tiled canvas')?.getContext('2d')
+const at = (x, y) => [...context.getImageData(x, y, 1, 1).data]
+return context && !document.getElementById('video').seeking ? [at(2, 2), at(450, {0} + 60), at(450, {0} + 61)] : null"""
+
+session = cache(shared_desktop)
+
+
+async def until(page: Browser, expression: str) -> Any:
+    try:
+        return await awaited(f"true value of {expression}", lambda: page.run(f"{BY_ID} return {expression}"))
+    except AssertionError as error:
+        error.add_note((await page.run("return document.getElementById('watch').innerText"))[:500])
+        raise
+
+
+async def click(page: Browser, selector: str, across: float = 0.5) -> None:
+    x, y = await page.run(
+        f"const one = document.querySelector({json.dumps(selector)}); one.scrollIntoView({{block: 'center'}});"
+        f"const box = one.getBoundingClientRect(); return [box.x + {across} * box.width, box.y + box.height / 2]"
+    )
+    await page.click(round(x), round(y))
+
+
+async def unlock(page: Browser, phrase: str = PHRASE) -> None:
+    await page.says("Passphrase, which")
+    await click(page, "#passphrase")
+    await page.type(phrase + ENTER)
+
+
+async def shows(page: Browser, scene: Scene) -> None:
+    """Wait for a scene's colour, and for the hard edge of its blue bar, which only the lossless tiles have."""
+
+    async def is_shown() -> bool:
+        if not (found := await page.run(PIXELS.format(scene.tops[0]))):
+            return False
+        border, bar, below = found
+        is_scene = all(abs(border[at] - value) < TOLERANCE for at, value in enumerate(scene.colour))
+        return is_scene and (bar[2], below[2]) == (238, 0)
+
+    await awaited(f"sharp picture of {scene}", is_shown)
+
+
+async def check_report(page: Browser) -> None:
+    await page.says("Intact, but the signer is not confirmed")
+    for words in ("The recording has 1 gap", "(1 minute 30 seconds): the screen was locked", "are encrypted"):
+        await page.says(words)
+    assert "Merkle" not in await page.run("return document.body.innerText")
+    await click(page, "#signer")
+    await page.type(session().opening.identity.hex())
+    await page.says("Intact, and signed by the signer you expect")
+    await unlock(page, "wrong")
+    await page.says("This passphrase is wrong")
+    await page.type(PHRASE + ENTER)
+    for words in ("“Ann” (Guest 3b6a27bc) was connected from", "Clipboard changes are not fully recorded"):
+        await until(page, f"$('answers').innerText.includes({json.dumps(words)})")
+
+
+async def check_events(page: Browser) -> None:
+    for words in ("Ann uploaded setup.exe (1.2 MB)", "12 key presses, 3 clicks, 5 scroll steps in 2 seconds", MARKUP):
+        await page.says(words)
+    await page.says("Events 1–500 of 611")
+    await click(page, "#events li:nth-child(6)")
+    await shows(page, UPPER)
+    await click(page, "#later")
+    await page.says("Event “novel”: field 1")
+    await click(page, "#technical")
+    await page.says("Ann signed a receipt for seeing 3 frames")
+    await click(page, "#search")
+    await page.type("ann left")
+    await page.says("Events 1–1 of 1")
+    await click(page, "#events button")
+    await shows(page, WIDE)
+    assert await page.run("return document.getElementById('video').currentTime") == 135
+
+
+async def check_playing(page: Browser) -> None:
+    await click(page, "#position", 0.9)
+    await shows(page, SCROLLED)
+    await click(page, "#position", 0.3)
+    await until(page, "$('gap').innerText.includes('the screen was locked')")
+    await shows(page, LOWER)
+    await click(page, "#skip")
+    await click(page, "#play")
+    await until(page, "$('gap').hidden && $('video').currentTime > 94.5 && $('audio').currentTime > 94.5")
+    await shows(page, SCROLLED)
+    await click(page, "#position", 0.96)
+    await until(page, "$('video').ended && $('video').currentTime > 136")
+    await click(page, "#play")
+    await until(page, "$('video').currentTime > 4.1 && !$('gap').hidden")
+    await click(page, "#play")
+
+
+@pytest.mark.parametrize("kind", ["chromium", "firefox"])
+async def test_page_plays_a_recording_with_its_audit_trail(kind: str, tmp_path: Path) -> None:
+    (tmp_path / "proof.html").write_bytes(page_with([playable(session())]))
+    (tmp_path / "early.html").write_bytes(page_beside("early.zip"))
+    (tmp_path / "early.zip").write_bytes(zipped([("early.tar", playable(early_release()))]))
+    axe = f"{await trio.Path(AXE).read_text()}; {AXE_VIOLATIONS}"
+    async with browser(kind, tmp_path) as page:
+        await page.show(tmp_path / "proof.html")
+        await check_report(page)
+        await check_events(page)
+        assert await page.run(axe) == []
+        await check_playing(page)
+        assert await page.run("return document.images.length") == 0
+
+        await page.show(tmp_path / "early.html")
+        await page.says("Choose early.zip")
+        await page.choose("#file", tmp_path / "early.zip")
+        await unlock(page)
+        await until(page, "$('video')?.videoWidth === 64 && !$('trail').hidden")
+        await click(page, "#play")
+        await until(page, "$('video').ended && $('video').videoWidth === 96 && $('video').currentTime > 31")
+
+
+async def test_page_shows_nothing_that_it_cannot_verify_or_decode(tmp_path: Path) -> None:
+    files = {
+        "rewritten.tar": playable(small(), keep_tails=True),
+        "raw.tar": playable(small()),
+        "video.tar": playable(early_release()),
+        "twice.zip": zipped([("proof.tar", b""), ("proof.tar", b"")]),
+    }
+    (tmp_path / "page.html").write_bytes(page_beside("proof.tar"))
+    async with browser("chromium", tmp_path) as page:
+        await page.show(tmp_path / "page.html")
+        await page.run("MediaSource.isTypeSupported = () => false")  # as in a browser that was built without H.264
+        for name, failure, headline in (
+            ("rewritten.tar", "differs from what was signed during the recording", "Not valid"),
+            ("raw.tar", "contains no video that this page can play", "Intact"),
+            ("video.tar", "cannot play the recording's video (H.264)", "Intact"),
+            ("twice.zip", '"proof.tar" twice', "Not checked"),
+        ):
+            (tmp_path / name).write_bytes(files[name])
+            await page.choose("#file", tmp_path / name)
+            await page.says(name)
+            if name.endswith(".tar"):
+                await unlock(page)
+            await page.says(failure)
+            assert await until(page, f"$('result').innerText.startsWith('{headline}') && $('stage').hidden")
