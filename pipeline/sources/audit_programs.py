@@ -56,10 +56,8 @@ class ProgramScanner:
 
     def __init__(self, display: str) -> None:
         name = _without_screen(os.fsencode(display))
-        self._names = {name}
-        own = {_without_screen(os.environb.get(variable, b"")) for variable in DISPLAY_VARIABLES} - {b""}
-        if name in own:  # a Wayland session and its Xwayland are one desktop
-            self._names = own
+        own = _displays(os.getpid())
+        self._names = own if name in own else {name}  # a Wayland session and its Xwayland are one desktop
         self._earlier = _pids()
         self._reported = dict[int, tuple[str, int]]()
 
