@@ -8,8 +8,8 @@ from tests.reference._markdown import page, paragraph
 
 INTRODUCTION: Final = """
 A node reads its settings from `config.toml` in its data directory, which is `~/.lucid` by default. `lucid-node init`
-writes that file with every setting described and commented out. All settings are optional. Restart a running node
-after you change them.
+writes that file with every setting described and commented out. All settings are optional. Most need a
+[restart](web.md#restarts) of a running node. You can also edit them in the [web UI](web.md#settings).
 
 ```toml
 [store]
