@@ -10,6 +10,7 @@ from babel.messages.pofile import read_po, write_po
 from node.web.pages.i18n import CATALOGUES, DEFAULT_LANGUAGE, LANGUAGES
 from node.web.rendering import HERE
 
+SENTENCES = HERE / "playback" / "sentences.py"
 CHECK_NAMES = (
     "backup",
     "clock",
@@ -34,6 +35,8 @@ def extract() -> Catalog:
     for file in sorted(HERE.glob("*/templates/*.html")):
         for _line, message, *_ in extract_from_file("jinja2", file, options={"silent": "false"}):
             template.add(message, locations=[(file.name, None)])
+    for _line, message, *_ in extract_from_file("python", SENTENCES):
+        template.add(message, locations=[(SENTENCES.name, None)])
     for name in CHECK_NAMES:
         template.add(name, locations=[("overview.html", None)])
     return template

@@ -56,6 +56,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "pipeline/video/reencode.py",
         "pipeline/video/screen_text.py",
         "pipeline/video/sharp_encoder.py",
+        "pipeline/video/thumbnail_decoder.py",
         "pipeline/video/tile_canvas.py",
         "pipeline/video/tile_layer.py",
     ),

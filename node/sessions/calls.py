@@ -263,6 +263,54 @@ ANNOTATIONS: Final = DaemonCall(
 )
 
 
+class SessionBookmark(TypedDict):
+    """A position in a recording, with a comment."""
+
+    id: Hex
+    position: Annotated[int, "Milliseconds since the first frame."]
+    text: str
+    author: Annotated[str, "Who added it, named as in the administrative log."]
+    at: Time
+
+
+class BookmarkList(TypedDict):
+    """The bookmarks of one session."""
+
+    session: Hex
+    bookmarks: Annotated[list[SessionBookmark], "Ordered by position."]
+
+
+class AddBookmarkArguments(SessionTextArguments):
+    """The arguments of `add_bookmark`."""
+
+    position: Annotated[int, "Milliseconds since the first frame."]
+    author: str
+
+
+class RemoveBookmarkArguments(SessionArguments):
+    """The arguments of `remove_bookmark`."""
+
+    id: Hex
+
+
+BOOKMARKS: Final = DaemonCall(
+    "bookmarks",
+    SessionArguments,
+    BookmarkList,
+    "List a session's bookmarks.",
+    details="Their comments describe the recording, so `annotations` omits them.",
+    early=True,
+)
+
+ADD_BOOKMARK: Final = DaemonCall(
+    "add_bookmark", AddBookmarkArguments, BookmarkList, "Bookmark a position in a recording.", early=True
+)
+
+REMOVE_BOOKMARK: Final = DaemonCall(
+    "remove_bookmark", RemoveBookmarkArguments, BookmarkList, "Remove a bookmark.", early=True
+)
+
+
 class DeviceRow(TypedDict):
     """One of the owner's paired devices."""
 

@@ -24,6 +24,7 @@ conflicting histories after a disk is restored from a backup.
     dossiers    session      opaque bytes
     notes       session/id   [ms, text]           all notes are kept
     holds       session/id   [ms, reason]         a release removes the holds that its device knew of
+    bookmarks   session/id   [position, ms, author, text]   removed with their session
     deletions   session      opaque bytes         signed, and never removed
     devices     node         [ms, name, offer]    the pairing offer is optional (node/wallet/pairing)
 
@@ -43,7 +44,7 @@ from pycrdt import Doc, Map, MapEvent, TransactionEvent
 
 from consensus.encoding import MalformedError, Value, decode, encode
 from consensus.ids import Millis, NodeId, SessionId
-from node.store.index_entry import KEY_ID_BYTES, derive_key
+from node.store.index_entry import KEY_ID_BYTES, Bookmark, derive_key
 from node.store.index_entry import LABEL as LABEL  # noqa: PLC0414 - released under this module
 from node.store.index_entry import IndexEntry as IndexEntry  # noqa: PLC0414
 from node.store.index_entry import Remark as Remark  # noqa: PLC0414
@@ -52,16 +53,19 @@ from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey
 KIND: Final = b"\x02"
 TEXT_MAX: Final = 2000
 """The maximum number of characters in a label, a note or a reason."""
+BOOKMARKS_MAX: Final = 200
 DOSSIER_BYTES_MAX: Final = 2048
 DELETION_BYTES_MAX: Final = 4096
 NAME_MAX: Final = 64
 ID_BYTES: Final = 32
 _NAME: Final = 8
 _HEAD: Final = len(KIND) + KEY_ID_BYTES
-_ROOTS: Final = ("labels", "started", "dossiers", "notes", "holds", "devices", "deletions")
+_ROOTS: Final = ("labels", "started", "dossiers", "notes", "holds", "devices", "deletions", "bookmarks")
 
 Body = NewType("Body", bytes)
 _REMARKS: Final = ("notes", "holds")
+_SETS: Final = (*_REMARKS, "bookmarks")
+"""The roots with any number of keys per session."""
 _Values: TypeAlias = "Map[bytes]"
 
 
@@ -93,7 +97,7 @@ class Index:
         """The waiting bodies, by one body that each of them still needs."""
         self._changed = dict[SessionId, None]()
         self._remarks: dict[tuple[str, SessionId], dict[str, None]] = {}
-        """The keys of each session's notes and holds, including removed ones."""
+        """The keys of each session's notes, holds and bookmarks, including removed ones."""
         self._observed = [
             self._doc.observe(self._note_update),
             *(root.observe(partial(self._note_keys, name)) for name, root in self._roots.items() if name != "devices"),
@@ -101,10 +105,10 @@ class Index:
 
     def _note_keys(self, root: str, event: MapEvent) -> None:
         for key in event.keys:  # type: ignore[attr-defined]
-            place = _parse_key(key, 2 if root in _REMARKS else 1)
+            place = _parse_key(key, 2 if root in _SETS else 1)
             if place is not None:
                 self._changed[SessionId(place[0])] = None
-                if root in _REMARKS:
+                if root in _SETS:
                     self._remarks.setdefault((root, SessionId(place[0])), {})[key] = None
 
     def take_changed(self) -> list[SessionId]:
@@ -202,7 +206,7 @@ class Index:
     def entries(self) -> dict[SessionId, IndexEntry]:
         """Return the entries of all sessions, ordered by ID. Data in a newer, unknown format is omitted."""
         places = (
-            _parse_key(key, 2 if root in _REMARKS else 1)
+            _parse_key(key, 2 if root in _SETS else 1)
             for root in _ROOTS
             if root != "devices"
             for key in self._keys_of(root)
@@ -227,7 +231,20 @@ class Index:
                         pass
             if remarks:
                 fields[root] = tuple([Remark(Millis(at), text) for at, _, text in sorted(remarks)])
+        # A released version deletes a session without removing its bookmarks.
+        if "deletion" not in fields and (bookmarks := self._bookmarks(session)):
+            fields["bookmarks"] = bookmarks
         return IndexEntry(session, **fields) if fields else None  # type: ignore[arg-type]
+
+    def _bookmarks(self, session: SessionId) -> tuple[Bookmark, ...]:
+        found = []
+        for key in self._remarks.get(("bookmarks", session), ()):
+            match _parse_key(key, 2), self._value("bookmarks", key):
+                case [_, bytes(name)], [int(position), int(at), str(author), str(text)]:
+                    found.append(Bookmark(position, Millis(at), name, author, text))
+                case _:
+                    pass
+        return tuple(sorted(found))
 
     def _keys_of(self, root: str) -> Iterable[str]:
         return self._roots[root].keys()
@@ -293,11 +310,30 @@ class Index:
                 self._put("holds", key, None)
         return said()
 
+    def add_bookmark(self, session: SessionId, position: int, at: Millis, author: str, text: str) -> Body | None:
+        """Bookmark a position in ms. Raises ValueError for a deleted session, too long a text or too many bookmarks."""
+        if self._value("deletions", session.hex()) is not None:
+            raise ValueError("this session was deleted, so it cannot be bookmarked")
+        if not 0 <= position < 1 << 53:
+            raise ValueError("the position of a bookmark must be within the recording")
+        if len(self._bookmarks(session)) >= BOOKMARKS_MAX:
+            raise ValueError(f"a session has at most {BOOKMARKS_MAX} bookmarks: remove one first")
+        value: list[Value] = [position, int(at), _validate_text(author, most=NAME_MAX), _validate_text(text)]
+        return self._set("bookmarks", self._fresh(session), value)
+
+    def remove_bookmark(self, session: SessionId, name: bytes) -> Body | None:
+        """Remove the bookmark with an ID, if it exists."""
+        return self._set("bookmarks", f"{session.hex()}/{name.hex()}", None)
+
     def delete(self, session: SessionId, deletion: bytes) -> Body | None:
-        """Record the signed deletion of a session's chunks. Raises ValueError if it exceeds 4 KiB."""
+        """Record the signed deletion of a session's chunks and remove its bookmarks. Raises ValueError above 4 KiB."""
         if len(deletion) > DELETION_BYTES_MAX:
             raise ValueError(f"a deletion has {DELETION_BYTES_MAX} bytes at most")
-        return self._set("deletions", session.hex(), deletion)
+        with self._transaction() as said:
+            self._put("deletions", session.hex(), deletion)
+            for key in self._remarks.get(("bookmarks", session), ()):
+                self._put("bookmarks", key, None)
+        return said()
 
     def add_device(self, node: NodeId, at: Millis, name: str, offer: bytes = b"") -> Body | None:
         """Add one of the owner's devices, with its pairing offer. Raises ValueError for a name that is too long."""

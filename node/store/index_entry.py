@@ -18,6 +18,18 @@ class Remark:
     text: str
 
 
+@dataclass(frozen=True, slots=True, order=True)
+class Bookmark:
+    """A position in a recording, with a comment."""
+
+    position: int
+    """Milliseconds since the first frame."""
+    at: Millis
+    id: bytes
+    author: str
+    text: str
+
+
 @dataclass(frozen=True, slots=True)
 class IndexEntry:
     """The merged annotations of one session."""
@@ -30,6 +42,7 @@ class IndexEntry:
     holds: tuple[Remark, ...] = ()
     deletion: bytes | None = None
     """The signed record that its chunks were deleted."""
+    bookmarks: tuple[Bookmark, ...] = ()
 
     @property
     def legal_hold(self) -> bool:

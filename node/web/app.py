@@ -22,6 +22,7 @@ from node.web.events import ChangeFeed
 from node.web.middleware import App, SecurityMiddleware
 from node.web.pages.diagnosis import Diagnoses
 from node.web.pages.routes import router as pages
+from node.web.playback.bookmarks import router as bookmarks
 from node.web.playback.recordings import Recordings
 from node.web.playback.routes import router as playback
 from node.web.query_check import check_query
@@ -53,6 +54,7 @@ def make_app(home: Home) -> App:
     app.state.ask, app.state.accounts = DaemonClient(home), Accounts(home.web)
     app.state.recordings, app.state.opening = Recordings(home), trio.Lock()
     app.state.diagnoses = Diagnoses(home)
+    app.state.decoding = trio.CapacityLimiter(1)  # thumbnails must not starve a recorder
     app.state.changes = ChangeFeed(app.state.ask)
     app.state.pace, app.state.attempts = RequestRateLimiter(200, 20), RequestRateLimiter(5, 1 / 30)
     app.include_router(login.router)
@@ -60,6 +62,7 @@ def make_app(home: Home) -> App:
     app.include_router(api.router, dependencies=[Depends(visitor)])
     app.include_router(pages, dependencies=[needs(Scope.READ_SESSIONS)], include_in_schema=False)
     app.include_router(playback, dependencies=[Depends(visitor)], include_in_schema=False)
+    app.include_router(bookmarks, dependencies=[Depends(visitor)], include_in_schema=False)
     app.mount("/static", _Files(directory=HERE / "pages" / "static"))
     app.mount("/player", _Files(directory=HERE / "playback" / "static"))
     app.add_exception_handler(CommandError, _render_error)

@@ -68,6 +68,7 @@ class SeekableMovie:
         self._head = head
         self._tracks = tracks
         self._order = order
+        self._times: Sequence[int] = ()
         counts = [0] * len(tracks)
         self._places = list[int]()
         self._starts = [len(head)]
@@ -80,6 +81,11 @@ class SeekableMovie:
     def size(self) -> int:
         """The size in bytes."""
         return self._starts[-1]
+
+    @property
+    def duration_ms(self) -> int:
+        """The playing time."""
+        return _duration(self._tracks, min(track.ms(track.samples.begins) for track in self._tracks))
 
     def read(self, first: int, after: int) -> Iterator[bytes]:
         """Yield the bytes from `first` up to `after`, at most one second of a track at a time."""
@@ -97,6 +103,14 @@ class SeekableMovie:
         """Return the sample table of the first track, and the time in ms at which the movie shows its first frame."""
         begins = [track.ms(track.samples.begins) for track in self._tracks]
         return self._tracks[0].samples, begins[0] - min(begins)
+
+    def video_times(self) -> Sequence[int]:
+        """Return the time in ms at which the movie shows each frame of the first track."""
+        if not self._times:
+            samples, delay = self.video_samples()
+            ticks = itertools.accumulate(samples.durations[:-1], initial=0)
+            self._times = array("Q", (delay + rescale(tick, samples.scale, MS) for tick in ticks))
+        return self._times
 
     def video_frames(self, first: int, after: int) -> Iterator[bytes]:
         """Yield the first track's samples from number `first` up to `after`."""

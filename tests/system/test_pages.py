@@ -149,7 +149,7 @@ async def _sign_in(tab: Browser, where: str, home: Home) -> None:
 
 async def _check_player(tab: Browser, page: str) -> None:
     """Play a recording, seek to its last event, and search its audit trail."""
-    await tab.show(f"{page}#t=1.5")
+    await tab.show(f"{page}?t=1.5")
     await _until(tab, "return video.readyState > 1 && video.videoWidth === 640 && video.currentTime === 1.5")
     middle = await tab.run(
         "const time = document.querySelector('#events li:last-child time'); time.scrollIntoView({block: 'center'});"
@@ -157,8 +157,8 @@ async def _check_player(tab: Browser, page: str) -> None:
     )
     await tab.click(*map(round, middle))
     await _until(tab, "return !video.seeking && video.readyState > 1 && video.currentTime > 4")
-    await tab.run("const s = document.getElementById('search'); s.value = 'start'; s.dispatchEvent(new Event('input'))")
-    assert await tab.run("return events.filter(row => !row.hidden).length") == 1
+    await tab.type("/recording started")
+    await _until(tab, "return document.querySelectorAll('#events li').length === 1")
     assert await tab.run(f"{await trio.Path(AXE).read_text()}; {AXE_VIOLATIONS}") == []
 
 

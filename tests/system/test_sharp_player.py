@@ -69,7 +69,8 @@ async def web_ui(folder, window):
         node.secret = made.terms.secret
         (where,) = await nursery.start(partial(serve, SecurityMiddleware(client.app), config))
         await window.page.show(f"{where}/link/{accounts.create_link('operator')}")
-        await window.page.run("return fetch(location.href, {method: 'POST', redirect: 'manual'}).then(() => null)")
+        await window.click("main button")
+        await window.until("location.pathname === '/'")
         yield where, session, node
         nursery.cancel_scope.cancel()
 

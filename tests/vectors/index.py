@@ -12,9 +12,10 @@ NOW: Final = Millis(1_700_000_000_000)
 
 
 def told(index: Index) -> list[dict[str, Any]]:
-    """Return an index's entries as JSON, omitting `deletion` for sessions that are not deleted."""
+    """Return an index's entries as JSON, omitting the fields of later releases unless they are set."""
+    unset = [("deletion", None), ("bookmarks", ())]
     return [
-        {name: value for name, value in asdict(entry).items() if (name, value) != ("deletion", None)}
+        {name: value for name, value in asdict(entry).items() if (name, value) not in unset}
         | {"session": entry.session.hex(), "dossier": (entry.dossier or b"").hex()}
         for entry in index.entries().values()
     ]

@@ -1,4 +1,4 @@
-"""Handlers that read and change the labels, notes and legal holds of sessions, and list the owner's devices.
+"""Handlers that read and change the labels, notes, legal holds and bookmarks of sessions, and list devices.
 
 They need an open data directory but no network, so commands run them directly when no daemon is running.
 """
@@ -6,6 +6,7 @@ They need an open data directory but no network, so commands run them directly w
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from consensus.encoding import MalformedError
@@ -16,20 +17,24 @@ from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, UsageError
 from node.sessions import calls
 from node.sessions.calls import (
+    AddBookmarkArguments,
     AnnotationChange,
     AnnotationList,
     AnnotationsArguments,
+    BookmarkList,
     DeviceList,
     DeviceRow,
     HoldArguments,
+    RemoveBookmarkArguments,
     SessionArguments,
+    SessionBookmark,
     SessionTextArguments,
 )
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.index.annotations import Annotations, Change
 from node.sessions.index.entry_json import entry_json
 from node.store import Store
-from node.store.index import IndexEntry
+from node.store.index import Index, IndexEntry
 from pipeline.proofs.manifest import Signed, open_opening
 from pipeline.stores import NoSpaceError
 
@@ -49,6 +54,9 @@ class AnnotationApi:
         control.register(calls.HOLD, self._hold)
         control.register(calls.RELEASE, self._release)
         control.register(calls.ANNOTATIONS, self._all)
+        control.register(calls.BOOKMARKS, self._bookmarks)
+        control.register(calls.ADD_BOOKMARK, self._add_bookmark)
+        control.register(calls.REMOVE_BOOKMARK, self._remove_bookmark)
         control.register(calls.DEVICES, self._devices)
 
     async def _label(self, request: Request[SessionTextArguments]) -> AnnotationChange:
@@ -74,6 +82,39 @@ class AnnotationApi:
 
     async def _release(self, request: Request[SessionArguments]) -> AnnotationChange:
         return await self._apply(request.args["session"], lambda session, _entry: lambda index: index.release(session))
+
+    async def _bookmarks(self, request: Request[SessionArguments]) -> BookmarkList:
+        return await self._list_bookmarks(request.args["session"])
+
+    async def _add_bookmark(self, request: Request[AddBookmarkArguments]) -> BookmarkList:
+        args = request.args
+
+        def change(session: SessionId, _entry: IndexEntry) -> Change:
+            return lambda index: index.add_bookmark(
+                session, args["position"], self._now(), args["author"], args["text"]
+            )
+
+        await self._apply(args["session"], change)
+        return await self._list_bookmarks(args["session"])
+
+    async def _remove_bookmark(self, request: Request[RemoveBookmarkArguments]) -> BookmarkList:
+        def change(session: SessionId, entry: IndexEntry) -> Change:
+            for bookmark in entry.bookmarks:
+                if bookmark.id.hex() == request.args["id"]:
+                    return partial(Index.remove_bookmark, session=session, name=bookmark.id)
+            raise UsageError("this session has no such bookmark: it may have been removed already")
+
+        await self._apply(request.args["session"], change)
+        return await self._list_bookmarks(request.args["session"])
+
+    async def _list_bookmarks(self, prefix: str) -> BookmarkList:
+        session = await self._find_session(prefix)
+        entry = await self._annotations.entry(session) or IndexEntry(session)
+        rows = [
+            SessionBookmark(id=mark.id.hex(), position=mark.position, text=mark.text, author=mark.author, at=mark.at)
+            for mark in entry.bookmarks
+        ]
+        return {"session": session.hex(), "bookmarks": rows}
 
     async def _apply(self, prefix: str, change: Callable[[SessionId, IndexEntry], Change]) -> AnnotationChange:
         session = await self._find_session(prefix)

@@ -10,7 +10,7 @@ from consensus.ids import Millis, SessionId
 from node.sessions.index.entry_view import STAMP, VIEW, is_fresh, newest_first
 from node.sessions.records import RowSource
 from node.store import Delete, Put
-from node.store.index_entry import IndexEntry, Remark, key_id
+from node.store.index_entry import Bookmark, IndexEntry, Remark, key_id
 from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey
 
 LABEL: Final = b"lucid/index-view/v1"
@@ -39,9 +39,11 @@ class EntryRows:
                 notes,
                 holds,
                 bytes() | None as deletion,
+                *bookmarks,
             ]:
                 at = None if started is None else Millis(started)
-                return IndexEntry(session, label, at, dossier, _remarks(notes), _remarks(holds), deletion)
+                marks = tuple(map(_bookmark, bookmarks))
+                return IndexEntry(session, label, at, dossier, _remarks(notes), _remarks(holds), deletion, marks)
             case _:
                 raise MalformedError("a row of the session index was written by a newer version")
 
@@ -55,7 +57,8 @@ class EntryRows:
         if entry is None:
             return {}
         notes, holds = ([[remark.at, remark.text] for remark in remarks] for remarks in (entry.notes, entry.holds))
-        plain = encode([entry.label, entry.started, entry.dossier, notes, holds, entry.deletion])  # type: ignore[list-item]
+        bookmarks = [[mark.position, mark.at, mark.id, mark.author, mark.text] for mark in entry.bookmarks]
+        plain = encode([entry.label, entry.started, entry.dossier, notes, holds, entry.deletion, *bookmarks])  # type: ignore[list-item]
         rows: dict[tuple[int | str | bytes, ...], bytes] = {
             ("entry", entry.session): self._key.seal(plain, LABEL + entry.session),
             ("order", max(0, entry.started or 0), entry.session): b"",
@@ -76,6 +79,14 @@ def read_entries(
         sessions = [session for _, session in newest_first(reader, None)]
     entries = [view.open(session, reader.get(VIEW, ("entry", session))) for session in sessions]
     return [entry for entry in entries if entry is not None]
+
+
+def _bookmark(value: Value) -> Bookmark:
+    match value:
+        case [int(position), int(at), bytes(name), str(author), str(text)]:
+            return Bookmark(position, Millis(at), name, author, text)
+        case _:
+            raise MalformedError("a row of the session index was written by a newer version")
 
 
 def _remarks(value: Value) -> tuple[Remark, ...]:

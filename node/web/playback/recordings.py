@@ -1,6 +1,7 @@
 """Recordings that are being watched. Each is opened once for all viewers and decrypted on demand."""
 
 import re
+from collections import Counter
 from functools import partial
 from threading import Lock
 from typing import Final
@@ -18,30 +19,58 @@ from node.sessions.records import SessionRecords
 from node.sessions.repair_client import repair_session
 from node.sessions.tiers import chunks_of
 from node.web.playback.tile_feed import TileFeed
-from node.web.playback.trail import TrailPage, trail_page
+from node.web.playback.timeline import Period, Span, idle_spans, screen_changes
+from node.web.playback.trail import AuditTrail
 from pipeline.proofs.manifest import GapNote
 from pipeline.sealing.restore import DamagedChunkError
 from pipeline.stream import Stream
 from pipeline.video.fmp4 import MalformedVideoError
 from pipeline.video.playback import SeekableMovie
+from pipeline.video.samples import MS
+from pipeline.video.thumbnails import thumbnails
 
 WATCHED: Final = 4
 """The number of recordings whose index stays in memory."""
+THUMBNAIL_STEPS: Final = 96
+"""The number of evenly spaced positions that have a thumbnail. This also bounds their cache."""
+STRIP_THUMBNAILS: Final = 8
 
 
 class PlayableRecording:
-    """A recording and its seek index, which is built on first use."""
+    """A recording with its seek index, audit trail, activity and thumbnails, each of which is built on first use."""
 
     def __init__(self, recording: Recording, part: str) -> None:
         self.recording = recording
+        self.session = recording.opening.session.hex()
         self.part = part
         self.video = recording.opening.streams[0]
         """The video stream, or the raw stream of a session without video."""
-        self.zero = recording.zero(self.video)
-        """The time of the first frame."""
         self._movie: SeekableMovie | None = None
+        self._period: Period | None = None
         self._tiles: TileFeed | None = None
+        self._trail: AuditTrail | None = None
+        self._changes: Counter[int] | None = None
+        self._thumbnails = dict[int | None, bytes]()
         self._indexing = Lock()
+        self._reading_trail = Lock()
+
+    @property
+    def period(self) -> Period:
+        """The time that the video covers. The first use may need the index, and block; raises CheckFailedError."""
+        self._period = self._period or self._measure()
+        return self._period
+
+    def _measure(self) -> Period:
+        """Take the length from the records, except after `record --input`, where they tell how long reading took."""
+        recording = self.recording
+        played = [chunk for chunk in recording.chunks if chunk.stream is not Stream.AUDIT]
+        origin = min(chunk.first for chunk in played)
+        if Stream.AUDIT in recording.opening.streams:
+            lasts = max([*(chunk.last for chunk in played), *(gap.last for gap in self.gaps())]) - origin
+            lasts = max(lasts, (recording.ended or origin) - origin)
+        else:
+            lasts = self.movie().duration_ms
+        return Period(origin, max(1, lasts) / MS)
 
     def movie(self) -> SeekableMovie:
         """Return the seekable video. Blocks for about a second for a recording of several hours; raises
@@ -67,10 +96,39 @@ class PlayableRecording:
         """Return the gaps in the video stream."""
         return [gap for gap in self.recording.gaps if gap.stream is self.video]
 
-    def trail(self, first: int, search: str) -> TrailPage:
-        """Read a page of the audit trail; blocking."""
-        has_trail = Stream.AUDIT in self.recording.opening.streams
-        return trail_page(self.recording.plain(Stream.AUDIT) if has_trail else (), self.zero, first, search)
+    def trail(self) -> AuditTrail:
+        """Return the audit trail. Blocks. A damaged one is read again each time, since it may have been repaired."""
+        with self._reading_trail:
+            if self._trail is None or self._trail.damage:
+                has_trail = Stream.AUDIT in self.recording.opening.streams
+                self._trail = AuditTrail(self.recording.plain(Stream.AUDIT) if has_trail else (), self.period)
+            return self._trail
+
+    def changes(self) -> Counter[int]:
+        """Return how much the screen changes in each second. Blocks; raises CheckFailedError."""
+        if self._changes is None:
+            self._changes = screen_changes(self.movie())
+        return self._changes
+
+    def idle(self) -> list[Span]:
+        """Return the stretches in seconds in which nothing happens. Blocks; raises CheckFailedError.
+
+        The start of a gap counts as activity, so that nobody skips one without noticing.
+        """
+        gaps = [int(self.period.second(gap.first)) for gap in self.gaps()]
+        return idle_spans({*self.changes(), *self.trail().eventful, *gaps}, self.period.seconds)
+
+    def thumbnail(self, step: int | None) -> bytes:
+        """Return the JPEG for a step, or for None, a strip of the whole video. Blocks; raises CheckFailedError."""
+        if step not in self._thumbnails:
+            count, numbers = (STRIP_THUMBNAILS, range(STRIP_THUMBNAILS)) if step is None else (THUMBNAIL_STEPS, [step])
+            each_ms = self.period.seconds * MS / count
+            times = [round((number + 0.5) * each_ms) for number in numbers]
+            try:
+                self._thumbnails[step] = thumbnails(self.movie(), times, round(each_ms / 2))
+            except (DamagedChunkError, MalformedVideoError) as error:
+                raise CheckFailedError(f"this recording has no thumbnails: {error}") from error
+        return self._thumbnails[step]
 
 
 class Recordings:
@@ -96,7 +154,8 @@ class Recordings:
             if (session, part) in self._held:
                 return self._held[session, part]
             kept = records_of(reader, session)
-            found = self._load(kept, part or ("" if kept.manifest_bytes else _current_part(kept)))
+            part = part or ("" if kept.manifest_bytes else _current_part(kept))
+            found = self._held.get((session, part)) or self._load(kept, part)
             self._held[session, found.part] = found
             if len(self._held) > WATCHED:
                 del self._held[next(iter(self._held))]

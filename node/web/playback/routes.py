@@ -1,16 +1,24 @@
-"""The player: its page, the video, which is served by byte range and decrypted on demand, and the video's tiles."""
+"""The player: its page, the video, which is served by byte range and decrypted on demand, and the parts of both."""
 
 import re
 from collections.abc import AsyncIterator, Callable, Iterator
-from typing import Annotated, Any, Final
+from html import escape
+from typing import Annotated, Any, Final, Literal
 
 import trio
-from fastapi import APIRouter, Query, Request
-from fastapi.responses import Response, StreamingResponse
+from fastapi import APIRouter, Depends, Query, Request
+from fastapi.responses import JSONResponse, Response, StreamingResponse
 
+from node.console import clock
+from node.sessions.calls import BOOKMARKS, SessionArguments
 from node.web.accounts import Scope
 from node.web.auth import needs, still_has_scope
-from node.web.playback.recordings import PlayableRecording, Recordings
+from node.web.daemon_client import DaemonClientDep
+from node.web.pages.i18n import Localizer
+from node.web.playback.recordings import THUMBNAIL_STEPS, PlayableRecording, Recordings
+from node.web.playback.sentences import Sentences
+from node.web.playback.timeline import HEIGHT, WIDTH
+from node.web.playback.trail import Topic, TrailFilter
 from node.web.rendering import page
 
 router: Final = APIRouter(prefix="/play", dependencies=[needs(Scope.WATCH)])
@@ -18,37 +26,153 @@ PART_BYTES_MAX: Final = 1 << 20
 """The maximum size of a range response, so that little is wasted when the browser seeks."""
 PIECE_BYTES: Final = 256 << 10
 """The bytes produced at once, so that a chunk evicted from the cache by other viewers is decrypted again less often."""
+GAPS_SHOWN: Final = 10
+SCREEN_COLOUR: Final = "#4d8fd6"
+"""The colour of the screen's activity in light and dark mode: an image cannot use the page's colours."""
+
+Second = Annotated[float, Query(ge=0, le=1e9)]
+First = Annotated[int | None, Query(ge=0)]
 
 
 async def _open_recording(request: Request, session: str, part: str = "") -> PlayableRecording:
+    """Open the recording of the session with an ID prefix. Raises CommandError."""
     recordings: Recordings = request.app.state.recordings
     return await trio.to_thread.run_sync(recordings.open, session, part)
 
 
+async def open_indexed(request: Request, session: str, part: str = "") -> PlayableRecording:
+    """Open a recording and build the index of its video."""
+    watched = await _open_recording(request, session, part)
+    async with request.app.state.opening:  # building an index occupies a core
+        await trio.to_thread.run_sync(watched.movie)
+    return watched
+
+
+def _trail_filter(search: str = "", topic: Topic | Literal[""] = "", *, details: bool = False) -> TrailFilter:
+    return TrailFilter(search.strip(), topic, details)
+
+
+Filter = Annotated[TrailFilter, Depends(_trail_filter)]
+
+
+def _localizer(request: Request) -> Localizer:
+    return Localizer(request.headers.get("accept-language", ""))
+
+
+def _trail_facts(
+    watched: PlayableRecording, localizer: Localizer, wanted: TrailFilter, first: int | None, second: float
+) -> dict[str, Any]:
+    """Return the values for trail.html; blocking."""
+    query = {"search": wanted.search, "topic": wanted.topic, "details": int(wanted.details)}
+    return {
+        "listed": watched.trail().page(localizer, wanted, first, second),
+        "wanted": wanted,
+        "query": {name: value for name, value in query.items() if value},
+        "t": second,
+        "clock": clock,
+    }
+
+
+def _timeline_facts(watched: PlayableRecording, localizer: Localizer) -> dict[str, Any]:
+    """Return the values for timeline.html; blocking."""
+    trail, period = watched.trail(), watched.period
+    sentences = trail.sentences(localizer)
+    return {
+        "trail": trail,
+        "period": period,
+        "size": (WIDTH, HEIGHT),
+        "steps": THUMBNAIL_STEPS,
+        "presses": period.outline(trail.presses) if trail.presses else "",
+        "guests": [(sentences.guest(nodes[0], 0), nodes, spans) for nodes, spans in trail.presence.lanes()],
+        "rights": trail.marks("rights", localizer),
+        "transfers": trail.marks("transfers", localizer),
+        "gap_spans": period.spans((gap.first, gap.last) for gap in watched.gaps()),
+    }
+
+
 @router.get("/{session}")
 async def player(
-    request: Request,
-    session: str,
-    first: Annotated[int, Query(ge=0)] = 0,
-    search: str = "",
-    t: Annotated[float, Query(ge=0, allow_inf_nan=False)] = 0,
+    request: Request, ask: DaemonClientDep, session: str, wanted: Filter, first: First = None, t: Second = 0
 ) -> Response:
-    """Show the video at second `t`, its gaps, and one page of the audit events that contain `search`."""
+    """Show the video at second `t` with its timeline, bookmarks and gaps, and one page of its audit trail."""
     watched = await _open_recording(request, session)
-    session = watched.recording.opening.session.hex()
-    trail = await trio.to_thread.run_sync(watched.trail, first, search.strip())
-    gaps = [(max(0, gap.first - watched.zero) / 1000, gap) for gap in watched.gaps()]
+    localizer = _localizer(request)
+    facts = await trio.to_thread.run_sync(_trail_facts, watched, localizer, wanted, first, t)
+    facts |= await trio.to_thread.run_sync(_timeline_facts, watched, localizer)
+    facts |= await ask(BOOKMARKS, SessionArguments(session=watched.session))
+    gaps = watched.gaps()
     sealed = max(chunk.last for chunk in watched.recording.chunks) if watched.part else None
-    facts: dict[str, Any] = {"session": session, "part": watched.part, "sealed": sealed, "gaps": gaps}
-    return page(request, "player.html", trail=trail, search=search.strip(), t=t, **facts)
+    return page(
+        request, "player.html", part=watched.part, sealed=sealed, gaps=gaps[:GAPS_SHOWN], gap_count=len(gaps), **facts
+    )
+
+
+@router.get("/{session}/trail")
+async def trail_page(
+    request: Request, session: str, wanted: Filter, first: First = None, t: Second = 0, part: str = ""
+) -> Response:
+    """Serve one page of the audit trail alone, so that the player can replace it while the video plays."""
+    watched = await _open_recording(request, session, part)
+    facts = await trio.to_thread.run_sync(_trail_facts, watched, _localizer(request), wanted, first, t)
+    return page(request, "trail.html", **facts)
+
+
+@router.get("/{session}/gaps.vtt")
+async def gap_captions(request: Request, session: str, part: str = "") -> Response:
+    """Serve the gaps as captions, which a browser also shows in full screen and without JavaScript."""
+    watched = await open_indexed(request, session, part)
+    gaps = sorted(watched.gaps(), key=lambda gap: gap.first)
+    cues = [(watched.period.second(gap.first), watched.period.second(gap.last), gap) for gap in gaps]
+    sentences = Sentences(_localizer(request), lambda _node, _at: "")
+    lines = ["WEBVTT"]
+    for since, until, gap in cues:
+        if since < until:
+            event = {"k": "gap", "t": gap.first, "until": gap.last, "stream": "video", "reason": gap.reason}
+            lines.append(
+                f"{_timestamp(since)} --> {_timestamp(until)}\n{escape(sentences.describe(event), quote=False)}"
+            )
+    return Response("\n\n".join(lines) + "\n", media_type="text/vtt")
+
+
+def _timestamp(second: float) -> str:
+    """Format a position for WebVTT."""
+    minutes, ms = divmod(round(1000 * second), 60_000)
+    return f"{minutes // 60:02}:{minutes % 60:02}:{ms / 1000:06.3f}"
+
+
+@router.get("/{session}/activity.svg")
+async def screen_activity(request: Request, session: str, part: str = "") -> Response:
+    """Serve the timeline's chart of changes on the screen. It needs the video's index, which the page does not."""
+    watched = await open_indexed(request, session, part)
+    outline = await trio.to_thread.run_sync(lambda: watched.period.outline(watched.changes()))
+    chart = (
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {HEIGHT}" preserveAspectRatio="none">'
+        f'<path fill="{SCREEN_COLOUR}" d="{outline}"/></svg>'
+    )
+    return Response(chart, media_type="image/svg+xml")
+
+
+@router.get("/{session}/idle.json")
+async def idle_time(request: Request, session: str, part: str = "") -> Response:
+    """Serve the stretches that the player may skip, as pairs of seconds."""
+    watched = await open_indexed(request, session, part)
+    return JSONResponse(await trio.to_thread.run_sync(watched.idle))
+
+
+@router.get("/{session}/thumbnails.jpg")
+async def thumbnail(
+    request: Request, session: str, step: Annotated[int | None, Query(ge=0, lt=THUMBNAIL_STEPS)] = None, part: str = ""
+) -> Response:
+    """Serve the thumbnail of one step of the timeline, or the strip of thumbnails above it."""
+    watched = await open_indexed(request, session, part)
+    picture = await trio.to_thread.run_sync(watched.thumbnail, step, limiter=request.app.state.decoding)
+    return Response(picture, media_type="image/jpeg")
 
 
 @router.get("/{session}/video.mp4")
 async def video(request: Request, session: str, part: str = "") -> Response:
     """Serve the video, or a single byte range of it (RFC 9110, §14)."""
-    watched = await _open_recording(request, session, part)
-    async with request.app.state.opening:  # building an index occupies a core
-        movie = await trio.to_thread.run_sync(watched.movie)
+    movie = (await open_indexed(request, session, part)).movie()
     size = movie.size
     asked = re.fullmatch(r"bytes=(\d{0,18})-(\d{0,18})", request.headers.get("range", ""))
     headers = {"accept-ranges": "bytes", "cache-control": "no-store"}
@@ -76,9 +200,7 @@ async def tiles(
     part: str = "",
 ) -> Response:
     """Serve the next tile updates for a player that is `at` ms into the video (see node.web.playback.tile_feed)."""
-    watched = await _open_recording(request, session, part)
-    async with request.app.state.opening:
-        await trio.to_thread.run_sync(watched.movie)
+    watched = await open_indexed(request, session, part)
     return Response(await trio.to_thread.run_sync(watched.tiles, at, resume), media_type="application/octet-stream")
 
 

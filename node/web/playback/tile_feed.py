@@ -8,13 +8,10 @@ is node/sharing/page/src/web/recorded-tiles.ts, which also validates the updates
 """
 
 import struct
-from array import array
 from bisect import bisect_right
-from itertools import accumulate
 from typing import Final
 
 from pipeline.video.playback import SeekableMovie
-from pipeline.video.samples import MS, rescale
 from pipeline.video.tiles import payloads
 
 RESEND_FRAMES: Final = 120
@@ -36,10 +33,8 @@ class TileFeed:
 
     def __init__(self, movie: SeekableMovie) -> None:
         self._movie = movie
-        self._samples, delay = movie.video_samples()
-        ticks = accumulate(self._samples.durations[:-1], initial=0)
-        self._times = array("Q", (delay + rescale(tick, self._samples.scale, MS) for tick in ticks))
-        self._times.append(NEVER)
+        self._samples, _ = movie.video_samples()
+        self._times = movie.video_times()
 
     def batch(self, at: int, resume: int | None = None) -> bytes:
         """Return the first batch that a player needs for time `at`. Blocks; raises DamagedChunkError.
@@ -56,7 +51,8 @@ class TileFeed:
             searched += len(picture)
             if len(body) >= BATCH_BYTES or searched >= BATCH_VIDEO_BYTES:
                 break
-        return _BATCH.pack(first, after, self._times[first] if first else 0, self._times[after]) + body
+        since, until = (self._times[number] if number < count else NEVER for number in (first, after))
+        return _BATCH.pack(first, after, since if first else 0, until) + body
 
     def _start_for(self, at: int) -> int:
         """Return the last keyframe from which a decoder has all tiles by time `at`."""

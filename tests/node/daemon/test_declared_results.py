@@ -45,6 +45,9 @@ async def test_the_results_of_a_running_daemon_are_as_declared(tmp_path: Path) -
         assert (await call("hold", session=session, reason="a reason"))["holds"]
         assert (await call("annotations"))["sessions"]
         await call("release", session=session)
+        await call("add_bookmark", session=session, position=5, text="a comment", author="ann")
+        (bookmark,) = (await call("bookmarks", session=session))["bookmarks"]
+        await call("remove_bookmark", session=session, id=bookmark["id"])
         await call("session_key", session=session)
         await call("restore", session=session)
 

@@ -34,6 +34,8 @@ STATUS = {**dict.fromkeys(NODE_FIELDS, 1), "node": "ab" * 32, "network": "<b>clu
 class Node:
     """A fake daemon with a few calls. `asked` records the arguments of those that change state."""
 
+    control: ControlServer
+
     def __init__(self) -> None:
         self.rows = [*ROWS]
         self.shared = list[dict[str, Any]]()
@@ -68,6 +70,9 @@ class Node:
     async def key(self, _request: Request) -> Mapping[str, Any]:
         return {"secret": self.secret}
 
+    async def bookmarks(self, request: Request) -> Mapping[str, Any]:
+        return {"session": request.args["session"], "bookmarks": []}
+
     async def backups(self, request: Request) -> Mapping[str, Any]:
         self.asked += [request.args] if request.args else []
         return {"doing": None}
@@ -83,7 +88,7 @@ class Node:
 async def served(path: Path) -> AsyncIterator[tuple[httpx.AsyncClient, Accounts, Node]]:
     """Yield a client of the application, the accounts, and the fake daemon behind it."""
     home, node = Home(path), Node()
-    control = ControlServer(path)
+    control = node.control = ControlServer(path)
     for name, call in {
         "sessions": node.sessions,
         "status": node.status,
@@ -93,6 +98,7 @@ async def served(path: Path) -> AsyncIterator[tuple[httpx.AsyncClient, Accounts,
         "label": node.take,
         "send_coins": node.take,
         "session_key": node.key,
+        "bookmarks": node.bookmarks,
     }.items():
         control.add(name, call)
     app = make_app(home)

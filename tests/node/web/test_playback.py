@@ -127,9 +127,9 @@ async def test_open_session_plays_up_to_its_last_sealed_chunk(tmp_path: Path) ->
 async def test_long_audit_trail_is_paginated_and_searched_in_full(tmp_path: Path) -> None:
     typed_here(tmp_path, "init", "--insecure-plaintext-keys")
     home = Home(tmp_path)
-    trail = b"".join(line("focus", Millis(STARTED + at), title=f"Window{at}.") for at in range(6_003))
+    trail = b"".join(line("focus", Millis(STARTED + at), title=f"Window{at}.") for at in range(603))
     of = terms("trail", bounds=Bounds(1 << 20, 1 << 21, 300_000))
-    made = seal(of, {Stream.VIDEO: [part(0)], Stream.AUDIT: [trail[:100_001], trail[100_001:]]})
+    made = seal(of, {Stream.VIDEO: [part(0)], Stream.AUDIT: [trail[:10_001], trail[10_001:]]})
     for chunk in made.chunks:
         ChunkFiles(home.chunks).put(chunk.file, memoryview(made.read(chunk)))
     head = Head(of.opening.session, 0, Millis(STARTED), Digest(bytes(32)), tuple(one.leaf() for one in made.chunks), ())
@@ -137,13 +137,12 @@ async def test_long_audit_trail_is_paginated_and_searched_in_full(tmp_path: Path
     async with served(tmp_path) as (client, accounts, node):
         node.secret = of.secret
         await signed_in(client, accounts)
-        first = (await client.get(player)).text
-        later = re.search(r'rel="next" href="([^"]+)"', first)
-        assert later is not None
-        second = (await client.get(player + unescape(later[1]))).text
-        assert re.findall(r"Window(\d+)", first + second) == [str(at) for at in range(6_003)]
-        assert "Events 1 to 5,000 of 6,003." in first
-        assert ("Events 5,001 to 6,003 of 6,003." in second, 'rel="next"' in second) == (True, False)
-        found = (await client.get(player, params={"search": "window6002."})).text
-        assert re.findall(r"Window(\d+)", found) == ["6002"]
+        pages = [(await client.get(player)).text]
+        while later := re.search(r'rel="next" href="([^"]+)"', pages[-1]):
+            pages.append((await client.get(player + unescape(later[1]))).text)
+        assert re.findall(r"Window(\d+)", "".join(pages)) == [str(at) for at in range(603)]
+        assert ["Search all 603 events" in pages[0], "Rows 1 to 100 of 603." in pages[0]] == [True, True]
+        assert "Rows 601 to 603 of 603." in pages[-1]
+        found = (await client.get(player, params={"search": "window602."})).text
+        assert re.findall(r"Window(\d+)", found) == ["602"]
         assert "No events found." in (await client.get(player, params={"search": "<b>"})).text

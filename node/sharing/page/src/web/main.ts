@@ -7,12 +7,20 @@ import { SharpVideo } from "./sharp-video.ts"
 /** A browser that does not report which frame it shows plays the video without tiles. */
 const REPORTS_FRAMES = "requestVideoFrameCallback" in HTMLVideoElement.prototype
 
-/** Draw a recording's tiles, which are served at `address`. */
-export function showRecorded(video: HTMLVideoElement, notice: HTMLElement, address: string): void {
-  if (!REPORTS_FRAMES) return
+/**
+ * Draw a recording's tiles, which are served at `address`. Return a function that tells whether those of the current
+ * frame have arrived, or will not.
+ */
+export function showRecorded(video: HTMLVideoElement, notice: HTMLElement, address: string): () => boolean {
+  if (!REPORTS_FRAMES) return () => true
   const sharp = new SharpVideo(video, notice)
   new RecordedTiles(sharp, address)
   sharp.draw()
+  return () => {
+    const { clock, known, layer } = sharp
+    const isLoaded = known.since <= clock && clock < known.until && layer.position <= clock
+    return !notice.hidden || (isLoaded && layer.isComplete(clock))
+  }
 }
 
 /** Draw a live stream's tiles until `signal` aborts. Return the function that takes each piece of the stream. */

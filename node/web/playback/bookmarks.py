@@ -1,0 +1,52 @@
+"""The routes that add and remove a session's bookmarks. The session index stores them (node.store.index)."""
+
+import re
+from typing import Final
+
+from fastapi import APIRouter, Request
+from fastapi.responses import Response
+
+from node.exits import UsageError
+from node.sessions.calls import ADD_BOOKMARK, REMOVE_BOOKMARK, AddBookmarkArguments, RemoveBookmarkArguments
+from node.web.accounts import Scope
+from node.web.auth import Authenticated, Form, needs
+from node.web.daemon_client import DaemonClientDep
+from node.web.playback.routes import open_indexed
+from node.web.rendering import see_other
+from node.web.request_log import actor_of, add_log_details
+
+router: Final = APIRouter(prefix="/play", dependencies=[needs(Scope.OPERATE), needs(Scope.WATCH)])
+_POSITION: Final = re.compile(r"(?:(?:(\d{1,5}):)?(\d{1,5}):)?(\d{1,8}(?:\.\d{1,3})?)", re.ASCII)
+
+
+def parse_position(text: str) -> int:
+    """Convert a position such as 1:02:03.5, 2:03 or 123 to ms. Raises UsageError."""
+    found = _POSITION.fullmatch(text.strip())
+    if found is None:
+        raise UsageError("the position of a bookmark is not a time: write it as 2:03 or 1:02:03")
+    hours, minutes, seconds = (float(part or 0) for part in found.groups())
+    return round(1000 * (3600 * hours + 60 * minutes + seconds))
+
+
+@router.post("/{session}/bookmarks")
+async def add_bookmark(
+    request: Request, ask: DaemonClientDep, who: Authenticated, session: str, sent: Form
+) -> Response:
+    """Bookmark a position, with a comment."""
+    position = parse_position(sent["position"])
+    watched = await open_indexed(request, session)
+    if position > 1000 * (watched.period.seconds + 1):
+        raise UsageError("the position of the bookmark is after the end of the recording: choose an earlier one")
+    add_log_details(request, position=str(position / 1000))
+    author = actor_of(who)
+    text = sent["text"].strip()
+    await ask(ADD_BOOKMARK, AddBookmarkArguments(session=watched.session, position=position, text=text, author=author))
+    return see_other(f"/play/{watched.session}?t={position / 1000}")
+
+
+@router.post("/{session}/bookmarks/remove")
+async def remove_bookmark(request: Request, ask: DaemonClientDep, session: str, sent: Form) -> Response:
+    """Remove a bookmark."""
+    left = await ask(REMOVE_BOOKMARK, RemoveBookmarkArguments(session=session, id=sent["bookmark"]))
+    add_log_details(request, bookmark=sent["bookmark"])
+    return see_other(f"/play/{left['session']}")

@@ -1,0 +1,261 @@
+"""Audit events as sentences in the reader's language. docs/formats.md, "Audit trail", defines the events."""
+
+import json
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from node.web.pages.i18n import Localizer
+
+Event = Mapping[str, Any]
+INPUT: Final = "key+button"
+"""The kind of a row that sums up a burst of `key` and `button` events."""
+UNREADABLE: Final = "?"
+"""The kind of a row for a line that is not an event."""
+ID_DIGITS: Final = 8
+
+
+def printable(value: object) -> str:
+    """Format a recorded value for one line, without the invisible characters that could reorder or hide a sentence."""
+    text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
+    if text.isprintable():
+        return text
+    return "".join(letter if letter.isprintable() else "\ufffd" for letter in " ".join(text.split()))
+
+
+class Sentences:
+    """Describes events. `name_of` returns the name that a guest had given at a time, or an empty string."""
+
+    def __init__(self, localizer: Localizer, name_of: Callable[[str, int], str]) -> None:
+        self._locale = localizer
+        self._ = localizer.gettext
+        self.ngettext = localizer.ngettext
+        self._name_of = name_of
+        self._actions = {
+            "keyboard": self._("use the keyboard"),
+            "mouse": self._("use the mouse"),
+            "paste": self._("paste onto the desktop"),
+            "copy": self._("copy from the desktop"),
+            "upload": self._("upload files"),
+            "download": self._("download files"),
+            "sound": self._("hear audio"),
+        }
+        self._by_kind: Mapping[str, Callable[[Event], str]] = {
+            INPUT: self._input,
+            UNREADABLE: lambda _event: self._("A line of the audit trail cannot be read"),
+            "focus": self._focus,
+            "clipboard": self._clipboard,
+            "program": lambda event: self._("The program {name} was started", name=printable(event["name"])),
+            "file": self._file,
+            "dropped": self._dropped,
+            "start": lambda event: self._("Recording started on {display}", display=printable(event["display"])),
+            "end": self._end,
+            "pause": lambda event: _because(self._("Recording was paused"), event),
+            "resume": lambda _event: self._("Recording resumed"),
+            "gap": self._gap,
+            "clock": self._clock,
+            "rate": self._rate,
+            "breach": lambda event: _because(self._("The policy was violated, which ended the session"), event),
+            "guest": self._joined,
+            "left": lambda event: self._("{guest} left", guest=self._who(event)),
+            "name": self._named,
+            "chat": self._chat,
+            "agreement": self._agreement,
+            "again": lambda event: self._("{guest} returned with standing access", guest=self._who(event)),
+            "ask": self._asked,
+            "allow": self._allowed,
+            "deny": lambda event: self._("Guests may no longer {action}", action=self._action(event)),
+            "seen": self._seen,
+            "received": self._received,
+            "paste": self._pasted,
+            "copy": self._copied,
+            "upload": lambda event: self._("{guest} uploaded {file}", guest=self._who(event), file=self._sized(event)),
+            "download": self._downloaded,
+            "refused": self._refused,
+        }
+
+    def describe(self, event: Event) -> str:
+        """Return the sentence for an event. One of an unknown kind or with unexpected fields is listed as it is."""
+        try:
+            return self._by_kind[event["k"]](event)
+        except (LookupError, TypeError, ValueError, OverflowError, OSError):
+            fields = [f"{printable(name)} {printable(event[name])}" for name in sorted(event.keys() - {"k", "t"})]
+            known = self._("Event “{kind}”", kind=printable(event["k"]))
+            return f"{known}: {', '.join(fields)}" if fields else known
+
+    def guest(self, node: str, at: int) -> str:
+        """Return what to call a guest at a time."""
+        return printable(self._name_of(node, at)) or self._("Guest {id}", id=printable(node[:ID_DIGITS]))
+
+    def _who(self, event: Event) -> str:
+        return self.guest(event["node"], event["t"])
+
+    def _action(self, event: Event) -> str:
+        return self._actions[event["right"]]
+
+    def _application(self, event: Event) -> str:
+        return printable(event["class"] or "") or self._("An unknown application")
+
+    def _sized(self, event: Event) -> str:
+        size = self._locale.size(event["size"])
+        if "files" in event:
+            size = ", ".join((self.ngettext("{count} file", "{count} files", event["files"]), size))
+        return f"{printable(event['name'])} ({size})"
+
+    # The display
+
+    def _input(self, event: Event) -> str:
+        counts = {
+            "keys": self.ngettext("{count} key press", "{count} key presses", event["keys"]),
+            "clicks": self.ngettext("{count} click", "{count} clicks", event["clicks"]),
+            "scrolls": self.ngettext("{count} scroll step", "{count} scroll steps", event["scrolls"]),
+        }
+        presses = ", ".join(text for field, text in counts.items() if event[field]) or counts["keys"]
+        lasted = event["until"] - event["t"]
+        if lasted < 2_000:
+            return presses
+        return self._("{presses} in {length}", presses=presses, length=self._locale.length(lasted))
+
+    def _focus(self, event: Event) -> str:
+        if not event["class"] and not event.get("title"):
+            return self._("No known window is active")
+        active = self._("{application} became the active window", application=self._application(event))
+        return f"{active}: {printable(event['title'])}" if event.get("title") else active
+
+    def _clipboard(self, event: Event) -> str:
+        if event["selection"] == "PRIMARY":
+            return self._("{application} selected text", application=self._application(event))
+        return self._("{application} changed the clipboard", application=self._application(event))
+
+    def _file(self, event: Event) -> str:
+        program, path = printable(event["name"] or "") or self._("An unknown application"), printable(event["path"])
+        if event["write"]:
+            return self._("{program} opened {path} for writing", program=program, path=path)
+        return self._("{program} opened {path} for reading", program=program, path=path)
+
+    def _dropped(self, event: Event) -> str:
+        return self.ngettext(
+            "{count} event was not recorded because there were too many",
+            "{count} events were not recorded because there were too many",
+            event["n"],
+        )
+
+    # The session
+
+    def _end(self, event: Event) -> str:
+        if event.get("reason"):
+            return _because(self._("Monitoring of the display ended"), event)
+        return self._("Recording ended")
+
+    def _gap(self, event: Event) -> str:
+        if "stream" in event:
+            length = self._locale.length(event["until"] - event["t"])
+            by_stream = {
+                "video": self._("No video for {length}", length=length),
+                "sound": self._("No sound for {length}", length=length),
+                "audit": self._("No audit trail for {length}", length=length),
+            }
+            return _because(by_stream[event["stream"]], event)
+        by_source = {
+            "keys": self._("Keys and clicks are not fully recorded"),
+            "clipboard": self._("Clipboard changes are not fully recorded"),
+            "programs": self._("Started programs are not fully recorded"),
+            "files": self._("Opened files are not fully recorded"),
+        }
+        return _because(by_source.get(event["source"]) or self._("Some events are not recorded"), event)
+
+    def _clock(self, event: Event) -> str:
+        was, shows = self._locale.time(event["was"]), self._locale.time(event["shows"])
+        return self._("The clock was changed from {was} to {shows}", was=was, shows=shows)
+
+    def _rate(self, event: Event) -> str:
+        if not event["reason"]:
+            return self._("The frame rate is no longer limited")
+        return _because(self._("The frame rate was limited to {fps} per second", fps=printable(event["fps"])), event)
+
+    # Guests
+
+    def _joined(self, event: Event) -> str:
+        if event.get("watches"):
+            return self._("{guest} joined to watch only", guest=self._who(event))
+        return self._("{guest} joined", guest=self._who(event))
+
+    def _named(self, event: Event) -> str:
+        node, name = printable(event["node"][:ID_DIGITS]), printable(event["name"])
+        return self._("Guest {id} gave the name “{name}” (not verified)", id=node, name=name)
+
+    def _chat(self, event: Event) -> str:
+        if event["node"] == "owner":
+            return self._("The owner wrote: “{text}”", text=printable(event["text"]))
+        return self._("{guest} wrote: “{text}”", guest=self._who(event), text=printable(event["text"]))
+
+    def _agreement(self, event: Event) -> str:
+        until = self._locale.time(event["until"])
+        return self._("{guest} was given standing access until {time}", guest=self._who(event), time=until)
+
+    def _asked(self, event: Event) -> str:
+        return self._("{guest} asked to {action}", guest=self._who(event), action=self._action(event))
+
+    def _allowed(self, event: Event) -> str:
+        if event.get("once"):
+            return self._("Guests were allowed to {action} once", action=self._action(event))
+        return self._("Guests were allowed to {action}", action=self._action(event))
+
+    def _seen(self, event: Event) -> str:
+        return self.ngettext(
+            "{guest} signed a receipt for seeing {count} frame",
+            "{guest} signed a receipt for seeing {count} frames",
+            event["frames"],
+            guest=self._who(event),
+        )
+
+    def _received(self, event: Event) -> str:
+        return self.ngettext(
+            "{guest} signed a receipt for receiving {count} frame",
+            "{guest} signed a receipt for receiving {count} frames",
+            event["frames"],
+            guest=self._who(event),
+        )
+
+    # Transfers
+
+    def _pasted(self, event: Event) -> str:
+        guest = self._who(event)
+        if "characters" in event:
+            return self.ngettext(
+                "{guest} pasted {count} character",
+                "{guest} pasted {count} characters",
+                event["characters"],
+                guest=guest,
+            )
+        if "files" in event:
+            return self.ngettext(
+                "{guest} pasted {count} file", "{guest} pasted {count} files", event["files"], guest=guest
+            )
+        return self._("{guest} pasted the image {file}", guest=guest, file=self._sized(event))
+
+    def _copied(self, event: Event) -> str:
+        if "characters" in event:
+            return self.ngettext(
+                "{count} character was copied to the guests",
+                "{count} characters were copied to the guests",
+                event["characters"],
+            )
+        return self._("{guest} copied the image {file}", guest=self._who(event), file=self._sized(event))
+
+    def _downloaded(self, event: Event) -> str:
+        return self._("{guest} downloaded {file}", guest=self._who(event), file=self._sized(event))
+
+    def _refused(self, event: Event) -> str:
+        guest, file = self._who(event), printable(event["name"])
+        if event["right"] in {"upload", "paste"}:
+            failed = self._("{guest} could not upload {file}", guest=guest, file=file)
+        else:
+            failed = self._("{guest} could not download {file}", guest=guest, file=file)
+        if event.get("passed"):
+            failed = self._("{failure} ({size} had passed)", failure=failed, size=self._locale.size(event["passed"]))
+        return _because(failed, event)
+
+
+def _because(sentence: str, event: Event) -> str:
+    """Append an event's reason, which was recorded in English."""
+    return f"{sentence}: {printable(event['reason'])}" if event.get("reason") else sentence

@@ -1,0 +1,119 @@
+"""Reviewing a recording in a browser, with real keys and clicks."""
+
+from contextlib import asynccontextmanager
+from functools import partial
+
+import numpy as np
+import pytest
+import trio
+from hypercorn.config import Config
+from hypercorn.trio import serve
+from PIL import Image
+
+from node.web.middleware import SecurityMiddleware
+from pipeline.sources.desktop import virtual_display
+from tests.browser import driven, firefox
+from tests.node.web.reviewed import GAP, reviewed
+from tests.pipeline.textcard import HEIGHT, LEGIBLE_DB, WIDTH, psnr
+from tests.system.scenes import LEFT, UPPER
+from tests.system.test_pages import AXE, AXE_VIOLATIONS
+from tests.system.waiting import awaited
+from tests.system.windows import window_manager
+from tests.windowed import REAL_FOCUS, Window
+
+pytestmark = pytest.mark.system
+
+ROWS = "[...document.querySelectorAll('#events span')].map(row => row.firstChild.data.trim())"
+
+
+@asynccontextmanager
+async def player_in(kind, folder):
+    """Yield a signed-in browser window that saves its downloads in the folder, and the player's address."""
+    config = Config()
+    config.bind, config.loglevel = ["127.0.0.1:0"], "WARNING"
+    saving = {"browser.download.folderList": 2, "browser.download.dir": str(folder)}
+    settings = {**REAL_FOCUS, **saving, "browser.download.alwaysOpenPanel": False}
+    async with (
+        reviewed(folder / "home") as (client, accounts, player),
+        virtual_display(1400, 1000) as display,
+        window_manager(display),
+        firefox(display, settings) if kind == "firefox" else driven(kind, display, folder) as page,
+        trio.open_nursery() as nursery,
+    ):
+        window = Window(page, display)
+        (where,) = await nursery.start(partial(serve, SecurityMiddleware(client.app), config))
+        await page.show(f"{where}/link/{accounts.create_link('operator')}")
+        await window.click("main button")
+        await window.until("location.pathname === '/'")
+        yield window, where + player
+        nursery.cancel_scope.cancel()
+
+
+async def click(window, selector):
+    await window.page.run(f"document.querySelector({selector!r}).scrollIntoView({{block: 'nearest'}})")
+    await window.click(selector)
+
+
+async def reaches(window, second, within=0.01):
+    await window.until(f"!video.seeking && Math.abs(video.currentTime - {second}) < {within}")
+
+
+async def check_seeking(window):
+    await click(window, "#events .transfers-event span")
+    await reaches(window, 9)
+    await click(window, "#gaps a")
+    await reaches(window, GAP[0])
+    await window.until("$('gap').offsetHeight && $('gap').innerText.includes('5 seconds: the screen was <locked>')")
+    await click(window, "#timeline .strip")
+    await reaches(window, 30, within=0.5)
+    await window.until("$('gap').hidden && $('preview').offsetHeight && $('preview').firstChild.naturalWidth === 192")
+    await click(window, "#timeline .changed a:last-child path")
+    await reaches(window, 3)
+    for key, second in (("n", 4), ("Right", 9), ("p", 4)):
+        await window.xdotool("key", key)
+        await reaches(window, second)
+    await window.xdotool("key", "l")
+    await window.until(f"video.ended && {ROWS}.at(-1) === 'Recording ended'")
+
+
+async def check_search(window):
+    await window.xdotool("key", "slash", "type", "ann uploaded")
+    await window.until(f"{ROWS}.join() === 'Ann uploaded setup.exe (1.2\u00a0MB)'")
+    await click(window, "#details")
+    await window.until("$('events').innerText.includes('f0f0f0')")
+    await window.xdotool("key", "n", "key", "p")
+    await reaches(window, 9)
+
+
+async def check_bookmark_and_link(window, player):
+    await window.xdotool("key", "b", "type", "look at this")
+    await window.xdotool("key", "Return")
+    await window.until("$('bookmarks').innerText.includes('look at this') && $('bookmarked').querySelector('a')")
+    assert await window.until("$('bookmarks').querySelector('a').dataset.second") == "9.0"
+    await window.xdotool("key", "c")
+    await window.until(f"$('notice').innerText === 'Link copied: {player}?t=9'")
+    await window.xdotool("key", "question")
+    await window.until("$('keys').open")
+    assert await window.page.run(f"{await trio.Path(AXE).read_text()}; {AXE_VIOLATIONS}") == []
+    await click(window, "#bookmarks button")
+    await window.until("$('bookmarks').innerText.includes('No bookmarks')")
+
+
+async def check_saved_frame(window, folder):
+    await click(window, "#save")
+    (saved,) = await awaited("the saved frame", lambda: [one for one in folder.glob("*.png") if one.stat().st_size])
+    card = np.s_[27 : 27 + HEIGHT, LEFT : LEFT + WIDTH]
+    assert psnr(np.asarray(Image.open(saved).convert("RGB"))[card], UPPER.pixels()[card]) >= LEGIBLE_DB
+
+
+@pytest.mark.parametrize("kind", ["chromium", pytest.param("firefox", marks=pytest.mark.long)])
+async def test_a_recording_is_reviewed_with_mouse_and_keyboard(kind, tmp_path):
+    async with player_in(kind, tmp_path) as (window, player):
+        await window.page.show(f"{player}?t=3.5")
+        await reaches(window, 3.5)
+        await check_saved_frame(window, tmp_path)
+        await check_seeking(window)
+        await check_search(window)
+        await check_bookmark_and_link(window, player)
+        await window.xdotool("key", "Right", "key", "i", "key", "k")
+        await window.until("$('notice').innerText.startsWith('Idle time skipped') && video.currentTime >= 38")
