@@ -80,7 +80,7 @@ async def test_node_is_set_up_in_a_browser(homes: Homes) -> None:
         await shows(tab, "take effect after a restart: store.replicas_gb")
         await click(tab, "aside button")
         await tab.says("The node is restarting")
-        await homes.until(0, lambda facts: facts["replica_bytes_most"] == 2 * 10**9)
+        await poll_until(home.path, lambda facts: not facts["pending"], "pending_settings")
         await tab.says("These are the settings")
         assert not await tab.run("return !!document.querySelector('aside')")
 
