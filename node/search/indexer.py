@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 
 import trio
 
+from consensus.encoding import MalformedError
 from consensus.ids import SessionId
 from node.config import Home
 from node.console import clock
@@ -85,9 +86,7 @@ class SearchIndexer:
                 with suppress(BlockingIOError):
                     fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
                     break
-                self._report(
-                    f"Another process is indexing, and has reached session {len(self._home.search.sessions()):,}"
-                )
+                self._report(f"Waiting for another indexer; sessions so far: {len(self._home.search.sessions()):,}")
                 await trio.sleep(1)
             yield
 
@@ -149,7 +148,7 @@ class SearchIndexer:
         except MalformedVideoError as error:
             writer.summary = replace(writer.summary, screen_ms=None)  # another attempt would fail too
             writer.fail(f"its video cannot be played ({error})")
-        except (ScreenReadingError, CommandError) as error:
+        except (ScreenReadingError, MalformedError, CommandError) as error:
             writer.fail(str(error))
         return writer.summary
 

@@ -111,6 +111,8 @@ class SearchQuery:
         return "\n".join(self._shorten(lines[at]) for at in sorted(chosen)[:_SNIPPET_LINES])
 
     def _shorten(self, line: str) -> str:
+        if len(line) <= 2 * _CONTEXT:
+            return line
         folded = "".join((fold(letter) or " ")[0] for letter in line)  # one letter for each, to keep the positions
         places = [(at, at + len(word)) for word in self.words if (at := folded.find(word)) >= 0]
         first, after = min(places, default=(0, _CONTEXT))
@@ -123,4 +125,5 @@ def _spellings(word: str, names: Mapping[str, str]) -> list[str]:
     guests = [node for node, name in names.items() if word in fold(name)]
     if re.fullmatch("[0-9a-f]{64}", word):
         guests.append(word)
-    return [*dict.fromkeys([word, _with_digits(word), *(node[:GUEST_DIGITS] for node in guests)])]
+    misread = _with_digits(word) if len(word) > 3 else word  # "i7" must not find every 17
+    return [*dict.fromkeys([word, misread, *(node[:GUEST_DIGITS] for node in guests)])]

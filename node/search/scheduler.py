@@ -90,7 +90,7 @@ class IndexingScheduler:
         return config.search_languages if config.search_index else ""
 
     async def _run_indexer(self) -> bool:
-        """Run the indexer process, and return whether it has indexed everything."""
+        """Run the indexer process, unless the index is turned off, and return whether it has indexed everything."""
         home = self._opened.home
         home.search.path.mkdir(mode=0o700, exist_ok=True)
         with open(os.memfd_create("keys"), "w+b", buffering=0) as keys:
@@ -98,7 +98,13 @@ class IndexingScheduler:
             keys.seek(0)
             command = [sys.executable, "-P", "-m", "node.search.indexer", str(home.path), str(keys.fileno())]
             async with child(command, pass_fds=(keys.fileno(),), stderr=_STDERR) as running:
-                status = await running.wait()
+                status = None
+                while status is None:
+                    with trio.move_on_after(POLL_S):
+                        status = await running.wait()
+                    if self._languages() == "":
+                        self.wake()  # to remove the index
+                        return False
         if status not in {DONE, UnavailableError.code}:
             self._log.error("search.failed", status=status, next="retrying in an hour")
         return status == DONE

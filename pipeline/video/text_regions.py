@@ -1,7 +1,8 @@
 """Finds the lines of text in a frame, and remembers what was read in them. Only child processes import this module.
 
 Recognition is the expensive step, so a line is read once, however often it scrolls or its window moves or reappears.
-Lines are found by cutting the frame recursively along empty rows and columns (an "XY cut").
+Lines are found by cutting the frame recursively along empty rows and columns (an "XY cut"). Where that fails, as
+between overlapping windows or on a wallpaper, they are the groups of edges that touch.
 """
 
 from collections import defaultdict
@@ -26,6 +27,9 @@ _SMALLEST: Final = 6
 _LINE_HEIGHT: Final = 28
 """A taller region may contain several lines."""
 _COLUMN_GAP: Final = 8
+_WORD_GAP: Final = 20
+_PICTURE_HEIGHT: Final = 200
+"""A taller group of edges is a picture."""
 
 
 class TextRegion(NamedTuple):
@@ -50,16 +54,19 @@ def find_regions(grey: Grey) -> list[TextRegion]:
     """Return the regions of a frame that may contain text, in reading order."""
     edges = np.zeros(grey.shape, np.bool_)
     edges[:, 1:] = _difference(grey[:, 1:], grey[:, :-1]) > _EDGE
-    edges &= ~_rules(edges)
+    rules = _rules(edges)
+    edges &= ~rules
     found = []
     waiting = [TextRegion(0, 0, *grey.shape)]
     while waiting:
         region = waiting.pop()
         pieces = [piece for piece in _cut(edges, region) if min(piece.height, piece.width) >= _SMALLEST]
-        if pieces == [region]:
+        if pieces != [region]:
+            waiting += reversed(pieces)
+        elif region.is_line:
             found.append(region)
         else:
-            waiting += reversed(pieces)
+            found += _groups(edges, rules, region)
     return found
 
 
@@ -97,6 +104,41 @@ def _runs(used: Mask, gap: int) -> list[tuple[int, int]]:
     places = np.flatnonzero(used)
     runs = np.split(places, np.flatnonzero(np.diff(places) > gap) + 1) if places.size else []
     return [(int(run[0]), int(run[-1] - run[0]) + 1) for run in runs]
+
+
+def _groups(edges: Mask, rules: Mask, region: TextRegion) -> list[TextRegion]:
+    """Return the bounding boxes of the runs of edges that overlap from row to row. A run never crosses a rule."""
+    inside = np.s_[region.top : region.top + region.height, region.left : region.left + region.width]
+    rows, columns = np.nonzero(edges[inside])
+    crossed = rules[inside].cumsum(axis=1, dtype=np.int32)[rows, columns]
+    starts = np.flatnonzero(np.r_[True, (np.diff(rows) > 0) | (np.diff(columns) > _WORD_GAP) | (np.diff(crossed) > 0)])
+    ends = np.r_[starts[1:], len(rows)] - 1
+    runs = np.column_stack([rows[starts], columns[starts], columns[ends]]).tolist()
+    parents = list(range(len(runs)))
+
+    def root(number: int) -> int:
+        while parents[number] != number:
+            parents[number] = parents[parents[number]]
+            number = parents[number]
+        return number
+
+    first = 0
+    for number, (row, left, right) in enumerate(runs):
+        while (runs[first][0], runs[first][2]) < (row - 1, left - 1):
+            first += 1
+        above = first
+        while runs[above][0] == row - 1 and runs[above][1] <= right + 1:
+            parents[root(number)] = root(above)
+            above += 1
+    boxes = dict[int, tuple[int, int, int, int]]()
+    for number, (row, left, right) in enumerate(runs):
+        top, first_column, _, last_column = boxes.get(root(number), (row, left, row, right))
+        boxes[root(number)] = top, min(first_column, left), row, max(last_column, right)
+    return [
+        TextRegion(region.top + top, region.left + left, bottom - top + 1, right - left + 1)
+        for top, left, bottom, right in boxes.values()
+        if _SMALLEST <= bottom - top + 1 <= _PICTURE_HEIGHT and right - left + 1 >= _SMALLEST
+    ]
 
 
 def as_dark_on_white(grey: Grey, region: TextRegion) -> Grey:

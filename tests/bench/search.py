@@ -26,6 +26,7 @@ from node.control.client import ask
 from node.search.calls import SEARCH, SearchArguments
 from node.search.index_files import IndexedSession, SearchEntry, SearchIndexFiles, encode_part
 from node.search.matching import SearchQuery
+from node.sessions.calls import LABEL, SessionTextArguments
 from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import open_for_writing
 from node.sessions.read_home import open_for_reading
@@ -48,6 +49,7 @@ SESSIONS: Final = 10_000
 HOURS: Final = 1_000
 TEXTS: Final = 200
 """The number of different texts, which the sessions use in turn."""
+AFTER_CHANGE: Final = "the first search after a session has changed"
 RARE: Final = "ssh db7.example.org; open INV-2031-004711"
 """A line that only the oldest session has, so that a search must consider all others."""
 
@@ -128,8 +130,13 @@ async def _time_searches(home: Home, queries: Mapping[str, Sequence[str]]) -> li
     rows = []
     async with child(lucid_command(home, "run", "--standalone"), ending=signal.SIGTERM) as daemon:
         await poll_until(home.path, lambda _facts: True)
-        before_mb = _resident_mb(daemon.pid)
+        before_mb = after_mb = _resident_mb(daemon.pid)
         for name, group in queries.items():
+            if name == AFTER_CHANGE:
+                after_mb = _resident_mb(daemon.pid)  # an edit loads the whole session index
+                session = min(home.search.sessions()).hex()
+                await trio.to_thread.run_sync(ask, home.path, LABEL, SessionTextArguments(session=session, text="new"))
+                home.search.touch()
             before = cpu_of(daemon.pid)
             for query in group:
                 search = partial(ask, home.path, SEARCH, SearchArguments(query=query, content=True))
@@ -137,7 +144,7 @@ async def _time_searches(home: Home, queries: Mapping[str, Sequence[str]]) -> li
                 assert results["index"]["indexed"] == SESSIONS
             took = (cpu_of(daemon.pid) - before) / len(group)
             rows.append([name, f"{1000 * took:.0f}", str(len(results["sessions"]))])
-        return [*rows, ["additional memory, MB", f"{_resident_mb(daemon.pid) - before_mb:.0f}", ""]]
+        return [*rows, ["additional memory, MB", f"{after_mb - before_mb:.0f}", ""]]
 
 
 def _resident_mb(pid: int) -> float:
@@ -161,6 +168,7 @@ def measure_searches(folder: Path, characters_per_hour: int) -> list[list[str]]:
         "two words": [f"{vocabulary[rank]} {vocabulary[10 * rank]}" for rank in range(100, 110)],
         "an absent word of four letters": ["zinc", "jazz", "quay", "axle", "oxen"],
         "a random number of six digits": [str(rng.randrange(10**5, 10**6)) for _ in range(10)],
+        AFTER_CHANGE: ["db7.example.org"],
     }
     rows = trio.run(_time_searches, home, queries)
     stored = sum(file.stat().st_size for file in home.search.path.rglob("*") if file.is_file())

@@ -13,7 +13,7 @@ from pipeline.child import child
 from tests.browser import Browser, browser
 from tests.node.search.recordings import add_session, video
 from tests.reservations import free_port
-from tests.system.homes import Homes, poll_until, typed, typed_here
+from tests.system.homes import TOGETHER_S, Homes, poll_until, typed, typed_here
 from tests.system.test_pages import AXE, AXE_VIOLATIONS
 from tests.system.waiting import awaited
 
@@ -47,10 +47,10 @@ async def test_a_word_that_was_on_screen_leads_to_its_moment() -> None:
 
             async def is_indexed() -> bool:
                 await tab.show(f"http://127.0.0.1:{port}/search")
-                await trio.sleep(0.5)
+                await trio.sleep(1)
                 return "covers 1 session" in await tab.run("return document.body.innerText")
 
-            await awaited("the indexed session", is_indexed)
+            await awaited("the indexed session", is_indexed, TOGETHER_S)  # the indexer has a low priority
             await click(tab, "input[name=q]")
             await tab.type(f"OVERDUE 471{ENTER}")
             await tab.says("Invoice 4711 is overdue")

@@ -14,7 +14,9 @@ from node.network_spec.membership import joined_network
 from node.settings import AUTO, SECTIONS, SETTINGS
 from node.settings_file import SettingsEdit, parse_setting
 
-HARMLESS: Final = frozenset({"fps", "quota_gb", "replicas_gb", "traffic_gb_per_month", "stripes"})
+HARMLESS: Final = frozenset(
+    {"fps", "quota_gb", "replicas_gb", "traffic_gb_per_month", "stripes", "search_index", "search_languages"}
+)
 """The settings that need no TOTP code. Any other, including one added later, may expose or delete something."""
 SECRET: Final = frozenset({"alerts_webhook", "tor_bridges", "tron_nodes"})
 """The settings that are never shown, because their values may contain a password or an API key."""
