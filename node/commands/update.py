@@ -221,7 +221,7 @@ def _print_status(facts: dict[str, Any], console: Console) -> None:
     for name, label in (("under_way", "installing"), ("waits", "waiting"), ("trouble", "error")):
         if facts[name]:
             console.say(f"{label:<10} {facts[name]}")
-    for one in facts["history"][:10]:
+    for one in facts["history"]:
         failed = f"; {', '.join(one['failed'])} failed the health check: {one['why']}" if one["why"] else ""
         console.say(f"{format_time(one['at'])}  {one['before'] or 'nothing'} → {one['after']}{failed}")
     console.result(facts)

@@ -166,7 +166,8 @@ class TronAccountSummary(TypedDict):
     ]
     unfreeze_days: int
     waiting: Annotated[list[Hex], "Pending transactions."]
-    orders: Annotated[list[RecentOrder], "Newest first."]
+    orders: Annotated[list[RecentOrder], "The newest withdrawals and other orders, newest first."]
+    orders_total: NotRequired[Annotated[int, "The number of orders, including those that are not listed."]]
     former: list[FormerTronAccount]
     alone: Annotated[bool, "Whether only one TRON node is configured, so that its responses are not cross-checked."]
 

@@ -151,6 +151,7 @@ class TronAccountApi:
             "unfreeze_days": prices.unfreeze_days,
             "waiting": _waiting(outbox),
             "orders": _orders(outbox, payouts),
+            "orders_total": len(outbox.with_prefix((WALLET,))),
             "former": [
                 found for former in self._former.values() if (found := await former._remaining_balances()) is not None
             ],

@@ -29,12 +29,14 @@ TEMPLATES.filters["qr"] = lambda text: segno.make_qr(text, error="l", boost_erro
 def page(request: Request, template: str, *, status: int = 200, **facts: Any) -> Response:
     """Render a template with the given values.
 
-    Every template also gets `visitor` (the signed-in user or None), `csrf` for its forms, `path`, `peer_names`, the
-    translation functions `_` and `ngettext`, and `w`, which formats numbers and times for the reader's locale.
+    Every template also gets `visitor` (the signed-in user or None), `csrf` for its forms, `path`, `peer_names`,
+    `has_network`, the translation functions `_` and `ngettext`, and `w`, which formats numbers and times for the
+    reader's locale.
     """
     visitor = getattr(request.state, "visitor", None)
     known = {"visitor": visitor, "csrf": "" if visitor is None else visitor.csrf, "path": request.url.path}
-    known["peer_names"] = PeerNames(request.app.state.ask.home.names)
+    home = request.app.state.ask.home
+    known |= {"peer_names": PeerNames(home.names), "has_network": home.network.exists()}
     known["unapplied"] = getattr(request.state, "unapplied", None)  # for the offer to restart
     localizer = Localizer(request.headers.get("accept-language", ""))
     known |= {"w": localizer, "_": localizer.gettext, "ngettext": localizer.ngettext}

@@ -49,7 +49,7 @@ SEEKS: Final = (1800, 600, 1500)
 CALLS: Final = 100
 """Within a token's burst limit of 200."""
 MANY: Final = 10_000
-MAINNET_SLOTS: Final = "slot_ms=120000"
+MAINNET_SLOTS: Final = "slot_s=120"
 """A devnet's fast slots and epochs would add their own CPU time to that of the requests."""
 LONG_HOURS: Final = 8
 DAEMON: Final = "\0run\0"

@@ -2,6 +2,7 @@
 
 import re
 import tempfile
+import time
 from collections.abc import Iterator
 from html import unescape
 from pathlib import Path
@@ -10,10 +11,13 @@ import httpx
 import pytest
 import trio
 
+from consensus.ids import Millis
 from node.config import Home
+from node.health.monitor import check_once
 from node.web.accounts import Accounts
 from pipeline.sources.desktop import virtual_display
-from tests.browser import Browser, browser
+from tests.browser import SIZE as DESKTOP
+from tests.browser import Browser, Firefox, browser
 from tests.interop.js import PROGRAM
 from tests.node.web.test_accounts import new_code
 from tests.reservations import free_port
@@ -30,8 +34,12 @@ LOADED_MAX = 12, 150_000
 """The limits on requests and bytes for an uncached page, because both are slow over Tor."""
 SIZE = """const loaded = [...performance.getEntriesByType("navigation"), ...performance.getEntriesByType("resource")]
 return [loaded.length, loaded.reduce((sum, one) => sum + one.transferSize, 0)]"""
+PHONE = 360, 740
+PAGE_FIT = """const root = document.documentElement
+return [location.pathname, !!document.querySelector("h1"), root.scrollWidth - root.clientWidth]"""
 PAGES = (
     "/",
+    "/history",
     "/sessions",
     "/search",
     "/remote",
@@ -72,12 +80,14 @@ async def test_every_page_loads_is_accessible_and_its_forms_work(folder: Path) -
     async with homes.daemon(0):
         made_by = (await homes.until(0, lambda facts: facts["chain"]["height"] > 0))[-1]["account"]["address"]
         made = await typed(homes.path(0), "record", "--input", str(folder / "input"))
+        await _take_sample(Home(homes.path(0)))
         place, where = f"/sessions/{made['session']}", f"http://127.0.0.1:{port}"
         link = Accounts(Home(homes.path(0)).web).create_link("operator")
         async with httpx.AsyncClient(base_url=where, follow_redirects=True, timeout=60) as person:
             assert "No recordings yet" not in (await person.post(f"/link/{link}")).text
             shown = {page: await person.get(page) for page in (*PAGES, place)}
             assert {page: answer.status_code for page, answer in shown.items()} == dict.fromkeys(shown, 200)
+            assert re.findall(r'id="chart-(\w+)"', shown["/"].text) == ["storage", "traffic", "earnings", "finality"]
             csrf = re.search(r'name="csrf" value="([^"]+)"', shown[place].text)
             assert csrf is not None
             for do, text in (("label", LABEL), ("note", "as agreed"), ("hold", "case 7")):
@@ -111,11 +121,10 @@ async def test_recording_plays_and_seeks_in_browser(folder: Path) -> None:
         async with card(display):
             made = await typed(homes.path(0), "record", "--display", display, "--duration", "6s")
         where = f"http://127.0.0.1:{port}"
+        await _take_sample(Home(homes.path(0)))
         async with browser("firefox") as tab:
             await _sign_in(tab, where, Home(homes.path(0)))
-            for page in PAGES:
-                await tab.show(where + page)
-                assert await tab.run("return [location.pathname, !!document.querySelector('h1')]") == [page, True]
+            await _check_on_phone(tab, where, [*PAGES, f"/sessions/{made['session']}", f"/play/{made['session']}"])
             await _check_player(tab, f"{where}/play/{made['session']}")
         async with httpx.AsyncClient(base_url=where, follow_redirects=True, timeout=60) as person:
             await person.post(f"/link/{Accounts(Home(homes.path(0)).web).create_link('operator')}")
@@ -139,6 +148,23 @@ async def test_recording_plays_and_seeks_in_browser(folder: Path) -> None:
                 login.unlink()
             await tab.run("video.dispatchEvent(new Event('error'))")
             await _until(tab, "return lost.textContent === lost.dataset.out")
+
+
+async def _take_sample(home: Home) -> None:
+    """Run the health monitor's check now instead of in five minutes, so that the overview has charts."""
+    await trio.to_thread.run_sync(check_once, home, Millis(time.time_ns() // 1_000_000))
+
+
+async def _check_on_phone(tab: Browser, where: str, pages: list[str]) -> None:
+    """Check that each page loads, and needs no horizontal scrolling at the width of a small phone."""
+    assert isinstance(tab, Firefox)
+    await tab.resize(*PHONE)
+    shown = {}
+    for page in pages:
+        await tab.show(where + page)
+        shown[page] = await tab.run(PAGE_FIT)
+    assert shown == {page: [page, True, 0] for page in pages}
+    await tab.resize(*DESKTOP)
 
 
 async def _sign_in(tab: Browser, where: str, home: Home) -> None:

@@ -19,7 +19,7 @@ from node.sessions.key_calls import (
     ExportKeysArguments,
     RotateKeysArguments,
 )
-from node.sessions.key_restore_test import load_key_test
+from node.sessions.key_restore_test import FAULTS_MAX, load_key_test
 from node.wallet.passphrases import validate_new_passphrase
 from node.web.accounts import Scope
 from node.web.auth import Form, needs, requires_totp
@@ -38,6 +38,7 @@ def keys(home: Home) -> dict[str, Any]:
         "node": status["node"],
         "account": status["account"],
         "drill": load_key_test(home.drill),
+        "faults_max": FAULTS_MAX,
         "findings": [*at_home.vault(home), *at_home.check_restore_test(home)],
     }
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import Any
 
 from consensus.ids import Millis
-from node.appliance.installed_versions import Versions
+from node.appliance.installed_versions import HISTORY_MAX, Versions
 from node.config import Home
 from node.exits import UsageError
 from node.updates.preferences import load_preferences, store_preferences
@@ -14,7 +14,7 @@ from node.updates.status import update_status
 
 def updates(home: Home) -> dict[str, Any]:
     """Return the data of `lucid-node update status`."""
-    return update_status(home, Versions.ours())
+    return {**update_status(home, Versions.ours()), "history_max": HISTORY_MAX}
 
 
 def set_preference(home: Home, what: str) -> None:

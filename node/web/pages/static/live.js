@@ -6,9 +6,6 @@
   const SETTLE_MS = 400, RETRY_MS = 2000, HIDDEN_MS = 15000, POLL_MS = 2000
   let stream = null, title = document.title, waiting = 0, busy = false, due = false, isOut = false, moved = 0
 
-  // On a phone the menu is a single line that scrolls horizontally.
-  document.querySelector(".top [aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" })
-
   const say = (place, text) => { if (place.textContent !== text) place.textContent = text }
 
   // Whether the user has edited a form or has its focus.
