@@ -16,6 +16,7 @@ from typing import Any, Final
 import trio
 
 from node import entrypoint
+from node.commands.logged import local_actor
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
@@ -120,7 +121,7 @@ def main(directory: str, job: str) -> int:
         parser = CommandParser(prog=f"lucid-node {name}")
         with permanent_imports():
             getattr(import_module(f"node.commands.{name}"), f"define_{name}")(parser)
-        parser.set_defaults(passphrase_file=None)
+        parser.set_defaults(passphrase_file=None, actor=local_actor())
         args = parser.parse_args(words)
         code: int = args.handler(args, home, console)
         return code
