@@ -112,6 +112,13 @@ class Console:
         self.say(f"{undone[0].upper()}{undone[1:]}.")
         return False
 
+    def ask_reason(self, question: str) -> str:
+        """Ask a person at a terminal for a reason. Scripts are not asked, and the answer may be empty."""
+        if not self.is_live or not sys.stdin.isatty():
+            return ""
+        self.say(f"{question} Type a reason, or press Enter to give none.")
+        return sys.stdin.readline().strip()
+
     def draw(self, picture: Callable[[int], str | None]) -> None:
         """Print a graphic that is rendered for the terminal's width. Print nothing to a pipe or a file."""
         if not self.as_json and self.out.isatty():

@@ -34,6 +34,8 @@ def delete(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(line)
     if new and not console.confirm("Delete?", "nothing was deleted", yes=args.yes):
         return NO
+    if new and not args.yes:
+        args.reason = args.reason or console.ask_reason("Why is it deleted?")
     done = [
         ask_or_run_locally(
             home, DELETE, DeleteArguments(session=plan["session"], reason=args.reason), args.passphrase_file
@@ -102,7 +104,12 @@ def define_delete(parser: CommandParser) -> None:
         examples=['lucid-node delete last --reason "requested by the customer"'],
     )
     parser.add_argument("session", metavar="SESSION", nargs="*", help=SESSION_HELP)
-    parser.add_argument("--reason", metavar="TEXT", default="", help="the reason, which is signed with the deletion")
+    parser.add_argument(
+        "--reason",
+        metavar="TEXT",
+        default="",
+        help="the reason, which is signed with the deletion (default: ask, unless --yes is given)",
+    )
     parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
     parser.add_argument(
         "--unknown",

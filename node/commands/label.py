@@ -4,7 +4,7 @@ import argparse
 
 from node.commands.options import SESSION_HELP, CommandParser
 from node.config import Home
-from node.console import Console, format_count
+from node.console import Console, format_count, format_time
 from node.exits import DONE
 from node.sessions.calls import (
     HOLD,
@@ -13,7 +13,8 @@ from node.sessions.calls import (
     RELEASE,
     AnnotationChange,
     HoldArguments,
-    SessionArguments,
+    ReleaseArguments,
+    SessionHoldRelease,
     SessionTextArguments,
 )
 from node.sessions.local_fallback import ask_or_run_locally
@@ -39,14 +40,25 @@ def note(args: argparse.Namespace, home: Home, console: Console) -> int:
 def hold(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Place a legal hold on a session, or with --release remove it."""
     if args.release:
-        facts = ask_or_run_locally(home, RELEASE, SessionArguments(session=args.session), args.passphrase_file)
+        if args.reason is None:
+            args.reason = console.ask_reason("Why is the hold released?")
+        release = ReleaseArguments(session=args.session, reason=args.reason, actor=args.actor)
+        facts = ask_or_run_locally(home, RELEASE, release, args.passphrase_file)
     else:
         facts = ask_or_run_locally(
-            home, HOLD, HoldArguments(session=args.session, reason=args.reason), args.passphrase_file
+            home, HOLD, HoldArguments(session=args.session, reason=args.reason or ""), args.passphrase_file
         )
     return _print_result(
         console, facts, "is on hold and cannot be deleted" if facts["legal_hold"] else "is not on hold"
     )
+
+
+def format_released_hold(hold: SessionHoldRelease) -> str:
+    """Say who released a hold, when and why."""
+    whose = f" ({hold['reason']})" if hold["reason"] else ""
+    by = f" by {hold['released_by']}" if hold["released_by"] else ""
+    why = f": {hold['release_reason']}" if hold["release_reason"] else ""
+    return f"hold{whose} released at {format_time(hold['released_at'])}{by}{why}"
 
 
 def _print_result(console: Console, facts: AnnotationChange, words: str) -> int:
@@ -73,9 +85,14 @@ def define_hold(parser: CommandParser) -> None:
     """Define `lucid-node hold`."""
     parser.describe(
         hold,
-        "A session on legal hold cannot be deleted, either by `delete` or by the retention period.",
-        examples=['lucid-node hold last --reason "case 17"', "lucid-node hold last --release"],
+        "A session on legal hold cannot be deleted, either by `delete` or by the retention period. "
+        "A released hold stays visible in `lucid-node sessions`, with who released it, when and why.",
+        examples=['lucid-node hold last --reason "case 17"', "lucid-node hold last --release --reason settled"],
     )
     parser.add_argument("session", metavar="SESSION", help=SESSION_HELP)
-    parser.add_argument("--reason", metavar="TEXT", default="", help="the reason for the hold, such as a case number")
+    parser.add_argument(
+        "--reason",
+        metavar="TEXT",
+        help="the reason for the hold or for its release; may be empty (default: `--release` asks on a terminal)",
+    )
     parser.add_argument("--release", action="store_true", help="release the holds that this device knows about")

@@ -13,6 +13,7 @@ from itertools import chain
 
 from consensus.ids import Millis, SessionId
 from node import value_parsers
+from node.commands.label import format_released_hold
 from node.commands.options import CommandParser
 from node.config import Home, passphrase_file
 from node.console import Console, format_count, format_time, size
@@ -223,6 +224,8 @@ def _lines(row: Mapping[str, typing.Any]) -> Iterator[str]:
     reasons = [hold["reason"] for hold in row["holds"] or () if hold["reason"]]
     if row["legal_hold"]:
         yield "  ON HOLD" + (f" ({'; '.join(reasons)})" if reasons else "")
+    for hold in row["released_holds"] or ():
+        yield f"  {format_released_hold(hold)}"
     for note in row["notes"] or ():
         yield f"  note  {format_time(Millis(note['at']))}  {note['text']}"
 

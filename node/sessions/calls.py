@@ -168,6 +168,14 @@ class SessionHold(TypedDict):
     reason: str
 
 
+class SessionHoldRelease(SessionHold):
+    """A legal hold that was released."""
+
+    released_at: Time
+    released_by: Annotated[str, "The actor, as the administrative log names it."]
+    release_reason: str
+
+
 class SessionAnnotations(TypedDict):
     """The label, notes and legal holds of one session."""
 
@@ -176,6 +184,7 @@ class SessionAnnotations(TypedDict):
     label: str
     notes: list[SessionNote]
     holds: list[SessionHold]
+    released_holds: list[SessionHoldRelease]
     legal_hold: bool
     deleted: bool
 
@@ -202,6 +211,13 @@ class HoldArguments(SessionArguments):
     """The arguments of `hold`."""
 
     reason: NotRequired[str]
+
+
+class ReleaseArguments(SessionArguments):
+    """The arguments of `release`."""
+
+    reason: NotRequired[Annotated[str, "The reason for the release."]]
+    actor: NotRequired[Annotated[str, "Who releases the holds. Over HTTP, this is the client.", SOCKET_ONLY]]
 
 
 LABEL: Final = DaemonCall(
@@ -233,7 +249,7 @@ HOLD: Final = DaemonCall(
 
 RELEASE: Final = DaemonCall(
     "release",
-    SessionArguments,
+    ReleaseArguments,
     AnnotationChange,
     "Release a session's legal holds.",
     http=HttpRoute("POST", "operate"),

@@ -23,7 +23,7 @@ from node.store.reading import Reader
 from pipeline.proofs.deletion import deletion_to_json
 
 _UNANNOTATED: Final = SessionAnnotations(
-    session="", started=None, label="", notes=[], holds=[], legal_hold=False, deleted=False
+    session="", started=None, label="", notes=[], holds=[], released_holds=[], legal_hold=False, deleted=False
 )
 _COUNTS: Final = ("chunks", "here", "missing", "replicated", "copies", "copies_wanted", "owed")
 _ABSENT: Final = (
@@ -172,10 +172,11 @@ def list_sessions(
     anchors = on_chain(shown)
     for row in shown:
         if annotations_by_session is None:
-            row.update(label=None, notes=None, holds=None)
+            row.update(label=None, notes=None, holds=None, released_holds=None)
         else:
             entry = annotations_by_session.get(row["session"], _UNANNOTATED)
             row.update(label=entry["label"], notes=entry["notes"], holds=entry["holds"])
+            row["released_holds"] = entry.get("released_holds", [])  # the daemon may be of an earlier release
         row["legal_hold"] = row["session"] in held or bool(row["holds"])
         row["chain"] = anchors.get(row["session"])
         row["recorder"] = recorder_of(local.journals, row["session"]) if row["state"] == "open" else None

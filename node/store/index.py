@@ -25,6 +25,7 @@ conflicting histories after a disk is restored from a backup.
     notes       session/id   [ms, text]           all notes are kept
     holds       session/id   [ms, reason]         a release removes the holds that its device knew of
     bookmarks   session/id   [position, ms, author, text]   removed with their session
+    released    session/id   [ms, reason, ms, actor, reason]   a former hold and its release
     deletions   session      opaque bytes         signed, and never removed
     devices     node         [ms, name, offer]    the pairing offer is optional (node/wallet/pairing)
 
@@ -44,7 +45,7 @@ from pycrdt import Doc, Map, MapEvent, TransactionEvent
 
 from consensus.encoding import MalformedError, Value, decode, encode
 from consensus.ids import Millis, NodeId, SessionId
-from node.store.index_entry import KEY_ID_BYTES, Bookmark, derive_key
+from node.store.index_entry import KEY_ID_BYTES, Bookmark, ReleasedHold, derive_key
 from node.store.index_entry import LABEL as LABEL  # noqa: PLC0414 - released under this module
 from node.store.index_entry import IndexEntry as IndexEntry  # noqa: PLC0414
 from node.store.index_entry import Remark as Remark  # noqa: PLC0414
@@ -60,11 +61,11 @@ NAME_MAX: Final = 64
 ID_BYTES: Final = 32
 _NAME: Final = 8
 _HEAD: Final = len(KIND) + KEY_ID_BYTES
-_ROOTS: Final = ("labels", "started", "dossiers", "notes", "holds", "devices", "deletions", "bookmarks")
+_ROOTS: Final = ("labels", "started", "dossiers", "notes", "holds", "devices", "deletions", "bookmarks", "released")
 
 Body = NewType("Body", bytes)
 _REMARKS: Final = ("notes", "holds")
-_SETS: Final = (*_REMARKS, "bookmarks")
+_SETS: Final = (*_REMARKS, "bookmarks", "released")
 """The roots with any number of keys per session."""
 _Values: TypeAlias = "Map[bytes]"
 
@@ -76,6 +77,14 @@ class Device(NamedTuple):
     node: NodeId
     name: str
     offer: bytes = b""
+
+
+class HoldRelease(NamedTuple):
+    """When, by whom and why legal holds are released."""
+
+    at: Millis
+    actor: str
+    reason: str
 
 
 class Index:
@@ -234,6 +243,9 @@ class Index:
         # A released version deletes a session without removing its bookmarks.
         if "deletion" not in fields and (bookmarks := self._bookmarks(session)):
             fields["bookmarks"] = bookmarks
+        values = (self._value("released", key) for key in self._remarks.get(("released", session), ()))
+        if released := sorted(filter(None, map(ReleasedHold.read, values))):
+            fields["released_holds"] = tuple(released)
         return IndexEntry(session, **fields) if fields else None  # type: ignore[arg-type]
 
     def _bookmarks(self, session: SessionId) -> tuple[Bookmark, ...]:
@@ -303,10 +315,16 @@ class Index:
         """Put a legal hold on a session; raises ValueError for a reason that is too long."""
         return self._set("holds", self._fresh(session), [int(at), _validate_text(reason)])
 
-    def release(self, session: SessionId) -> Body | None:
-        """Remove all holds on a session that this device knows of."""
+    def release(self, session: SessionId, release: HoldRelease | None = None) -> Body | None:
+        """Remove all holds on a session that this device knows of, and with `release`, keep them as released holds.
+
+        Raises ValueError for a reason that is too long.
+        """
+        texts = [] if release is None else [_validate_text(release.actor), _validate_text(release.reason)]
         with self._transaction() as said:
             for key in self._remarks.get(("holds", session), ()):
+                if release is not None and isinstance(hold := self._value("holds", key), list):
+                    self._put("released", key, [*hold, int(release.at), *texts])
                 self._put("holds", key, None)
         return said()
 

@@ -1,7 +1,7 @@
 """One session's entry in the owner's index, and the index's keys. Reading these does not need the CRDT (index.py)."""
 
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
 from consensus.ids import Millis, SessionId
 from pipeline.sealing.seal import RecordKey, expand, extract
@@ -30,6 +30,25 @@ class Bookmark:
     text: str
 
 
+class ReleasedHold(NamedTuple):
+    """A former legal hold, and who released it, when and why."""
+
+    at: Millis
+    reason: str
+    released_at: Millis
+    released_by: str
+    release_reason: str
+
+    @classmethod
+    def read(cls, value: object) -> "ReleasedHold | None":
+        """Return the released hold in a decoded array of its fields, or None if it is something else."""
+        match value:
+            case [int(at), str(reason), int(released_at), str(released_by), str(release_reason)]:
+                return cls(Millis(at), reason, Millis(released_at), released_by, release_reason)
+            case _:
+                return None
+
+
 @dataclass(frozen=True, slots=True)
 class IndexEntry:
     """The merged annotations of one session."""
@@ -43,6 +62,7 @@ class IndexEntry:
     deletion: bytes | None = None
     """The signed record that its chunks were deleted."""
     bookmarks: tuple[Bookmark, ...] = ()
+    released_holds: tuple[ReleasedHold, ...] = ()
 
     @property
     def legal_hold(self) -> bool:

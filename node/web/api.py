@@ -39,6 +39,7 @@ from node.web.openapi import ERROR_RESPONSES, arguments_model, result_model
 from node.web.pages.search import api_router as search_router
 from node.web.pages.sessions import select_sessions, selection
 from node.web.proofs import build_bundle
+from node.web.request_log import actor_of
 
 PAGE_MAX: Final = 1_000
 _DATES: Final = "Give a day in the node's time zone, as `2026-12-31`, or a time, as `2026-12-31T14:30:00+01:00`."
@@ -70,8 +71,9 @@ async def _require_token(who: Authenticated) -> None:
 def _add_route(call: DaemonCall[Any, Any], route: HttpRoute) -> None:
     """Add the route that forwards requests to a daemon call."""
 
-    async def forward(ask: DaemonClientDep, arguments: Any) -> Response:
-        return JSONResponse(await ask(call, arguments.model_dump(exclude_none=True)))
+    async def forward(ask: DaemonClientDep, who: Authenticated, arguments: Any) -> Response:
+        actor = {"actor": actor_of(who)} if "actor" in call.arguments.__annotations__ else {}
+        return JSONResponse(await ask(call, arguments.model_dump(exclude_none=True) | actor))
 
     async def forward_without_arguments(ask: DaemonClientDep) -> Response:
         return JSONResponse(await ask(call))

@@ -236,6 +236,11 @@ def test_retention_deletes_a_day_after_notice_and_respects_holds(
     row = row_of(typed, recorded)
     assert (row["deletion"]["cause"], row["deletion"]["reason"]) == ("retention", "older than 80 days")
     assert row_of(typed, held)["state"] == "sealed"
+    (entry,) = typed("log", "--search", "delete")[1]["entries"]
+    assert (entry["actor"], entry["details"]) == (
+        "node",
+        {"session": recorded, "reason": "retention: older than 80 days"},
+    )
 
 
 def test_retention_keeps_session_recorded_with_wrong_clock(recorded: str, typed: Typed, home: Path) -> None:

@@ -1,16 +1,21 @@
 """The `label`, `note` and `hold` commands, with and without a daemon, and the enforcement of legal holds."""
 
 import json
+import os
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+import httpx
 import pytest
 import trio
 
 from consensus.ids import Millis, SessionId
+from node.cli import main
+from node.commands.logged import local_actor
 from node.config import Home
+from node.console import format_time
 from node.control.server import ControlServer
 from node.sessions.index.annotation_api import AnnotationApi
 from node.sessions.index.annotations import Annotations
@@ -19,6 +24,8 @@ from node.sessions.records import load_one
 from node.settings import Config
 from node.store import Delete, LegalHoldError
 from node.wallet.passphrases import unlock
+from node.web.accounts import Accounts, Scope
+from node.web.app import make_app
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
@@ -128,3 +135,56 @@ async def test_chunks_of_held_session_cannot_be_deleted(recorded: str, typed: Ty
         await trio.to_thread.run_sync(typed, "hold", recorded, "--release")
         opened.chunks.delete(files[0])
         assert not opened.chunks.has(files[0])
+
+
+def test_a_released_hold_stays_visible(recorded: str, typed: Typed, home: Path, capsys: pytest.CaptureFixture) -> None:
+    typed("hold", recorded, "--reason", "case 7")
+    assert typed("hold", recorded, "--release", "--reason", "bell \a")[0] == 2
+    (released,) = typed("hold", recorded, "--release", "--reason", "settled")[1]["released_holds"]
+    assert (released["reason"], released["released_by"], released["release_reason"]) == (
+        "case 7",
+        local_actor(),
+        "settled",
+    )
+    assert typed("hold", recorded, "--release")[1]["changed"] is False
+    assert typed("delete", recorded, "--yes")[0] == 0
+    assert typed("sessions")[1]["sessions"][0]["released_holds"] == [released]
+    main(["--home", str(home), "sessions"])
+    assert f"hold (case 7) released at {format_time(released['released_at'])} by user:" in capsys.readouterr().out
+
+
+def test_a_terminal_asks_for_reasons(recorded: str, typed: Typed, home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    typed("hold", recorded)
+    keyboard, terminal = os.openpty()
+    with open(keyboard, "wb", buffering=0) as keys, open(terminal) as stdin, open(os.dup(terminal), "w") as stdout:
+        keys.write(b"settled\ny\non request\n")
+        with monkeypatch.context() as patch:
+            patch.setattr(sys, "stdin", stdin)
+            patch.setattr(sys, "stdout", stdout)
+            assert main(["--home", str(home), "hold", recorded, "--release"]) == 0
+            assert main(["--home", str(home), "delete", recorded]) == 0
+    (row,) = typed("sessions")[1]["sessions"]
+    assert (row["released_holds"][0]["release_reason"], row["deletion"]["reason"]) == ("settled", "on request")
+    assert [entry["details"]["reason"] for entry in typed("log", "--last", "2")[1]["entries"]] == [
+        "settled",
+        "on request",
+    ]
+
+
+async def test_the_web_names_who_released_a_hold(recorded: str, home: Path) -> None:
+    accounts = Accounts(Home(home).web)
+    token = {"authorization": f"Bearer {accounts.issue_token('bot', frozenset(Scope))}"}
+    transport = httpx.ASGITransport(make_app(Home(home)))
+    async with (
+        daemon(home),
+        httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1", headers=token) as client,
+    ):
+        for do, reason in (("hold", "case 7"), ("release", "settled"), ("hold", "case 8")):
+            assert (await client.post(f"/sessions/{recorded}", data={"do": do, "reason": reason})).status_code == 303
+        forged = await client.post("/api/v1/release", json={"session": recorded, "actor": "account:ann"})
+        assert forged.status_code == 400
+        released = (await client.post("/api/v1/release", json={"session": recorded})).json()["released_holds"]
+    assert [(hold["reason"], hold["released_by"], hold["release_reason"]) for hold in released] == [
+        ("case 7", "token:bot", "settled"),
+        ("case 8", "token:bot", ""),
+    ]

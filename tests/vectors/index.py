@@ -13,7 +13,7 @@ NOW: Final = Millis(1_700_000_000_000)
 
 def told(index: Index) -> list[dict[str, Any]]:
     """Return an index's entries as JSON, omitting the fields of later releases unless they are set."""
-    unset = [("deletion", None), ("bookmarks", ())]
+    unset = [("deletion", None), ("bookmarks", ()), ("released_holds", ())]
     return [
         {name: value for name, value in asdict(entry).items() if (name, value) not in unset}
         | {"session": entry.session.hex(), "dossier": (entry.dossier or b"").hex()}

@@ -25,6 +25,7 @@ from node.sessions.calls import (
     DeviceList,
     DeviceRow,
     HoldArguments,
+    ReleaseArguments,
     RemoveBookmarkArguments,
     SessionArguments,
     SessionBookmark,
@@ -34,7 +35,7 @@ from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.index.annotations import Annotations, Change
 from node.sessions.index.entry_json import entry_json
 from node.store import Store
-from node.store.index import Index, IndexEntry
+from node.store.index import HoldRelease, Index, IndexEntry
 from pipeline.proofs.manifest import Signed, open_opening
 from pipeline.stores import NoSpaceError
 
@@ -80,8 +81,11 @@ class AnnotationApi:
 
         return await self._apply(request.args["session"], change)
 
-    async def _release(self, request: Request[SessionArguments]) -> AnnotationChange:
-        return await self._apply(request.args["session"], lambda session, _entry: lambda index: index.release(session))
+    async def _release(self, request: Request[ReleaseArguments]) -> AnnotationChange:
+        release = HoldRelease(self._now(), request.args.get("actor", ""), request.args.get("reason", ""))
+        return await self._apply(
+            request.args["session"], lambda session, _entry: lambda index: index.release(session, release)
+        )
 
     async def _bookmarks(self, request: Request[SessionArguments]) -> BookmarkList:
         return await self._list_bookmarks(request.args["session"])

@@ -12,6 +12,16 @@ def entry_json(entry: IndexEntry) -> SessionAnnotations:
         "label": entry.label,
         "notes": [{"at": note.at, "text": note.text} for note in entry.notes],
         "holds": [{"at": hold.at, "reason": hold.text} for hold in entry.holds],
+        "released_holds": [
+            {
+                "at": hold.at,
+                "reason": hold.reason,
+                "released_at": hold.released_at,
+                "released_by": hold.released_by,
+                "release_reason": hold.release_reason,
+            }
+            for hold in entry.released_holds
+        ],
         "legal_hold": entry.legal_hold,
         "deleted": entry.deletion is not None,
     }

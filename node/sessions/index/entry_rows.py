@@ -10,7 +10,7 @@ from consensus.ids import Millis, SessionId
 from node.sessions.index.entry_view import STAMP, VIEW, is_fresh, newest_first
 from node.sessions.records import RowSource
 from node.store import Delete, Put
-from node.store.index_entry import Bookmark, IndexEntry, Remark, key_id
+from node.store.index_entry import Bookmark, IndexEntry, ReleasedHold, Remark, key_id
 from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey
 
 LABEL: Final = b"lucid/index-view/v1"
@@ -39,11 +39,15 @@ class EntryRows:
                 notes,
                 holds,
                 bytes() | None as deletion,
-                *bookmarks,
+                *others,
             ]:
+                released = tuple(filter(None, map(ReleasedHold.read, others)))
+                bookmarks = [other for other in others if ReleasedHold.read(other) is None]
                 at = None if started is None else Millis(started)
                 marks = tuple(map(_bookmark, bookmarks))
-                return IndexEntry(session, label, at, dossier, _remarks(notes), _remarks(holds), deletion, marks)
+                return IndexEntry(
+                    session, label, at, dossier, _remarks(notes), _remarks(holds), deletion, marks, released
+                )
             case _:
                 raise MalformedError("a row of the session index was written by a newer version")
 
@@ -58,7 +62,8 @@ class EntryRows:
             return {}
         notes, holds = ([[remark.at, remark.text] for remark in remarks] for remarks in (entry.notes, entry.holds))
         bookmarks = [[mark.position, mark.at, mark.id, mark.author, mark.text] for mark in entry.bookmarks]
-        plain = encode([entry.label, entry.started, entry.dossier, notes, holds, entry.deletion, *bookmarks])  # type: ignore[list-item]
+        others = [*bookmarks, *map(list, entry.released_holds)]  # told apart by the types of their fields
+        plain = encode([entry.label, entry.started, entry.dossier, notes, holds, entry.deletion, *others])  # type: ignore[list-item]
         rows: dict[tuple[int | str | bytes, ...], bytes] = {
             ("entry", entry.session): self._key.seal(plain, LABEL + entry.session),
             ("order", max(0, entry.started or 0), entry.session): b"",

@@ -8,9 +8,17 @@ from fastapi import APIRouter, Depends, Request
 from fastapi.responses import Response
 
 from node.exits import UsageError
-from node.sessions.calls import HOLD, LABEL, NOTE, RELEASE, HoldArguments, SessionArguments, SessionTextArguments
+from node.sessions.calls import (
+    HOLD,
+    LABEL,
+    NOTE,
+    RELEASE,
+    HoldArguments,
+    ReleaseArguments,
+    SessionTextArguments,
+)
 from node.web.accounts import Scope
-from node.web.auth import Form, accounts, needs, requires_totp
+from node.web.auth import Authenticated, Form, accounts, needs, requires_totp
 from node.web.daemon_client import DaemonClientDep
 from node.web.pages.backups import router as copying
 from node.web.pages.deleting import router as deleting
@@ -34,6 +42,7 @@ from node.web.pages.session import session
 from node.web.pages.sessions import sessions
 from node.web.pages.updates import set_preference, updates
 from node.web.rendering import page, see_other
+from node.web.request_log import actor_of
 from node.web.settings.restart import find_pending_settings
 from node.web.settings.routes import router as settings
 
@@ -82,7 +91,7 @@ async def show(request: Request, ask: DaemonClientDep, wanted: str) -> Response:
 
 
 @router.post("/sessions/{wanted}", dependencies=[needs(Scope.OPERATE)])
-async def annotate(ask: DaemonClientDep, wanted: str, sent: Form) -> Response:
+async def annotate(ask: DaemonClientDep, who: Authenticated, wanted: str, sent: Form) -> Response:
     """Label a session, add a note, or place or release a legal hold."""
     match sent["do"]:
         case "label":
@@ -90,9 +99,9 @@ async def annotate(ask: DaemonClientDep, wanted: str, sent: Form) -> Response:
         case "note":
             await ask(NOTE, SessionTextArguments(session=wanted, text=sent["text"]))
         case "hold":
-            await ask(HOLD, HoldArguments(session=wanted, reason=sent["text"]))
+            await ask(HOLD, HoldArguments(session=wanted, reason=sent["reason"] or sent["text"]))
         case "release":
-            await ask(RELEASE, SessionArguments(session=wanted))
+            await ask(RELEASE, ReleaseArguments(session=wanted, reason=sent["reason"], actor=actor_of(who)))
         case _:
             raise UsageError("the field `do` must be one of label, note, hold, release")
     return see_other(f"/sessions/{quote(wanted, safe='')}")

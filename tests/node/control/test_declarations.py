@@ -39,7 +39,7 @@ GET operate deletion_plan sessions
 POST operate label session text
 POST operate note session text
 POST operate hold session reason
-POST operate release session
+POST operate release session reason
 POST operate restore session
 POST operate delete session reason
 POST operate leave for_good

@@ -3,12 +3,17 @@
 import random
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, cast
 
 import pytest
+import trio
 
 from consensus.ids import NodeId
+from node.admin_log.files import LogFiles
+from node.commands.logged import log_host_command
+from node.config import Home
 from node.exits import CheckFailedError, UsageError
 from node.sessions.recorder import Recorder
 from node.sharing.host_commands import HostCommand, HostCommandHandler, command_from_args, parse_command
@@ -19,6 +24,7 @@ from node.sharing.reconnect import ReconnectEndpoint
 from node.sharing.shared_folder import Permission, SharedFiles
 from pipeline.proofs.manifest import Role
 from tests.node.sharing.test_desktop import KEYS, OPENING, DesktopHarness, desktop_harness
+from tests.system.waiting import within
 
 SAME: list[tuple[str, dict[str, Any]]] = [
     ("allow", {"do": "allow"}),
@@ -125,3 +131,19 @@ async def test_grant_that_is_refused_entirely_prints_only_the_failure(tmp_path: 
         with pytest.raises(CheckFailedError, match="view-only"):
             await owner.execute(do="allow")
         assert (owner.output, [*owner.orders.to_json()["refused"]]) == ([], ["keyboard", "mouse"])
+
+
+async def test_commands_of_the_terminal_are_logged_and_relayed_ones_are_not(tmp_path: Path) -> None:
+    files = LogFiles(Home(tmp_path).admin_log)
+    async with desktop_harness() as stage:
+        owner = Owner(stage, tmp_path)
+        owner.orders.on_executed = partial(log_host_command, Home(tmp_path), "user:ann", OPENING.session)
+        await owner.orders.execute(HostCommand("deny"), is_relayed=True)
+        await owner.execute(do="say", text="hello")
+        await owner.execute(do="allow", rights=["mouse"], once=True)
+    with within(lambda: "nothing was logged"):
+        while files.last() is None:
+            await trio.sleep(0.01)
+    (entry,) = files.newest_first()
+    assert (entry["actor"], entry["action"]) == ("user:ann", "desk allow")
+    assert entry["details"] == {"rights": "mouse", "once": "yes", "session": OPENING.session.hex()}
