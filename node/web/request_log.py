@@ -36,10 +36,14 @@ ANONYMOUS: Final = "anonymous"
 VIEWING_S: Final = 600
 """A viewing, or a repeated search, is logged again after a pause of this length."""
 ESSENTIAL: Final = frozenset(
-    {"delete", "hold", "sign out", "revoke proof links", "desk deny", "desk end", "desk stop", "desk cancel"}
+    {
+        *("start recording", "control recording pause", "control recording resume", "control recording stop"),
+        *("delete", "hold", "end job stop", "desk deny", "desk end", "desk stop", "desk cancel"),
+        *("revoke proof links", "revoke token", "remove account"),
+    }
 )
 """The actions that record, free a full disk, protect a recording or end access. They work without the log."""
-_SAME_ACTIONS: Final = {"annotate": "", "order": "desk"}
+_SAME_ACTIONS: Final = {"annotate": "", "order": "desk", "delete session": "delete"}
 """The routes of pages that do the same as a call of the API or a command, and are logged under its name."""
 _READING: Final = frozenset({"GET", "HEAD"})
 _CHANGING: Final = frozenset({Scope.OPERATE, Scope.PAY})
