@@ -157,6 +157,7 @@ async def test_the_document_types_every_response(tmp_path: Path) -> None:
         "metrics": ["text/plain"],
         "proof": ["application/x-tar", "text/html"],
         "events": ["text/event-stream"],
+        "log_export": ["application/x-ndjson"],
     }
 
 
