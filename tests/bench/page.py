@@ -26,6 +26,7 @@ from typing import Any, Final
 import trio
 
 from node.config import Home
+from node.control.client import ask
 from node.tor.interface import ManagedTor, TorLimits
 from node.tor.network import tor_network
 from node.tor.onion import parse_onion, reader_key
@@ -54,8 +55,6 @@ MAINNET_SLOTS: Final = "slot_s=120"
 LONG_HOURS: Final = 8
 DAEMON: Final = "\0run\0"
 """The part of a command line that identifies the daemon."""
-IDLE_CPU_S: Final = 0.15
-"""The CPU time in three seconds below which the node counts as idle."""
 OTHER: Final = """<!doctype html><link rel="stylesheet" href="/node_modules/asciinema-player/dist/bundle/asciinema-player.css">
 <div id="screen" style="width: 1280px"></div>
 <script type="module">import { open } from "/NAME.mjs"; window.opened = open(document.getElementById("screen"), "/hour.NAME")</script>"""  # noqa: E501
@@ -231,7 +230,7 @@ async def _calls(homes: Homes, rounds: int) -> Mapping[str, list[dict[str, float
         with trio.fail_after(60):
             while not await _listens(bare):
                 await trio.sleep(0.1)
-        await _until_idle()
+        await _until_reviewed(homes.path(0))
         for turn in range(rounds + 1):
             for at, (name, path) in enumerate(asked.items()):
                 token = accounts.issue_token(f"{time.time_ns()}", frozenset(Scope))
@@ -246,14 +245,12 @@ async def _calls(homes: Homes, rounds: int) -> Mapping[str, list[dict[str, float
     return seen
 
 
-async def _until_idle() -> None:
-    """Wait until the daemon has finished its first review of the generated sessions."""
+async def _until_reviewed(home: Path) -> None:
+    """Wait until the daemon has counted the generated sessions, which it does in the background after its start."""
+    chunks = 2 * (MANY - 1 + 12 * LONG_HOURS)
     with trio.fail_after(PATIENCE_S):
-        while True:
-            before = _cpu_of_descendants()
-            await trio.sleep(3)
-            if _cpu_of_descendants() - before < IDLE_CPU_S:
-                return
+        while (await trio.to_thread.run_sync(ask, home, "status"))["chunks_owed"] < chunks:
+            await trio.sleep(1)
 
 
 async def _listens(port: int) -> bool:

@@ -54,7 +54,9 @@ def overview(home: Home, diagnoses: Diagnoses, period: str, is_reloaded: bool) -
         status = {"running": True, **reported, **diagnosis.stored}
         of_daemon = [*status_findings(reported, is_isolated=reaches_no_member(home, reported))]
         annotations = annotations_of(home.path, [row["session"] for row in reported["newest"]])
-    found = [*diagnosis.findings, *(("daemon", finding) for finding in of_daemon)]
+    # The page itself says that the node has no network, which is a choice and not a problem.
+    found = [(name, finding) for name, finding in diagnosis.findings if finding.code != "network.none"]
+    found += [("daemon", finding) for finding in of_daemon]
     seen = {finding.code for _, finding in found}
     found += [("daemon", alert) for codes, alert in diagnosis.alerts if not seen & codes]
     newest = [
