@@ -16,7 +16,7 @@ import trio
 
 from pipeline.sources.audit_programs import EventSink
 
-EVENTS_PER_S_MAX: Final = 200
+EVENT_RATE_MAX: Final = 200
 """The events of each kind that are logged in one second. Any more are only counted."""
 REPEAT_S: Final = 60.0
 """The time during which a program's further opens of a file in the same mode are not logged."""
@@ -81,8 +81,8 @@ class DesktopTrace:
     def end_second(self) -> None:
         """Log how many events exceeded the limit, and start counting again."""
         for kind, count in self._counts.items():
-            if count > EVENTS_PER_S_MAX:
-                self.log("dropped", n=count - EVENTS_PER_S_MAX, source=f"{kind}s")
+            if count > EVENT_RATE_MAX:
+                self.log("dropped", n=count - EVENT_RATE_MAX, source=f"{kind}s")
         self._counts.clear()
 
     def on_line(self, line: bytes) -> None:
@@ -122,7 +122,7 @@ class DesktopTrace:
     def _emit(self, kind: str, **fields: object) -> bool:
         """Log an event unless its kind has reached the limit, and return whether it was logged."""
         self._counts[kind] = self._counts.get(kind, 0) + 1
-        is_allowed = self._counts[kind] <= EVENTS_PER_S_MAX
+        is_allowed = self._counts[kind] <= EVENT_RATE_MAX
         if is_allowed:
             self.log(kind, **fields)
         return is_allowed

@@ -8,7 +8,7 @@ from contextlib import ExitStack
 import pytest
 
 from pipeline.sources.audit_programs import ProgramScanner
-from pipeline.sources.audit_trace import EVENTS_PER_S_MAX, REPEAT_S, DesktopTrace
+from pipeline.sources.audit_trace import EVENT_RATE_MAX, REPEAT_S, DesktopTrace
 
 pytestmark = pytest.mark.component
 
@@ -53,11 +53,11 @@ def test_arguments_never_leave_the_desktop_and_programs_cannot_write_events(tmp_
 
 
 def test_events_beyond_the_limit_are_counted(tmp_path):
-    count = 3 * EVENTS_PER_S_MAX
+    count = 3 * EVENT_RATE_MAX
     baseline = len(opened(traced(":", tmp_path)[0]))
     events, _ = traced(f"i=0; while [ $i -lt {count} ]; do : > $i; i=$((i+1)); done", tmp_path)
-    assert len(opened(events)) == EVENTS_PER_S_MAX
-    assert events[-1] == {"k": "dropped", "n": baseline + count - EVENTS_PER_S_MAX, "source": "files"}
+    assert len(opened(events)) == EVENT_RATE_MAX
+    assert events[-1] == {"k": "dropped", "n": baseline + count - EVENT_RATE_MAX, "source": "files"}
 
 
 def test_scanner_finds_new_programs_of_its_display_only(tmp_path):
