@@ -25,6 +25,7 @@ from node.startup import permanent_imports
 COMMANDS: Final = {
     # By group, in the order of `--help`: the command, its summary, and its module in node/commands.
     "getting started": (
+        ("open", "open the web UI, setting up and starting the node if needed", "launcher"),
         ("init", "create a data directory with new keys and a configuration file", "init"),
         ("record", "record a desktop, a file or a pipe as a session", "record"),
         ("share", "record a desktop and share it live with guests", "share"),
@@ -63,6 +64,7 @@ COMMANDS: Final = {
     "running a node": (
         ("network", "create, inspect or join a network", "network"),
         ("run", "run the node in the foreground", "run"),
+        ("quit", "stop the running node", "launcher"),
         ("service", "run the node as a systemd service", "service"),
         ("web", "manage access to the web UI and the HTTP API", "web"),
         ("log", "show who watched, exported or changed what", "log"),

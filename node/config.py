@@ -138,7 +138,7 @@ class Home:
     restoring = _HomePath("restoring")
     """Exists while a backup is being restored, and marks the directory as incomplete."""
     log = _HomePath("log")
-    """The log of a daemon that `lucid-node devnet` started."""
+    """The log of a daemon that `lucid-node open` or `lucid-node devnet` started."""
 
     @property
     def records(self) -> RecordPaths:
@@ -338,6 +338,17 @@ def passphrase_file(option: str | None) -> str | None:
 def display() -> str | None:
     """Return the X display from the environment, else the Wayland display, else None."""
     return os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY") or None
+
+
+def is_desktop_session() -> bool:
+    """Return whether this process runs on a user's desktop, and not as a systemd service."""
+    return display() is not None and notify_socket() is None
+
+
+def launcher_page() -> Path:
+    """Return the private file from which the browser gets the launcher's one-time link."""
+    folder = os.environ.get("XDG_RUNTIME_DIR") or os.environ.get("XDG_CACHE_HOME") or _user_home() / ".cache"
+    return Path(folder).absolute() / "lucid" / "open.html"
 
 
 def _runtime_directory() -> str:

@@ -15,6 +15,7 @@ from node.exits import DONE
 from node.network_spec.description import text_of
 from node.network_spec.membership import carrier_of, save_network_file
 from node.settings import INITIAL_SETTINGS
+from node.wallet.new_home import create_home
 from node.wallet.passphrases import new_passphrase, unlock
 from node.wallet.vault import Secrets, seal_vault
 
@@ -84,14 +85,7 @@ def open_or_create(home: Home, passphrase_file: str | None, console: Console) ->
         return unlock(home, passphrase_file), False
     home.check_free()
     console.say(f"Creating {home.path} for your keys and recordings. Choose a passphrase that protects them.")
-    phrase = new_passphrase(passphrase_file, "the key vault")
-    secrets = Secrets.generate()
-    data = seal_vault(secrets, phrase)
-    home.create(INITIAL_SETTINGS)
-    home.node_id.write_text(f"{secrets.identity.public.hex()}\n")
-    write_new_file(home.vault, data)
-    offer_identity(home.admin_log, secrets.identity)
-    return secrets, True
+    return create_home(home, new_passphrase(passphrase_file, "the key vault")), True
 
 
 def _open_pairing_offer(args: argparse.Namespace) -> "OpenedOffer | None":

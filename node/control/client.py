@@ -9,6 +9,8 @@ Source: docs/commands.md.
 import array
 import json
 import os
+import select
+import signal
 import socket
 import struct
 from collections.abc import Callable, Iterator, Mapping
@@ -109,6 +111,33 @@ def peer_pid(sock: socket.socket) -> int:
     """Return the ID of the process at the other end of a connection."""
     pid: int = struct.unpack("3i", sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))[0]
     return pid
+
+
+def stop_daemon(home: Path, wait_s: float = 0) -> bool:
+    """Send SIGTERM to the daemon, and return whether one was running. Raises UnavailableError.
+
+    With `wait_s`, also wait that long for it to exit.
+    """
+    try:
+        with connect(home, PATIENCE_S) as sock:
+            pid = peer_pid(sock)
+        process = os.pidfd_open(pid)
+        try:
+            signal.pidfd_send_signal(process, signal.SIGTERM)
+            has_exited = bool(select.select([process], [], [], wait_s)[0])
+        finally:
+            os.close(process)
+    except (NoDaemonError, ProcessLookupError):
+        return False
+    except TimeoutError as error:
+        raise _frozen_error(home, 0) from error
+    except OSError as error:  # a process in another PID namespace has the ID 0 here
+        raise UnavailableError(
+            f"the daemon of {home} runs in a container or as another user: stop it where it was started"
+        ) from error
+    if wait_s and not has_exited:
+        raise _frozen_error(home, pid)
+    return True
 
 
 @overload

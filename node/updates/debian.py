@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from node.appliance.desktop_entry import install_entry
 from node.appliance.release_info import platform_of
 from node.appliance.venv import make_environment, reuse_bytecode
 from node.exits import UnavailableError
@@ -96,6 +97,7 @@ def package(
         for program in ("lucid-node", "lucid-netsim"):
             (programs / program).symlink_to(f"../lib/lucid-node/bin/{program}")
         _add_man_pages(root, man_pages or {})
+        install_entry(root / "usr/share", ["lucid-node"])
         size = sum(file.lstat().st_size for file in (root / "usr").rglob("*")) // 1024
         words = {"version": version, "architecture": architecture, "size": size, "python": python, "place": PLACE}
         (about / "control").write_text(_CONTROL.format_map(words))

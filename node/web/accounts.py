@@ -154,7 +154,8 @@ class Accounts:
         """Remove an account, which also invalidates its logins. Raises UsageError."""
         name = _validate_name(name)
         self._remove("accounts", name, _no_account(name))
-        self._forget("recovery", name)
+        for kind in ("recovery", "local", "links"):
+            self._forget(kind, name)
 
     def all(self) -> list[dict[str, str]]:
         """Return the name and role of each account."""
@@ -164,12 +165,23 @@ class Accounts:
         """Create the secret of a link that signs in one browser, once, within 15 minutes."""
         return self._issue("links", {"role": role, "until": self._now() + LINK_S})
 
+    def set_local_account(self, name: str) -> None:
+        """Choose the account with which the desktop's launcher signs in, until that account is removed."""
+        self._write("local", "account", {"name": _validate_name(name)})
+
+    def create_local_link(self) -> str:
+        """Create the launcher's link: for its account if it has one, and otherwise for an operator without a name."""
+        chosen = self._read("local", "account") or {}
+        return self._issue("links", {"role": "operator", **chosen, "until": self._now() + LINK_S})
+
     def redeem_link(self, link: str) -> str:
         """Use up a one-time sign-in link, and return the new login's secret. Raises CheckFailedError."""
         facts = self._read("links", _digest(link))
         with suppress(FileNotFoundError):
             (self._folder / "links" / _digest(link)).unlink()
             if facts is not None and facts["until"] > self._now():
+                if "name" in facts:
+                    return self.login_for(facts["name"])
                 return self._issue("logins", {"name": "", "role": facts["role"], "until": self._now() + LOGIN_S})
         raise CheckFailedError(
             "this link was already used or is over 15 minutes old: create another with `lucid-node web link`"
@@ -324,9 +336,9 @@ class Accounts:
         return True
 
     def _forget(self, kind: str, name: str) -> None:
-        """Delete an account's logins or recovery codes."""
+        """Delete an account's entries of one kind, such as its logins."""
         for key, facts in self._entries(kind):
-            if facts["name"] == name:
+            if facts.get("name") == name:
                 (self._folder / kind / key).unlink(missing_ok=True)
 
     def _issue(self, kind: str, facts: Mapping[str, Any]) -> str:

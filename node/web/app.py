@@ -74,9 +74,14 @@ def make_app(home: Home) -> App:
     return SecurityMiddleware(app)
 
 
+def status_of_error(error: Exception) -> int:
+    """Return the HTTP status that reports an error."""
+    return next((code for kind, code in STATUS.items() if isinstance(error, kind)), 503)
+
+
 async def _render_error(request: Request, error: Exception) -> Response:
     """Render an error as JSON for the API, or as a page for a browser."""
-    status = next((code for kind, code in STATUS.items() if isinstance(error, kind)), 503)
+    status = status_of_error(error)
     headers = {"retry-after": str(error.wait_s)} if isinstance(error, RateLimitError) else {}
     if request.url.path.startswith("/api/"):
         return JSONResponse({"error": str(error)}, status, headers)

@@ -8,18 +8,22 @@ from fastapi import Request
 from fastapi.responses import HTMLResponse, RedirectResponse, Response
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
+from node.config import is_desktop_session
 from node.peer_names import PeerNames
 from node.web.pages.i18n import Localizer, commands, iso, zone
 
 HERE: Final = Path(__file__).parent
 TEMPLATES: Final = Environment(
-    loader=FileSystemLoader([HERE / "pages" / "templates", HERE / "playback" / "templates"]),
+    loader=FileSystemLoader(
+        [HERE / "pages" / "templates", HERE / "playback" / "templates", HERE / "setup" / "templates"]
+    ),
     autoescape=True,
     undefined=StrictUndefined,
     trim_blocks=True,
     lstrip_blocks=True,
 )
 TEMPLATES.globals |= {"iso": iso, "zone": zone}
+TEMPLATES.globals["is_desktop_session"] = is_desktop_session
 TEMPLATES.filters["commands"] = commands
 TEMPLATES.filters["qr"] = lambda text: segno.make_qr(text, error="l", boost_error=False).svg_inline(
     light="white", omitsize=True

@@ -376,7 +376,11 @@ def test_uninstall_removes_service_first_and_requires_root(machine: Machine, tmp
     assert (refused.returncode, "sudo" in refused.stderr) == (3, True)
     assert (tmp_path / "bin" / "lucid-node").is_symlink()
     assert machine.lucid("uninstall", str(tmp_path / "bin")).returncode == 0
-    assert [line.rpartition("node ")[2] for line in machine.called()] == ["service uninstall", "completion --remove"]
+    assert [line.rpartition("node ")[2] for line in machine.called()] == [
+        "service uninstall",
+        "open --remove",
+        "completion --remove",
+    ]
     assert [*(tmp_path / "bin").iterdir()] == []
 
 

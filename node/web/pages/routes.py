@@ -36,6 +36,7 @@ from node.web.pages.payouts import payouts
 from node.web.pages.payouts import router as paying
 from node.web.pages.policies import policies
 from node.web.pages.policies import router as allowing
+from node.web.pages.quit import router as quitting
 from node.web.pages.remote import router as remote
 from node.web.pages.search import router as searching
 from node.web.pages.session import session
@@ -52,6 +53,7 @@ for _part in (dashboard, remote, jobs, deleting, exporting, naming, keeping, cop
 router.include_router(admin_log)
 router.include_router(searching)
 router.include_router(settings)
+router.include_router(quitting)
 PLAIN: Final = {
     "/governance": ("governance.html", governance),
     "/keys": ("keys.html", keys),

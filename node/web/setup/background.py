@@ -1,0 +1,74 @@
+"""Starting the daemon in the background, and finding the link that signs the local user in to it."""
+
+import os
+import subprocess
+import sys
+from typing import Final
+
+from node.config import Home
+from node.control.client import DaemonStartingError, NoDaemonError, ask
+from node.exits import UnavailableError, UsageError, reason
+from node.health.calls import STATUS
+from node.web.accounts import Accounts
+
+FOLLOW: Final = "#follow"
+"""The fragment that makes the page of a one-time link continue without a click."""
+
+
+class BackgroundDaemon:
+    """The daemon of a data directory, which outlives the launcher that starts it."""
+
+    def __init__(self, home: Home) -> None:
+        self._home = home
+        self._process: subprocess.Popen[bytes] | None = None
+
+    def start(self, phrase: bytes | None) -> None:
+        """Start the daemon with this environment, and so with its desktop. Raises UnavailableError.
+
+        The passphrase travels in a pipe, which is empty once the daemon has read it.
+        """
+        home = self._home
+        readable, writable = os.pipe()
+        command = [sys.executable, "-P", "-m", "node", "run", "--standalone", "--home", str(home.path)]
+        try:
+            with open(writable, "wb") as pipe:
+                pipe.write(phrase or b"")  # at most 64 KiB, which fits in the pipe buffer
+            with open(os.open(home.log, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_APPEND, 0o600), "wb") as log:
+                self._process = subprocess.Popen(
+                    command if phrase is None else [*command, "--passphrase-file", f"/dev/fd/{readable}"],
+                    stdin=subprocess.DEVNULL,
+                    stdout=log,
+                    stderr=log,
+                    pass_fds=(readable,),
+                    start_new_session=True,
+                )
+        except OSError as error:
+            raise UnavailableError(f"the node cannot be started in {home.path}: {reason(error)}") from error
+        finally:
+            os.close(readable)
+
+    def sign_in_link(self) -> str | None:
+        """Return a one-time link to the web UI, or None while the daemon is starting. Raises CommandError."""
+        try:
+            web = ask(self._home.path, STATUS).get("web")
+        except DaemonStartingError:
+            return None
+        except NoDaemonError:
+            if self._process is None:
+                raise
+            if self._process.poll() is None:
+                return None
+            last_line = self._home.log.read_text(errors="replace").strip().rpartition("\n")[2]
+            raise UnavailableError(f"the node did not start: {last_line.removeprefix('lucid-node: ')}") from None
+        address = "" if web is None else web["address"] or ""
+        if not address.startswith("http://"):
+            raise no_web_ui_error(self._home)
+        return f"{address}link/{Accounts(self._home.web).create_local_link()}{FOLLOW}"
+
+
+def no_web_ui_error(home: Home) -> UsageError:
+    """Return the error for a node whose web UI is disabled or on a Unix socket."""
+    return UsageError(
+        f'the web UI has no address that a browser can open: set listen = "127.0.0.1:8080" under [web] in '
+        f"{home.settings}, run `lucid-node quit` if the node is running, and open Lucid again"
+    )

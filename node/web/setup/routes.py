@@ -1,0 +1,125 @@
+"""The routes of the set-up. Each form works only at its own step."""
+
+import time
+from collections.abc import AsyncIterator
+from typing import Any, Final
+
+import trio
+from fastapi import APIRouter, Depends, Request
+from fastapi.responses import Response
+
+from node.exits import CheckFailedError
+from node.web.accounts import otpauth
+from node.web.auth import Form, visitor
+from node.web.rendering import page, see_other
+from node.web.setup.steps import SetupStep, SetupSteps
+
+router: Final = APIRouter(dependencies=[Depends(visitor)])
+
+
+def _steps(request: Request) -> SetupSteps:
+    found: SetupSteps = request.app.state.steps
+    return found
+
+
+def _at(*allowed: SetupStep) -> Any:
+    """Return a dependency that runs one form at a time, and refuses the form of another step."""
+
+    async def check(request: Request) -> AsyncIterator[None]:
+        async with request.app.state.one_form:
+            request.app.state.on_activity()
+            if _steps(request).step not in allowed:
+                raise CheckFailedError("that form belongs to another step: continue on this page")
+            yield
+
+    return Depends(check)
+
+
+def step_page(request: Request, *, status: int = 200, wrong: str = "", link: str = "") -> Response:
+    """Render the current step, without the navigation of the web UI."""
+    steps = _steps(request)
+    return page(
+        request,
+        "setup.html",
+        status=status,
+        visitor=None,
+        step=steps.step,
+        folder=steps.home.path,
+        totp_secret=steps.totp_secret,
+        totp_uri=otpauth("operator", steps.totp_secret),
+        recovery_codes=steps.recovery_codes,
+        wrong=wrong,
+        link=link,
+    )
+
+
+@router.get("/")
+async def show_first_page() -> Response:
+    """Lead to the set-up."""
+    return see_other("/setup")
+
+
+@router.get("/setup")
+async def show_step(request: Request) -> Response:
+    """Show the current step. The last one reloads until the daemon is up, and then leads to its web UI."""
+    steps = _steps(request)
+    request.app.state.on_activity()
+    if steps.step is not SetupStep.STARTING:
+        return step_page(request)
+    link = await request.app.state.wait_for_link()
+    answer = step_page(request, link=link or "")
+    answer.headers["refresh"] = "1" if link is None else f"0; url={link}"
+    return answer
+
+
+@router.post("/setup/create", dependencies=[_at(SetupStep.CREATE)])
+async def create_keys(request: Request, sent: Form) -> Response:
+    """Create the data directory and its keys."""
+    await trio.to_thread.run_sync(_steps(request).create_keys, sent["passphrase"], sent["again"])
+    return see_other("/setup")
+
+
+@router.post("/setup/export", dependencies=[_at(SetupStep.BACKUP)])
+async def export_keys(request: Request) -> Response:
+    """Download the new keys."""
+    data = await trio.to_thread.run_sync(_steps(request).export_keys)
+    headers = {"content-disposition": f'attachment; filename="lucid-keys-{time.strftime("%Y-%m-%d")}.backup"'}
+    return Response(data, media_type="application/octet-stream", headers=headers)
+
+
+@router.post("/setup/check", dependencies=[_at(SetupStep.BACKUP)])
+async def check_key_backup(request: Request, sent: Form) -> Response:
+    """Check the saved backup."""
+    data = sent["export"].encode("latin-1", "replace")
+    await trio.to_thread.run_sync(_steps(request).check_backup, data, sent["passphrase"])
+    return see_other("/setup")
+
+
+@router.post("/setup/account", dependencies=[_at(SetupStep.ACCOUNT)])
+async def create_account(request: Request, sent: Form) -> Response:
+    """Create the operator account."""
+    fields = (sent[name] for name in ("name", "passphrase", "again", "code"))
+    await trio.to_thread.run_sync(_steps(request).create_account, *fields)
+    return see_other("/setup")
+
+
+@router.post("/setup/skip/backup", dependencies=[_at(SetupStep.BACKUP)])
+async def skip_key_backup(request: Request) -> Response:
+    """Continue without a checked backup. The Keys page asks for one later."""
+    _steps(request).step = SetupStep.ACCOUNT
+    return see_other("/setup")
+
+
+@router.post("/setup/finish", dependencies=[_at(SetupStep.ACCOUNT, SetupStep.CODES)])
+async def finish_setup(request: Request) -> Response:
+    """Start the daemon, with or without an account."""
+    await trio.to_thread.run_sync(_steps(request).finish)
+    return see_other("/setup")
+
+
+@router.post("/setup/unlock", dependencies=[_at(SetupStep.UNLOCK)])
+async def unlock_vault(request: Request, sent: Form) -> Response:
+    """Start the daemon with the vault's passphrase."""
+    request.app.state.attempts.take("vault")
+    await trio.to_thread.run_sync(_steps(request).unlock, sent["passphrase"])
+    return see_other("/setup")

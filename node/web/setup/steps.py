@@ -1,0 +1,98 @@
+"""The steps of the set-up, and the keys that the launcher holds between them."""
+
+from dataclasses import replace
+from enum import StrEnum
+
+from node.config import Home
+from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.sessions.key_export import check_export, export
+from node.wallet.new_home import create_home
+from node.wallet.passphrases import open_typed, validate_new_passphrase, vault_bytes
+from node.wallet.vault import Secrets, WrongPassphraseError, is_vault
+from node.web.accounts import Accounts, new_totp_secret
+from node.web.setup.background import BackgroundDaemon
+
+
+class SetupStep(StrEnum):
+    """A page of the set-up."""
+
+    CREATE = "create"
+    BACKUP = "backup"
+    ACCOUNT = "account"
+    CODES = "codes"
+    UNLOCK = "unlock"
+    STARTING = "starting"
+
+
+class SetupSteps:
+    """One run through the set-up. The methods block, and raise CommandError without leaving the current step."""
+
+    def __init__(self, home: Home, daemon: BackgroundDaemon, first: SetupStep) -> None:
+        self.home = home
+        self.daemon = daemon
+        self.step = first
+        self.totp_secret = new_totp_secret()
+        self.recovery_codes = list[str]()
+        self._keys: tuple[bytes, Secrets] | None = None
+        """The new vault's passphrase and content, until the daemon has been started with them."""
+
+    def create_keys(self, typed: str, again: str) -> None:
+        """Create the data directory."""
+        phrase = validate_new_passphrase(typed, again)
+        self._keys = phrase, create_home(self.home, phrase)
+        self.step = SetupStep.BACKUP
+
+    def export_keys(self) -> bytes:
+        """Return a key export with the vault's passphrase, so that there is only one to remember."""
+        phrase, secrets = self._new_keys()
+        data, warning = export(self.home, secrets, phrase)
+        if warning:
+            raise UnavailableError(warning)
+        return data
+
+    def check_backup(self, data: bytes, typed: str) -> None:
+        """Check that a saved file and the passphrase restore the keys, and record that as a restore test."""
+        if not is_vault(data):
+            raise UsageError("this file is not a key backup: choose the file that you downloaded")
+        try:
+            _, exported = open_typed(data, typed)
+        except WrongPassphraseError:
+            raise CheckFailedError(
+                "the passphrase does not open this file: enter the passphrase that you have just chosen"
+            ) from None
+        _, secrets = self._new_keys()
+        if replace(exported, eras=None) != replace(secrets, eras=None):
+            raise CheckFailedError("this file holds other keys: download the backup again and choose the new file")
+        if faults := check_export(self.home, "uploaded", exported, secrets, ()).faults:
+            raise CheckFailedError(f"{faults[0]}: download the backup again")
+        self.step = SetupStep.ACCOUNT
+
+    def create_account(self, name: str, typed: str, again: str, code: str) -> None:
+        """Create the operator account with which the launcher signs in from now on."""
+        accounts = Accounts(self.home.web)
+        accounts.enrol(name, "operator", validate_new_passphrase(typed, again), self.totp_secret, code)
+        accounts.set_local_account(name)
+        self.recovery_codes = accounts.new_recovery_codes(name)
+        self.step = SetupStep.CODES
+
+    def finish(self) -> None:
+        """Start the daemon with the new keys."""
+        self._start(self._new_keys()[0])
+
+    def unlock(self, typed: str) -> None:
+        """Start the daemon if this is the vault's passphrase."""
+        try:
+            phrase, _ = open_typed(vault_bytes(self.home), typed)
+        except WrongPassphraseError:
+            raise CheckFailedError("this passphrase is wrong: try again") from None
+        self._start(phrase)
+
+    def _new_keys(self) -> tuple[bytes, Secrets]:
+        assert self._keys is not None, "the step follows the creation of the keys"
+        return self._keys
+
+    def _start(self, phrase: bytes | None) -> None:
+        self.daemon.start(phrase)
+        self._keys = None
+        self.recovery_codes = []
+        self.step = SetupStep.STARTING

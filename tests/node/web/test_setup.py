@@ -1,0 +1,163 @@
+"""The launcher's pages: who may use them, the order of their steps, and what they refuse."""
+
+import re
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import httpx
+import pytest
+
+from node.config import Home
+from node.exits import UnavailableError
+from node.sessions.key_restore_test import load_key_test
+from node.wallet.new_home import create_home
+from node.wallet.vault import Secrets, seal_vault
+from node.web.accounts import STEP_S, Accounts, Scope, code_at
+from node.web.app import make_app
+from node.web.setup.background import BackgroundDaemon
+from node.web.setup.server import SetupServer
+from node.web.setup.steps import SetupStep, SetupSteps
+from tests.system.waiting import wait_blocking
+
+pytestmark = pytest.mark.component
+
+PHRASE = "a long passphrase"
+FORMS = ("create", "export", "check", "account", "skip/backup", "finish", "unlock")
+
+
+class RecordedDaemon(BackgroundDaemon):
+    """Records the passphrases instead of starting a process. tests/system/test_launcher.py starts a real one."""
+
+    def __init__(self, home: Home) -> None:
+        super().__init__(home)
+        self.started = list[bytes | None]()
+
+    def start(self, phrase: bytes | None) -> None:
+        self.started.append(phrase)
+
+
+@pytest.fixture
+def home(tmp_path: Path) -> Home:
+    return Home(tmp_path / "home")
+
+
+def _client(app: object, host: str = "127.0.0.1") -> httpx.AsyncClient:
+    transport = httpx.ASGITransport(app)  # type: ignore[arg-type]
+    return httpx.AsyncClient(transport=transport, base_url=f"http://{host}")
+
+
+@asynccontextmanager
+async def _signed_in(
+    app: object, link: str, host: str = "127.0.0.1", page: str = "/setup"
+) -> AsyncIterator[httpx.AsyncClient]:
+    async with _client(app, host) as person:
+        assert (await person.post(link)).status_code == 303
+        csrf = re.search(r'name="csrf" value="(\w+)"', (await person.get(page)).text)
+        assert csrf is not None
+        person.headers["x-csrf"] = csrf[1]
+        yield person
+
+
+async def test_set_up_refuses_bad_input_at_each_step(home: Home, tmp_path: Path) -> None:
+    daemon = RecordedDaemon(home)
+    steps = SetupSteps(home, daemon, SetupStep.CREATE)
+    server = SetupServer(steps, tmp_path / "logins")
+    async with _signed_in(server.app, server.create_link()) as person:
+
+        async def refused(form: str, words: str, file: bytes | None = None, **fields: str) -> None:
+            before = steps.step
+            files = None if file is None else {"export": ("keys", file)}
+            answer = await person.post(f"/setup/{form}", data=fields, files=files)
+            assert (answer.status_code in {400, 403}, words in answer.text, steps.step) == (True, True, before)
+
+        for form in FORMS[1:]:
+            await refused(form, "another step")
+        await refused("create", "differ", passphrase=PHRASE, again="another one")
+        await refused("create", "too short", passphrase="short", again="short")
+        assert not home.path.exists()
+        await person.post("/setup/create", data={"passphrase": PHRASE, "again": PHRASE})
+        await refused("create", "another step", passphrase=PHRASE, again=PHRASE)
+
+        saved = (await person.post("/setup/export")).content
+        await refused("check", "not a key backup", b"rubbish", passphrase=PHRASE)
+        await refused("check", "does not open", saved, passphrase="misremembered")
+        await refused("check", "other keys", seal_vault(Secrets.generate(), None), passphrase=PHRASE)
+        assert load_key_test(home.drill) is None
+        await person.post("/setup/check", data={"passphrase": PHRASE}, files={"export": ("keys", saved)})
+        assert load_key_test(home.drill) is not None
+        await refused("export", "another step")
+
+        account = {"name": "Ann", "passphrase": PHRASE, "again": PHRASE}
+        await refused("account", "code", **account, code="x")
+        assert Accounts(home.web).all() == []
+        await person.post(
+            "/setup/account", data=account | {"code": code_at(steps.totp_secret, int(time.time()) // STEP_S)}
+        )
+        assert steps.recovery_codes[0] in (await person.get("/setup")).text
+        await person.post("/setup/finish")
+    assert daemon.started == [PHRASE.encode()]
+    accounts = Accounts(home.web)
+    visitor = accounts.visitor(accounts.redeem_link(accounts.create_local_link()))
+    assert visitor is not None
+    assert (visitor.name, visitor.scopes) == ("ann", frozenset(Scope))
+    accounts.remove("ann")
+    accounts.add("ann", "operator", b"somebody else's")
+    visitor = accounts.visitor(accounts.redeem_link(accounts.create_local_link()))
+    assert visitor is not None
+    assert visitor.name == ""
+
+
+async def test_unlocking_needs_the_link_and_is_rate_limited(home: Home, tmp_path: Path) -> None:
+    create_home(home, PHRASE.encode())
+    daemon = RecordedDaemon(home)
+    server = SetupServer(SetupSteps(home, daemon, SetupStep.UNLOCK), tmp_path / "logins")
+    link = server.create_link()
+    async with _signed_in(server.app, link) as person, _client(server.app) as other:
+        assert (await other.post(link)).status_code == 403
+        assert (await other.get("/setup")).status_code == 401
+        for form in FORMS:
+            answer = await other.post(f"/setup/{form}", data={"passphrase": PHRASE})
+            assert (answer.status_code, "<form" in answer.text) == (401, False)
+        without_csrf = await person.post("/setup/unlock", data={"passphrase": PHRASE}, headers={"x-csrf": "0"})
+        assert without_csrf.status_code == 403
+        wrong = await person.post("/setup/unlock", data={"passphrase": "misremembered"})
+        assert (wrong.status_code, "passphrase is wrong" in wrong.text) == (403, True)
+        for _ in range(4):
+            server.attempts.take("vault")
+        assert (await person.post("/setup/unlock", data={"passphrase": PHRASE})).status_code == 429
+    assert daemon.started == []
+
+
+def test_failed_start_is_reported_with_its_cause(home: Home) -> None:
+    home.create()
+    home.settings.write_text("[web]\nlisten = 5\n")
+    daemon = BackgroundDaemon(home)
+    daemon.start(None)
+    with pytest.raises(UnavailableError, match=r"did not start: .*web\.listen"):
+        wait_blocking("failure", daemon.sign_in_link)
+
+
+@pytest.mark.parametrize(
+    ("role", "host", "display", "status"),
+    [
+        ("operator", "127.0.0.1", ":7", 200),
+        ("operator", "127.0.0.1", "", 403),
+        ("operator", "example.onion", ":7", 403),
+        ("reviewer", "127.0.0.1", ":7", 403),
+    ],
+)
+async def test_only_an_operator_at_the_desktop_may_quit(
+    home: Home, monkeypatch: pytest.MonkeyPatch, role: str, host: str, display: str, status: int
+) -> None:
+    home.create()
+    monkeypatch.setenv("DISPLAY", display)
+    monkeypatch.delenv("WAYLAND_DISPLAY", raising=False)
+    monkeypatch.setattr("node.web.pages.quit.LAST_PAGE_S", 0)
+    accounts = Accounts(home.web)
+    app = make_app(home)
+    async with _signed_in(app, f"/link/{accounts.create_link(role)}", host, "/governance") as person:
+        assert (await person.post("/quit")).status_code == status
+        token = {"authorization": f"Bearer {accounts.issue_token('all', frozenset(Scope))}"}
+        assert (await person.post("/quit", headers=token)).status_code == 403
