@@ -139,7 +139,7 @@ def import_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
 def _update_keys(args: argparse.Namespace, home: Home, console: Console, data: bytes) -> int:
     home.check()
     if answers(home.path):
-        raise UnavailableError(f"the node in {home.path} is running: stop it, then import the keys")
+        raise UnavailableError(f"the node in {home.path} is running: run `lucid-node quit`, then import the keys")
     exported = open_data(data, args.passphrase_file, args.file)
     option = args.vault_passphrase_file or args.passphrase_file
     phrase = passphrase_of(vault_bytes(home), option, str(home.vault), home.tpm, flag="--vault-passphrase-file")
@@ -162,7 +162,9 @@ def rotate_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Add a master key for future recordings, or with --account replace the account key."""
     home.check()
     if answers(home.path):
-        raise UnavailableError(f"the node in {home.path} is running with the current keys: stop it, then rotate")
+        raise UnavailableError(
+            f"the node in {home.path} is running with the current keys: run `lucid-node quit`, then rotate"
+        )
     if not args.account and not args.force and is_missing_keys(home.records):
         raise UnavailableError(ROTATION_REFUSED)
     phrase = passphrase_of(vault_bytes(home), args.passphrase_file, str(home.vault), home.tpm)

@@ -93,7 +93,9 @@ def anchors_of(
     """
     alone = "no node has run in this data directory, so nothing is anchored: start one with `lucid-node run`"
     terms = terms_in(local.network_file)
-    if terms is None or not local.chain.exists():
+    if terms is None:
+        return None, "this node has joined no network, so nothing is anchored: `lucid-node network join FILE` joins one"
+    if not local.chain.exists():
         return None, alone
     from node.sessions.onchain.anchor_evidence import (  # the Ethereum libraries take 0.3 s to import
         NotAnchoredError,
