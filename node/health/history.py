@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from pipeline import durable
 
@@ -25,10 +25,10 @@ _SPARE_INTERVALS: Final = 16
 
 
 class Period(NamedTuple):
-    """The time that a chart covers: `count` intervals of `interval_ms`."""
+    """The time that a chart covers: `length` intervals of `interval_ms`."""
 
     interval_ms: int
-    count: int
+    length: int
 
 
 PERIODS: Final[Mapping[str, Period]] = {
@@ -80,15 +80,15 @@ class History:
             known = dict(self.intervals.get(name, {}))
             number = now // period.interval_ms
             known[number] = known.pop(number).followed_by(part) if number in known else part
-            intervals[name] = dict([*known.items()][-period.count - _SPARE_INTERVALS :])
+            intervals[name] = dict([*known.items()][-period.length - _SPARE_INTERVALS :])
         return History(intervals, sample)
 
     def window(self, name: str, now: int) -> list[tuple[int, Measures | None]]:
         """Return the start time and values of each interval of a period that ends now, oldest first."""
-        interval_ms, count = PERIODS[name]
+        interval_ms, length = PERIODS[name]
         known = self.intervals.get(name, {})
         newest = now // interval_ms
-        return [(number * interval_ms, known.get(number)) for number in range(newest - count + 1, newest + 1)]
+        return [(number * interval_ms, known.get(number)) for number in range(newest - length + 1, newest + 1)]
 
 
 def _sum(first: int | None, second: int | None) -> int | None:
@@ -112,7 +112,7 @@ def load_history(file: Path) -> History:
     return History()
 
 
-def _measures(values: list[int | None]) -> Measures:
+def _measures(values: list[Any]) -> Measures:
     own, *others = values
     if own is None or not all(value is None or (isinstance(value, int) and value >= 0) for value in values):
         raise ValueError("a value of the history is not a count")

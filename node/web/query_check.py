@@ -5,9 +5,8 @@ from typing import get_args, get_origin
 
 from fastapi import Request
 from fastapi.dependencies.utils import get_flat_params
-from fastapi.params import Query
+from fastapi.params import Cookie, Header, Path
 from fastapi.routing import APIRoute
-from pydantic.fields import FieldInfo
 
 from node.exits import UsageError
 
@@ -30,7 +29,7 @@ def _query_parameters(route: APIRoute) -> dict[str, bool]:
     return {
         field.alias: _is_list(field.field_info.annotation)
         for field in get_flat_params(route.dependant)
-        if isinstance(field.field_info, Query) or type(field.field_info) is FieldInfo  # the latter is a model's field
+        if not isinstance(field.field_info, (Cookie, Header, Path))
     }
 
 

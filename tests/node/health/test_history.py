@@ -35,7 +35,7 @@ def test_twelve_years_stay_bounded_and_fill_the_longest_period() -> None:
     for step in range(900):
         history = history.adding(now := START + step * 5 * DAY, Measures(step, 0, 10 * step, 0))
     assert sum(map(len, history.intervals.values())) <= 524
-    assert [values.received for values in present(history, "decade", now)] == [60] * PERIODS["decade"].count
+    assert [values.received for values in present(history, "decade", now)] == [60] * PERIODS["decade"].length
 
 
 @pytest.mark.parametrize("wrong", [0, START + 3 * DAY, START + 9_000 * DAY])
