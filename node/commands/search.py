@@ -93,10 +93,8 @@ def _guest(hit: SearchHit, names: PeerNames) -> str:
 
 def _status_lines(status: SearchIndexStatus, *, always: bool) -> Iterator[str]:
     if not status["enabled"]:
-        yield (
-            f"The search index is off, so only labels and notes are searched, and not the content of "
-            f"{format_count(status['unindexed'], 'session')}. To turn it on: lucid-node search --on"
-        )
+        yield f"The content of {format_count(status['unindexed'], 'session')} is not searched: the index is off."
+        yield "To turn it on: lucid-node search --on"
         return
     if always:
         yield f"The search index is on and covers {format_count(status['indexed'], 'session')}."
@@ -164,7 +162,7 @@ def define_search(parser: CommandParser) -> None:
         "Finds the places that contain all the words, ignoring case and accents. A word also matches a part of a "
         "longer one, and no character has a special meaning. The newest sessions come first. Without words, the "
         "command shows the state of the index.",
-        "Labels, notes and reasons for holds are always searched. Guests, files, applications, window titles, chat "
+        "Labels, notes, holds and bookmarks are always searched. Guests, files, applications, window titles, chat "
         "and on-screen text need the search index, which is off until you turn it on. It can contain anything that "
         "was typed in view. It is encrypted, is deleted with its session, and is not proof.",
         examples=[

@@ -5,9 +5,10 @@ from typing import Annotated, Final, NotRequired, TypedDict
 from node.control.declaration import DaemonCall, Hex, NoFields, Time
 
 ANNOTATION_KINDS: Final = ("label", "note", "hold")
+"""The kinds of hits that everyone who may list sessions can find."""
 CONTENT_KINDS: Final = ("guest", "file", "application", "window", "chat", "screen")
-"""The kinds of hits that come from decrypted recordings."""
-KINDS: Final = (*ANNOTATION_KINDS, *CONTENT_KINDS)
+"""The kinds of hits that come from the search index."""
+KINDS: Final = (*ANNOTATION_KINDS, "bookmark", *CONTENT_KINDS)
 PAGE: Final = 20
 PAGE_MAX: Final = 1_000
 
@@ -26,7 +27,7 @@ class SearchArguments(TypedDict):
 class SearchHit(TypedDict):
     """One place where all words occur."""
 
-    kind: Annotated[str, "`label`, `note`, `hold`, `guest`, `file`, `application`, `window`, `chat` or `screen`."]
+    kind: Annotated[str, f"One of {', '.join(KINDS)}."]
     snippet: Annotated[str, "The text around the words. For `screen` it was read by OCR and may contain mistakes."]
     at: Annotated[Time | None, "When it happened or was written; null for a label."]
     second: Annotated[float | None, "The position in the recording; null for a label, note or hold."]
@@ -70,7 +71,7 @@ class SearchResults(TypedDict):
 
     sessions: Annotated[list[SessionHits], "Newest first."]
     next: Annotated[str | None, "The value of `after` for the next page; null on the last page."]
-    content: Annotated[bool, "Whether decrypted content was searched."]
+    content: Annotated[bool, "Whether the search index was used: it is on, and you may watch recordings."]
     index: SearchIndexStatus
 
 

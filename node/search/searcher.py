@@ -93,26 +93,21 @@ class Searcher:
         }
 
     def _format_hit(self, session: SessionId, query: SearchQuery, found: _Found) -> SearchHit:
-        hit = SearchHit(
-            kind=found.kind,
-            snippet=query.snippet(found.text),
-            at=None,
-            second=None,
-            guest=None,
-            guest_name="",
-            url=f"/sessions/{session.hex()}",
-        )
+        second: float | None
         if isinstance(found, AnnotationText):
-            return {**hit, "at": found.at}
-        # The video's times are rounded to ms, so the exact position could show the frame before the text.
-        second = (found.ms // 10 + 1) / 100
+            at, guest, guest_name = found.at, "", ""
+            second = None if found.ms is None else found.ms / 1000
+        else:
+            at, guest, guest_name = self._summaries[session].zero + found.ms, found.guest, found.guest_name
+            second = (found.ms // 10 + 1) / 100  # times are rounded, so the exact one could show the previous frame
         return {
-            **hit,
-            "at": self._summaries[session].zero + found.ms,
+            "kind": found.kind,
+            "snippet": query.snippet(found.text),
+            "at": at,
             "second": second,
-            "guest": found.guest or None,
-            "guest_name": found.guest_name,
-            "url": f"/play/{session.hex()}?t={second}",
+            "guest": guest or None,
+            "guest_name": guest_name,
+            "url": f"/sessions/{session.hex()}" if second is None else f"/play/{session.hex()}?t={second}",
         }
 
     def status(self, sessions: Sequence[SearchableSession], *, enabled: bool, ocr_problem: str) -> SearchIndexStatus:

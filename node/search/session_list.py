@@ -5,7 +5,6 @@ from typing import NamedTuple
 import trio
 
 from consensus.ids import SessionId
-from node.search.calls import ANNOTATION_KINDS
 from node.search.matching import fold
 from node.sessions import summaries
 from node.sessions.deletions.queries import DELETIONS
@@ -16,12 +15,14 @@ from node.store.index_entry import IndexEntry
 
 
 class AnnotationText(NamedTuple):
-    """A label, a note or the reason for a hold."""
+    """A label, a note, the reason for a hold, or the comment of a bookmark."""
 
     kind: str
     at: int | None
     text: str
     folded: str
+    ms: int | None = None
+    """The position of a bookmark."""
 
 
 class SearchableSession(NamedTuple):
@@ -99,8 +100,10 @@ def _session_in(key: Key) -> SessionId:
 
 
 def _texts(entry: IndexEntry) -> tuple[AnnotationText, ...]:
-    label, note, hold = ANNOTATION_KINDS
-    texts: list[tuple[str, int | None, str]] = [(label, None, entry.label)]
-    texts += [(note, remark.at, remark.text) for remark in entry.notes]
-    texts += [(hold, remark.at, remark.text) for remark in entry.holds]
-    return tuple(AnnotationText(kind, at, text, fold(text)) for kind, at, text in texts if text)
+    texts = [AnnotationText("label", None, entry.label, fold(entry.label))]
+    texts += [AnnotationText("note", note.at, note.text, fold(note.text)) for note in entry.notes]
+    texts += [AnnotationText("hold", hold.at, hold.text, fold(hold.text)) for hold in entry.holds]
+    texts += [
+        AnnotationText("bookmark", each.at, each.text, fold(each.text), each.position) for each in entry.bookmarks
+    ]
+    return tuple(each for each in texts if each.text)

@@ -99,7 +99,7 @@ def _cut(edges: Mask, region: TextRegion) -> list[TextRegion]:
     return [TextRegion(top, left + start, height, length) for start, length in _runs(used, gap)]
 
 
-def _runs(used: Mask, gap: int) -> list[tuple[int, int]]:
+def _runs(used: Mask | np.bool_, gap: int) -> list[tuple[int, int]]:
     """Return the start and length of each run of used places. Runs are separated by at least `gap` unused ones."""
     places = np.flatnonzero(used)
     runs = np.split(places, np.flatnonzero(np.diff(places) > gap) + 1) if places.size else []

@@ -48,8 +48,8 @@ async def search(
 ) -> Response:
     """Search all sessions, one page at a time.
 
-    Labels, notes and holds require the scope `read:sessions`. Guests, files, applications, window titles, chat and
-    on-screen text are searched only if the token also has `watch`.
+    Labels, notes and holds require the scope `read:sessions`. Bookmarks, guests, files, applications, window titles,
+    chat and on-screen text are searched only if the token also has `watch`.
     """
     content = Scope.WATCH in who.scopes
     arguments = SearchArguments(query=q, content=content, kind=kind, session=session, limit=limit, after=after)

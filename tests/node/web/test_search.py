@@ -30,7 +30,7 @@ pytestmark = pytest.mark.component
 
 @asynccontextmanager
 async def indexed(path: Path) -> AsyncIterator[tuple[httpx.AsyncClient, Accounts]]:
-    """Serve a data directory whose one session has "plan" in its label and in the name of an uploaded file."""
+    """Serve a data directory whose one session has "plan" in its label, a bookmark and the name of an upload."""
     typed_here(path, "init", "--insecure-plaintext-keys")
     home = Home(path)
     home.write_settings({"search_index": True})
@@ -45,6 +45,9 @@ async def indexed(path: Path) -> AsyncIterator[tuple[httpx.AsyncClient, Accounts
     ):
         annotations, control = Annotations(opened.store, opened.chunks, secrets), ControlServer(path)
         await annotations.edit(lambda index: index.label(made.opening.session, "the <i>plan"))
+        await annotations.edit(
+            lambda index: index.add_bookmark(made.opening.session, 9500, made.opening.started, "ann", "secret plan")
+        )
         SearchApi(opened, annotations).register(control)
         IndexingScheduler(opened, EventLog()).register(control)
         await nursery.start(control.serve)
@@ -55,11 +58,12 @@ async def indexed(path: Path) -> AsyncIterator[tuple[httpx.AsyncClient, Accounts
 async def test_only_watch_finds_decrypted_content(tmp_path: Path) -> None:
     async with indexed(tmp_path) as (client, accounts):
         lister, watcher = bearer(accounts, Scope.READ_SESSIONS), bearer(accounts, Scope.READ_SESSIONS, Scope.WATCH)
-        for who, kinds in ((lister, ["label"]), (watcher, ["label", "file"])):
+        for who, kinds in ((lister, ["label"]), (watcher, ["label", "bookmark", "file"])):
             results = (await client.get("/api/v1/search?q=plan", headers=who)).json()
             assert [hit["kind"] for hit in results["sessions"][0]["hits"]] == kinds
             assert results["content"] == (who is watcher)
             assert [*mismatches(SearchResults, results, "results", exact=True)] == []
+        assert results["sessions"][0]["hits"][1]["url"].endswith("?t=9.5")
         assert (await client.get("/api/v1/search?q=secret", headers=lister)).json()["sessions"] == []
         for query, who, status in (
             ("q=plan", {}, 401),
@@ -86,7 +90,7 @@ async def test_the_page_shows_hits_by_role_and_only_an_operator_switches_the_ind
             answer = await client.post("/search", data={"csrf": csrf_of(page), "do": "off"})
             assert answer.status_code == (303 if role == "operator" else 403)
         assert not home.search.path.exists()
-        page = await client.get("/search?q=secret")
+        page = await client.get("/search?q=plan.txt")
         assert all(text in page.text for text in ("Nothing was found", "1 session is not indexed", 'value="on"'))
         await client.post("/search", data={"csrf": csrf_of(page), "do": "on"})
         assert "1 is being indexed" in (await client.get("/search")).text
