@@ -25,7 +25,7 @@ FLAGS: Final = frozenset(
     }
 )
 """Arguments of which only the presence is logged."""
-_UNSET: Final = (None, False, "", "false", "0", [])
+_UNSET: Final[tuple[object, ...]] = (None, False, "", "false", "0", [])
 
 
 def loggable(arguments: Mapping[str, object]) -> dict[str, str]:
