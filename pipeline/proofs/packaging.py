@@ -10,6 +10,7 @@ import html
 import io
 import mmap
 import re
+import struct
 import tempfile
 import zipfile
 import zlib
@@ -40,6 +41,11 @@ PAGE_BYTES: Final = 100_000_000
 
 _BLOCK: Final = 512
 _PIECE: Final = 1 << 20
+_LOCAL_HEADER: Final = struct.Struct("<6xHH4xIII")
+_SIZES_FOLLOW: Final = 8
+_SHARED_FLAGS: Final = 0x809
+"""The flags of encryption, trailing sizes and UTF-8 names. The two headers may differ in the others."""
+_SIZE_IN_ZIP64: Final = 0xFFFFFFFF
 _DOCTYPE: Final = re.compile(rb"(?:\xef\xbb\xbf)?<!doctype html>", re.IGNORECASE)
 _EMBEDDED: Final = re.compile(rb'<template id="carried">([^<]*)(<?)')
 _BESIDE: Final = re.compile(rb'<template id="beside">([^<]+)<')
@@ -199,12 +205,12 @@ def _zip_files(data: memoryview, most: int) -> Iterator[Entry]:
             members = [member for member in archive.infolist() if not member.filename.endswith(("/", "\\"))]
             if any(member.flag_bits & 1 for member in members):
                 raise PackagingError("the ZIP file has a password: unpack it first")
-            if any(member.compress_type not in {zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED} for member in members):
+            if not all(_is_readable(member, data) for member in members):
                 raise damaged("ZIP file")
             if (total := sum(member.file_size for member in members)) > most:
                 raise _too_large()
             content = _spool(pieces(), most)
-    except (zipfile.BadZipFile, zlib.error, EOFError, NotImplementedError, ValueError):
+    except (zipfile.BadZipFile, zlib.error, EOFError, NotImplementedError, ValueError, struct.error):
         raise damaged("ZIP file") from None
     if len(content) != total:
         raise damaged("ZIP file")
@@ -212,6 +218,15 @@ def _zip_files(data: memoryview, most: int) -> Iterator[Entry]:
     for member in members:
         yield Entry(member.filename, content[at : at + member.file_size])
         at += member.file_size
+
+
+def _is_readable(member: zipfile.ZipInfo, data: memoryview) -> bool:
+    """Return whether a member is stored or deflated, and its two headers agree. Archivers trust different ones."""
+    flags, method, crc, packed, size = _LOCAL_HEADER.unpack_from(data, member.header_offset)
+    has_same_sizes = packed in {member.compress_size, _SIZE_IN_ZIP64} and size in {member.file_size, _SIZE_IN_ZIP64}
+    has_same_content = bool(flags & _SIZES_FOLLOW) or (crc == member.CRC and has_same_sizes)
+    is_supported = method == member.compress_type and method in {zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED}
+    return is_supported and has_same_content and not (flags ^ member.flag_bits) & _SHARED_FLAGS
 
 
 def _too_large() -> PackagingError:

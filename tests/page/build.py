@@ -30,6 +30,8 @@ SOURCES: Final = ROOT / "pipeline" / "proofs" / "page"
 PAGE: Final = SOURCES / "verify.html"
 LIBRARIES: Final = ROOT / ".venv" / "page" / "node_modules"
 NODE: Final = Path(ROOT_DIR) / "bin" / "node"
+UNMARKED: Final = ("@zip.js/zip.js", "fzstd")
+"""The libraries whose sources have no licence comment that esbuild keeps."""
 READ: Final = (
     Signed,
     Opening,
@@ -60,6 +62,7 @@ def build_page() -> str:
         f"--define:TIMESTAMP_ROOTS={json.dumps((SOURCES.parent / 'timestamp_roots.pem').read_text())}",
     ]
     made = subprocess.run(command, env={"NODE_PATH": str(LIBRARIES)}, check=True, capture_output=True, text=True).stdout
+    made += "".join(f"/*! {name}\n{(LIBRARIES / name / 'LICENSE').read_text()}*/\n" for name in UNMARKED)
     made = re.sub(r" \(https://[^)]*\)", "", made)  # strip the URLs from the libraries' licence notices
     style = (SOURCES / "page.css").read_text()
     if "</" in style or "</script" in made:

@@ -100,6 +100,8 @@ def refused(parts: Mapping[str, bytes]) -> list[tuple[bytes, str]]:
         (tarred(files)[:5000], "the tar archive is incomplete"),
         (tarred(files) + bundle, "the tar archive is incomplete"),
         (gzip.compress(bundle)[:-9], "the gzip file is incomplete"),
+        (stored[:14] + bytes(4) + stored[18:], "the ZIP file is incomplete"),  # two headers with different checksums
+        (stored[:-6] + bytes([stored[-6] ^ 2]) + stored[-5:], "the ZIP file is incomplete"),  # a misplaced directory
         (stored[:-30], "the ZIP file is incomplete"),
         (stored[:2000] + bytes([stored[2000] ^ 1]) + stored[2001:], "the ZIP file is incomplete"),
         (zipped([("proof.tar", bundle)], zipfile.ZIP_BZIP2), "unsupported kind"),

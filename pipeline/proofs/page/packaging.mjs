@@ -1,6 +1,6 @@
 // Unpacks a bundle from a ZIP file, gzip, another tar archive or a proof page. The rules, limits and messages are
 // those of pipeline/proofs/packaging.py.
-import { BlobReader, ZipReader } from "@zip.js/zip.js/lib/zip-core.js"
+import { BlobReader, WARNING_MISMATCHED_CENTRAL_DIRECTORY_OFFSET, ZipReader } from "@zip.js/zip.js/lib/zip-core.js"
 import { BLOCK, bytesOf, header, optionalFiles, VERSION_NAME } from "./archive.mjs"
 import { same } from "./cbor.mjs"
 import { bundleFiles, byName, encodeBundle, isEncodedAs, isTarHeader, lettersOf, PackagingError, tarFiles } from "./repacked.mjs"
@@ -154,7 +154,11 @@ function gunzip(data, most, pause) {
 
 async function zipFiles(data, most, pause) {
   const options = { useWebWorkers: false, checkCrc32: true, checkLocalFilename: true, filenameValidation: "tolerant" }
-  const members = (await new ZipReader(new BlobReader(data), options).getEntries()).filter(({ filename }) => !/[/\\]$/.test(filename))
+  const reader = new ZipReader(new BlobReader(data), options)
+  const members = (await reader.getEntries()).filter(({ filename }) => !/[/\\]$/.test(filename))
+  // zip.js would guess where the directory is, but `verify` does not.
+  const isMisplaced = reader.warnings.some(({ reason }) => reason === WARNING_MISMATCHED_CENTRAL_DIRECTORY_OFFSET)
+  if (isMisplaced || reader.directoryOffset + reader.directoryLength > data.size) throw new PackagingError("damaged", "ZIP file")
   if (members.some(({ encrypted }) => encrypted)) throw new PackagingError("password")
   if (members.some(({ compressionMethod }) => ![STORED, DEFLATED].includes(compressionMethod))) throw new PackagingError("damaged", "ZIP file")
   if (members.reduce((sum, member) => sum + member.uncompressedSize, 0) > most) throw new PackagingError("tooLarge")
