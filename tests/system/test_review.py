@@ -88,7 +88,7 @@ async def check_search(window):
 async def check_bookmark_and_link(window, player):
     await window.xdotool("key", "b", "type", "look at this")
     await window.xdotool("key", "Return")
-    await window.until("$('bookmarks').innerText.includes('look at this') && $('bookmarked').querySelector('a')")
+    await window.until("$('bookmarks').innerText.includes('look at this') && $('bookmarked').children.length")
     assert await window.until("$('bookmarks').querySelector('a').dataset.second") == "9.0"
     await window.xdotool("key", "c")
     await window.until(f"$('notice').innerText === 'Link copied: {player}?t=9'")
