@@ -19,7 +19,7 @@ from node.sessions.records import SessionRecords
 from node.sessions.repair_client import repair_session
 from node.sessions.tiers import chunks_of
 from node.web.playback.tile_feed import TileFeed
-from node.web.playback.timeline import Period, Span, idle_spans, screen_changes
+from node.web.playback.timeline import Span, VideoPeriod, idle_spans, screen_changes
 from node.web.playback.trail import AuditTrail
 from pipeline.proofs.manifest import GapNote
 from pipeline.sealing.restore import DamagedChunkError
@@ -46,7 +46,7 @@ class PlayableRecording:
         self.video = recording.opening.streams[0]
         """The video stream, or the raw stream of a session without video."""
         self._movie: SeekableMovie | None = None
-        self._period: Period | None = None
+        self._period: VideoPeriod | None = None
         self._tiles: TileFeed | None = None
         self._trail: AuditTrail | None = None
         self._changes: Counter[int] | None = None
@@ -55,12 +55,12 @@ class PlayableRecording:
         self._reading_trail = Lock()
 
     @property
-    def period(self) -> Period:
+    def period(self) -> VideoPeriod:
         """The time that the video covers. The first use may need the index, and block; raises CheckFailedError."""
         self._period = self._period or self._measure()
         return self._period
 
-    def _measure(self) -> Period:
+    def _measure(self) -> VideoPeriod:
         """Take the length from the records, except after `record --input`, where they tell how long reading took."""
         recording = self.recording
         played = [chunk for chunk in recording.chunks if chunk.stream is not Stream.AUDIT]
@@ -70,7 +70,7 @@ class PlayableRecording:
             lasts = max(lasts, (recording.ended or origin) - origin)
         else:
             lasts = self.movie().duration_ms
-        return Period(origin, max(1, lasts) / MS)
+        return VideoPeriod(origin, max(1, lasts) / MS)
 
     def movie(self) -> SeekableMovie:
         """Return the seekable video. Blocks for about a second for a recording of several hours; raises

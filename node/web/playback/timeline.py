@@ -31,7 +31,7 @@ Span = tuple[int, int]
 
 
 @dataclass(frozen=True, slots=True)
-class Period:
+class VideoPeriod:
     """The time that a video covers."""
 
     origin: int
@@ -80,10 +80,10 @@ class Mark(NamedTuple):
     more: int = 0
 
 
-class Presence:
+class GuestPresence:
     """The times at which each guest was connected."""
 
-    def __init__(self, period: Period) -> None:
+    def __init__(self, period: VideoPeriod) -> None:
         self._period = period
         self._visits = dict[str, list[Span]]()
         self._connected = dict[str, list[int]]()

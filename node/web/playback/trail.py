@@ -13,7 +13,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 from node.web.pages.i18n import Localizer
 from node.web.playback.sentences import INPUT, UNREADABLE, Event, Sentences, printable
-from node.web.playback.timeline import Mark, Period, Presence
+from node.web.playback.timeline import GuestPresence, Mark, VideoPeriod
 from pipeline.sealing.restore import DamagedChunkError
 
 PAGE_EVENTS: Final = 100
@@ -123,7 +123,7 @@ class _Burst:
 class AuditTrail:
     """The rows of an audit trail, and what the timeline shows of it. Reading it blocks."""
 
-    def __init__(self, chunks: Iterable[bytes], period: Period) -> None:
+    def __init__(self, chunks: Iterable[bytes], period: VideoPeriod) -> None:
         self.total = 0
         """The number of recorded events."""
         self.damage = ""
@@ -132,7 +132,7 @@ class AuditTrail:
         """The key presses and clicks in each second of the video."""
         self.eventful = set[int]()
         """The seconds in which somebody did something."""
-        self.presence = Presence(period)
+        self.presence = GuestPresence(period)
         self._period = period
         self._records = _PackedLines()
         self._topics = list[Topic]()

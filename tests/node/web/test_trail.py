@@ -8,14 +8,14 @@ import pytest
 
 from consensus.ids import Millis
 from node.web.pages.i18n import Localizer
-from node.web.playback.timeline import GUEST_LANES_MAX, MARKS, WIDTH, Period, idle_spans
+from node.web.playback.timeline import GUEST_LANES_MAX, MARKS, WIDTH, VideoPeriod, idle_spans
 from node.web.playback.trail import PAGE_EVENTS, AuditTrail, TrailFilter
 from pipeline.sealing.restore import DamagedChunkError
 from pipeline.sources.audit_buffer import line
 from tests.limits import ROOT
 
 ANN = "a1" * 32
-HOURS = Period(0, 8 * 3600)
+HOURS = VideoPeriod(0, 8 * 3600)
 ENGLISH = Localizer("en")
 FILE = {"node": ANN, "name": "setup.exe", "size": 1_200_000, "digest": "f0" * 32}
 SENTENCES = [
