@@ -129,7 +129,7 @@ class _RestartLoop:
 
     async def _run(self) -> None:
         """Run until a signal or a restart. Raise failures of the store or tor, and errors that stop the first start."""
-        self._terms = self._terms or joined_network(self._home)
+        self._terms = joined_network(self._home) or self._terms  # a restart also applies `network update`
         async with AsyncExitStack() as stack:
             with extend_while_busy(self._nursery):
                 opened = await stack.enter_async_context(

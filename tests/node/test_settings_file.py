@@ -72,7 +72,7 @@ def test_edit_keeps_comments_layout_and_mode(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "changes", "error"),
     [
-        ("record = { fps = 3 }\n", {"fps": 4}, "not a|outside|edit it by hand"),
+        ("record = { fps = 3 }\n", {"fps": 4}, "edit it by hand"),
         ("", {"tor_mode": "system"}, "needs tor.control"),
         ("", {"web_reader": "A" * 52}, "set web.listen"),
     ],

@@ -12,7 +12,7 @@ from node.control.client import ask as ask_daemon
 from node.exits import CommandError, UsageError
 from node.health.calls import STATUS
 from node.health.check_system import default_offer_gb
-from node.health.finality import describe_finality
+from node.health.finality import ID_DIGITS, describe_finality
 from node.health.voter_changes import endorsement_warnings
 from node.joining.inviting import create_invitation
 from node.network_spec.calls import (
@@ -125,7 +125,7 @@ async def endorse_voters(request: Request, ask: DaemonClientDep, who: Authentica
     """Endorse the admission or dismissal of voters."""
     members = await ask(MEMBERS)
     rows = _chosen(members, sent["nodes"].split(), sent["do"])
-    add_log_details(request, nodes=" ".join(row["node"] for row in rows))
+    add_log_details(request, nodes=" ".join(row["node"][:ID_DIGITS] for row in rows))
     admit = sent["do"] == "admit"
     endorsement_warnings(members, rows, admit=admit)  # refuses to dismiss the last voter
     try:

@@ -17,9 +17,11 @@ from node.settings import SETTINGS
 from node.settings_file import settings_version
 from node.web.accounts import ROLES, STEP_S, Accounts, Scope, code_at
 from node.web.auth import RequestRateLimiter
+from node.web.settings.network import MEMBERS_SHOWN
 from tests.node.backup.fake_s3 import KEYS, fake_s3
 from tests.node.web.test_accounts import new_code
 from tests.node.web.test_app import Node, bearer, csrf_of, served, signed_in
+from tests.node.web.test_templates import render
 from tests.system.homes import typed
 
 PAGES = [f"/settings/{name}" for name in ("backups", "alerts", "network", "network/file", "accounts", "tokens")]
@@ -222,3 +224,17 @@ async def test_token_is_shown_once_and_revoked(ann: Operator) -> None:
     assert token not in (await ann.client.get("/settings/tokens")).text
     assert (await ann.post("/settings/tokens/revoke", {"name": "grafana", "code": ""}))[0] == 303
     assert ann.accounts.program(token) is None
+
+
+def test_long_member_list_is_paged() -> None:
+    row = {"role": "member", "admitted": None, "admit": [], "dismiss": [], "connected": False, "last_seen": None}
+    nodes = [f"{number:064x}" for number in range(MEMBERS_SHOWN + 1)]
+    finality = {"quorum": 1, "is_voter": True, "rules": 2}
+    members = {"node": nodes[0], "finality": finality, "members": [row | {"node": node} for node in nodes]}
+    facts = {"name": "club", "invitation": "lucid-join:a", "others": 0, "finality": [], "shown": MEMBERS_SHOWN}
+    first, second = (
+        render("settings_network.html", **facts, members=members, start=start, wrong="", saved="", unapplied=None)
+        for start in (0, MEMBERS_SHOWN)
+    )
+    assert re.findall(r'name="node" value="(\w+)"', first + second) == nodes
+    assert (f'href="?start={MEMBERS_SHOWN}"' in first, 'href="?start=0"' in second) == (True, True)
