@@ -37,9 +37,11 @@ def homes() -> Iterator[Homes]:
 
 
 async def click(tab: Browser, selector: str) -> None:
+    """Click an element once the browser has drawn it at its place."""
     middle = await tab.run(
         f"const found = document.querySelector({selector!r}); found.scrollIntoView({{block: 'center'}});"
-        "const box = found.getBoundingClientRect(); return [box.x + box.width / 2, box.y + box.height / 2]"
+        "return new Promise(drawn => requestAnimationFrame(() => requestAnimationFrame(drawn))).then(() => {"
+        "const box = found.getBoundingClientRect(); return [box.x + box.width / 2, box.y + box.height / 2]})"
     )
     await tab.click(*map(round, middle))
 
@@ -48,6 +50,9 @@ async def submit(tab: Browser, form: str, **fields: str) -> None:
     """Type into the fields of a form, and press Enter."""
     for name, text in fields.items():
         await click(tab, f"{form} [name={name}]")
+        assert await tab.run("return document.activeElement.name") == name, await tab.run(
+            "return document.body.innerText"
+        )
         await tab.type(text)
     await tab.type(ENTER)
 
