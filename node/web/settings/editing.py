@@ -68,7 +68,7 @@ def _refusal(home: Home, key: str, value: Any) -> str | None:
     """Return the reason why a browser may not choose a value that is valid in the file."""
     match key:
         case _ if key in LOCKED:
-            return "cannot be changed here, because the records must move too: use `lucid-node store move URL`"
+            return "cannot be changed here, because the records must move too: use `lucid-node store move --to URL`"
         case "web_listen" if not value.startswith("127."):
             return "would put the web UI out of this browser's reach: if you want that, edit config.toml"
         case "alerts_file" if value and Path(value).resolve().suffix not in _ALERT_SUFFIXES:
