@@ -70,13 +70,13 @@ class StallingStore(MemoryStore):
     def __init__(self) -> None:
         super().__init__()
         self.stalls_until = -math.inf
-        self.commits = 0
+        self.commit_count = 0
 
     async def commit(self, changes: Sequence[Put | Delete]) -> Any:
         """Commit the changes, after waiting if the store is stalled."""
         if (left := self.stalls_until - trio.current_time()) > 0:
             await trio.sleep(min(left, STALL_S))
-        self.commits += 1
+        self.commit_count += 1
         return await super().commit(changes)
 
 
@@ -256,7 +256,7 @@ class Rehearsal:
             self._trace.hexdigest(),
             virtual_s,
             sum(actor.steps for actor in self.actors),
-            sum(actor.store.commits for actor in self.actors),
+            sum(actor.store.commit_count for actor in self.actors),
             dict(sorted(self.troubles.items())),
             self.written,
             self.found,

@@ -24,18 +24,18 @@ _SPARE_INTERVALS: Final = 16
 """Intervals that are stored beyond those shown, so that those of a wrong clock displace none that are shown."""
 
 
-class Period(NamedTuple):
+class ChartPeriod(NamedTuple):
     """The time that a chart covers: `length` intervals of `interval_ms`."""
 
     interval_ms: int
     length: int
 
 
-PERIODS: Final[Mapping[str, Period]] = {
-    "day": Period(15 * _MINUTE_MS, 96),
-    "month": Period(_DAY_MS // 4, 120),
-    "year": Period(3 * _DAY_MS, 122),
-    "decade": Period(30 * _DAY_MS, 122),
+PERIODS: Final[Mapping[str, ChartPeriod]] = {
+    "day": ChartPeriod(15 * _MINUTE_MS, 96),
+    "month": ChartPeriod(_DAY_MS // 4, 120),
+    "year": ChartPeriod(3 * _DAY_MS, 122),
+    "decade": ChartPeriod(30 * _DAY_MS, 122),
 }
 
 

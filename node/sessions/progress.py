@@ -25,7 +25,7 @@ something other than Lucid has removed one.
 """
 
 
-class _Counted(NamedTuple):
+class _CountedSession(NamedTuple):
     """A session's row, and the files that it counts."""
 
     row: SessionRow
@@ -41,7 +41,7 @@ class SessionProgress:
         self._library = library
         self._copies = copies
         self._copies_wanted = copies_wanted
-        self._newest = list[_Counted]()
+        self._newest = list[_CountedSession]()
         self._newest_version: tuple[int, int, int] | None = None
         """The state of the records, the chunk files and the network for which `_newest` was counted."""
         self._recheck_at = 0.0
@@ -68,7 +68,7 @@ class SessionProgress:
         """
         return [counted.row for counted in reversed(await self._count(before, most))]
 
-    async def _count(self, before: SessionId | None, most: int | None) -> list[_Counted]:
+    async def _count(self, before: SessionId | None, most: int | None) -> list[_CountedSession]:
         start = None
         store = self._library.store
         if before is not None:
@@ -80,7 +80,7 @@ class SessionProgress:
         scan = store.scan(summaries.TABLE, start=start, reverse=True, limit=limit)
         return [await self._progress_of(key, value) async for key, value in scan if key != start][:most]
 
-    async def _progress_of(self, key: Key, value: bytes) -> _Counted:
+    async def _progress_of(self, key: Key, value: bytes) -> _CountedSession:
         session = SessionId(bytes(key[1]))  # type: ignore[arg-type]
         try:
             of = read_row(key, value) or await load_summary(self._library.store, session)
@@ -91,7 +91,9 @@ class SessionProgress:
         dossier = None if filed is None else unpack(Placement, filed).chunk
         wanted = self._copies_wanted()
         row = session_replication(of, dossier, self._copies, self._library.chunks.has, wanted)
-        return _Counted(adjust_for_deletion(row, None if deletion is None else read_deletion(deletion)), of.files)
+        return _CountedSession(
+            adjust_for_deletion(row, None if deletion is None else read_deletion(deletion)), of.files
+        )
 
 
 async def load_summary(store: Store, session: SessionId) -> Summary:

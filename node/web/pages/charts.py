@@ -28,7 +28,7 @@ Window = Sequence[tuple[int, Measures | None]]
 
 
 @dataclass(frozen=True, slots=True)
-class Series:
+class ChartSeries:
     """One measure in a chart."""
 
     measure: str
@@ -43,7 +43,7 @@ class Chart:
     """The stacked series of one subject."""
 
     name: str
-    series: tuple[Series, ...]
+    series: tuple[ChartSeries, ...]
     top: int
     """The value at the upper edge."""
     highest: int
@@ -96,7 +96,7 @@ def _chart(name: str, window: Window) -> Chart | None:
             None if value is None else max(1, HEIGHT * stack // top) for value, stack in zip(column, below, strict=True)
         ]
         values = [value for value in column if value is not None]
-        series.append(Series(measure, _outline(heights), values[-1], sum(values)))
+        series.append(ChartSeries(measure, _outline(heights), values[-1], sum(values)))
     return Chart(name, tuple(series), top, highest)
 
 
