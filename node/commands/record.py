@@ -314,7 +314,7 @@ async def _indicate(recorder: Recorder, name: str, console: Console) -> None:
     desktop = OwnerDesktop(name, recorder.stop.set, lambda: None, lambda _key, _decision: None, console.warn)
 
     def show() -> None:
-        desktop.show(DesktopView((), None, "paused" if recorder.paused else "", is_shared=False))
+        desktop.show(DesktopView((), None, "paused" if recorder.paused else "", is_shared=False, stays=True))
 
     recorder.on_state = show
     show()

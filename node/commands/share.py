@@ -309,7 +309,14 @@ async def _host(
             for older in take_over_display(home, folder, args.display, alone=args.alone):
                 console.say(f"Ending session {older.hex()[:12]}, which you shared earlier. Its recording is kept.")
             if owners_display := display() if args.fresh is not None or rdp else args.display:
-                view = OwnerView(orders, owners_display, console.say, console.warn, blocks_input=portal is not None)
+                view = OwnerView(
+                    orders,
+                    owners_display,
+                    console.say,
+                    console.warn,
+                    blocks_input=portal is not None,
+                    stays=args.indicator,
+                )
                 await nursery.start(view.run)
             invite()
             if links:
@@ -548,8 +555,10 @@ def define_share(parser: CommandParser) -> None:
         action="store_true",
         help="with --fresh or --rdp, record the programs that start and the paths of the files that they open",
     )
+    parser.add_argument(
+        "--indicator", action="store_true", help="show the on-screen indicator even while no guest is connected"
+    )
+    parser.keep_abbreviations("--invitation-lasts")
     add_sound_option(parser)
     add_portal_options(parser)
-    parser.set_defaults(
-        indicator=False, input=None, encoder=None, audit=True, chunk_bytes=None, live=True, baseline=False
-    )
+    parser.set_defaults(input=None, encoder=None, audit=True, chunk_bytes=None, live=True, baseline=False)

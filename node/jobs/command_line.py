@@ -29,11 +29,11 @@ def command_line(args: StartJobArguments) -> list[str]:
         return [CONNECT, "--no-browser", *_option("name", args.get("name", "")), invitation.text()]
     if command not in {RECORD, SHARE}:
         raise UsageError(f"the argument command must be one of {RECORD}, {SHARE}, {CONNECT}")
-    words = [command, *_area(args)]
+    words = [command, "--indicator", *_area(args)]
     words += _option("sound", args.get("sound", "")) + _option("duration", args.get("duration", ""))
     words += ["--audit-programs"] if args.get("audit_programs") else []
     if command == RECORD:
-        return [*words, "--indicator"]
+        return words
     words += ["--audit-files"] if args.get("audit_files") else []
     words += ["--link"] if args.get("link") else []
     words += ["--allow=keyboard", "--allow=mouse"] if args.get("control") else []

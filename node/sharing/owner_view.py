@@ -22,6 +22,7 @@ class OwnerView:
     """The indicator, the notifications and the hotkey of one session.
 
     With `blocks_input`, guests have no input while a request is shown, so that only the owner can press its buttons.
+    With `stays`, the indicator is shown even while no guest is connected.
     """
 
     def __init__(
@@ -32,12 +33,14 @@ class OwnerView:
         warn: Callable[[str], None],
         *,
         blocks_input: bool = False,
+        stays: bool = False,
     ) -> None:
         self._orders = orders
         self._shared = orders.desktop
         self._say = say
         self._send, self._clicked = trio.open_memory_channel[HostCommand](inf)
         self._blocks_input = blocks_input
+        self._stays = stays
         self._unanswered = set[tuple[NodeId, str]]()
         """The open requests that have blocked guests' input for too long, and are no longer shown."""
         self._chosen = ""
@@ -110,7 +113,7 @@ class OwnerView:
             if grants.missing
             else "input blocked" * bool(grants.suspension)
         )
-        return DesktopView(guests, self._question()[0], note)
+        return DesktopView(guests, self._question()[0], note, stays=self._stays)
 
     def _question(self) -> tuple[Question | None, str]:
         """Return the open confirmation, or else the oldest request and the right that it is for."""

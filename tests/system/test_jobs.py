@@ -17,6 +17,7 @@ import trio
 from node.config import Home
 from node.exits import CommandError
 from node.jobs.directory import stop_job, stored_jobs
+from node.sharing.link import read_link
 from node.web.accounts import Accounts
 from pipeline.child import Child, child
 from pipeline.sources.desktop import virtual_display
@@ -24,7 +25,7 @@ from tests.browser import Browser, browser
 from tests.node.web.test_app import csrf_of
 from tests.reservations import free_port
 from tests.system.homes import Homes, poll_until, typed, typed_here
-from tests.system.indicator import indicator
+from tests.system.indicator import click_button, indicator
 from tests.system.test_link import watch
 from tests.system.test_pages import AXE, AXE_VIOLATIONS
 from tests.system.waiting import awaited, within
@@ -137,8 +138,21 @@ async def export_and_delete(tab: Browser, folder: Path, page: str) -> None:
     assert await tab.run("return location.href") == page
 
 
-async def test_record_pause_restart_stop_play_export_and_delete(folder: Path) -> None:
-    home = standalone(folder, "owner")
+async def share_and_stop(tab: Browser, home: Home, display: str) -> None:
+    """Share the screen while tor cannot connect, copy the link, and stop at the on-screen indicator."""
+    await tab.show(f"http://{home.config().web_listen}/remote")
+    await click(tab, "Share a desktop")
+    await click(tab, "Record which programs are started")
+    await click(tab, "Start sharing")
+    await check_page(tab, "The link is not reachable yet")
+    await click(tab, "Copy")
+    assert read_link(await tab.run("return getSelection().toString()"))
+    await click_button(display, "stop")
+    await tab.says("Sharing has ended, and its recording is saved.")
+
+
+async def test_record_across_a_restart_then_play_export_delete_and_share(folder: Path) -> None:
+    home = standalone(folder, "owner", "DisableNetwork 1\n")
     async with virtual_display(640, 360) as display, browser("chromium", folder) as tab:
         async with daemon(home, display) as first:
             await tab.show(sign_in_link(home))
@@ -148,7 +162,7 @@ async def test_record_pause_restart_stop_play_export_and_delete(folder: Path) ->
             await click(tab, "Record the screen")
             await click(tab, "Start recording")
             await check_page(tab, "The screen is being recorded")
-            assert (await indicator(display)).buttons.keys() >= {"stop"}
+            assert await indicator(display, lambda shown: shown.buttons.keys() == {"stop", "move"})
             await click(tab, "Pause")
             await tab.says("The recording is paused")
             first.signal(signal.SIGKILL)
@@ -166,6 +180,7 @@ async def test_record_pause_restart_stop_play_export_and_delete(folder: Path) ->
             await click(tab, "Play")
             await awaited("video", lambda: tab.run("return document.querySelector('video')?.videoWidth === 640"))
             await export_and_delete(tab, folder, page)
+            await share_and_stop(tab, home, display)
 
 
 class Visitor:

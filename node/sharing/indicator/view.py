@@ -45,11 +45,13 @@ class DesktopView(NamedTuple):
     note: str
     is_shared: bool = True
     """False for a recording without guests, which has no rights to revoke."""
+    stays: bool = False
+    """Whether it is shown even without guests, because no terminal reminds the owner of the session."""
 
     @property
     def is_visible(self) -> bool:
         """Whether there is anything to show."""
-        return bool(self.guests) or self.question is not None or not self.is_shared
+        return bool(self.guests) or self.question is not None or self.stays
 
 
 def plain_text(text: str) -> str:

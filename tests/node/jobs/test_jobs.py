@@ -72,7 +72,7 @@ def test_a_node_without_a_display_says_why(monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.delenv("DISPLAY")
     with pytest.raises(CommandError, match="started without a display"):
         command_line({"command": "record"})
-    assert command_line({"command": "share", "area": "fresh"}) == ["share", "--fresh"]
+    assert command_line({"command": "share", "area": "fresh"}) == ["share", "--indicator", "--fresh"]
     monkeypatch.setenv("NOTIFY_SOCKET", "/run/systemd/notify")
     with pytest.raises(CommandError, match="runs as a system service"):
         command_line({"command": "share", "area": "fresh"})
