@@ -62,6 +62,7 @@ class StandaloneStatusApi:
         control.add_page("/metrics", metrics)
 
     async def _collect_status(self, control: ControlServer) -> DaemonStatus:
+        tally = ReplicationTally(sessions=self._opened.store.count(summaries.TABLE))
         return {
             "node": self._opened.secrets.identity.public.hex(),
             "network": "",
@@ -70,7 +71,7 @@ class StandaloneStatusApi:
             "web": service_addresses(self._web),
             "tor": tor_summary(self._tor),
             **cast(DiskSpace, self._replicas.disk()),
-            **ReplicationTally(sessions=self._opened.store.count(summaries.TABLE)).to_json(0),
+            **tally.to_json(0),  # type: ignore[typeddict-item]  # mypy wants the optional `traffic` after a `**`
             "newest": await self._progress.newest(),
             "failures": count_failures(self._parts, [control.serving]),
             "hour": 0,

@@ -8,6 +8,7 @@ from typing import Any, get_args, get_origin, is_typeddict
 
 from fastapi.openapi.utils import get_openapi
 
+from node.admin_log.search import AdminLogPage
 from node.call_catalog import BY_FEATURE, CALLS
 from node.control.declaration import DaemonCall, ValueFormat
 from node.control.schema import fields_of, non_null, split_metadata
@@ -157,6 +158,7 @@ def _named_types() -> set[Any]:
     """Return the types that get their own section: nested ones, and results that several calls share."""
     uses = Counter(call.result for call in CALLS.values())
     named = {
+        AdminLogPage,
         SessionsPage,
         SearchResults,
         *(record for record, count in uses.items() if count > 1 and fields_of(record)),

@@ -30,7 +30,7 @@ RETRY_S: Final = 60
 REQUEST_TIMEOUT_S: Final = 60
 
 
-class Job(NamedTuple):
+class StampJob(NamedTuple):
     """A signed record that needs a timestamp from each authority."""
 
     session: SessionId
@@ -70,7 +70,7 @@ class Stamper:
     def __init__(self, files: TimestampFiles, urls: Sequence[str], request: Request) -> None:
         self._files = files
         self._request = request
-        self._queues = {url: list[Job]() for url in urls}
+        self._queues = {url: list[StampJob]() for url in urls}
         self._wake = {url: trio.Event() for url in urls}
         self._is_closing = False
         self.finished = trio.Event()
@@ -84,7 +84,7 @@ class Stamper:
         with suppress(OSError):  # storing its tokens then fails too, which is reported
             await trio.to_thread.run_sync(self._files.mark_pending, session)
 
-    def add(self, job: Job) -> None:
+    def add(self, job: StampJob) -> None:
         """Queue a record ahead of the older ones. It replaces a waiting head of its session, which it covers."""
         for url, queue in self._queues.items():
             queue[:] = [job, *(old for old in queue if not _is_replaced(old, job))]
@@ -127,7 +127,7 @@ class Stamper:
             with trio.move_on_after(RETRY_S):
                 await self._wake[url].wait()
 
-    async def _stamp(self, url: str, job: Job) -> None:
+    async def _stamp(self, url: str, job: StampJob) -> None:
         if not self._files.has(job.session, job.subject, url):
             response = await self._request(url, job.record)
             await trio.to_thread.run_sync(self._files.add, job.session, job.subject, url, response)
@@ -136,16 +136,16 @@ class Stamper:
             self._files.clear_pending(job.session)
 
 
-def _is_replaced(old: Job, new: Job) -> bool:
+def _is_replaced(old: StampJob, new: StampJob) -> bool:
     return old.session == new.session and old.subject.kind is RecordKind.HEAD
 
 
-def pending_jobs(records: RecordPaths, files: TimestampFiles, sessions: Sequence[SessionId]) -> list[Job]:
+def pending_jobs(records: RecordPaths, files: TimestampFiles, sessions: Sequence[SessionId]) -> list[StampJob]:
     """Return the openings and manifests of sessions, to be added in this order. Blocks; raises CommandError, OSError.
 
     A missed head is not among them: a late timestamp of it would prove nothing that the manifest's does not.
     """
-    jobs = list[Job]()
+    jobs = list[StampJob]()
     if not sessions:
         return jobs
     with open_for_reading(records) as reader:
@@ -155,7 +155,7 @@ def pending_jobs(records: RecordPaths, files: TimestampFiles, sessions: Sequence
                 continue
             for subject, table in ((OPENING, "sessions"), (MANIFEST, "manifests")):
                 if (record := reader.get(table, (session,))) is not None:
-                    jobs.append(Job(session, subject, record))
+                    jobs.append(StampJob(session, subject, record))
     return jobs
 
 
@@ -191,4 +191,4 @@ class StampingLedger:
 
     def _queue(self, subject: Subject, record: Signed) -> None:
         self._queued_at = trio.current_time()
-        self.stamper.add(Job(self.session, subject, pack(record)))
+        self.stamper.add(StampJob(self.session, subject, pack(record)))

@@ -36,7 +36,7 @@ async def render_remote(
     *,
     wrong: str = "",
     invitation: str = "",
-    confirmation: Mapping[str, str] | None = None,
+    confirmation: Mapping[str, object] | None = None,
 ) -> Response:
     """Render the page, with the error, invitation or confirmation that a form resulted in."""
     who = request.state.visitor

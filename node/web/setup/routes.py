@@ -98,8 +98,8 @@ async def check_key_backup(request: Request, sent: Form) -> Response:
 @router.post("/setup/account", dependencies=[_at(SetupStep.ACCOUNT)])
 async def create_account(request: Request, sent: Form) -> Response:
     """Create the operator account."""
-    fields = (sent[name] for name in ("name", "passphrase", "again", "code"))
-    await trio.to_thread.run_sync(_steps(request).create_account, *fields)
+    create = _steps(request).create_account
+    await trio.to_thread.run_sync(create, sent["name"], sent["passphrase"], sent["again"], sent["code"])
     return see_other("/setup")
 
 
