@@ -4,7 +4,9 @@ from typing import Annotated, Final, Literal
 
 from fastapi import APIRouter, Query
 from fastapi.responses import JSONResponse, Response, StreamingResponse
+from pydantic import ConfigDict, RootModel
 
+from node.admin_log.entries import AdminEntry
 from node.admin_log.export import export_log
 from node.admin_log.search import AdminLogPage, LogQuery, search_log
 from node.exits import CheckFailedError
@@ -18,6 +20,21 @@ PAGE_MAX: Final = 1_000
 JSON_LINES: Final = "application/x-ndjson"
 
 router: Final = APIRouter(dependencies=[needs(Scope.READ_LOG)])
+
+
+class AdminLogLines(RootModel[str]):
+    """JSON Lines: one AdminEntry per line, oldest first."""
+
+    model_config = ConfigDict(
+        json_schema_extra={
+            "contentMediaType": JSON_LINES,
+            "contentSchema": {"type": "array", "items": {"$ref": f"#/components/schemas/{AdminEntry.__name__}"}},
+        }
+    )
+
+
+class _JsonLinesResponse(StreamingResponse):
+    media_type = JSON_LINES
 
 
 @router.get("/log", operation_id="log", responses={200: {"model": result_model(AdminLogPage)}})
@@ -40,9 +57,9 @@ async def log(
 @router.get(
     "/log/export",
     operation_id="log_export",
-    response_class=Response,
+    response_class=_JsonLinesResponse,
     responses={
-        200: {"content": {JSON_LINES: {"schema": {"type": "string"}}}},
+        200: {"model": AdminLogLines},
         409: {"model": ErrorBody, "description": "The cursor's entry is no longer in the log."},
     },
 )
@@ -58,4 +75,4 @@ async def log_export(
         export = await ask.run_in_thread(lambda home: export_log(home.admin_log, after))
     except CheckFailedError as error:
         return JSONResponse({"error": str(error)}, 409)
-    return StreamingResponse(export.blocks, media_type=JSON_LINES, headers={"lucid-cursor": export.cursor})
+    return _JsonLinesResponse(export.blocks, headers={"lucid-cursor": export.cursor})

@@ -41,7 +41,7 @@ def test_every_command_has_help_and_examples_that_run_it(command: CommandParser)
 def test_the_help_groups_commands_and_starts_with_the_main_ones() -> None:
     text = PROGRAM.format_help()
     listed = re.findall(r"^    ([a-z-]+)  ", text, re.MULTILINE)
-    assert listed[:4] == ["init", "record", "share", "connect"]
+    assert listed[:5] == ["open", "init", "record", "share", "connect"]
     assert listed == [command.name for command in PROGRAM.commands]
     assert (
         text.index("getting started:") < text.index("    init") < text.index("running a node:") < text.index("    run ")

@@ -98,7 +98,7 @@ def _responses(responses: Mapping[str, Any]) -> Iterator[str]:
     forms = []
     for media_type, content in responses["200"]["content"].items():
         name = content["schema"].get("$ref", "").rpartition("/")[2]
-        forms.append(_link(name) if name else f"`{media_type}`")
+        forms.append(_link(name) if media_type == "application/json" else f"`{media_type}`")
     absent = f" Status 404: {responses['404']['description']}" if "404" in responses else ""
     yield from (f"Returns {' or '.join(forms)}.{absent}", "")
 
@@ -157,12 +157,9 @@ def _link(name: str) -> str:
 def _named_types() -> set[Any]:
     """Return the types that get their own section: nested ones, and results that several calls share."""
     uses = Counter(call.result for call in CALLS.values())
-    named = {
-        AdminLogPage,
-        SessionsPage,
-        SearchResults,
-        *(record for record, count in uses.items() if count > 1 and fields_of(record)),
-    }
+    named = {record for record, count in uses.items() if count > 1 and fields_of(record)}
+    for result in (AdminLogPage, SearchResults, SessionsPage):  # of the routes that exist only over HTTP
+        named.update(_records_in(result))
     for call in CALLS.values():
         for field in (*fields_of(call.arguments), *fields_of(call.result)):
             named.update(_records_in(field.annotation))
