@@ -73,7 +73,11 @@ async def check_report(page: Browser) -> None:
     await unlock(page, "wrong")
     await page.says("This passphrase is wrong")
     await page.type(PHRASE + ENTER)
-    for words in ("“Ann” (Guest 3b6a27bc) was connected from", "Clipboard changes are not fully recorded"):
+    for words in (
+        "“Ann” (Guest 3b6a27bc) was connected from",
+        ": Clipboard changes are not fully recorded",
+        "The audit trail is incomplete",
+    ):
         await until(page, f"$('answers').innerText.includes({json.dumps(words)})")
 
 

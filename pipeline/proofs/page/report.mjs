@@ -91,7 +91,7 @@ function missingItems({ manifest, deletion, withChunks }, found, trail) {
   if (deletion) sentences.push(`${label("deleted", formatTime(deletion.at))} ${deletion.reason}`)
   else if (!withChunks) sentences.push(label("recordsOnly"))
   if (!manifest.complete) sentences.push(`${label("ended")}: ${manifest.reason}`)
-  if (trail) sentences.push(...[...trail.unobserved.values()].map((event) => describeEntry({ event })))
+  for (const event of trail?.unobserved ?? []) sentences.push(`${formatTime(event.t)}: ${describeEntry({ event })}`)
   if (trail?.dropped) sentences.push(describeEntry({ event: { k: "dropped", n: trail.dropped } }))
   if (trail?.unreadable) sentences.push(label("unreadableLines", trail.unreadable))
   const gaps = [...manifest.gaps].sort((a, b) => Number(a.first) - Number(b.first)).map(describeGap)
@@ -100,9 +100,10 @@ function missingItems({ manifest, deletion, withChunks }, found, trail) {
 }
 
 /** Returns the sentences under the headline that say whether the recording is complete. */
-function completeness({ manifest, deletion, withChunks }) {
+function completeness({ manifest, deletion, withChunks }, trail) {
   const lacks = [deletion ? label("wasDeleted") : !withChunks && label("notIncluded"), manifest.gaps.length && label("hasGaps", manifest.gaps.length), !manifest.complete && label("endedEarly")]
-  return lacks.some(Boolean) ? lacks.filter(Boolean).join(" ") : label("noGaps")
+  const whole = lacks.some(Boolean) ? lacks.filter(Boolean).join(" ") : label("noGaps")
+  return trail?.unobserved.length || trail?.dropped || trail?.unreadable ? `${whole} ${label("trailHasGaps")}` : whole
 }
 
 function whatToTrust({ anchored }, found, isTrusted) {
@@ -150,7 +151,7 @@ export function bundleReport(file, verdict, { expected, hasNetwork, trail, failu
   if (failure) return brief("bad", "damaged", paragraph(failure), ...source(file))
   const [tone, heading, why] = judge(found.signer, expected)
   const isTrusted = tone === "good"
-  const summary = [label(why), completeness(verdict), ...(verdict.anchored.untrusted ? [label("timesUnverified")] : [])]
+  const summary = [label(why), completeness(verdict, trail), ...(verdict.anchored.untrusted ? [label("timesUnverified")] : [])]
   const changes = [["good", label(verdict.withChunks ? "unchanged" : "recordsUnchanged")], ...(verdict.manifest.gaps.length ? [] : [["good", label("noGaps")]])]
   return {
     tone: isTrusted && verdict.anchored.untrusted ? "open" : tone,

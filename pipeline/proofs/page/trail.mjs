@@ -36,8 +36,8 @@ class Trail {
   entries = []
   /** By key: the `names` that a guest gave, and the `visits`. */
   guests = new Map()
-  /** For each kind of event that could not be observed, the first note of it. */
-  unobserved = new Map()
+  /** The notes of events that could not be observed. */
+  unobserved = []
   dropped = 0
   unreadable = 0
   unlisted = 0
@@ -52,7 +52,7 @@ class Trail {
     if (typeof event?.t !== "number" || typeof event.k !== "string") return void this.unreadable++
     if (event.k === "key" || event.k === "button") return this.#addInput(event)
     if (event.k === "gap" && "stream" in event) return
-    if (event.k === "gap" && !this.unobserved.has(event.source)) this.unobserved.set(event.source, event)
+    if (event.k === "gap" && this.unobserved.length < EVENTS_MAX) this.unobserved.push(event)
     if (event.k === "dropped") this.dropped += Number(event.n) || 0
     if (!isReceipt(event)) this.#input = null
     const guest = typeof event.node === "string" && event.node !== "owner" ? this.#guestOf(event) : null
