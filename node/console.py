@@ -1,6 +1,7 @@
 """Command output: text on stdout, one JSON object as the last line with --json, and progress on a terminal."""
 
 import json
+import os
 import re
 import shlex
 import shutil
@@ -85,6 +86,15 @@ class Console:
         """Whether text output goes to a terminal, which can be redrawn."""
         return not self.as_json and self.out.isatty()
 
+    @property
+    def is_interactive(self) -> bool:
+        """Whether a person typed this command at a terminal.
+
+        A script that was started there inherits the terminal, but only an interactive shell gives each command a
+        process group of its own.
+        """
+        return self.is_live and sys.stdin.isatty() and (not hasattr(os, "getpgrp") or os.getpgrp() == os.getpid())
+
     def redraw(self, lines: Sequence[str], over: int) -> int:
         """Overwrite the last `over` lines with these, and return the number of lines drawn."""
         up = f"\x1b[{over}A" if over else ""
@@ -114,7 +124,7 @@ class Console:
 
     def ask_reason(self, question: str) -> str:
         """Ask a person at a terminal for a reason. Scripts are not asked, and the answer may be empty."""
-        if not self.is_live or not sys.stdin.isatty():
+        if not self.is_interactive:
             return ""
         self.say(f"{question} Type a reason, or press Enter to give none.")
         return sys.stdin.readline().strip()

@@ -57,8 +57,11 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
     added = {name: data for name, data in zip(OPTIONAL_FILES, optional, strict=True) if data is not None}
     chunks = kept.chunks if with_chunks else ()
     progress = console.progress("exported", total=sum(chunk.size for chunk in chunks) or None)
-    is_embedded = args.in_page and fits_in_page(bundle_size(kept, added, with_chunks=with_chunks))
-    is_split = args.in_page and not is_embedded
+    # A script expects one file, and would send a page without its bundle. For it, `page_with` refuses the size.
+    is_split = (
+        args.in_page and console.is_interactive and not fits_in_page(bundle_size(kept, added, with_chunks=with_chunks))
+    )
+    is_embedded = args.in_page and not is_split
     page = args.out if args.in_page else f"{args.out}.html" if args.page else None
     holder = f"{args.out.rpartition('.')[0]}.tar" if is_split else args.out
     with contextlib.ExitStack() as stack:
@@ -180,7 +183,8 @@ def define_export(parser: CommandParser) -> None:
         "anyone who sends a forged bundle can send a forged page with it.",
         "`--in-page` writes one HTML file that contains the bundle, verifies it when opened, and can save it for "
         "checking by other means. A bundle of more than 50 MB is written beside the page instead, with the extension "
-        ".tar. With `--playable`, either page plays the recording and its audit trail once the passphrase is entered.",
+        ".tar; in a script it is refused, so use `--page` there. "
+        "With `--playable`, either page plays the recording and its audit trail once the passphrase is entered.",
         examples=[
             "lucid-node export last --with-chunks --page --out proof.tar",
             "lucid-node export last --in-page --out proof.html",

@@ -10,6 +10,7 @@ import pytest
 
 from node.cli import main
 from node.config import Home
+from node.console import Console
 from node.sessions import proof_page
 from node.wallet.handover import passphrase_handover
 from node.wallet.passphrases import unlock
@@ -73,6 +74,8 @@ def test_large_export_is_written_beside_its_page(recorded, typed, tmp_path, monk
     assert typed(*options, "--out", tmp_path / "one.html")[1]["bundle"] == str(tmp_path / "one.html")
     monkeypatch.setattr(proof_page, "EMBEDDED_BYTES_MAX", length - 1)
     page, bundle = tmp_path / "a<b.html", tmp_path / "a<b.tar"
+    assert (typed(*options, "--out", page)[0], page.exists(), bundle.exists()) == (2, False, False), "as a script"
+    monkeypatch.setattr(Console, "is_interactive", True)
     code, result, warning = typed(*options, "--out", page)
     assert (code, result["page"], result["bundle"]) == (0, str(page), str(bundle))
     assert f"send both {page} and {bundle}" in warning
