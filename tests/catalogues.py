@@ -12,6 +12,7 @@ from node.web.rendering import HERE
 
 SENTENCES = HERE / "playback" / "sentences.py"
 CHECK_NAMES = (
+    "administrative log",
     "backup",
     "clock",
     "daemon",

@@ -19,7 +19,7 @@ _PROBE_BYTES: Final = 64 << 10
 
 def names_admin_log(name: str) -> bool:
     """Return whether an argument is the word `log`, or names a file that starts like an export of a log."""
-    if not os.path.isfile(name):
+    if name == OWN_LOG or not os.path.isfile(name):
         return name == OWN_LOG
     with open_input(name, "file") as file:
         start = file.read(_PROBE_BYTES)
@@ -73,7 +73,7 @@ def run_verify_log(args: argparse.Namespace, home: Home, console: Console) -> in
 def _verify(name: str, home: Home) -> "AdminLogVerdict":
     from node.admin_log.verification import verify_folder, verify_lines
 
-    if os.path.isfile(name):
+    if name != OWN_LOG:
         with open_input(name, "file") as file:
             return verify_lines(file)
     home.check()

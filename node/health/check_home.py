@@ -9,6 +9,7 @@ from typing import Final
 from consensus.ids import Millis
 from consensus.records import unpack
 from node import mounts
+from node.admin_log.files import LogFiles
 from node.alerts.findings import Finding
 from node.appliance import recovery
 from node.backup.last_run import incomplete_warning, load_backup_status, overdue_warning
@@ -143,3 +144,9 @@ def check_restore_test(home: Home) -> Iterator[Finding]:
     wanted = key_test_advice(load_key_test(home.drill), used, Millis(time.time_ns() // 1_000_000))
     if wanted is not None:
         yield Finding("drill.due", wanted)
+
+
+def check_admin_log(home: Home) -> Iterator[Finding]:
+    """Check that the administrative log still has its newest signed entry. `verify log` checks all entries."""
+    if (problem := LogFiles(home.admin_log).truncation(None)) is not None:
+        yield Finding("log.damaged", f"the administrative log is damaged ({problem}): run `lucid-node verify log`")

@@ -43,6 +43,7 @@ def machine_checks() -> dict[str, Check]:
         "records": at_home.records,
         "restore drill": at_home.check_restore_test,
         "backup": at_home.check_backup,
+        "administrative log": at_home.check_admin_log,
         "network": check_network.membership,
         "tor": check_network.tor,
         "setpriv": check_system.program("setpriv", "util-linux", stops=True),

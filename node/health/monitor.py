@@ -105,6 +105,7 @@ def check_once(home: Home, now: Millis) -> HealthState:
         "records": at_home.records,
         "restore drill": at_home.check_restore_test,
         "backup": at_home.check_backup,
+        "administrative log": at_home.check_admin_log,
         "updates": updates,
         "disk": check_system.disk,
         "clock": check_system.clock,

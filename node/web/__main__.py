@@ -1,4 +1,4 @@
-"""The web server process: `python -P -m node.web HOME FD`, where FD is a listening socket."""
+"""The web server process: `python -P -m node.web HOME FD [onion]`, where FD is a listening socket."""
 
 import signal
 import sys
@@ -16,7 +16,7 @@ from node.web.app import make_app
 IDLE_S: Final = 75
 
 
-def main(home: str, fd: str) -> None:
+def main(home: str, fd: str, reach: str = "") -> None:
     """Serve until the daemon kills this process. No state needs a clean shutdown."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent process handles Ctrl-C
     forbid_leaks()
@@ -26,7 +26,8 @@ def main(home: str, fd: str) -> None:
     config.loglevel = "WARNING"
     config.include_server_header = False
     config.keep_alive_timeout = IDLE_S
-    app: Any = make_app(Home(Path(home)))  # hypercorn and starlette declare different ASGI message types
+    # hypercorn and starlette declare different ASGI message types
+    app: Any = make_app(Home(Path(home)), has_onion=reach == "onion")
     trio.run(serve, app, config)
 
 

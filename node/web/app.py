@@ -47,12 +47,13 @@ class _Files(StaticFiles):
         return answer
 
 
-def make_app(home: Home) -> App:
-    """Build the application for one data directory."""
+def make_app(home: Home, *, has_onion: bool = False) -> App:
+    """Build the application for one data directory. `has_onion` says that the daemon publishes it through Tor."""
     app = FastAPI(title="Lucid node", docs_url=None, redoc_url=None)  # both pages load scripts from other hosts
     app.router.dependencies.append(Depends(check_query))
     app.state.ask, app.state.accounts = DaemonClient(home), Accounts(home.web)
     app.state.recordings, app.state.opening = Recordings(home), trio.Lock()
+    app.state.has_onion = has_onion
     app.state.diagnoses = Diagnoses(home)
     app.state.decoding = trio.CapacityLimiter(1)  # thumbnails must not starve a recorder
     app.state.changes = ChangeFeed(app.state.ask)

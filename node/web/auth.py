@@ -184,9 +184,14 @@ def may_be_remote(request: Request) -> bool:
     """Return whether a request may have come through Tor.
 
     tor forwards to the local address, and the client chooses the Host header. A web UI with an onion service therefore
-    cannot tell its local visitors from the others.
+    cannot tell its local visitors from the others. The service outlives its setting until the node restarts.
     """
-    return (request.url.hostname or "").endswith(SUFFIX) or bool(request.app.state.ask.home.config().web_reader)
+    if request.app.state.has_onion or (request.url.hostname or "").endswith(SUFFIX):
+        return True
+    try:
+        return bool(request.app.state.ask.home.config().web_reader)
+    except CommandError:
+        return True
 
 
 async def check_totp_if_remote(request: Request) -> None:

@@ -62,7 +62,7 @@ class WebProcess:
             async def live() -> None:
                 if not Accounts(self._home.web).was_used:
                     await trio.lowlevel.wait_readable(listener)
-                words = [str(self._home.path), str(listener.fileno())]
+                words = [str(self._home.path), str(listener.fileno()), *(["onion"] if self._reader else [])]
                 command = [sys.executable, "-P", "-m", "node.web", *words]
                 async with child(command, pass_fds=(listener.fileno(),), stderr=sys.stderr.fileno()) as running:
                     self.worker = running

@@ -209,6 +209,12 @@ CODES: Final = {
             "Run `lucid-node keys export --out FILE`, then `lucid-node keys check --from FILE`.",
         ),
         (
+            "log.damaged",
+            WARN,
+            "The newest signed entries of the administrative log were removed or changed.",
+            "Run `lucid-node verify log`, and compare the log with its last export.",
+        ),
+        (
             "backup.late",
             WARN,
             "The last backup is incomplete, or the scheduled backup is overdue.",

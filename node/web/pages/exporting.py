@@ -9,7 +9,7 @@ from node.exits import CommandError
 from node.sessions.key_calls import HAND_OVER, HandOverArguments
 from node.wallet.passphrases import validate_new_passphrase
 from node.web.accounts import Scope
-from node.web.auth import Form, needs, requires_login, still_has_scope
+from node.web.auth import Form, check_totp_if_remote, may_be_remote, needs, requires_login, still_has_scope
 from node.web.daemon_client import DaemonClient, DaemonClientDep
 from node.web.pages.session import session_heading
 from node.web.playback.routes import stream_while_allowed, video
@@ -31,6 +31,7 @@ async def export_playable_file(request: Request, ask: DaemonClientDep, wanted: s
     session = (await ask.run_in_thread(session_heading, wanted))["session"]
     try:
         phrase = validate_new_passphrase(sent["passphrase"], sent["again"])
+        await check_totp_if_remote(request)
         # The daemon refuses the vault's passphrase, which would otherwise allow guessing it quickly.
         request.app.state.attempts.take(f"export {request.state.visitor.name}")
         signed = await ask(HAND_OVER, HandOverArguments(session=session, passphrase=phrase.decode()))
@@ -53,4 +54,5 @@ async def export_video(request: Request, ask: DaemonClientDep, wanted: str) -> R
 
 async def _render_exports(request: Request, ask: DaemonClient, wanted: str, wrong: str = "") -> Response:
     heading = await ask.run_in_thread(session_heading, wanted)
-    return page(request, "export.html", status=409 if wrong else 200, **heading, wrong=wrong)
+    status = 409 if wrong else 200
+    return page(request, "export.html", status=status, **heading, wrong=wrong, needs_code=may_be_remote(request))

@@ -12,7 +12,7 @@ from node.config import is_desktop_session
 from node.control.client import stop_daemon
 from node.exits import CheckFailedError
 from node.web.accounts import Scope
-from node.web.auth import needs, requires_login
+from node.web.auth import check_totp_if_remote, may_be_remote, needs, requires_login
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import page
 
@@ -34,12 +34,13 @@ router: Final = APIRouter(dependencies=[needs(Scope.OPERATE), requires_login, De
 @router.get("/quit")
 async def show_quit(request: Request) -> Response:
     """Explain what quitting does."""
-    return page(request, "quit.html", is_done=False)
+    return page(request, "quit.html", is_done=False, needs_code=may_be_remote(request))
 
 
 @router.post("/quit")
 async def quit_node(request: Request, ask: DaemonClientDep) -> Response:
     """Stop the daemon, and with it this process, once the response has been sent."""
+    await check_totp_if_remote(request)  # the client chooses the Host header
 
     async def stop() -> None:
         await trio.sleep(LAST_PAGE_S)

@@ -48,6 +48,8 @@ def _enrol(known: Accounts, sent: Mapping[str, str], passphrase: bytes, *, is_fi
     if is_first and known.operators():
         raise CheckFailedError("another operator account was created meanwhile: sign in with it to add more")
     known.enrol(sent["name"], "operator" if is_first else sent["role"], passphrase, sent["secret"], sent["new_code"])
+    if is_first:
+        known.set_local_account(sent["name"])
     return known.new_recovery_codes(sent["name"])
 
 

@@ -25,7 +25,8 @@ from node.value_parsers import line
 from node.web.auth import Authenticated, Form, check_totp
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import see_other
-from node.web.settings.editing import prepare_edit
+from node.web.request_log import add_log_details
+from node.web.settings.editing import describe_changes, prepare_edit
 from node.web.settings.forms import OPERATOR, form_page
 from node.web.settings.sections import file_facts
 from pipeline import durable
@@ -86,12 +87,20 @@ def _test_and_save(home: Home, edit: SettingsEdit, keys: bytes) -> None:
         _create_directory(Path(config.backup_to))
     with memory_file(keys) as fd:
         _test(home, config, f"/proc/self/fd/{fd}" if keys else config.backup_keys_file)
-    if keys:
+    if not keys:
+        edit.save()
+        return
+    try:
+        previous = home.backup_keys.read_bytes() if home.backup_keys.exists() else None
+        durable.replace(home.backup_keys, keys)
         try:
-            durable.replace(home.backup_keys, keys)
-        except OSError as error:
-            raise UnavailableError(f"{home.backup_keys} cannot be written: {reason(error)}") from error
-    edit.save()
+            edit.save()
+        except CommandError:
+            if previous is not None:  # the settings still name the previous bucket
+                durable.replace(home.backup_keys, previous)
+            raise
+    except OSError as error:
+        raise UnavailableError(f"{home.backup_keys} cannot be written: {reason(error)}") from error
 
 
 def _create_directory(directory: Path) -> None:
@@ -149,6 +158,7 @@ async def set_up_backups(request: Request, ask: DaemonClientDep, who: Authentica
     """Test and save a destination, and start a backup to it."""
     try:
         edit, keys = await ask.run_in_thread(_prepare, sent)
+        add_log_details(request, changed=describe_changes({"backup_to": edit.config.backup_to}))
         await check_totp(request, who, sent)
         await ask.run_in_thread(_test_and_save, edit, keys)
     except CommandError as error:

@@ -47,6 +47,14 @@ def changes_in(home: Home, section: str, sent: Mapping[str, str]) -> dict[str, A
     return changes
 
 
+def describe_changes(changes: Mapping[str, Any]) -> str:
+    """Name changed settings for the administrative log, with their new values unless those may hold a secret."""
+    return " ".join(
+        SETTINGS[key].path if key in SECRET | LOCKED or "@" in str(value) else f"{SETTINGS[key].path}={value}"
+        for key, value in changes.items()
+    )
+
+
 def _submitted(key: str, sent: Mapping[str, str]) -> str | None:
     """Return the text that a form gives for a setting, or None to keep its value."""
     if isinstance(SETTINGS[key].default, bool):
@@ -73,7 +81,9 @@ def _refusal(home: Home, key: str, value: Any) -> str | None:
             return "would put the web UI out of this browser's reach: if you want that, edit config.toml"
         case "alerts_file" if value and Path(value).resolve().suffix not in _ALERT_SUFFIXES:
             return f"must end in {' or '.join(_ALERT_SUFFIXES)}, so that alerts cannot damage another kind of file"
-        case "backup_to" if value.startswith("/") and Path(value).resolve().is_relative_to(home.path.resolve()):
+        case "alerts_file" if _is_inside(home, value):
+            return "is inside the data directory, where alerts could damage the node's own files: choose another path"
+        case "backup_to" | "store_chunks_to" if _is_inside(home, value):
             return "is inside the data directory, and would be lost with it: choose another disk"
         case "wallet_pkcs11" if value:
             return _library_refusal(Path(value))
@@ -82,6 +92,10 @@ def _refusal(home: Home, key: str, value: Any) -> str | None:
             return None if value in {AUTO, used} else f"must be {AUTO} or {used} in the network {terms.genesis.name}"
         case _:
             return None
+
+
+def _is_inside(home: Home, place: str) -> bool:
+    return place.startswith("/") and Path(place).resolve().is_relative_to(home.path.resolve())
 
 
 def _library_refusal(library: Path) -> str | None:

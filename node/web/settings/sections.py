@@ -15,7 +15,7 @@ from node.web.auth import Authenticated, Form, check_totp, requires_login
 from node.web.daemon_client import DaemonClient, DaemonClientDep
 from node.web.rendering import see_other
 from node.web.request_log import add_log_details
-from node.web.settings.editing import HARMLESS, LOCKED, SECRET, changes_in, prepare_edit
+from node.web.settings.editing import HARMLESS, LOCKED, SECRET, changes_in, describe_changes, prepare_edit
 from node.web.settings.forms import OPERATOR, form_page
 
 router: Final = APIRouter()
@@ -65,7 +65,7 @@ def _field(key: str, config: Config, sent: Mapping[str, str] | None) -> dict[str
 async def save_section(request: Request, ask: DaemonClient, who: Visitor, sent: dict[str, str]) -> None:
     """Save a section's form. Raises CommandError."""
     changes = await ask.run_in_thread(changes_in, sent["section"], sent)
-    add_log_details(request, changed=" ".join(SETTINGS[key].path for key in changes))
+    add_log_details(request, changed=describe_changes(changes))
     edit = await ask.run_in_thread(prepare_edit, changes, sent["version"])
     if not changes.keys() <= HARMLESS:
         await check_totp(request, who, sent)

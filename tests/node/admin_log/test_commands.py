@@ -2,6 +2,8 @@
 
 import argparse
 import json
+import os
+import pty
 import subprocess
 import sys
 from pathlib import Path
@@ -12,6 +14,7 @@ from node import cli
 from node.admin_log.files import LogFiles
 from node.commands.logged import READ_ONLY, ROUTINE, WITHOUT_HOME, is_logged, local_actor
 from node.config import Home
+from node.health.check_home import check_admin_log
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed
 from tests.system.breaking import namespace_error, within_namespaces
 
@@ -120,3 +123,34 @@ def test_a_full_disk_still_logs_a_deletion_and_a_read_only_one_still_exports(tmp
     assert done.stderr.count("cannot be written to the administrative log: the file system is read-only") == 1
     *_, last = map(json.loads, (tmp_path / "log.jsonl").read_text().splitlines())
     assert (last["seq"], last["action"], last["outcome"]) == (5, "delete", "succeeded")
+
+
+def test_doctor_reports_a_log_whose_end_was_removed(recorded: str, typed: Typed, home: Path) -> None:
+    assert [*check_admin_log(Home(home))] == []
+    (segment,) = LogFiles(Home(home).admin_log).segments()
+    segment.write_bytes(segment.read_bytes().splitlines(keepends=True)[0])
+    assert "log.damaged" in {finding["code"] for finding in typed("doctor")[1]["findings"]}
+
+
+def test_verify_log_ignores_a_file_of_that_name(recorded: str, typed: Typed, tmp_path: Path, monkeypatch) -> None:
+    (tmp_path / "log").write_text("the launcher's log\n")
+    monkeypatch.chdir(tmp_path)
+    code, result, _ = typed("verify", "log")
+    assert (code, result["kind"]) == (0, "log")
+
+
+@pytest.mark.parametrize(("job_control", "reason"), [("-m", "settled"), ("+m", "")])
+def test_only_a_person_is_asked_for_a_reason(tmp_path: Path, job_control: str, reason: str) -> None:
+    """An interactive shell has job control. A script has none, although it shares the terminal."""
+    (tmp_path / "ask.py").write_text(
+        "import sys; from pathlib import Path; from node.console import Console\n"
+        "Path(sys.argv[1]).write_text(Console(False).ask_reason('Why?'))"
+    )
+    keyboard, terminal = pty.openpty()
+    os.write(keyboard, b"settled\n")
+    words = [sys.executable, tmp_path / "ask.py", tmp_path / "answer"]
+    shell = ["setsid", "--ctty", "--wait", "bash", job_control, "-c", '"$@"; exit', "-", *words]
+    subprocess.run(shell, stdin=terminal, stdout=terminal, stderr=terminal, check=True, timeout=120)
+    os.close(keyboard)
+    os.close(terminal)
+    assert (tmp_path / "answer").read_text() == reason

@@ -11,6 +11,7 @@ from pathlib import Path
 import httpx
 import pytest
 
+from node.admin_log.files import LogFiles
 from node.config import Home
 from node.objectstore.s3_keys import read_keys
 from node.settings import SETTINGS
@@ -238,3 +239,42 @@ def test_long_member_list_is_paged() -> None:
     )
     assert re.findall(r'name="node" value="(\w+)"', first + second) == nodes
     assert (f'href="?start={MEMBERS_SHOWN}"' in first, 'href="?start=0"' in second) == (True, True)
+
+
+async def test_no_setting_may_point_into_the_data_directory(ann: Operator) -> None:
+    segment = str(ann.home.admin_log / "entries" / "999999999999.jsonl")
+    for section, key in (("alerts", "alerts_file"), ("backup", "backup_to"), ("store", "store_chunks_to")):
+        assert "is inside the data directory" in (await ann.post("/settings", {"section": section, key: segment}))[1]
+        assert getattr(ann.home.config(), key) == ""
+
+
+async def test_log_has_the_new_values_of_settings_but_no_secret(ann: Operator, tmp_path: Path) -> None:
+    sent = {"alerts_file": str(tmp_path / "alerts.log"), "alerts_webhook": f"http://{'a' * 56}.onion/secret"}
+    assert (await ann.post("/settings", {"section": "alerts"} | sent))[0] == 303
+    changed = LogFiles(ann.home.admin_log).last()["details"]["changed"]
+    assert set(changed.split()) == {f"alerts.file={sent['alerts_file']}", "alerts.webhook"}
+
+
+async def test_previous_credentials_stay_if_the_settings_cannot_be_saved(ann: Operator, monkeypatch) -> None:
+    ann.home.backup_keys.write_bytes(b"previous")
+    monkeypatch.setattr("node.web.settings.backups._test", lambda *_: ann.home.settings.write_text("# edited\n"))
+    bucket = {"kind": "bucket", "to": "https://s3.example/new", "access": KEYS.access, "secret": KEYS.secret}
+    assert "was changed meanwhile" in (await ann.post("/settings/backups", bucket))[1]
+    assert ann.home.backup_keys.read_bytes() == b"previous"
+
+
+async def test_launcher_signs_in_with_a_first_account_that_was_created_later(ann: Operator) -> None:
+    client = ann.client
+    sent = {"csrf": await signed_in(client, ann.accounts), "name": "Bob", "passphrase": PHRASE, "again": PHRASE}
+    ann.accounts.remove("ann")
+    await client.post("/settings/accounts", data=sent | await new_authenticator(client, "/settings/accounts"))
+    client.cookies.clear()
+    await client.post(f"/link/{ann.accounts.create_local_link()}")
+    assert "You signed in with a link" not in (await client.get("/settings/tokens")).raise_for_status().text
+
+
+async def test_onion_service_requires_a_code_until_it_has_stopped(ann: Operator, monkeypatch) -> None:
+    monkeypatch.setenv("DISPLAY", ":7")
+    ann.client.app.state.has_onion = True  # config.toml no longer has web.reader
+    assert 'name="code"' in (await ann.client.get("/quit")).text
+    assert (await ann.post("/quit", {"code": ""}))[0] == 403
