@@ -340,6 +340,11 @@ def display() -> str | None:
     return os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY") or None
 
 
+def is_wayland() -> bool:
+    """Return whether the environment names a Wayland display."""
+    return bool(os.environ.get("WAYLAND_DISPLAY"))
+
+
 def is_desktop_session() -> bool:
     """Return whether this process runs on a user's desktop, and not as a systemd service."""
     return display() is not None and notify_socket() is None

@@ -91,13 +91,11 @@ class Browser:
         keys = [{"type": kind, "value": letter} for letter in text for kind in ("keyDown", "keyUp")]
         await self._act({"type": "key", "id": "keys", "actions": keys})
 
-    async def click(self, x: int, y: int) -> None:
+    async def click(self, x: int, y: int, times: int = 1) -> None:
         """Click the primary button at a position on the page."""
-        way = [
-            {"type": "pointerMove", "x": x, "y": y, "duration": 0},
-            {"type": "pointerDown", "button": 0},
-            {"type": "pointerUp", "button": 0},
-        ]
+        press: list[dict[str, Any]] = [{"type": "pointerDown", "button": 0}, {"type": "pointerUp", "button": 0}]
+        again = [{"type": "pause", "duration": 50}, *press]
+        way = [{"type": "pointerMove", "x": x, "y": y, "duration": 0}, *press, *again * (times - 1)]
         await self._act({"type": "pointer", "id": "mouse", "actions": way})
 
     async def touch(self, *fingers: list[tuple[int, int]], hold_ms: int = 0) -> None:

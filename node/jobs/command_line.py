@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from node.config import display, notify_socket
+from node.config import display, is_wayland, notify_socket
 from node.exits import UnavailableError, UsageError
 from node.jobs.calls import StartJobArguments
 from node.sharing.invitation import read
@@ -62,6 +62,8 @@ def _area(args: StartJobArguments) -> list[str]:
             raise UsageError("no monitor is named: enter its name, its number starting at 1, or `primary`")
         case "monitor":
             return _option("monitor", name)
+        case "window" if not name and not is_wayland():
+            raise UsageError("no window is named: enter a part of its title")
         case "window":
             return _option("window", name) or ["--window"]
         case _:

@@ -289,7 +289,7 @@ class Accounts:
         """Return the normalised name for a new token. Raises UsageError if it is invalid or taken."""
         name = _validate_name(name)
         if any(facts["name"] == name for _, facts in self._entries("tokens")):
-            raise UsageError(f"token {name} already exists: revoke it first with `lucid-node web token revoke {name}`")
+            raise UsageError(f"token {name} already exists: choose another name, or revoke it first")
         return name
 
     def revoke(self, name: str) -> None:

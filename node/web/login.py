@@ -6,6 +6,7 @@ import trio
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
+from node.exits import CheckFailedError
 from node.value_parsers import line
 from node.web.accounts import LOGIN_S
 from node.web.auth import Form, accounts, cookie, visitor
@@ -19,7 +20,7 @@ PASSPHRASE_CHECKS: Final = trio.CapacityLimiter(1)
 @router.get("/login")
 async def show_form(request: Request) -> Response:
     """Show the sign-in form."""
-    return page(request, "login.html", link="")
+    return page(request, "login.html", link="", name="", wrong="")
 
 
 @router.post("/login")
@@ -28,7 +29,12 @@ async def sign_in(request: Request, sent: Form) -> Response:
     request.app.state.attempts.take(sent["name"].strip().lower())
     known = accounts(request)
     phrase = line(sent["passphrase"]).encode()
-    login = await trio.to_thread.run_sync(known.sign_in, sent["name"], phrase, sent["code"], limiter=PASSPHRASE_CHECKS)
+    try:
+        login = await trio.to_thread.run_sync(
+            known.sign_in, sent["name"], phrase, sent["code"], limiter=PASSPHRASE_CHECKS
+        )
+    except CheckFailedError as error:
+        return page(request, "login.html", status=403, link="", name=sent["name"], wrong=str(error))
     return _start_login(request, login)
 
 

@@ -15,6 +15,7 @@ from tests.node.web.test_accounts import new_code
 from tests.reservations import free_port
 from tests.system.homes import Homes, poll_until, typed, typed_here
 from tests.system.test_pages import AXE, AXE_VIOLATIONS
+from tests.system.waiting import within
 
 pytestmark = pytest.mark.system
 
@@ -36,14 +37,14 @@ def homes() -> Iterator[Homes]:
         yield made
 
 
-async def click(tab: Browser, selector: str) -> None:
+async def click(tab: Browser, selector: str, times: int = 1) -> None:
     """Click an element once the browser has drawn it at its place."""
     middle = await tab.run(
         f"const found = document.querySelector({selector!r}); found.scrollIntoView({{block: 'center'}});"
         "return new Promise(drawn => requestAnimationFrame(() => requestAnimationFrame(drawn))).then(() => {"
         "const box = found.getBoundingClientRect(); return [box.x + box.width / 2, box.y + box.height / 2]})"
     )
-    await tab.click(*map(round, middle))
+    await tab.click(round(middle[0]), round(middle[1]), times)
 
 
 async def submit(tab: Browser, form: str, **fields: str) -> None:
@@ -73,11 +74,25 @@ async def test_node_is_set_up_in_a_browser(homes: Homes) -> None:
         await click(tab, "main button")
         await tab.says("Sign out")
 
+        # An update that changes nothing must leave the page alone, or clicks are ignored as if the layout had moved.
+        await tab.show(f"{where}/remote")
+        with within(lambda: "the page did not update"):
+            while not await tab.run(f"return performance.getEntriesByName('{where}/api/v1/desks').length"):
+                await trio.sleep(0.1)
+        assert await tab.run("return document.querySelector('main noscript').childElementCount") == 0
+
         await tab.show(f"{where}/settings/accounts")
         secret = (await tab.run("return document.getElementById('key').textContent")).replace(" ", "")
         phrase = {"passphrase": "correct horse", "again": "correct horse"}
         await submit(tab, "#add", name="ann", **phrase, new_code=code_at(secret, int(time.time()) // STEP_S))
         await shows(tab, "Recovery codes for ann")
+
+        await tab.show(f"{where}/settings/account")
+        await click(tab, "details:has([action$=recovery]) summary")
+        await click(tab, "[action$=recovery] [name=code]")
+        await tab.type(new_code(home, secret))
+        await click(tab, "[action$=recovery] button", times=2)
+        await tab.says("Recovery codes for ann")
 
         await tab.show(f"{where}/settings")
         await click(tab, "#store summary")
@@ -97,6 +112,8 @@ async def test_node_is_set_up_in_a_browser(homes: Homes) -> None:
         await shows(tab, "Create a network")
         await submit(tab, "[action$=create]", name="club", code=new_code(home, secret))
         await shows(tab, "Members of club")
+        await click(tab, ".copy")
+        assert (await tab.run("return String(getSelection())")).startswith("lucid-join:")
         await typed(homes.path(1), "network", "join", await tab.run("return invitation.textContent"))
         async with homes.daemon(1):
             other = (await homes.until(1, lambda facts: facts["peers"]))[-1]["node"]

@@ -8,13 +8,18 @@ import trio
 from fastapi import APIRouter, Depends, Request
 from fastapi.responses import Response
 
-from node.exits import CheckFailedError
+from node.exits import CheckFailedError, CommandError
 from node.web.accounts import otpauth
+from node.web.app import status_of_error
 from node.web.auth import Form, visitor
 from node.web.rendering import page, see_other
 from node.web.setup.steps import SetupStep, SetupSteps
 
 router: Final = APIRouter(dependencies=[Depends(visitor)])
+
+
+class OtherStepError(CheckFailedError):
+    """A form was sent twice, or from a page that the set-up has left."""
 
 
 def _steps(request: Request) -> SetupSteps:
@@ -29,13 +34,13 @@ def _at(*allowed: SetupStep) -> Any:
         async with request.app.state.one_form:
             request.app.state.on_activity()
             if _steps(request).step not in allowed:
-                raise CheckFailedError("that form belongs to another step: continue on this page")
+                raise OtherStepError("that form belongs to another step: continue on this page")
             yield
 
     return Depends(check)
 
 
-def step_page(request: Request, *, status: int = 200, wrong: str = "", link: str = "") -> Response:
+def step_page(request: Request, *, status: int = 200, wrong: str = "", link: str = "", name: str = "") -> Response:
     """Render the current step, without the navigation of the web UI."""
     steps = _steps(request)
     return page(
@@ -50,6 +55,7 @@ def step_page(request: Request, *, status: int = 200, wrong: str = "", link: str
         recovery_codes=steps.recovery_codes,
         wrong=wrong,
         link=link,
+        name=name,
     )
 
 
@@ -99,7 +105,10 @@ async def check_key_backup(request: Request, sent: Form) -> Response:
 async def create_account(request: Request, sent: Form) -> Response:
     """Create the operator account."""
     create = _steps(request).create_account
-    await trio.to_thread.run_sync(create, sent["name"], sent["passphrase"], sent["again"], sent["code"])
+    try:
+        await trio.to_thread.run_sync(create, sent["name"], sent["passphrase"], sent["again"], sent["code"])
+    except CommandError as error:
+        return step_page(request, status=status_of_error(error), wrong=str(error), name=sent["name"])
     return see_other("/setup")
 
 

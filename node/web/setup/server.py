@@ -21,10 +21,10 @@ from node.web.app import status_of_error
 from node.web.auth import RequestRateLimiter
 from node.web.daemon_client import DaemonClient
 from node.web.middleware import SecurityMiddleware
-from node.web.rendering import HERE, page
+from node.web.rendering import HERE, page, see_other
 from node.web.request_log import RequestLogMiddleware
 from node.web.setup.background import FOLLOW
-from node.web.setup.routes import router, step_page
+from node.web.setup.routes import OtherStepError, router, step_page
 from node.web.setup.steps import SetupSteps
 
 IDLE_S: Final = 30 * 60
@@ -114,6 +114,8 @@ class SetupServer:
 
 async def _render_error(request: Request, error: Exception) -> Response:
     """Show an error above the current step's form. Anyone without the login learns nothing about that step."""
+    if isinstance(error, OtherStepError):
+        return see_other("/setup")
     status = status_of_error(error)
     if hasattr(request.state, "visitor"):
         return step_page(request, status=status, wrong=str(error))

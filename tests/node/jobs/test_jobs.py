@@ -43,7 +43,8 @@ def test_text_never_becomes_an_option() -> None:
     assert (visit.invitation, visit.name, visit.save, visit.rdp) == (LINK, "--save=x", None, False)
 
 
-def test_every_choice_reaches_the_command() -> None:
+def test_every_choice_reaches_the_command(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("WAYLAND_DISPLAY", "wayland-77")
     choices = {"sound": "mic", "duration": "1h", "audit_programs": True}
     recording = parsed(command="record", area="window", **choices)
     assert (recording.window, recording.sound, recording.duration) == (PICK_WINDOW, "mic", 3600)
@@ -59,6 +60,7 @@ def test_every_choice_reaches_the_command() -> None:
         ({"command": "record", "area": "fresh"}, "must be screen"),
         ({"command": "record", "area_name": "Firefox"}, "choose a monitor or a window"),
         ({"command": "record", "area": "monitor", "area_name": " "}, "no monitor is named"),
+        ({"command": "record", "area": "window"}, "no window is named"),
         ({"command": "share", "area": "window", "area_name": PICK_WINDOW}, "null character"),
         ({"command": "connect", "invitation": __file__}, "not a complete invitation"),
     ],

@@ -161,7 +161,8 @@ async def test_failed_sign_ins_are_rate_limited(tmp_path: Path) -> None:
         answers = [await client.post("/login", data=guess) for _ in range(6)]
         assert [one.status_code for one in answers] == [403] * 5 + [429]
         assert 0 < int(answers[-1].headers["retry-after"]) <= 30
-        assert (await client.post("/login", data={**guess, "name": "bob"})).status_code == 403
+        wrong = await client.post("/login", data={**guess, "name": "bob"})
+        assert (wrong.status_code, 'name="name" value="bob"' in wrong.text) == (403, True)
 
 
 async def test_security_headers_host_check_and_request_limits(tmp_path: Path) -> None:

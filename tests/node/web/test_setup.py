@@ -72,13 +72,18 @@ async def test_set_up_refuses_bad_input_at_each_step(home: Home, tmp_path: Path)
             answer = await person.post(f"/setup/{form}", data=fields, files=files)
             assert (answer.status_code in {400, 403}, words in answer.text, steps.step) == (True, True, before)
 
+        async def ignored(form: str, **fields: str) -> None:
+            before = steps.step
+            answer = await person.post(f"/setup/{form}", data=fields)
+            assert (answer.status_code, answer.headers["location"], steps.step) == (303, "/setup", before)
+
         for form in FORMS[1:]:
-            await refused(form, "another step")
+            await ignored(form)
         await refused("create", "differ", passphrase=PHRASE, again="another one")
         await refused("create", "too short", passphrase="short", again="short")
         assert not home.path.exists()
         await person.post("/setup/create", data={"passphrase": PHRASE, "again": PHRASE})
-        await refused("create", "another step", passphrase=PHRASE, again=PHRASE)
+        await ignored("create", passphrase=PHRASE, again=PHRASE)
 
         saved = (await person.post("/setup/export")).content
         await refused("check", "not a key backup", b"rubbish", passphrase=PHRASE)
@@ -87,16 +92,18 @@ async def test_set_up_refuses_bad_input_at_each_step(home: Home, tmp_path: Path)
         assert load_key_test(home.drill) is None
         await person.post("/setup/check", data={"passphrase": PHRASE}, files={"export": ("keys", saved)})
         assert load_key_test(home.drill) is not None
-        await refused("export", "another step")
+        await ignored("export")
 
         account = {"name": "Ann", "passphrase": PHRASE, "again": PHRASE}
         await refused("account", "code", **account, code="x")
+        await refused("account", 'value="Ann"', **account, code="x")
         assert Accounts(home.web).all() == []
         await person.post(
             "/setup/account", data=account | {"code": code_at(steps.totp_secret, int(time.time()) // STEP_S)}
         )
         assert steps.recovery_codes[0] in (await person.get("/setup")).text
         await person.post("/setup/finish")
+        await ignored("finish")
     assert daemon.started == [PHRASE.encode()]
     accounts = Accounts(home.web)
     visitor = accounts.visitor(accounts.redeem_link(accounts.create_local_link()))

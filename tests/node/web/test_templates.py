@@ -10,10 +10,14 @@ import pytest
 
 from consensus.ids import Millis
 from consensus.rewards.revenue import USDT
+from node.config import Home
 from node.peer_names import PeerNames
 from node.sessions.key_restore_test import Drill
+from node.wallet.new_home import create_home
 from node.web.accounts import ROLES, Visitor
+from node.web.pages.diagnosis import Diagnoses
 from node.web.pages.i18n import Localizer
+from node.web.pages.overview import overview
 from node.web.rendering import TEMPLATES
 from pipeline.proofs.manifest import GapNote, Incident, Participant, Role
 from pipeline.stream import Stream
@@ -140,3 +144,20 @@ def test_keys_page_shows_restore_test_faults() -> None:
     assert "Only the first 100 errors" in render(
         "keys.html", node="", account=None, drill=many, findings=[], faults_max=100
     )
+
+
+def test_overview_heading_claims_only_what_is_true(tmp_path: Path) -> None:
+    home = Home(tmp_path / "home")
+    create_home(home, None)
+    known = overview(home, Diagnoses(home), "day", is_reloaded=False) | {"findings": []}
+    member = {"running": True, "network": "club", "peers": [], "directory": 1, "sessions": 1, "replicas_owed": 0}
+    member |= {"replica_bytes": 0, "replica_bytes_most": 0, "sessions_replicated": 0, "copies_wanted": 3}
+
+    def shown(**facts: Any) -> str:
+        return render("overview.html", **known | {"facts": known["facts"] | member | facts})
+
+    assert "<h1>The node is running</h1>" in shown()
+    assert "all recordings are replicated</h1>" in shown(sessions_replicated=1)
+    row = SESSION | {"state": "open", "started": AT}
+    assert "<h1>The recording is paused</h1>" in shown(newest=[row | {"recorder": "paused"}])
+    assert "running and recording</h1>" in shown(newest=[row | {"recorder": "recording"}])

@@ -18,6 +18,7 @@
 
   // Patch a node to match the new page, except for forms that are in use.
   function patch(old, now) {
+    if (old.nodeName === "NOSCRIPT") return // text here but elements in a fetched page, so it would count as moved
     if (old.isEqualNode(now) || (old.nodeType === 1 && old.matches("form, [data-stays]") && isKept(old))) return
     if (old.nodeType !== 1) { old.data = now.data; return }
     for (const { name } of [...old.attributes]) if (name !== "open" && !now.hasAttribute(name)) old.removeAttribute(name)

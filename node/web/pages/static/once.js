@@ -1,0 +1,15 @@
+// Sends a form once when it is double-clicked. The browser would show only the second response, which lacks what the
+// first one shows once, such as recovery codes. A download leaves the page open, so the form unlocks after a while.
+"use strict"
+{
+  const REPEAT_MS = 10000
+  let last = null
+  document.addEventListener("submit", event => {
+    const form = event.target
+    if (form.method !== "post" || form.hasAttribute("data-here")) return
+    const values = JSON.stringify([...new FormData(form, event.submitter)])
+    if (last?.form === form && last.values === values && event.timeStamp - last.at < REPEAT_MS) event.preventDefault()
+    else last = { form, values, at: event.timeStamp }
+  })
+  addEventListener("pageshow", () => { last = null })
+}
