@@ -116,6 +116,7 @@ def test_session_page_shows_gaps_guests_incidents_and_deletion() -> None:
     )
     page = render("session.html", **facts)
     for said in (
+        "<li>Video, <time",
         "60 seconds: ",
         "&lt;i&gt;screen",
         "a clock was set",
