@@ -72,7 +72,7 @@ async def search_sessions(
 
     def link(**changes: str) -> str:
         chosen = {"q": q, "kind": kind, "session": session} | changes
-        return f"/search?{urlencode({name: value for name, value in chosen.items() if value})}"
+        return f"/search?{urlencode({name: value for name, value in chosen.items() if value})}".removesuffix("?")
 
     return page(
         request,
@@ -96,9 +96,9 @@ def _split_at_words(text: str, words: list[str]) -> list[str]:
 
 
 @router.post("/search", dependencies=[needs(Scope.OPERATE), needs(Scope.WATCH)])
-async def change_search_index(ask: DaemonClientDep, sent: Form) -> Response:
-    """Turn the search index on or off, or retry the sessions that could not be indexed."""
+async def change_search_index(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
+    """Turn the search index on or off, or retry the sessions that could not be indexed. Then repeat the search."""
     if sent["do"] not in _ACTIONS:
         raise UsageError(f"the field `do` must be one of {', '.join(_ACTIONS)}")
     await ask(SEARCH_INDEXING, _ACTIONS[sent["do"]])
-    return see_other("/search")
+    return see_other(f"/search?{request.query_params}".removesuffix("?"))

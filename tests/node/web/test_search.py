@@ -92,7 +92,9 @@ async def test_the_page_shows_hits_by_role_and_only_an_operator_switches_the_ind
         assert not home.search.path.exists()
         page = await client.get("/search?q=plan.txt")
         assert all(text in page.text for text in ("Nothing was found", "1 session is not indexed", 'value="on"'))
-        await client.post("/search", data={"csrf": csrf_of(page), "do": "on"})
+        assert 'method="post" action="/search?q=plan.txt"' in page.text
+        answer = await client.post("/search?q=plan.txt", data={"csrf": csrf_of(page), "do": "on"})
+        assert answer.headers["location"] == "/search?q=plan.txt"
         assert "1 is being indexed" in (await client.get("/search")).text
         home.write_settings({"search_languages": "not_installed"})
         assert "tesseract-ocr-not-installed" in (await client.get("/search")).text
