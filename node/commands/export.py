@@ -48,7 +48,8 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
     with_chunks = args.with_chunks or is_playable
     if with_chunks and deletion is not None:
         raise CheckFailedError(
-            "the chunks of this session were deleted: export its remaining records without --with-chunks"
+            "the chunks of this session were deleted: export its remaining records without --with-chunks, --playable "
+            "and --to"
         )
     level = check_records(local, kept, anchors, deletion)
     handover = _handover(args, home, kept.opening) if is_playable else None
