@@ -64,6 +64,8 @@ async def check_seeking(window):
     await click(window, "#gaps a")
     await reaches(window, GAP[0])
     await window.until("$('gap').offsetHeight && $('gap').innerText.includes('5 seconds: the screen was <locked>')")
+    await click(window, "#timeline .missing path")
+    await window.until("$('preview').innerText.includes('<locked>') && !$('preview').firstChild.offsetHeight")
     await click(window, "#timeline .strip")
     await reaches(window, 30, within=0.5)
     await window.until("$('gap').hidden && $('preview').offsetHeight && $('preview').firstChild.naturalWidth === 192")

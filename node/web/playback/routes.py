@@ -10,7 +10,7 @@ from fastapi import APIRouter, Depends, Query, Request
 from fastapi.responses import JSONResponse, Response, StreamingResponse
 
 from node.console import clock
-from node.sessions.calls import BOOKMARKS, SessionArguments
+from node.sessions.calls import ANNOTATIONS, BOOKMARKS, AnnotationsArguments, SessionArguments
 from node.web.accounts import Scope
 from node.web.auth import needs, still_has_scope
 from node.web.daemon_client import DaemonClientDep
@@ -100,6 +100,8 @@ async def player(
     facts = await trio.to_thread.run_sync(_trail_facts, watched, localizer, wanted, first, t)
     facts |= await trio.to_thread.run_sync(_timeline_facts, watched, localizer)
     facts |= await ask(BOOKMARKS, SessionArguments(session=watched.session))
+    annotated = (await ask(ANNOTATIONS, AnnotationsArguments(sessions=[watched.session])))["sessions"]
+    facts["label"] = annotated[0]["label"] if annotated else ""
     gaps = watched.gaps()
     sealed = max(chunk.last for chunk in watched.recording.chunks) if watched.part else None
     return page(

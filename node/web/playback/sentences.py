@@ -49,7 +49,7 @@ class Sentences:
             "dropped": self._dropped,
             "start": lambda event: self._("Recording started on {display}", display=printable(event["display"])),
             "end": self._end,
-            "pause": lambda event: _because(self._("Recording was paused"), event),
+            "pause": self._paused,
             "resume": lambda _event: self._("Recording resumed"),
             "gap": self._gap,
             "clock": self._clock,
@@ -145,6 +145,11 @@ class Sentences:
         if event.get("reason"):
             return _because(self._("Monitoring of the display ended"), event)
         return self._("Recording ended")
+
+    def _paused(self, event: Event) -> str:
+        if event.get("reason") == "paused by its owner":
+            return self._("The owner paused the recording")
+        return _because(self._("Recording was paused"), event)
 
     def _gap(self, event: Event) -> str:
         if "stream" in event:

@@ -136,7 +136,7 @@ class AuditTrail:
         self._period = period
         self._records = _PackedLines()
         self._topics = list[Topic]()
-        self._times = array("q")  # the latest time so far: a gap's event is written at its end, but dated at its start
+        self._times = array("q")
         self._names = dict[str, list[tuple[int, str]]]()
         self._marked: dict[Topic, dict[int, list[int]]] = {"rights": {}, "transfers": {}}
         self._burst: _Burst | None = None
@@ -148,6 +148,8 @@ class AuditTrail:
         except DamagedChunkError as error:
             self.damage = str(error)
         self._end_burst()
+        # Gaps and input are written at their end, but dated at their start.
+        self._by_time = array("q", sorted(range(len(self._times)), key=self._times.__getitem__))
 
     # Reading
 
@@ -202,7 +204,7 @@ class AuditTrail:
             self._marked[topic].setdefault(self._period.mark_of(event["t"]), [len(self._topics), 0])[1] += 1
         self._records.append(line)
         self._topics.append(topic)
-        self._times.append(max(event["t"], self._times[-1]) if self._times else event["t"])
+        self._times.append(event["t"])
 
     def _follow_guest(self, event: Event) -> None:
         match event:
@@ -259,17 +261,17 @@ class AuditTrail:
         return TrailRow(event["t"], second, self._topics[number], sentences.describe(event), guest, printable(record))
 
     def _matching(self, localizer: Localizer, wanted: TrailFilter) -> Sequence[int]:
-        numbers: Sequence[int] = range(len(self._topics))
+        numbers: Sequence[int] = self._by_time
         if search := _normalise(wanted.search):
             found = {number for number, text in enumerate(self._texts(localizer)) if search in text}
             if wanted.details:
                 found |= {number for number, line in enumerate(self._records) if search in _normalise(line.decode())}
-            numbers = sorted(found)
+            numbers = [number for number in numbers if number in found]
         if wanted.topic:
             return [number for number in numbers if self._topics[number] == wanted.topic]
         if search or wanted.details:
             return numbers
-        return [number for number, topic in enumerate(self._topics) if topic != "receipts"]
+        return [number for number in numbers if self._topics[number] != "receipts"]
 
     def _texts(self, localizer: Localizer) -> _PackedLines:
         """Return every row's sentence in the form that is searched. They are kept for the two latest locales."""

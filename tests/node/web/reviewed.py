@@ -97,7 +97,7 @@ async def reviewed(folder: Path) -> AsyncIterator[tuple[httpx.AsyncClient, Accou
     async with open_for_writing(daemon, Config(), secrets) as opened, served(folder) as (client, accounts, node):
         await store_session(opened.store, made)
         node.secret = made.terms.secret
-        del node.control.calls["label"], node.control.calls["bookmarks"]
+        del node.control.calls["label"], node.control.calls["bookmarks"], node.control.calls["annotations"]
         annotations = Annotations(opened.store, opened.chunks, secrets)
         AnnotationApi(opened.store, annotations, lambda: at(3600)).register(node.control)
         yield client, accounts, f"/play/{session}"

@@ -73,6 +73,9 @@ class Node:
     async def bookmarks(self, request: Request) -> Mapping[str, Any]:
         return {"session": request.args["session"], "bookmarks": []}
 
+    async def annotations(self, _request: Request) -> Mapping[str, Any]:
+        return {"sessions": []}
+
     async def backups(self, request: Request) -> Mapping[str, Any]:
         self.asked += [request.args] if request.args else []
         return {"doing": None}
@@ -99,6 +102,7 @@ async def served(path: Path) -> AsyncIterator[tuple[httpx.AsyncClient, Accounts,
         "send_coins": node.take,
         "session_key": node.key,
         "bookmarks": node.bookmarks,
+        "annotations": node.annotations,
     }.items():
         control.add(name, call)
     app = make_app(home)

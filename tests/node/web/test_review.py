@@ -99,3 +99,11 @@ def test_bookmarks_reach_other_devices_and_are_deleted_with_their_session() -> N
     assert not here._roots["bookmarks"]
     with pytest.raises(ValueError, match="deleted"):
         here.add_bookmark(SESSION, 0, Millis(9), "ann", "")
+
+
+async def test_the_title_is_the_sessions_label(tmp_path: Path) -> None:
+    async with reviewed(tmp_path) as (client, accounts, player):
+        label = {"session": player.removeprefix("/play/"), "text": "<Payroll>"}
+        await client.post("/api/v1/label", json=label, headers=bearer(accounts, Scope.OPERATE))
+        await signed_in(client, accounts, "reviewer")
+        assert "<h1>Play &lt;Payroll&gt;</h1>" in (await client.get(player)).text

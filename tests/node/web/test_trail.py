@@ -31,6 +31,7 @@ SENTENCES = [
     ("start", {"display": ":0"}, "Recording started on :0"),
     ("end", {}, "Recording ended"),
     ("pause", {"reason": "lunch"}, "Recording was paused: lunch"),
+    ("pause", {"reason": "paused by its owner"}, "The owner paused the recording"),
     ("resume", {}, "Recording resumed"),
     ("gap", {"stream": "sound", "until": 185_000, "reason": "off"}, "No sound for 3 minutes: off"),
     ("gap", {"source": "files", "reason": "no fanotify"}, "Opened files are not fully recorded: no fanotify"),
@@ -94,6 +95,15 @@ def test_bursts_are_folded_and_receipts_are_details() -> None:
     assert sentences(trail, TrailFilter()) == folded
     assert len(sentences(trail, TrailFilter(details=True))) == 5
     assert [len(sentences(trail, TrailFilter("d1d1", details=details))) for details in (False, True)] == [0, 1]
+
+
+def test_rows_are_in_the_order_of_their_times() -> None:
+    lines = [line("pause", Millis(5_000), reason="lunch"), line("resume", Millis(10_000))]
+    lines += [line("gap", Millis(5_001), stream="video", until=10_001, reason="lunch"), line("end", Millis(11_000))]
+    lines += [line("key", Millis(1_000), n={"char": 2}, m={})]
+    trail = AuditTrail(lines, HOURS)
+    for wanted in (TrailFilter(), TrailFilter("e"), TrailFilter(details=True)):
+        assert [row.at for row in trail.page(ENGLISH, wanted, 0, 0).rows] == [1_000, 5_000, 5_001, 10_000, 11_000]
 
 
 def test_damage_and_unreadable_lines_are_reported() -> None:

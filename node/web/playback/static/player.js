@@ -152,6 +152,9 @@ async function saveFrame() {
 }
 
 byId("save").addEventListener("click", saveFrame)
+video.addEventListener("timeupdate", () => {
+  if (notice.textContent === byId("save").dataset.gap && !gapAt(video.currentTime + 0.001)) notice.textContent = ""
+})
 
 const togglePlaying = () => (video.paused ? video.play().catch(() => {}) : video.pause())
 const seekBy = (seconds) => { video.currentTime += seconds }

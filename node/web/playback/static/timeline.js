@@ -47,7 +47,9 @@
     if (share === null) return
     const room = tracks.clientWidth - preview.offsetWidth
     preview.style.left = `${Math.max(0, Math.min(room, share * tracks.clientWidth - preview.offsetWidth / 2))}px`
-    caption.textContent = event.target.closest("a")?.textContent || clock(share * seconds)
+    const gap = gapAt(share * seconds)?.getCueAsHTML().textContent
+    caption.textContent = event.target.closest("a")?.textContent || `${clock(share * seconds)} ${gap ?? ""}`.trim()
+    preview.classList.toggle("in-gap", Boolean(gap))
     wanted = Math.min(steps - 1, Math.floor(share * steps))
     showThumbnail()
   }
