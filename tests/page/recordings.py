@@ -49,9 +49,9 @@ def _trail() -> bytes:
         (0.5, "guest", {"node": node, "watches": False}),
         (0.6, "name", {"node": node, "name": "Ann"}),
         (0.7, "allow", {"right": "upload"}),
-        (1, "key", {"n": {"char": 11, "enter": 1}, "m": 0, "w": 1000}),
+        (0.9, "key", {"n": {"char": 11, "enter": 1}, "m": 0, "w": 1000}),
         (1.2, "seen", {"node": node, "first": 0, "last": 900, "frames": 3, "digest": "ab" * 32, "signature": "cd"}),
-        (2, "button", {"n": {"1": 3, "5": 5}, "w": 1000}),
+        (2.9, "button", {"n": {"1": 3, "5": 5}, "w": 1000}),
         (3, "chat", {"node": node, "text": MARKUP}),
         (96, "upload", {"node": node, "name": "setup.exe", "size": 1_200_000, "digest": "ef" * 32}),
         *((100 + number / 100, "program", {"name": f"step-{number}", "pid": number}) for number in range(600)),
@@ -70,14 +70,14 @@ def _cut(data: bytes) -> list[bytes]:
 def shared_desktop() -> Made:
     """Return a session that follows SCRIPT, with a guest called Ann."""
     plain = {Stream.VIDEO: _cut(_video()), Stream.AUDIT: _cut(_trail()), Stream.SOUND: _cut(_sound())}
-    made = seal(terms(streams=tuple(Stream)), plain, {(Stream.VIDEO, 1): 1})
+    made = seal(terms(streams=tuple(Stream)), plain, {(Stream.VIDEO, 1): 1, (Stream.AUDIT, 1): 1})
     opening = made.opening
     signature = GUEST.sign("consent", opening.network, consent(opening.session, opening.policy, opening.started))
     first, last = (Millis(STARTED + 1000 * second) for second in GAP_S)
     return retold(
         made,
         ended=Millis(STARTED + 137_000),
-        gaps=(GapNote(Stream.VIDEO, 1, first, last, "the screen was locked"),),
+        gaps=tuple(GapNote(stream, 1, first, last, "the screen was locked") for stream in (Stream.VIDEO, Stream.AUDIT)),
         participants=(Participant(Role.CLIENT, GUEST.public, signature),),
     )
 

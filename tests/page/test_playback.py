@@ -84,7 +84,8 @@ async def check_report(page: Browser) -> None:
 async def check_events(page: Browser) -> None:
     for words in ("Ann uploaded setup.exe (1.2 MB)", "12 key presses, 3 clicks, 5 scroll steps in 2 seconds", MARKUP):
         await page.says(words)
-    await page.says("Events 1–500 of 611")
+    await page.says("Events 1–500 of 612")
+    await page.says("No video for 1 minute 30 seconds: the screen was locked")
     await click(page, "#events li:nth-child(6)")
     await shows(page, UPPER)
     await click(page, "#later")

@@ -88,7 +88,7 @@ function whoWasPresent(verdict, found, trail) {
 /** Lists what the recording lacks, and last what the recorder noted without losing anything. */
 function missingItems({ manifest, deletion, withChunks }, found, trail) {
   const sentences = []
-  if (deletion) sentences.push(`${label("deleted", formatTime(deletion.at))} ${deletion.reason}`)
+  if (deletion) sentences.push([label("deleted", formatTime(deletion.at)), ...(deletion.reason ? [label("deletedWhy", deletion.reason)] : [])].join(" "))
   else if (!withChunks) sentences.push(label("recordsOnly"))
   if (!manifest.complete) sentences.push(`${label("ended")}: ${manifest.reason}`)
   for (const event of trail?.unobserved ?? []) sentences.push(`${formatTime(event.t)}: ${describeEntry({ event })}`)
@@ -99,9 +99,19 @@ function missingItems({ manifest, deletion, withChunks }, found, trail) {
   return [...[...sentences, ...gaps].map((sentence) => ["open", plainText(sentence)]), ...notes]
 }
 
+/** Counts gaps that overlap as one, because a single pause leaves one in each stream. */
+function countInterruptions(gaps) {
+  let [count, until] = [0, -Infinity]
+  for (const { first, last } of [...gaps].sort((a, b) => Number(a.first) - Number(b.first))) {
+    if (Number(first) >= until) count++
+    until = Math.max(until, Number(last))
+  }
+  return count
+}
+
 /** Returns the sentences under the headline that say whether the recording is complete. */
 function completeness({ manifest, deletion, withChunks }, trail) {
-  const lacks = [deletion ? label("wasDeleted") : !withChunks && label("notIncluded"), manifest.gaps.length && label("hasGaps", manifest.gaps.length), !manifest.complete && label("endedEarly")]
+  const lacks = [deletion ? label("wasDeleted") : !withChunks && label("notIncluded"), manifest.gaps.length && label("hasGaps", countInterruptions(manifest.gaps)), !manifest.complete && label("endedEarly")]
   const whole = lacks.some(Boolean) ? lacks.filter(Boolean).join(" ") : label("noGaps")
   return trail?.unobserved.length || trail?.dropped || trail?.unreadable ? `${whole} ${label("trailHasGaps")}` : whole
 }

@@ -1,4 +1,4 @@
-// Audit events as sentences in English and German. The wording follows node/web/playback/sentences.py.
+// Audit events as sentences in English and German. tests/page/test_sentences.py compares them with the web UI's.
 import { formatEnd, formatLength, formatSize, formatTime, plainText } from "./dom.mjs"
 import { counted, label, LANGUAGE } from "./texts.mjs"
 
@@ -12,8 +12,13 @@ const because = (sentence, { reason }) => (reason ? `${sentence}: ${reason}` : s
 const files = (count) => say(counted(count, "file", "files"), counted(count, "Datei", "Dateien"))
 const characters = (count) => say(counted(count, "character", "characters"), counted(count, "Zeichen", "Zeichen"))
 const frames = (count) => say(counted(count, "frame", "frames"), counted(count, "Bild", "Bildern"))
-const sized = ({ name, size, files: count }) => `${name} (${count === undefined ? "" : `${files(count)}, `}${formatSize(size)})`
 const application = (name) => name || say("An unknown application", "Eine unbekannte Anwendung")
+
+/** Describes a transferred file. Throws if the event names none. */
+function sized({ name, size, files: count }) {
+  if (name === undefined || typeof size !== "number") throw new TypeError("the event has no file")
+  return `${name} (${count === undefined ? "" : `${files(count)}, `}${formatSize(size)})`
+}
 
 const ACTIONS = {
   keyboard: say("use the keyboard", "die Tastatur benutzen"),
@@ -54,9 +59,12 @@ const BY_KIND = {
     say(`${application(name)} opened ${path} for ${write ? "writing" : "reading"}`, `${application(name)} hat ${path} zum ${write ? "Schreiben" : "Lesen"} geöffnet`),
   dropped: ({ n }) =>
     say(`${counted(n, "event was", "events were")} not recorded because there were too many`, `${counted(n, "Ereignis wurde", "Ereignisse wurden")} nicht aufgezeichnet, weil es zu viele waren`),
-  start: ({ display }) => say(`Recording started on ${display}`, `Die Aufzeichnung begann auf ${display}`),
-  end: (event) => (event.reason ? because(say("Monitoring of the display ended", "Die Beobachtung des Bildschirms endete"), event) : say("Recording ended", "Die Aufzeichnung endete")),
-  pause: (event) => because(say("Recording was paused", "Die Aufzeichnung wurde angehalten"), event),
+  start: ({ display }) => say(`Recording started on ${display}`, `Die Aufzeichnung von ${display} begann`),
+  end: (event) => (event.reason ? because(say("Monitoring of the display ended", "Die Überwachung des Displays endete"), event) : say("Recording ended", "Die Aufzeichnung endete")),
+  pause: (event) =>
+    event.reason === "paused by its owner"
+      ? say("The owner paused the recording", "Der Eigentümer hat die Aufzeichnung angehalten")
+      : because(say("Recording was paused", "Die Aufzeichnung wurde angehalten"), event),
   resume: () => say("Recording resumed", "Die Aufzeichnung wurde fortgesetzt"),
   gap: (event) => because(UNOBSERVED.get(event.source) ?? say("Some events are not recorded", "Manche Ereignisse werden nicht aufgezeichnet"), event),
   clock: ({ was, shows }) => say(`The clock was changed from ${formatTime(was)} to ${formatTime(shows)}`, `Die Uhr wurde von ${formatTime(was)} auf ${formatTime(shows)} gestellt`),
@@ -64,17 +72,17 @@ const BY_KIND = {
     event.reason
       ? because(say(`The frame rate was limited to ${event.fps} per second`, `Die Bildrate wurde auf ${event.fps} pro Sekunde begrenzt`), event)
       : say("The frame rate is no longer limited", "Die Bildrate ist nicht mehr begrenzt"),
-  breach: (event) => because(say("The policy was violated, which ended the session", "Ein Verstoß gegen die Richtlinie hat die Sitzung beendet"), event),
-  guest: ({ watches }, who) => (watches ? say(`${who} joined to watch only`, `${who} ist zum Zuschauen beigetreten`) : say(`${who} joined`, `${who} ist beigetreten`)),
+  breach: (event) => because(say("The policy was violated, which ended the session", "Ein Verstoß gegen die Richtlinie beendete die Sitzung"), event),
+  guest: ({ watches }, who) => (watches ? say(`${who} joined to watch only`, `${who} ist nur zum Zusehen beigetreten`) : say(`${who} joined`, `${who} ist beigetreten`)),
   left: (_, who) => say(`${who} left`, `${who} hat die Sitzung verlassen`),
   name: ({ node, name }) => say(`${unnamed(node)} gave the name “${name}” (not verified)`, `${unnamed(node)} hat den Namen „${name}“ angegeben (nicht geprüft)`),
   chat: ({ node, text }, who) => say(`${node === "owner" ? "The owner" : who} wrote: “${text}”`, `${node === "owner" ? "Der Eigentümer" : who} schrieb: „${text}“`),
-  agreement: ({ until }, who) => say(`${who} was given standing access until ${formatTime(until)}`, `${who} erhielt Dauerzugang bis ${formatTime(until)}`),
-  again: (_, who) => say(`${who} returned with standing access`, `${who} kam mit Dauerzugang zurück`),
+  agreement: ({ until }, who) => say(`${who} was given standing access until ${formatTime(until)}`, `${who} hat dauerhaften Zugang bis ${formatTime(until)} erhalten`),
+  again: (_, who) => say(`${who} returned with standing access`, `${who} ist mit dauerhaftem Zugang zurückgekehrt`),
   ask: (event, who) => say(`${who} asked to ${action(event)}`, `${who} wollte ${action(event)}`),
-  allow: (event) => say(`Guests were allowed to ${action(event)}${event.once ? " once" : ""}`, `Gäste durften ${event.once ? "einmal " : ""}${action(event)}`),
+  allow: (event) => say(`Guests were allowed to ${action(event)}${event.once ? " once" : ""}`, `Gäste dürfen jetzt ${event.once ? "einmal " : ""}${action(event)}`),
   deny: (event) => say(`Guests may no longer ${action(event)}`, `Gäste dürfen nicht mehr ${action(event)}`),
-  seen: (event, who) => say(`${who} signed a receipt for seeing ${frames(event.frames)}`, `${who} hat die Anzeige von ${frames(event.frames)} quittiert`),
+  seen: (event, who) => say(`${who} signed a receipt for seeing ${frames(event.frames)}`, `${who} hat quittiert, ${counted(event.frames, "Bild", "Bilder")} gesehen zu haben`),
   received: (event, who) => say(`${who} signed a receipt for receiving ${frames(event.frames)}`, `${who} hat den Empfang von ${frames(event.frames)} quittiert`),
   paste(event, who) {
     const what = "characters" in event ? characters(event.characters) : "files" in event ? files(event.files) : `${say("the image", "das Bild")} ${sized(event)}`
@@ -106,7 +114,10 @@ export function describeGap({ stream, first, last, reason }) {
 
 /** Describes an entry of a trail. An event of an unknown kind or with unexpected fields is listed as it is. */
 export function describeEntry({ event, guest, name, gap }) {
-  if (gap) return describeGap(gap)
+  if (gap) {
+    const [nothing, length] = [label("nothingOf")[gap.stream], formatLength(Number(gap.last) - Number(gap.first))]
+    return plainText(because(say(`${nothing} for ${length}`, `${length} lang ${nothing.replace("Kein", "kein")}`), gap))
+  }
   const { t: _, k: kind, ...fields } = event
   try {
     if (Object.hasOwn(BY_KIND, kind)) return plainText(BY_KIND[kind](event, name ?? guest?.names[0] ?? unnamed(guest?.key ?? "?")))

@@ -5,8 +5,8 @@ import { nextTask } from "./dom.mjs"
 /** The number of events that are kept for the list. Further ones are counted. */
 const EVENTS_MAX = 200_000
 const LINE_CHARACTERS_MAX = 2 ** 20
-/** Keys and clicks are folded into one event until they pause for this long, or have lasted this long. */
-const [INPUT_PAUSE_MS, INPUT_LENGTH_MS] = [5000, 60_000]
+/** Keys and clicks are folded into one event until they pause for this long, or have lasted this long, as in node/web/playback/trail.py. */
+const [INPUT_PAUSE_MS, INPUT_LENGTH_MS] = [10_000, 300_000]
 const WHEEL = ["4", "5", "6", "7"]
 
 export const isReceipt = ({ k }) => k === "seen" || k === "received"
@@ -73,13 +73,13 @@ class Trail {
     return guest
   }
 
-  #addInput({ t, k, n, w }) {
+  #addInput({ t, k, n }) {
     let input = this.#input
     if (!input || t - input.until > INPUT_PAUSE_MS || t - input.t > INPUT_LENGTH_MS) {
       input = this.#input = { t, k: "input", until: t, keys: 0, clicks: 0, steps: 0 }
       this.#list({ event: input })
     }
-    input.until = Math.max(input.until, t + (Number(w) || 0))
+    input.until = Math.max(input.until, t)
     for (const [which, count] of Object.entries(n ?? {})) input[k === "key" ? "keys" : WHEEL.includes(which) ? "steps" : "clicks"] += Number(count) || 0
   }
 }
