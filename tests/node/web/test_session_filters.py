@@ -50,7 +50,7 @@ async def node_with_sessions(path: Path) -> AsyncIterator[httpx.AsyncClient]:
     async def unknown(_request: Request) -> dict[str, Any]:
         raise NotFoundError("no such session")
 
-    for name, call in {"anchors": nothing, "desks": nothing, "label": unknown}.items():
+    for name, call in {"annotations": nothing, "anchors": nothing, "desks": nothing, "label": unknown}.items():
         control.add(name, call)
     token = Accounts(home.web).issue_token("all", frozenset(Scope))
     transport, headers = httpx.ASGITransport(make_app(home)), {"authorization": f"Bearer {token}"}
