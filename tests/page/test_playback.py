@@ -78,7 +78,7 @@ async def check_report(page: Browser) -> None:
         ": Clipboard changes are not fully recorded",
         "The audit trail is incomplete",
     ):
-        await until(page, f"$('answers').innerText.includes({json.dumps(words)})")
+        await until(page, f"$('result').innerText.includes({json.dumps(words)})")
 
 
 async def check_events(page: Browser) -> None:
