@@ -27,6 +27,37 @@ SIZE: Final = (1_200, 1_600)
 START_S: Final = PATIENCE_S
 BY_ID: Final = "const $ = id => document.getElementById(id);"
 """A prefix for scripts that look up elements."""
+_CONTROL: Final = "\ue009"
+_AIM: Final = """
+const find = () => [...document.querySelectorAll(selector)].find(one =>
+  one.checkVisibility() && !one.disabled && (!label || one.innerText.trim().split("\\n")[0] === label))
+const target = find()
+if (!target || document.readyState !== "complete") return null
+const aim = () => {
+  const box = target.getClientRects()[0]
+  const point = box && [box.x + across * box.width, box.y + box.height / 2].map(Math.floor)
+  return point && target.contains(document.elementFromPoint(...point)) ? point : null
+}
+if (!aim()) target.scrollIntoView({block: "center"})
+const point = aim()
+if (!point) return null
+
+window.pendingPress?.abort()
+const {signal} = window.pendingPress = new AbortController()
+// If the page moves before the click arrives, nothing else may receive it.
+for (const kind of ["pointerdown", "mousedown", "click"]) addEventListener(kind, event => {
+  if (find()?.contains(event.target)) return
+  event.preventDefault()
+  event.stopImmediatePropagation()
+}, {capture: true, signal})
+// This runs after live.js, which rejects a click just after an update, and before the element's own listeners.
+document.addEventListener("click", event => {
+  if (event.defaultPrevented) return
+  window.pendingPress.abort()
+  delete window.pendingPress
+}, {capture: true, signal})
+return point"""
+"""Returns the position at which to click an element, if any, and keeps `pendingPress` until it accepts a click."""
 WEBKIT_SETTINGS: Final = {
     "WEBKIT_DISABLE_SANDBOX_THIS_IS_DANGEROUS": "1",  # tests run as root, sometimes without user namespaces
     "WEBKIT_DISABLE_COMPOSITING_MODE": "1",  # there is no GPU
@@ -51,6 +82,23 @@ _FIREFOX_OFFLINE: Final = {
     "network.connectivity-service.enabled": False,
     "datareporting.policy.dataSubmissionEnabled": False,
 }
+
+
+def firefox_downloads(folder: Path) -> dict[str, object]:
+    """Return the preferences with which Firefox saves downloads in a folder without showing its panel."""
+    return {
+        "browser.download.folderList": 2,
+        "browser.download.dir": str(folder.absolute()),
+        "browser.download.alwaysOpenPanel": False,
+    }
+
+
+async def downloaded(folder: Path, pattern: str) -> Path:
+    """Wait for a complete download. Firefox keeps an empty file under its name until then."""
+    found: list[Path] = await awaited(
+        f"download of {pattern}", lambda: [one for one in folder.glob(pattern) if one.stat().st_size]
+    )
+    return found[0]
 
 
 def write_firefox_profile(folder: Path, settings: Mapping[str, object] | None = None) -> None:
@@ -98,6 +146,30 @@ class Browser:
         way = [{"type": "pointerMove", "x": x, "y": y, "duration": 0}, *press, *again * (times - 1)]
         await self._act({"type": "pointer", "id": "mouse", "actions": way})
 
+    async def press(
+        self,
+        selector: str = "main :is(a, button, label, summary)",
+        *,
+        label: str = "",
+        across: float = 0.5,
+        times: int = 1,
+    ) -> None:
+        """Click the first visible element that matches a CSS selector and whose first line is `label`, if given.
+
+        Wait for the element, and repeat the click until it is accepted: a page that updates itself can move the
+        element or reject the click. `across` is the horizontal position, as a fraction of the element's width.
+        """
+        aim = f"const [selector, label, across] = {json.dumps([selector, label, across])};{_AIM}"
+        text = ""
+        with within(lambda: f"no click on {label or selector!r} was accepted: {text!r}"):
+            while True:
+                if point := await self.run(aim):
+                    await self.click(point[0], point[1], times)
+                    if await self.run("return !window.pendingPress"):
+                        return
+                text = await self.text()
+                await trio.sleep(0.1)
+
     async def touch(self, *fingers: list[tuple[int, int]], hold_ms: int = 0) -> None:
         """Touch the page with several fingers, move each along its path, and lift them."""
         hands = []
@@ -122,23 +194,45 @@ class Browser:
         text = "\n".join(map(str, files))
         await self._ask("POST", f"{self._session}/element/{name}/value", {"text": text})
 
-    async def send(self, action: str, **fields: str) -> None:
-        """Fill in and submit the form in <main> that has this action."""
-        form = f"document.querySelector('main form[action={json.dumps(action)}]')"
+    async def fill(self, form: str, /, **fields: str) -> None:
+        """Click each named field of the form with this CSS selector and type over its text, or click a radio button."""
+        select_all = [{"type": kind, "value": key} for kind in ("keyDown", "keyUp") for key in (_CONTROL, "a")]
         for name, value in fields.items():
-            await self.run(f"{form}.querySelector('[name={name}]').value = {json.dumps(value)}")
-        await self.run(f"{form}.querySelector('button').click()")
+            await self.press(f"{form} [name={name}]:is(:not([type=radio]), [value={json.dumps(value)}])")
+            if await self.run("return document.activeElement.type !== 'radio'"):
+                await self._act({"type": "key", "id": "keys", "actions": select_all})
+                await self.type(value)
+
+    async def send(self, action: str, /, **fields: str) -> None:
+        """Fill in the form in <main> that has this action, and click its first button."""
+        form = f"main form[action={json.dumps(action)}]"
+        await self.fill(form, **fields)
+        await self.press(f"{form} button")
+
+    async def text(self) -> str:
+        """Return the page's visible text, which is empty while a new page has no body yet."""
+        return str(await self.run("return document.body?.innerText ?? ''"))
 
     async def says(self, words: str) -> None:
         """Wait until the page contains this text."""
         text = ""
         with within(lambda: f"the page does not contain {words!r}: {text!r}"):
-            while words not in (text := await self.run("return document.body.innerText")):
+            while words not in (text := await self.text()):
                 await trio.sleep(0.1)
 
     async def picture(self) -> bytes:
         """Return a screenshot as PNG."""
         return base64.b64decode(await self._ask("GET", f"{self._session}/screenshot"))
+
+    async def print(self) -> bytes:
+        """Print the page, and return it as PDF (Chromium only)."""
+        return base64.b64decode(await self._ask("POST", f"{self._session}/print", {}))
+
+    async def emulate(self, scheme: str, media: str = "screen") -> None:
+        """Apply the styles of a colour scheme, light or dark, and of a media type (Chromium only)."""
+        wanted = {"media": media, "features": [{"name": "prefers-color-scheme", "value": scheme}]}
+        command = {"cmd": "Emulation.setEmulatedMedia", "params": wanted}
+        await self._ask("POST", f"{self._session}/goog/cdp/execute", command)
 
     async def _act(self, *sources: dict[str, Any]) -> None:
         await self._ask("POST", f"{self._session}/actions", {"actions": sources})
@@ -243,9 +337,9 @@ def _chromium(downloads: Path) -> tuple[list[str], dict[str, Any]]:
 
 @asynccontextmanager
 async def browser(kind: str = "webkit", downloads: Path = Path()) -> AsyncIterator[Browser]:
-    """Run webkit, firefox or chromium during the block. Chromium saves its downloads in `downloads`."""
+    """Run webkit, firefox or chromium during the block. Firefox and Chromium save their downloads in `downloads`."""
     if kind == "firefox":
-        async with firefox() as made:
+        async with firefox(settings=firefox_downloads(downloads)) as made:
             yield made
         return
     async with virtual_display(*SIZE) as display, driven(kind, display, downloads) as made:

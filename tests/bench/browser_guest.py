@@ -30,11 +30,6 @@ SCREEN: Final = (1600, 1100)
 """Large enough for a letterboxed page of 1400×900, which shows the desktop without reducing it."""
 SEARCH_EVERY: Final = 50
 """The number of samples after which the band is located again, because a page's layout can change."""
-AGREE: Final = """
-const button = document.getElementById("agree")
-const isShown = Boolean(button?.offsetWidth)
-if (isShown) button.click()
-return isShown"""
 
 
 class _Band(NamedTuple):
@@ -114,7 +109,7 @@ class TorBrowser:
         with closing(PageGuest(self.display)) as guest:
             await self.page.show(url)
             if asks_consent:
-                await awaited("consent dialog", lambda: self.page.run(AGREE))
+                await self.page.press("#agree")
             yield guest
 
 

@@ -151,7 +151,7 @@ def _files(folder: Path) -> Iterator[int]:
 
 async def _sign_in(tab: Browser, where: str, home: Home) -> None:
     await tab.show(f"{where}/link/{Accounts(home.web).create_link('operator')}")
-    await tab.run("document.querySelector('main button').click()")
+    await tab.press(label="Sign in")
     with trio.fail_after(60):
         while await tab.run("return location.pathname") != "/":
             await trio.sleep(0.05)

@@ -37,8 +37,6 @@ const find = name => document.querySelector(`.player ${name}`)
 const played = []
 if (find("canvas")) {
   const told = () => played.push(find(".now").textContent)
-  told()
-  for (const button of [".next", ".on", ".back"]) { find(button).click(); told() }
   find("input").value = find("input").max
   find("input").dispatchEvent(new Event("input"))
   told()
@@ -69,8 +67,13 @@ return {
 async def inspect_report(path: Path) -> dict[str, Any]:
     async with browser() as shown:
         await shown.show(path)
+        stepped = []
+        if await shown.run("return !!document.querySelector('.player canvas')"):
+            for button in (".next", ".on", ".back"):
+                await shown.press(f".player {button}")
+                stepped.append(await shown.run("return document.querySelector('.player .now').textContent"))
         found: dict[str, Any] = await shown.run(LOOK)
-    return found
+    return found | {"played": stepped + found["played"]}
 
 
 async def test_report_is_self_contained(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -51,7 +51,7 @@ async def test_page_shows_verdict_loads_no_resources_and_escapes_html(tmp_path: 
             assert (await wait_for_result(page, "The proof bundle included in this page")).startswith(verdict)
         await page.choose("#file", ANCHORED / "network")
         await wait_for_result(page, "closed with this manifest in slot 21")
-        await page.run("document.querySelector('#kept a').click()")
+        await page.press("#kept a")
         saved = tmp_path / "proof.tar"
         await awaited("bundle that was saved", lambda: saved.exists() and saved.read_bytes() == bundle.read_bytes())
         await page.show(PAGE)
@@ -69,7 +69,7 @@ async def test_page_shows_verdict_loads_no_resources_and_escapes_html(tmp_path: 
         text = await wait_for_result(page, "carrying.html")
         assert text.startswith("Intact")
         assert "That page's own code was not checked" in text
-        await page.run("document.getElementById('signer').focus()")
+        await page.press("#signer")
         await page.type("ab" * 32)
         assert (await wait_for_result(page, "key that you entered")).startswith("Signed with a different key")
         assert await page.run("return document.activeElement.id") == "signer"
@@ -90,6 +90,29 @@ async def test_page_shows_verdict_loads_no_resources_and_escapes_html(tmp_path: 
             0,
             0,
         ]
+
+
+async def test_printed_report_is_unfolded_dark_on_white_and_has_no_controls(tmp_path: Path) -> None:
+    (tmp_path / "proof.html").write_bytes(page_with([(ANCHORED / "bundle.tar").read_bytes()]))
+    folded = "document.querySelectorAll('details:not([open])').length"
+    ink = "return getComputedStyle(document.body).color"
+    controls = "return [...document.querySelectorAll('input, button')].filter(one => one.checkVisibility()).length"
+    async with browser("chromium", tmp_path) as page:
+        await page.emulate("light")
+        await page.show(tmp_path / "proof.html")
+        await page.says("Intact")
+        before = await page.run(f"addEventListener('beforeprint', () => window.folded = {folded}); return {folded}")
+        assert before > 0
+        assert (await page.print()).startswith(b"%PDF")
+        assert await page.run(f"return [window.folded, {folded}]") == [0, before]
+
+        dark_ink = await page.run(ink)
+        await page.emulate("dark")
+        assert await page.run(ink) != dark_ink
+        assert await page.run(controls) > 0
+        await page.emulate("dark", "print")
+        assert (await page.run(ink), await page.run(controls)) == (dark_ink, 0)
+        assert "Intact" in await page.text()
 
 
 async def test_viewer_shows_the_whole_reason_if_the_desktop_is_unreachable(tmp_path: Path) -> None:

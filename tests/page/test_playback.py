@@ -35,17 +35,9 @@ async def until(page: Browser, expression: str) -> Any:
         raise
 
 
-async def click(page: Browser, selector: str, across: float = 0.5) -> None:
-    x, y = await page.run(
-        f"const one = document.querySelector({json.dumps(selector)}); one.scrollIntoView({{block: 'center'}});"
-        f"const box = one.getBoundingClientRect(); return [box.x + {across} * box.width, box.y + box.height / 2]"
-    )
-    await page.click(round(x), round(y))
-
-
 async def unlock(page: Browser, phrase: str = PHRASE) -> None:
     await page.says("Passphrase, which")
-    await click(page, "#passphrase")
+    await page.press("#passphrase")
     await page.type(phrase + ENTER)
 
 
@@ -67,7 +59,7 @@ async def check_report(page: Browser) -> None:
     for words in ("The recording has 1 gap", "(1 minute 30 seconds): the screen was locked", "are encrypted"):
         await page.says(words)
     assert "Merkle" not in await page.run("return document.body.innerText")
-    await click(page, "#signer")
+    await page.press("#signer")
     await page.type(session().opening.identity.hex())
     await page.says("Intact, and signed by the signer you expect")
     await unlock(page, "wrong")
@@ -86,35 +78,35 @@ async def check_events(page: Browser) -> None:
         await page.says(words)
     await page.says("Events 1–500 of 612")
     await page.says("No video for 1 minute 30 seconds: the screen was locked")
-    await click(page, "#events li:nth-child(6)")
+    await page.press("#events li:nth-child(6)")
     await shows(page, UPPER)
-    await click(page, "#later")
+    await page.press("#later")
     await page.says("Event “novel”: field 1")
-    await click(page, "#technical")
+    await page.press("#technical")
     await page.says("Ann signed a receipt for seeing 3 frames")
-    await click(page, "#search")
+    await page.press("#search")
     await page.type("ann left")
     await page.says("Events 1–1 of 1")
-    await click(page, "#events button")
+    await page.press("#events button")
     await shows(page, WIDE)
     assert await page.run("return document.getElementById('video').currentTime") == 135
 
 
 async def check_playing(page: Browser) -> None:
-    await click(page, "#position", 0.9)
+    await page.press("#position", across=0.9)
     await shows(page, SCROLLED)
-    await click(page, "#position", 0.3)
+    await page.press("#position", across=0.3)
     await until(page, "$('gap').innerText.includes('the screen was locked')")
     await shows(page, LOWER)
-    await click(page, "#skip")
-    await click(page, "#play")
+    await page.press("#skip")
+    await page.press("#play")
     await until(page, "$('gap').hidden && $('video').currentTime > 94.5 && $('audio').currentTime > 94.5")
     await shows(page, SCROLLED)
-    await click(page, "#position", 0.96)
+    await page.press("#position", across=0.96)
     await until(page, "$('video').ended && $('video').currentTime > 136")
-    await click(page, "#play")
+    await page.press("#play")
     await until(page, "$('video').currentTime > 4.1 && !$('gap').hidden")
-    await click(page, "#play")
+    await page.press("#play")
 
 
 @pytest.mark.parametrize("kind", ["chromium", "firefox"])
@@ -136,7 +128,7 @@ async def test_page_plays_a_recording_with_its_audit_trail(kind: str, tmp_path: 
         await page.choose("#file", tmp_path / "early.zip")
         await unlock(page)
         await until(page, "$('video')?.videoWidth === 64 && !$('trail').hidden")
-        await click(page, "#play")
+        await page.press("#play")
         await until(page, "$('video').ended && $('video').videoWidth === 96 && $('video').currentTime > 31")
 
 

@@ -155,8 +155,12 @@ async def check_image_clipboard(page: Browser, display: str, folder: Path) -> No
             await trio.sleep(0.05)
     (folder / "picture").write_bytes(picture)
     async with child([*clipboard, "-quiet", "-i", str(folder / "picture")]):
-        kept = "if (!$('take').hidden) $('take').click(); return window.written"
-        assert await wait_for_script(page, kept) == len(picture)
+
+        async def take() -> Any:
+            await page.press("#take")  # until the image arrives, this may still offer the earlier text
+            return await page.run("return window.written")
+
+        assert await awaited("the copied image", take) == len(picture)
 
 
 async def check_audio(page: Browser, sharing: Program, place: str) -> None:
@@ -184,7 +188,7 @@ async def check_policy_violation(owner: Path, guest: Path, page: Browser, displa
             words = await wait_for_script(page, "return $('policy').open && $('policy').innerText")
             assert "Guests can be allowed: mouse, paste." in words
             assert await page.run("return [lucid.allowed, lucid.newest]") == [[], None]
-            await page.run("document.getElementById('agree').click()")
+            await page.press("#agree")
             await sharing.until("has connected.")
             await wait_for_script(page, "return lucid.allowed.join() === 'mouse' && $('screen').width === 640")
             await sharing.type("allow keyboard")
@@ -249,7 +253,7 @@ async def test_shared_session_enforces_rights_and_records_guest_signature(folder
                 await page.click(300, 200)
                 await page.type("never")
                 for answer in ("deny", "allow"):
-                    await page.run("document.getElementById('keyboard').click()")
+                    await page.press("#keyboard")
                     await sharing.until("asks for the keyboard")
                     await sharing.type(answer)
                     await wait_for_script(

@@ -21,13 +21,13 @@ from node.sharing.link import read_link
 from node.web.accounts import Accounts
 from pipeline.child import Child, child
 from pipeline.sources.desktop import virtual_display
-from tests.browser import Browser, browser
+from tests.browser import Browser, browser, downloaded
 from tests.node.web.test_app import csrf_of
 from tests.reservations import free_port
 from tests.system.homes import Homes, poll_until, typed, typed_here
 from tests.system.indicator import click_button, indicator
 from tests.system.test_link import watch
-from tests.system.test_pages import AXE, AXE_VIOLATIONS
+from tests.system.test_pages import check_page
 from tests.system.waiting import awaited, within
 from tests.websocket_client import websocket
 
@@ -78,46 +78,17 @@ def sign_in_link(home: Home) -> str:
     return f"http://{home.config().web_listen}/link/{Accounts(home.web).create_link('operator')}"
 
 
-async def click(tab: Browser, text: str) -> None:
-    """Click the link, button or label with this text, once the page has stopped moving, as the page requires."""
-    find = f"""
-        const one = [...document.querySelectorAll("main :is(a, button, label)")]
-            .find(one => one.innerText.trim().split("\\n")[0] === {json.dumps(text)})
-        if (!one) return null
-        one.scrollIntoView({{block: "center"}})
-        window.wasIgnored = null
-        one.addEventListener("click", event => {{ window.wasIgnored = event.defaultPrevented }}, {{once: true}})
-        const box = one.getBoundingClientRect()
-        return [box.x + box.width / 2, box.y + box.height / 2]"""
-    with within(lambda: f"no click on {text!r} was accepted"):
-        while True:
-            await tab.click(*map(round, await awaited(text, lambda: tab.run(find))))
-            if await tab.run("return !window.wasIgnored && window.wasIgnored !== null"):
-                return
-
-
-async def check_page(tab: Browser, words: str) -> None:
-    """Wait for a text, and check that its page is accessible."""
-    await tab.says(words)
-    assert await tab.run(f"{await trio.Path(AXE).read_text()}; {AXE_VIOLATIONS}") == [], words
-
-
-async def downloaded(folder: Path, pattern: str) -> Path:
-    found: Path = await awaited(f"download of {pattern}", lambda: next(folder.glob(pattern), None))
-    return found
-
-
 async def export_and_delete(tab: Browser, folder: Path, page: str) -> None:
     """Export the session of a page as a video and as a playable file, then delete it."""
     await tab.show(page)
-    await click(tab, "Export")
+    await tab.press(label="Export")
     await check_page(tab, "Export a session")
-    await click(tab, "Download the video")
+    await tab.press(label="Download the video")
     assert (await downloaded(folder, "lucid-*.mp4")).read_bytes()[4:8] == b"ftyp"
-    await click(tab, "New passphrase for the export")
+    await tab.press(label="New passphrase for the export")
     await tab.type(f"{VAULT_PHRASE}{TAB}{VAULT_PHRASE}{ENTER}")
     await tab.says("unlocks your own key vault")
-    await click(tab, "New passphrase for the export")
+    await tab.press(label="New passphrase for the export")
     await tab.type(f"{EXPORT_PHRASE}{TAB}{EXPORT_PHRASE}{ENTER}")
     playable = await downloaded(folder, "lucid-*.html")
     (folder / "auditor").write_text(EXPORT_PHRASE)
@@ -130,9 +101,9 @@ async def export_and_delete(tab: Browser, folder: Path, page: str) -> None:
     await tab.says("on legal hold, so it cannot be deleted")
     await typed(folder / "owner", "hold", session, "--release")
     await tab.show(page)
-    await click(tab, "Delete")
+    await tab.press(label="Delete")
     await check_page(tab, "are deleted permanently")
-    await click(tab, "Reason for the deletion")
+    await tab.press(label="Reason for the deletion")
     await tab.type(f"a test{TAB} {TAB}{ENTER}")
     await tab.says(": a test")
     assert await tab.run("return location.href") == page
@@ -141,43 +112,44 @@ async def export_and_delete(tab: Browser, folder: Path, page: str) -> None:
 async def share_and_stop(tab: Browser, home: Home, display: str) -> None:
     """Share the screen while tor cannot connect, copy the link, and stop at the on-screen indicator."""
     await tab.show(f"http://{home.config().web_listen}/remote")
-    await click(tab, "Share a desktop")
-    await click(tab, "Record which programs are started")
-    await click(tab, "Start sharing")
+    await tab.press(label="Share a desktop")
+    await tab.press(label="Record which programs are started")
+    await tab.press(label="Start sharing")
     await check_page(tab, "The link is not reachable yet")
-    await click(tab, "Copy")
+    await tab.press(label="Copy")
     assert read_link(await tab.run("return getSelection().toString()"))
     await click_button(display, "stop")
     await tab.says("Sharing has ended, and its recording is saved.")
 
 
-async def test_record_across_a_restart_then_play_export_delete_and_share(folder: Path) -> None:
+@pytest.mark.parametrize("kind", ["chromium", pytest.param("firefox", marks=pytest.mark.long)])
+async def test_record_across_a_restart_then_play_export_delete_and_share(kind: str, folder: Path) -> None:
     home = standalone(folder, "owner", "DisableNetwork 1\n")
-    async with virtual_display(640, 360) as display, browser("chromium", folder) as tab:
+    async with virtual_display(640, 360) as display, browser(kind, folder) as tab:
         async with daemon(home, display) as first:
             await tab.show(sign_in_link(home))
-            await click(tab, "Sign in")
+            await tab.press(label="Sign in")
             await tab.says("Sign out")
             await tab.show(f"http://{home.config().web_listen}/remote")
-            await click(tab, "Record the screen")
-            await click(tab, "Start recording")
+            await tab.press(label="Record the screen")
+            await tab.press(label="Start recording")
             await check_page(tab, "The screen is being recorded")
             assert await indicator(display, lambda shown: shown.buttons.keys() == {"stop", "move"})
-            await click(tab, "Pause")
+            await tab.press(label="Pause")
             await tab.says("The recording is paused")
             first.signal(signal.SIGKILL)
             await tab.says("The node is not responding")
         async with daemon(home, display):
-            await click(tab, "Resume")
+            await tab.press(label="Resume")
             await tab.says("The screen is being recorded")
-            await click(tab, "Stop recording")
+            await tab.press(label="Stop recording")
             await check_page(tab, "The recording is saved.")
-            await click(tab, "Open the session")
+            await tab.press(label="Open the session")
             await tab.says("Timeline")
             page = await tab.run("return location.href")
             verdict = await typed(home.path, "verify", "last")
             assert (verdict["valid"], verdict["complete"], verdict["session"]) == (True, True, page[-64:])
-            await click(tab, "Play")
+            await tab.press(label="Play")
             await awaited("video", lambda: tab.run("return document.querySelector('video')?.videoWidth === 640"))
             await export_and_delete(tab, folder, page)
             await share_and_stop(tab, home, display)

@@ -16,10 +16,10 @@ from node.config import Home
 from node.control.client import answers, stop_daemon
 from node.web.accounts import STEP_S, code_at
 from pipeline.child import child
-from tests.browser import Browser, browser
+from tests.browser import Browser, browser, downloaded
 from tests.reservations import free_port
 from tests.system.homes import typed
-from tests.system.test_pages import AXE, AXE_VIOLATIONS
+from tests.system.test_pages import check_page
 from tests.system.waiting import PATIENCE_S, awaited
 
 pytestmark = pytest.mark.system
@@ -50,46 +50,30 @@ async def launched(home: Home, tab: Browser, folder: Path) -> AsyncIterator[None
             assert await launcher.wait() == 0
 
 
-async def reach(tab: Browser, words: str) -> None:
-    """Wait for a page, and check its accessibility."""
-    await tab.says(words)
-    await awaited("complete page", lambda: tab.run("return document.readyState === 'complete'"))
-    await tab.run(AXE.read_text())
-    assert await tab.run(AXE_VIOLATIONS) == []
-
-
-async def press(tab: Browser, selector: str) -> None:
-    """Click an element with the mouse."""
-    x, y = await tab.run(
-        f"const it = document.querySelector({selector!r}); it.scrollIntoView({{block: 'center'}});"
-        "const box = it.getBoundingClientRect(); return [box.x + box.width / 2, box.y + box.height / 2]"
-    )
-    await tab.click(round(x), round(y))
-
-
-async def test_launcher_sets_up_signs_in_quits_and_unlocks(tmp_path: Path) -> None:
+@pytest.mark.parametrize("kind", ["chromium", pytest.param("firefox", marks=pytest.mark.long)])
+async def test_launcher_sets_up_signs_in_quits_and_unlocks(kind: str, tmp_path: Path) -> None:
     home = Home(tmp_path / "home")
     home.path.mkdir(mode=0o700)
     home.settings.write_text(f'[web]\nlisten = "127.0.0.1:{free_port()}"\n')
     try:
-        async with browser("chromium", tmp_path / "saved") as tab:
+        async with browser(kind, tmp_path / "saved") as tab:
             async with launched(home, tab, tmp_path):
                 await set_up(tab, tmp_path / "saved")
             await tab.show(await tab.run("return location.origin + '/keys'"))
             await tab.says("Export the keys")  # only an account may, so the launcher signed in with it
 
-            await press(tab, "a[href='/quit']")
-            await reach(tab, "Quitting stops")
-            await press(tab, "main button")
+            await tab.press("a[href='/quit']")
+            await check_page(tab, "Quitting stops")
+            await tab.press("main button")
             await tab.says("Lucid has quit")
             await awaited("stop", lambda: not answers(home.path))
 
             async with launched(home, tab, tmp_path):
-                await reach(tab, "Unlock Lucid")
-                await press(tab, "[name=passphrase]")
+                await check_page(tab, "Unlock Lucid")
+                await tab.press("[name=passphrase]")
                 await tab.type(f"{PHRASE}{ENTER}")
                 await tab.says("Recent sessions")
-            await press(tab, "form[action='/logout'] button")
+            await tab.press("form[action='/logout'] button")
             await tab.says("TOTP code")
             async with launched(home, tab, tmp_path):
                 await tab.says("Recent sessions")
@@ -101,24 +85,24 @@ async def test_launcher_sets_up_signs_in_quits_and_unlocks(tmp_path: Path) -> No
 
 
 async def set_up(tab: Browser, saved: Path) -> None:
-    await reach(tab, "Welcome to Lucid")
-    await press(tab, "[name=passphrase]")
+    await check_page(tab, "Welcome to Lucid")
+    await tab.press("[name=passphrase]")
     await tab.type(f"{PHRASE}{TAB}{PHRASE}{ENTER}")
 
-    await reach(tab, "Back up your keys")
-    await press(tab, "form[action='/setup/export'] button")
-    (backup,) = await awaited("download", lambda: [*saved.glob("*.backup")])
+    await check_page(tab, "Back up your keys")
+    await tab.press("form[action='/setup/export'] button")
+    backup = await downloaded(saved, "*.backup")
     await tab.choose("[name=export]", backup)
-    await press(tab, "[name=passphrase]")
+    await tab.press("[name=passphrase]")
     await tab.type(f"{PHRASE}{ENTER}")
 
-    await reach(tab, "Create your account")
+    await check_page(tab, "Create your account")
     secret = await tab.run("return document.getElementById('totp').textContent")
-    await press(tab, "[name=name]")
+    await tab.press("[name=name]")
     await tab.type(f"ann{TAB}{PHRASE}{TAB}{PHRASE}")
-    await press(tab, "[name=code]")
+    await tab.press("[name=code]")
     await tab.type(f"{code_at(secret, int(time.time()) // STEP_S + 1)}{ENTER}")
 
-    await reach(tab, "Save your recovery codes")
-    await press(tab, "main button")
+    await check_page(tab, "Save your recovery codes")
+    await tab.press("main button")
     await tab.says("Recent sessions")

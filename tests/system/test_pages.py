@@ -17,19 +17,21 @@ from node.health.monitor import check_once
 from node.web.accounts import Accounts
 from pipeline.sources.desktop import virtual_display
 from tests.browser import SIZE as DESKTOP
-from tests.browser import Browser, Firefox, browser
+from tests.browser import Browser, Firefox, browser, downloaded
 from tests.interop.js import PROGRAM
 from tests.node.web.test_accounts import new_code
 from tests.reservations import free_port
 from tests.system.cards import card
 from tests.system.homes import Homes, typed
-from tests.system.waiting import awaited, within
+from tests.system.waiting import awaited
 
 pytestmark = pytest.mark.system
 
 AXE = PROGRAM.parent / "node_modules" / "axe-core" / "axe.min.js"
 LABEL = "<img src=x onerror=alert(1)>"
 AXE_VIOLATIONS = "return axe.run().then(found => found.violations.map(one => one.id + ': ' + one.nodes[0].html))"
+AXE_COLOURS = AXE_VIOLATIONS.replace("run()", "run({runOnly: ['color-contrast', 'link-in-text-block']})")
+"""Only the rules whose result depends on the colour scheme."""
 LOADED_MAX = 12, 150_000
 """The limits on requests and bytes for an uncached page, because both are slow over Tor."""
 SIZE = """const loaded = [...performance.getEntriesByType("navigation"), ...performance.getEntriesByType("resource")]
@@ -167,9 +169,16 @@ async def _check_on_phone(tab: Browser, where: str, pages: list[str]) -> None:
     await tab.resize(*DESKTOP)
 
 
+async def check_page(tab: Browser, words: str) -> None:
+    """Wait for a text, and check that its page is accessible."""
+    await tab.says(words)
+    await _until(tab, "return document.readyState === 'complete'")
+    assert await tab.run(f"{await trio.Path(AXE).read_text()}; {AXE_VIOLATIONS}") == [], words
+
+
 async def _sign_in(tab: Browser, where: str, home: Home) -> None:
     await tab.show(f"{where}/link/{Accounts(home.web).create_link('operator')}")
-    await tab.run("document.querySelector('main button').click()")
+    await tab.press(label="Sign in")
     await _until(tab, "return location.pathname === '/'")
 
 
@@ -177,11 +186,7 @@ async def _check_player(tab: Browser, page: str) -> None:
     """Play a recording, seek to its last event, and search its audit trail."""
     await tab.show(f"{page}?t=1.5")
     await _until(tab, "return video.readyState > 1 && video.videoWidth === 640 && video.currentTime === 1.5")
-    middle = await tab.run(
-        "const time = document.querySelector('#events li:last-child time'); time.scrollIntoView({block: 'center'});"
-        "const box = time.getBoundingClientRect(); return [box.x + box.width / 2, box.y + box.height / 2]"
-    )
-    await tab.click(*map(round, middle))
+    await tab.press("#events li:last-child time")
     await _until(tab, "return !video.seeking && video.readyState > 1 && video.currentTime > 4")
     await tab.type("/recording started")
     await _until(tab, "return document.querySelectorAll('#events li').length === 1")
@@ -206,7 +211,7 @@ async def _check_auditor_link(tab: Browser, where: str, place: str) -> None:
         assert (await auditor.post(link.replace("/proof/", "/link/"))).status_code == 403
         await tab.show(where + place)
         await tab.says("Revoke 1 link")
-        await tab.run("document.querySelector('button[formaction]').click()")
+        await tab.press(label="Revoke 1 link")
         await _until(tab, "return !document.querySelector('button[formaction]')")
         assert (await auditor.get(link)).status_code == 403
 
@@ -224,6 +229,10 @@ async def _check_in_browser(where: str, pages: list[str], home: Home, folder: Pa
             loaded = await tab.run(SIZE)
             assert [*map(min, loaded, LOADED_MAX)] == loaded, page
             assert await tab.run(f"{axe}; {AXE_VIOLATIONS}") == [], page
+            await tab.emulate("dark")
+            assert await tab.run("return matchMedia('(prefers-color-scheme: dark)').matches")
+            assert await tab.run(AXE_COLOURS) == [], f"{page} in dark mode"
+            await tab.emulate("light")
         await _check_auditor_link(tab, where, pages[-1])
         await tab.show(f"{where}/policies")
         await tab.send("/policies#new", name="office", cover=LABEL)
@@ -231,10 +240,8 @@ async def _check_in_browser(where: str, pages: list[str], home: Home, folder: Pa
         await tab.show(f"{where}/keys")
         phrase = {"passphrase": "a phrase of its own"}
         await tab.send("/keys/export", **phrase, again="a phrase of its own", code=new_code(home, secret))
-        with within(lambda: f"the export never came: {list(folder.iterdir())}"):
-            while not (found := list(folder.glob("lucid-keys-*.backup"))):
-                await trio.sleep(0.1)
-        await tab.choose("form[action='/keys/drill'] input[type=file]", *found)
+        export = await downloaded(folder, "lucid-keys-*.backup")
+        await tab.choose("form[action='/keys/drill'] input[type=file]", export)
         await tab.send("/keys/drill", **phrase)
         await tab.says("1 session; 1 chunk decrypted")
         await tab.send("/keys/rotate", what="account", code=new_code(home, secret))

@@ -43,46 +43,40 @@ async def acknowledge_frames(guest: WebSocketConnection) -> None:
                 await guest.send_message(b"S" + data[1:5])
 
 
-async def press_button(tab: Browser, button: str) -> None:
-    """Wait for a button with this label, and click it."""
-    named = f"[...document.querySelectorAll('main button')].find(one => one.textContent.trim() === '{button}')"
-    await wait_for_script(tab, f"const one = {named}; one?.click(); return !!one")
-
-
 async def check_guest_requests(tab: Browser, sharing: Program, guest: WebSocketConnection, received: Path) -> None:
     """Check that requests appear live without disturbing a form being edited, and that granted rights take effect."""
-    await tab.run("document.querySelector('.desk details').open = true; film = document.querySelector('.film')")
+    await tab.press(label="View the desktop")
+    await tab.run("film = document.querySelector('.film')")
     await wait_for_script(tab, "return film.videoWidth === 640 && film.currentTime > 0")
     await guest.send_message(b"Akeyboard")
     await wait_for_script(tab, "return document.title.startsWith('(1) ')")
-    await tab.run(
-        "document.querySelector('.guests details').open = true; days = document.querySelector('[name=days]'); "
-        "days.focus()"
-    )
+    await tab.press(label="Allow reconnecting")
+    await tab.press("[name=days]", across=0.9)
+    await tab.run("days = document.querySelector('[name=days]')")
     await tab.type("7")
     await guest.send_message(b"Aupload")
     await wait_for_script(tab, "return document.querySelectorAll('.asks li').length === 2")
     assert await tab.run("return [days.isConnected, document.activeElement === days, days.value]") == [
         True,
         True,
-        "730",
+        "307",
     ]
     axe = await trio.Path(AXE).read_text()
     assert await tab.run(f"{axe}; {AXE_VIOLATIONS}") == []
-    await press_button(tab, "Allow")
+    await tab.press(label="Allow")
     await wait_for_script(tab, "return document.getElementById('confirmation')")
     await guest.send_message(b'I[["t", "too early"]]')
     assert await tab.run(AXE_VIOLATIONS) == []
-    await press_button(tab, "Confirm")
+    await tab.press(label="Confirm")
     await sharing.until("Guests may use: keyboard.")
     await guest.send_message(b'I[["t", "grue\\u00df\\n"]]')
     await awaited("what the guest typed", lambda: received.read_text() == "grueß\n")
-    await press_button(tab, "Deny")
+    await tab.press(label="Deny")
     await wait_for_script(
         tab, "return document.title === 'Record and share · Lucid' && !document.querySelector('.asks li')"
     )
     assert await tab.run("return film.isConnected && film.readyState > 1"), "he goes on looking at it"
-    await tab.run("film.closest('details').open = false")
+    await tab.press(label="View the desktop")
 
 
 async def test_owner_grants_and_revokes_guest_rights_in_web_ui(folder: Path) -> None:
@@ -102,7 +96,7 @@ async def test_owner_grants_and_revokes_guest_rights_in_web_ui(folder: Path) -> 
             nursery.start_soon(daemon, stopped := trio.Event())
             await homes.met([GUEST, OWNER])
             await tab.show(f"{where}/link/{Accounts(Home(owner).web).create_link('operator')}")
-            await press_button(tab, "Sign in")
+            await tab.press(label="Sign in")
             await wait_for_script(tab, "return location.pathname === '/'")
             await tab.show(f"{where}/remote")
             assert "No desktop is being shared" in await tab.run(MAIN_TEXT)
@@ -115,16 +109,16 @@ async def test_owner_grants_and_revokes_guest_rights_in_web_ui(folder: Path) -> 
                         nursery.start_soon(acknowledge_frames, guest)
                         await sharing.until("has connected.")
                         await check_guest_requests(tab, sharing, guest, received)
-                        await press_button(tab, "Revoke all permissions")
+                        await tab.press(label="Revoke all permissions")
                         await sharing.until("Guests may use: nothing.")
                         await guest.send_message(b'I[["t", "no more"]]')
-                        await press_button(tab, "Disconnect")
+                        await tab.press(label="Disconnect")
                         await sharing.until("has disconnected.")
                 stopped.set()
                 await wait_for_script(tab, "return document.getElementById('away').textContent.includes('Retrying')")
                 nursery.start_soon(daemon, trio.Event())
                 await wait_for_script(tab, "return document.getElementById('away').textContent === ''")
-                await press_button(tab, "Stop sharing")
+                await tab.press(label="Stop sharing")
                 assert await sharing.wait() == 0
             await wait_for_script(tab, f"{MAIN_TEXT}.includes('No desktop is being shared')")
             assert received.read_text() == "grueß\n"

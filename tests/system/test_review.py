@@ -12,12 +12,11 @@ from PIL import Image
 
 from node.web.middleware import SecurityMiddleware
 from pipeline.sources.desktop import virtual_display
-from tests.browser import driven, firefox
+from tests.browser import downloaded, driven, firefox, firefox_downloads
 from tests.node.web.reviewed import GAP, reviewed
 from tests.pipeline.textcard import HEIGHT, LEGIBLE_DB, WIDTH, psnr
 from tests.system.scenes import LEFT, UPPER
 from tests.system.test_pages import AXE, AXE_VIOLATIONS
-from tests.system.waiting import awaited
 from tests.system.windows import window_manager
 from tests.windowed import REAL_FOCUS, Window
 
@@ -31,8 +30,7 @@ async def player_in(kind, folder):
     """Yield a signed-in browser window that saves its downloads in the folder, and the player's address."""
     config = Config()
     config.bind, config.loglevel = ["127.0.0.1:0"], "WARNING"
-    saving = {"browser.download.folderList": 2, "browser.download.dir": str(folder)}
-    settings = {**REAL_FOCUS, **saving, "browser.download.alwaysOpenPanel": False}
+    settings = {**REAL_FOCUS, **firefox_downloads(folder)}
     async with (
         reviewed(folder / "home") as (client, accounts, player),
         virtual_display(1400, 1000) as display,
@@ -103,7 +101,7 @@ async def check_bookmark_and_link(window, player):
 
 async def check_saved_frame(window, folder):
     await click(window, "#save")
-    (saved,) = await awaited("the saved frame", lambda: [one for one in folder.glob("*.png") if one.stat().st_size])
+    saved = await downloaded(folder, "*.png")
     card = np.s_[27 : 27 + HEIGHT, LEFT : LEFT + WIDTH]
     assert psnr(np.asarray(Image.open(saved).convert("RGB"))[card], UPPER.pixels()[card]) >= LEGIBLE_DB
 

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-import trio
 
 from node.config import Home
 from node.web.accounts import STEP_S, Accounts, code_at
@@ -14,12 +13,12 @@ from tests.browser import Browser, browser
 from tests.node.web.test_accounts import new_code
 from tests.reservations import free_port
 from tests.system.homes import Homes, poll_until, typed, typed_here
-from tests.system.test_pages import AXE, AXE_VIOLATIONS
-from tests.system.waiting import within
+from tests.system.test_pages import check_page
+from tests.system.waiting import awaited
 
 pytestmark = pytest.mark.system
 
-ENTER, END, BACKSPACE = "\ue007", "\ue010", "\ue003"
+ENTER = "\ue007"
 
 
 class StandaloneHomes(Homes):
@@ -37,68 +36,47 @@ def homes() -> Iterator[Homes]:
         yield made
 
 
-async def click(tab: Browser, selector: str, times: int = 1) -> None:
-    """Click an element once the browser has drawn it at its place."""
-    middle = await tab.run(
-        f"const found = document.querySelector({selector!r}); found.scrollIntoView({{block: 'center'}});"
-        "return new Promise(drawn => requestAnimationFrame(() => requestAnimationFrame(drawn))).then(() => {"
-        "const box = found.getBoundingClientRect(); return [box.x + box.width / 2, box.y + box.height / 2]})"
-    )
-    await tab.click(round(middle[0]), round(middle[1]), times)
-
-
 async def submit(tab: Browser, form: str, **fields: str) -> None:
     """Type into the fields of a form, and press Enter."""
-    for name, text in fields.items():
-        await click(tab, f"{form} [name={name}]")
-        assert await tab.run("return document.activeElement.name") == name, await tab.run(
-            "return document.body.innerText"
-        )
-        await tab.type(text)
+    await tab.fill(form, **fields)
     await tab.type(ENTER)
 
 
-async def shows(tab: Browser, words: str) -> None:
-    """Wait for a page that only a form leads to, and check its accessibility."""
-    await tab.says(words)
-    assert await tab.run(f"{await trio.Path(AXE).read_text()}; {AXE_VIOLATIONS}") == []
-
-
-async def test_node_is_set_up_in_a_browser(homes: Homes) -> None:
+@pytest.mark.parametrize("kind", ["chromium", pytest.param("firefox", marks=pytest.mark.long)])
+async def test_node_is_set_up_in_a_browser(kind: str, homes: Homes) -> None:
     home, port = Home(homes.path(0)), free_port()
     home.write_settings({"web_listen": f"127.0.0.1:{port}"})
     where = f"http://127.0.0.1:{port}"
-    async with homes.daemon(0), browser("chromium") as tab:
+    async with homes.daemon(0), browser(kind) as tab:
         await homes.until(0, lambda facts: True)
         await tab.show(f"{where}/link/{Accounts(home.web).create_link('operator')}")
-        await click(tab, "main button")
+        await tab.press("main button")
         await tab.says("Sign out")
 
         # An update that changes nothing must leave the page alone, or clicks are ignored as if the layout had moved.
         await tab.show(f"{where}/remote")
-        with within(lambda: "the page did not update"):
-            while not await tab.run(f"return performance.getEntriesByName('{where}/api/v1/desks').length"):
-                await trio.sleep(0.1)
+        has_updated = f"return performance.getEntriesByName('{where}/api/v1/desks').length"
+        await awaited("update of the page", lambda: tab.run(has_updated))
         assert await tab.run("return document.querySelector('main noscript').childElementCount") == 0
 
         await tab.show(f"{where}/settings/accounts")
         secret = (await tab.run("return document.getElementById('key').textContent")).replace(" ", "")
         phrase = {"passphrase": "correct horse", "again": "correct horse"}
         await submit(tab, "#add", name="ann", **phrase, new_code=code_at(secret, int(time.time()) // STEP_S))
-        await shows(tab, "Recovery codes for ann")
+        await check_page(tab, "Recovery codes for ann")
 
         await tab.show(f"{where}/settings/account")
-        await click(tab, "details:has([action$=recovery]) summary")
-        await click(tab, "[action$=recovery] [name=code]")
+        await tab.press("details:has([action$=recovery]) summary")
+        await tab.press("[action$=recovery] [name=code]")
         await tab.type(new_code(home, secret))
-        await click(tab, "[action$=recovery] button", times=2)
+        await tab.press("[action$=recovery] button", times=2)
         await tab.says("Recovery codes for ann")
 
         await tab.show(f"{where}/settings")
-        await click(tab, "#store summary")
-        await submit(tab, "#store", replicas_gb=f"{END}{BACKSPACE}2")
-        await shows(tab, "take effect after a restart: store.replicas_gb")
-        await click(tab, "aside button")
+        await tab.press("#store summary")
+        await submit(tab, "#store", replicas_gb="2")
+        await check_page(tab, "take effect after a restart: store.replicas_gb")
+        await tab.press("aside button")
         await tab.says("The node is restarting")
         await poll_until(home.path, lambda facts: not facts["pending"], "pending_settings")
         await tab.says("These are the settings")
@@ -109,19 +87,19 @@ async def test_node_is_set_up_in_a_browser(homes: Homes) -> None:
         await tab.says("This node is backed up")
 
         await tab.show(f"{where}/network")
-        await shows(tab, "Create a network")
+        await check_page(tab, "Create a network")
         await submit(tab, "[action$=create]", name="club", code=new_code(home, secret))
-        await shows(tab, "Members of club")
-        await click(tab, ".copy")
+        await check_page(tab, "Members of club")
+        await tab.press(".copy")
         assert (await tab.run("return String(getSelection())")).startswith("lucid-join:")
         await typed(homes.path(1), "network", "join", await tab.run("return invitation.textContent"))
         async with homes.daemon(1):
             other = (await homes.until(1, lambda facts: facts["peers"]))[-1]["node"]
             await poll_until(home.path, lambda facts: len(facts["members"]) == 2, "members")
             await tab.show(f"{where}/settings/network")
-            await click(tab, f"[value='{other}']")
-            await click(tab, "[value=admit]")
-            await shows(tab, "Admit two nodes at once")
+            await tab.press(f"[value='{other}']")
+            await tab.press("[value=admit]")
+            await check_page(tab, "Admit two nodes at once")
             await submit(tab, "main form", code=new_code(home, secret))
             await tab.says("Your endorsement was sent")
             await poll_until(

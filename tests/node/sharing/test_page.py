@@ -89,7 +89,7 @@ async def test_touch_gestures_click_drag_scroll_and_zoom() -> None:
         await page.touch([(400, 400), (300, 400)], [(500, 400), (600, 400)])
         assert await page.run("return lucid.zoom") > 2
         desk.actions.clear()
-        await page.run("document.getElementById('type').click()")
+        await page.press("#type")
         await page.type("ä\ue003")
         await desk.expect(["t", "ä"], ["k", "Backspace", ""])
 
