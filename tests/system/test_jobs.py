@@ -22,6 +22,7 @@ from node.web.accounts import Accounts
 from pipeline.child import Child, child
 from pipeline.sources.desktop import virtual_display
 from tests.browser import Browser, browser, downloaded
+from tests.node.tor.road import no_network
 from tests.node.web.test_app import csrf_of
 from tests.reservations import free_port
 from tests.system.homes import Homes, poll_until, typed, typed_here
@@ -31,6 +32,7 @@ from tests.system.test_pages import check_page
 from tests.system.waiting import awaited, within
 from tests.websocket_client import websocket
 
+__all__ = ["no_network"]
 pytestmark = pytest.mark.system
 
 TAB, ENTER = "\ue004", "\ue007"
@@ -123,8 +125,10 @@ async def share_and_stop(tab: Browser, home: Home, display: str) -> None:
 
 
 @pytest.mark.parametrize("kind", ["chromium", pytest.param("firefox", marks=pytest.mark.long)])
-async def test_record_across_a_restart_then_play_export_delete_and_share(kind: str, folder: Path) -> None:
-    home = standalone(folder, "owner", "DisableNetwork 1\n")
+async def test_record_across_a_restart_then_play_export_delete_and_share(
+    kind: str, folder: Path, no_network: str
+) -> None:
+    home = standalone(folder, "owner", no_network)
     async with virtual_display(640, 360) as display, browser(kind, folder) as tab:
         async with daemon(home, display) as first:
             await tab.show(sign_in_link(home))
