@@ -106,7 +106,9 @@ async def export_and_delete(tab: Browser, folder: Path, page: str) -> None:
     await tab.press(label="Delete")
     await check_page(tab, "are deleted permanently")
     await tab.press(label="Reason for the deletion")
-    await tab.type(f"a test{TAB} {TAB}{ENTER}")
+    await tab.type("a test")
+    await tab.press(label="I understand that this cannot be undone.")
+    await tab.press(label="Delete permanently")
     await tab.says(": a test")
     assert await tab.run("return location.href") == page
 
