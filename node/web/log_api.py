@@ -34,7 +34,7 @@ class AdminLogLines(RootModel[str]):
 
 
 class _JsonLinesResponse(StreamingResponse):
-    media_type = JSON_LINES
+    media_type: str | None = JSON_LINES
 
 
 @router.get("/log", operation_id="log", responses={200: {"model": result_model(AdminLogPage)}})
