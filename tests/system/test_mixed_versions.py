@@ -28,6 +28,8 @@ def released(tmp_path):
 async def test_old_and_new_versions_replicate_and_restore_mutually(tmp_path, released, lose_disks):
     homes = Homes(tmp_path, programs={OLD_OWNER: released, OLD_HOLDER: released}, rules=1)
     homes.make(range(4), *FAST)
+    for number in homes.programs:
+        homes.set(number, "")  # today's template has sections that the release does not know
     (passphrase := tmp_path / "passphrase").write_text("correct horse battery\n")
     for number in (OLD_OWNER, NEW_OWNER):
         (tmp_path / f"film{number}").write_bytes(bytes([number]) * 50_000)

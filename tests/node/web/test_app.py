@@ -3,6 +3,7 @@
 import json
 import random
 import re
+import sys
 import time
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, suppress
@@ -223,6 +224,16 @@ async def test_token_grants_only_its_scopes(tmp_path: Path) -> None:
         assert (await client.post("/api/v1/label", headers=operates, json=label)).status_code == 401
 
 
+@pytest.fixture
+def default_recursion_limit():
+    """Use the web process's limit. py-evm, which other tests import, raises it beyond what the C stack holds."""
+    before = sys.getrecursionlimit()
+    sys.setrecursionlimit(1000)
+    yield
+    sys.setrecursionlimit(before)
+
+
+@pytest.mark.usefixtures("default_recursion_limit")
 async def test_garbage_gets_an_error_message_and_never_reaches_the_daemon(tmp_path: Path) -> None:
     async with served(tmp_path) as (client, accounts, node):
         headers, draw = bearer(accounts, Scope.OPERATE), random.Random(23)
