@@ -4,7 +4,7 @@ import argparse
 
 from node.commands.options import SESSION_HELP, CommandParser
 from node.config import Home
-from node.console import Console, format_count, format_time
+from node.console import Console, format_count
 from node.exits import DONE
 from node.sessions.calls import (
     HOLD,
@@ -14,7 +14,6 @@ from node.sessions.calls import (
     AnnotationChange,
     HoldArguments,
     ReleaseArguments,
-    SessionHoldRelease,
     SessionTextArguments,
 )
 from node.sessions.local_fallback import ask_or_run_locally
@@ -51,14 +50,6 @@ def hold(args: argparse.Namespace, home: Home, console: Console) -> int:
     return _print_result(
         console, facts, "is on hold and cannot be deleted" if facts["legal_hold"] else "is not on hold"
     )
-
-
-def format_released_hold(hold: SessionHoldRelease) -> str:
-    """Say who released a hold, when and why."""
-    whose = f" ({hold['reason']})" if hold["reason"] else ""
-    by = f" by {hold['released_by']}" if hold["released_by"] else ""
-    why = f": {hold['release_reason']}" if hold["release_reason"] else ""
-    return f"hold{whose} released at {format_time(hold['released_at'])}{by}{why}"
 
 
 def _print_result(console: Console, facts: AnnotationChange, words: str) -> int:

@@ -13,7 +13,6 @@ from itertools import chain
 
 from consensus.ids import Millis, SessionId
 from node import value_parsers
-from node.commands.label import format_released_hold
 from node.commands.options import CommandParser
 from node.config import Home, passphrase_file
 from node.console import Console, format_count, format_time, size
@@ -27,6 +26,7 @@ from node.sessions.calls import (
     ChainStorage,
     SessionAnchors,
     SessionAnnotations,
+    SessionHoldRelease,
 )
 from node.sessions.index.entry_view import INDEX
 from node.sessions.index.lookup_client import annotations_of
@@ -225,9 +225,17 @@ def _lines(row: Mapping[str, typing.Any]) -> Iterator[str]:
     if row["legal_hold"]:
         yield "  ON HOLD" + (f" ({'; '.join(reasons)})" if reasons else "")
     for hold in row["released_holds"] or ():
-        yield f"  {format_released_hold(hold)}"
+        yield f"  {_format_released_hold(hold)}"
     for note in row["notes"] or ():
         yield f"  note  {format_time(Millis(note['at']))}  {note['text']}"
+
+
+def _format_released_hold(hold: SessionHoldRelease) -> str:
+    """Say who released a hold, when and why."""
+    whose = f" ({hold['reason']})" if hold["reason"] else ""
+    by = f" by {hold['released_by']}" if hold["released_by"] else ""
+    why = f": {hold['release_reason']}" if hold["release_reason"] else ""
+    return f"hold{whose} released at {format_time(hold['released_at'])}{by}{why}"
 
 
 def define_sessions(parser: CommandParser) -> None:

@@ -71,6 +71,8 @@ def test_export_refuses_damaged_records(recorded: str, typed: Typed, home: Path,
 async def test_export_play_and_api_request_chunk_repair_and_recheck(
     recorded: str, typed: Typed, home: Path, tmp_path: Path, daemon: str
 ) -> None:
+    network = ("network", "create", "t", "--mode", "devnet", "--transport", "loopback", "--out", tmp_path / "network")
+    assert typed(*network, "--bootstrap", "/ip4/127.0.0.1/tcp/1")[0] == 0, "only a network has replicas"
     file = max(home.glob("chunks/*/*"))
     intact, asked = file.read_bytes(), list[Mapping[str, Any]]()
 

@@ -85,14 +85,14 @@ def test_only_commands_that_change_the_system_keep_running_as_root() -> None:
 
 
 @pytest.mark.component
-@pytest.mark.parametrize(("words", "modules"), [("--help", ["options"]), ("sessions --help", ["options", "sessions"])])
+@pytest.mark.parametrize(("words", "modules"), [("--help", []), ("sessions --help", ["sessions"])])
 def test_only_the_invoked_command_module_is_imported(words: str, modules: list[str]) -> None:
     probe = (
         "import atexit, sys; from node.cli import main; "
         "atexit.register(lambda: print(*sorted(m for m in sys.modules if m.startswith('node.commands.')))); main()"
     )
     done = subprocess.run([sys.executable, "-c", probe, *words.split()], capture_output=True, text=True, check=True)
-    assert done.stdout.splitlines()[-1].split() == [f"node.commands.{name}" for name in modules]
+    assert done.stdout.splitlines()[-1].split() == [f"node.commands.{name}" for name in ("logged", "options", *modules)]
 
 
 def test_the_man_pages_are_well_formed_and_name_every_option() -> None:

@@ -136,7 +136,7 @@ async def test_rotation_is_refused_while_daemon_runs(home: Path, typed: Typed) -
         await nursery.start(ControlServer(home).serve)
         code, _, stderr = await trio.to_thread.run_sync(typed, "keys", "rotate")
         nursery.cancel_scope.cancel()
-    assert (code, "stop it" in stderr) == (3, True)
+    assert (code, "`lucid-node quit`" in stderr) == (3, True)
     assert (home / "vault").read_bytes() == before
 
 
