@@ -61,7 +61,7 @@ async def check_invalid_update(window, host, stage):
     host.is_corrupt, host.screen.scene = True, UPPER
     await window.until("$('note').innerText.includes('the tiles have version 9')")
     assert await sees(window.display, UPPER, least=0) < LEGIBLE_DB
-    await window.click("#note")
+    await window.page.press("#note")
     frames = await window.until("lucid.frames")
     await window.until(f"lucid.frames.unseen + lucid.frames.received > {frames['unseen'] + frames['received'] + 1}")
     assert (await window.until("lucid.frames"))["shown"] == frames["shown"], "frames without their tiles are not shown"
@@ -87,9 +87,9 @@ async def test_text_is_legible_and_no_tile_is_stale(kind, settings, decoder, enc
         nursery.start_soon(desk.monitor_guests)
         await window.page.show(stage.link().text())
         await window.until("$('policy').open")
-        await window.click("#agree")
+        await window.page.press("#agree")
         await window.until(LIVE)
-        await window.click("#scale")
+        await window.page.press("#scale")
         assert await window.until("lucid.decoder") == decoder
         await sees(window.display, UPPER)
         await check_one_monitor(window, UPPER)
