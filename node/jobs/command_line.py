@@ -24,16 +24,20 @@ def command_line(args: StartJobArguments) -> list[str]:
     command = args["command"]
     if command == CONNECT:
         # The text is parsed here, because `connect` would also take it for the name of a file.
-        text = args.get("invitation", "")
+        text = args.get("invitation", "").strip().removeprefix("lucid-node connect ")
         invitation = read_link(text) if is_link(text) else read(text)
         return [CONNECT, "--no-browser", *_option("name", args.get("name", "")), invitation.text()]
     if command not in {RECORD, SHARE}:
         raise UsageError(f"the argument command must be one of {RECORD}, {SHARE}, {CONNECT}")
-    words = [command, "--indicator", *_area(args)]
+    is_fresh = args.get("area") == "fresh"
+    # On a fresh desktop, the indicator's Stop button would be shown to the guests instead of the owner.
+    words = [command, *([] if is_fresh else ["--indicator"]), *_area(args)]
     words += _option("sound", args.get("sound", "")) + _option("duration", args.get("duration", ""))
     words += ["--audit-programs"] if args.get("audit_programs") else []
     if command == RECORD:
         return words
+    if args.get("audit_files") and not is_fresh:
+        raise UsageError("opened files can be recorded only on a fresh desktop: choose one, or turn that option off")
     words += ["--audit-files"] if args.get("audit_files") else []
     words += ["--link"] if args.get("link") else []
     words += ["--allow=keyboard", "--allow=mouse"] if args.get("control") else []

@@ -7,6 +7,7 @@ from typing import Any, cast
 import pytest
 import trio
 
+from consensus.ids import Millis, NodeId, SessionId
 from node.cli import parser
 from node.commands.job import MESSAGES_KEPT, JobConsole
 from node.commands.record import PICK_WINDOW
@@ -18,6 +19,7 @@ from node.jobs.api import JOBS_MAX, JobApi
 from node.jobs.calls import START_JOB, StartJobArguments
 from node.jobs.command_line import command_line
 from node.jobs.directory import ENDED_KEPT, KILLED, current_jobs, dismiss_job, new_job, stored_jobs
+from node.sharing.invitation import Invitation
 from node.sharing.link import Link
 from node.tor.onion import onion_of
 from node.wallet.vault import Secrets
@@ -43,6 +45,11 @@ def test_text_never_becomes_an_option() -> None:
     assert (visit.invitation, visit.name, visit.save, visit.rdp) == (LINK, "--save=x", None, False)
 
 
+def test_an_invitation_can_be_pasted_with_its_command() -> None:
+    text = Invitation(NodeId(bytes(32)), (), SessionId(bytes(32)), bytes(16), Millis(1)).text()
+    assert parsed(command="connect", invitation=f" lucid-node connect {text}\n").invitation == text
+
+
 def test_every_choice_reaches_the_command(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("WAYLAND_DISPLAY", "wayland-77")
     choices = {"sound": "mic", "duration": "1h", "audit_programs": True}
@@ -62,6 +69,7 @@ def test_every_choice_reaches_the_command(monkeypatch: pytest.MonkeyPatch) -> No
         ({"command": "record", "area": "monitor", "area_name": " "}, "no monitor is named"),
         ({"command": "record", "area": "window"}, "no window is named"),
         ({"command": "share", "area": "window", "area_name": PICK_WINDOW}, "null character"),
+        ({"command": "share", "audit_files": True}, "only on a fresh desktop"),
         ({"command": "connect", "invitation": __file__}, "not a complete invitation"),
     ],
 )
@@ -74,7 +82,7 @@ def test_a_node_without_a_display_says_why(monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.delenv("DISPLAY")
     with pytest.raises(CommandError, match="started without a display"):
         command_line({"command": "record"})
-    assert command_line({"command": "share", "area": "fresh"}) == ["share", "--indicator", "--fresh"]
+    assert command_line({"command": "share", "area": "fresh"}) == ["share", "--fresh"]
     monkeypatch.setenv("NOTIFY_SOCKET", "/run/systemd/notify")
     with pytest.raises(CommandError, match="runs as a system service"):
         command_line({"command": "share", "area": "fresh"})
