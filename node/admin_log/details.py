@@ -14,7 +14,7 @@ TEXTS: Final = frozenset(
         *("name", "role", "scope", "scopes"),
         *("right", "rights", "allow", "node", "nodes", "days"),
         *("amount", "month", "batch", "proposal", "support"),
-        *("what", "choice", "version"),
+        *("what", "choice", "version", "area"),
     }
 )
 FLAGS: Final = frozenset(

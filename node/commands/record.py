@@ -134,7 +134,7 @@ async def _record_into(
                 nursery.start_soon(_stop_after, args.duration, recorder, subject)
             if subject.can_pause:
                 nursery.start_soon(_handle_suspend, recorder)
-            if args.indicator:
+            if args.indicator and args.command_name == "record":  # `share` draws its own
                 nursery.start_soon(_indicate, recorder, args.display or display() or "", console)
             if is_attended:
                 nursery.start_soon(_stop_when_disconnected, recorder, console)

@@ -30,7 +30,7 @@ def command_line(args: StartJobArguments) -> list[str]:
     if command not in {RECORD, SHARE}:
         raise UsageError(f"the argument command must be one of {RECORD}, {SHARE}, {CONNECT}")
     is_fresh = args.get("area") == "fresh"
-    # On a fresh desktop, the indicator's Stop button would be shown to the guests instead of the owner.
+    # A fresh desktop shows nothing of the owner's screen, and may be shared by a node that has none.
     words = [command, *([] if is_fresh else ["--indicator"]), *_area(args)]
     words += _option("sound", args.get("sound", "")) + _option("duration", args.get("duration", ""))
     words += ["--audit-programs"] if args.get("audit_programs") else []

@@ -236,6 +236,8 @@ class _LoggedRequest:
             details = {"name": name} if NAME.fullmatch(name) else {}
         else:
             path = request.path_params
+            if request.url.path.startswith("/settings"):
+                fields.pop("version", None)  # the digest of config.toml, not a release
             details = loggable(fields | path | ({"session": path["wanted"]} if "wanted" in path else {}))
         if not action:
             verb = str(fields.get("do", ""))

@@ -23,7 +23,16 @@ REPEAT_S: Final = 60.0
 REMEMBERED: Final = 4_096
 """The number of programs and of recent opens that are kept in memory."""
 KERNEL_FILES: Final = ("/proc/", "/sys/", "/dev/null", "/dev/tty", "/dev/pts/", "/dev/ptmx", "/dev/urandom")
-SYSTEM_FILES: Final = ("/usr/", "/lib/", "/lib64/", "/snap/", "/var/cache/fontconfig/", "/etc/fonts/", "/etc/ld.so.")
+SYSTEM_FILES: Final = (
+    "/usr/",
+    "/lib/",
+    "/lib64/",
+    "/snap/",
+    "/var/cache/fontconfig/",
+    "/etc/fonts/",
+    "/etc/ld.so.",
+    "/etc/locale.alias",
+)
 """Libraries, fonts and the like, of which every program reads hundreds. Writes to them are logged."""
 
 _TEXT: Final = rb"((?:\\x[0-9a-f]{2})*)"

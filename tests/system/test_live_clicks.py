@@ -12,7 +12,7 @@ pytestmark = pytest.mark.system
 # The clock stands still, so the layout has always just moved.
 PAGE = """<!doctype html><style>body { margin: 0 } button { display: block; width: 200px; height: 100px }</style>
 <main id="main" data-live=""><form>
-<button value="allow"></button><button class="off" value="revoke"></button>
+<button value="allow"></button><button data-ends value="revoke"></button>
 </form></main>
 <p id="away"></p><p id="waits"></p>
 <script>

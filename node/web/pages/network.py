@@ -21,6 +21,7 @@ from node.web.accounts import Scope
 from node.web.auth import Authenticated, Form, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import page, restart_page
+from node.web.settings.forms import form_page
 from node.web.settings.network import standalone_facts
 
 router: Final = APIRouter()
@@ -67,13 +68,23 @@ async def show_network(request: Request, ask: DaemonClientDep, who: Authenticate
 
 
 @router.post("/join", dependencies=[needs(Scope.OPERATE)])
-async def join_from_form(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
+async def join_from_form(request: Request, ask: DaemonClientDep, who: Authenticated, sent: Form) -> Response:
     """Join a network with an invitation or a network file. The daemon notices it and restarts."""
+    try:
+        name = await ask.run_in_thread(join, *_read_join_form(sent))
+    except CommandError as error:
+        if not who.csrf or ask.home.network.exists():
+            raise
+        return form_page(request, "settings_standalone.html", error, **await ask.run_in_thread(standalone_facts, {}))
+    return restart_page(request, "/", joined=name)
+
+
+def _read_join_form(sent: Form) -> tuple[bytes, int]:
+    """Return the invitation or network file, and the gigabytes on offer. Raises UsageError."""
     if not sent["gb"].isdecimal() or len(sent["gb"]) > 6:
         raise UsageError("enter the disk space as a whole number of gigabytes")
     link = sent["invitation"].strip()
     data = read_link(link).text().encode() if link else sent["network"].encode("latin-1")
     if not data:
         raise UsageError("no network was given: paste an invitation or choose a network file")
-    name = await ask.run_in_thread(join, data, int(sent["gb"]))
-    return restart_page(request, "/", joined=name)
+    return data, int(sent["gb"])

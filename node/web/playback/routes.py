@@ -10,6 +10,7 @@ from fastapi import APIRouter, Depends, Query, Request
 from fastapi.responses import JSONResponse, Response, StreamingResponse
 
 from node.console import clock
+from node.peer_names import PeerNames
 from node.sessions.calls import ANNOTATIONS, BOOKMARKS, AnnotationsArguments, SessionArguments
 from node.web.accounts import Scope
 from node.web.auth import needs, still_has_scope
@@ -48,8 +49,13 @@ async def open_indexed(request: Request, session: str, part: str = "") -> Playab
     return watched
 
 
-def _trail_filter(search: str = "", topic: Topic | Literal[""] = "", *, details: bool = False) -> TrailFilter:
-    return TrailFilter(search.strip(), topic, details)
+def _trail_filter(
+    ask: DaemonClientDep, search: str = "", topic: Topic | Literal[""] = "", *, details: bool = False
+) -> TrailFilter:
+    search = search.strip()
+    names = PeerNames(ask.home.names).all() if search else {}
+    guests = frozenset(node for node, name in names.items() if search.casefold() in name.casefold())
+    return TrailFilter(search, topic, details, guests)
 
 
 Filter = Annotated[TrailFilter, Depends(_trail_filter)]

@@ -48,6 +48,8 @@ class TrailFilter:
     topic: Topic | Literal[""] = ""
     details: bool = False
     """Whether to list receipts, and to show and search each event's recorded fields."""
+    guests: frozenset[str] = frozenset()
+    """The IDs of the nodes whose rows also match, because the owner's name for them contains `search`."""
 
 
 class TrailRow(NamedTuple):
@@ -266,6 +268,8 @@ class AuditTrail:
             found = {number for number, text in enumerate(self._texts(localizer)) if search in text}
             if wanted.details:
                 found |= {number for number, line in enumerate(self._records) if search in _normalise(line.decode())}
+            for node in wanted.guests:
+                found |= {number for number, line in enumerate(self._records) if node.encode() in line}
             numbers = [number for number in numbers if number in found]
         if wanted.topic:
             return [number for number in numbers if self._topics[number] == wanted.topic]

@@ -278,3 +278,8 @@ async def test_onion_service_requires_a_code_until_it_has_stopped(ann: Operator,
     ann.client.app.state.has_onion = True  # config.toml no longer has web.reader
     assert 'name="code"' in (await ann.client.get("/quit")).text
     assert (await ann.post("/quit", {"code": ""}))[0] == 403
+
+
+async def test_mistyped_invitation_returns_to_the_form(ann: Operator) -> None:
+    status, page = await ann.post("/join", {"gb": "1", "invitation": "lucid-network:typo"})
+    assert (status, 'role="alert"' in page, 'action="/join"' in page) == (400, True, True)

@@ -84,6 +84,10 @@ def test_a_later_name_does_not_change_earlier_events() -> None:
     for at, name in ((1, "Ann"), (3, "Bob")):
         lines += [line("name", Millis(at), node=ANN, name=name), line("left", Millis(at + 1), node=ANN)]
     assert sentences(AuditTrail(lines, HOURS), TrailFilter())[::2] == ["Ann joined", "Ann left", "Bob left"]
+    node = json.loads(lines[0])["node"]
+    by_own_name = TrailFilter("accounting", guests=frozenset({node}))
+    assert sentences(AuditTrail(lines, HOURS), by_own_name)[0] == "Ann joined"
+    assert sentences(AuditTrail(lines, HOURS), TrailFilter("accounting")) == []
 
 
 def test_bursts_are_folded_and_receipts_are_details() -> None:

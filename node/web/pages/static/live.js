@@ -122,9 +122,9 @@
     send(event.target, event.submitter)
   })
   // Ignore a click just after the layout moved: it was probably aimed at something else.
-  // Revoking always works, because a guest can keep the page moving by chatting.
+  // Ending access always works, because a guest can keep the page moving by chatting.
   document.addEventListener("click", event => {
-    if (event.target.closest("button.off")) return
+    if (event.target.closest("button[data-ends]")) return
     if (event.detail && Date.now() - moved < SETTLE_MS && event.target.closest("#main :is(a, button)")) event.preventDefault()
   }, true)
   // Browsers allow few connections per host, so a hidden page closes its stream and only polls for guests' requests.
