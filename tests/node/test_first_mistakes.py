@@ -86,7 +86,7 @@ def test_verify_and_extract_read_the_bundle_in_a_proof_page(recorded, typed, hom
     assert typed("extract", page, "--out", tmp_path / "copy")[0] == 0
     assert (tmp_path / "copy").read_bytes() == (tmp_path / "input").read_bytes()
     whole = page.read_bytes()
-    middle = whole.index(b"</template>") - 100_000
+    middle = whole.index(b'<template id="carried">') + 50_000  # in the first chunk, whatever its random size
     for damaged in (whole[:middle], whole[: middle + 1], whole[:middle] + b"A" * 40 + whole[middle + 40 :]):
         page.write_bytes(damaged)
         code, verdict, _ = typed("verify", page)

@@ -161,6 +161,7 @@ def test_a_terminal_asks_for_reasons(recorded: str, typed: Typed, home: Path, mo
         with monkeypatch.context() as patch:
             patch.setattr(sys, "stdin", stdin)
             patch.setattr(sys, "stdout", stdout)
+            patch.setattr(os, "getpgrp", os.getpid)  # as an interactive shell starts a command
             assert main(["--home", str(home), "hold", recorded, "--release"]) == 0
             assert main(["--home", str(home), "delete", recorded]) == 0
     (row,) = typed("sessions")[1]["sessions"]

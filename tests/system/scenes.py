@@ -76,12 +76,19 @@ def screenshot(display):
 
 async def sees(display, scene, *, least=LEGIBLE_DB):
     """Wait until a display shows a scene at its actual size with this PSNR, and never with a stale tile."""
+
+    def measure():
+        found = scene.find(screenshot(display))
+        return scene.check(found[0]) if found and found[1] == 1 else None
+
     quality = None
     with within(lambda: f"{scene} is shown with {quality} dB"):
         while quality is None or quality < least:
             await trio.sleep(0.05)
-            found = scene.find(await trio.to_thread.run_sync(screenshot, display))
-            quality = scene.check(found[0]) if found and found[1] == 1 else None
+            try:
+                quality = await trio.to_thread.run_sync(measure)
+            except AssertionError:  # without a compositor, one screenshot can show parts of two frames
+                quality = await trio.to_thread.run_sync(measure)
     return quality
 
 
