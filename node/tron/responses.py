@@ -219,18 +219,25 @@ def _permission_in(response: Any) -> TronPermission:
 
 
 def prices_in(response: Any) -> Prices:
-    """Parse the prices in the response of `getchainparameters`."""
-    known = {str(as_object(row).get("key")): number(row, "value") for row in rows(response, "chainParameter")}
-    if not known.get("getEnergyFee") or not known.get("getTransactionFee"):
+    """Parse the prices in the response of `getchainparameters`.
+
+    Other parameters are not looked at: mainnet lists one with the value -1 (java-tron 4.8.0, MaintenanceManager.java).
+    """
+    listed = {str(row.get("key")): row for row in rows(response, "chainParameter") if isinstance(row, dict)}
+
+    def value(key: str) -> int:
+        return number({key: listed.get(key, {}).get("value", 0)}, key)
+
+    if not value("getEnergyFee") or not value("getTransactionFee"):
         raise BadTronResponseError("the price of energy or bandwidth is missing")
     return Prices(
-        known["getEnergyFee"],
-        known["getTransactionFee"],
-        known.get("getMultiSignFee", 0),
-        known.get("getMemoFee", 0),
-        known.get("getCreateNewAccountFeeInSystemContract", 0) + known.get("getCreateAccountFee", 0),
-        known.get("getUpdateAccountPermissionFee", 0),
-        known.get("getUnfreezeDelayDays", 0),
+        value("getEnergyFee"),
+        value("getTransactionFee"),
+        value("getMultiSignFee"),
+        value("getMemoFee"),
+        value("getCreateNewAccountFeeInSystemContract") + value("getCreateAccountFee"),
+        value("getUpdateAccountPermissionFee"),
+        value("getUnfreezeDelayDays"),
     )
 
 

@@ -68,8 +68,8 @@ class Tron(WorkerClient):
 
     async def _ask(self, verb: str, *arguments: Any) -> Any:
         self._wanted.set()
-        if self._genesis is not None:
-            if (found := await self._request("genesis")) != self._genesis:
+        if (expected := self._genesis) is not None:  # a concurrent call may clear it during the request
+            if (found := await self._request("genesis")) != expected:
                 raise UsageError(
                     "the nodes in tron.nodes belong to another TRON network, "
                     f"whose genesis block is {found.hex()[:24]}…"
