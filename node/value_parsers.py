@@ -443,17 +443,24 @@ def has_bad_checksum(digits: str) -> bool:
 
 
 _GROUPED: Final = re.compile(r"(\d{1,3}(?:([ ',.’])\d{3})(?:\2\d{3})*)([.,]\d+)?")
+_AMBIGUOUS: Final = re.compile(r"(?!0)(\d{1,3}|\d+(?=[.,]000$))[.,](\d{3})")
+"""An amount whose only separator is a decimal point in some countries and separates thousands in others."""
 
 
 def coins(text: str, digits: int = 18) -> int:
-    """Parse an amount of coins or LUCID, such as 0.05, into base units with `digits` decimal places."""
+    """Parse an amount of money, such as 0.05, into base units with `digits` decimal places."""
     plain = line(text)
+    if ambiguous := _AMBIGUOUS.fullmatch(plain):
+        whole, part = ambiguous.groups()
+        small = f"{whole}.{part}0" if part[-1] != "0" else f"{whole}.{part}".rstrip("0").rstrip(".")
+        raise ArgumentTypeError(f"{plain} could be {whole}{part} or {small}: write one of these")
     if grouped := _GROUPED.fullmatch(plain):
         whole, by, part = grouped.groups("")
-        if by in " '’" or whole.count(by) > 1 or (part and part[0] != by):  # the separator cannot be a decimal point
+        if by == "." and whole.count(by) == 1 and part.startswith(","):  # elsewhere, this point is a decimal point
+            whole = whole.replace(by, "")
+            raise ArgumentTypeError(f"{plain} is easily misread: write {whole}.{part[1:]} or {whole}{part}")
+        if by in " '’" or ((whole.count(by) > 1 or part) and not part.startswith(by)):  # `by` separates thousands
             plain = whole.replace(by, "") + part
-        elif by == "," and not plain.startswith("0"):
-            _number(plain)  # raises an error with both readings
     if not re.fullmatch(rf"\d{{1,12}}([.,]\d{{1,{digits}}})?", plain):
         raise ArgumentTypeError(
             f"{text!r} is not an amount: write a number such as 0.05, with at most {digits} decimal places"

@@ -34,7 +34,7 @@ def format_address(address: Address) -> str:
 
 def parse(text: str) -> Address:
     """Parse an address, ignoring whitespace and punctuation copied with it. Raises UsageError with the cause."""
-    plain = "".join(line(text[:1000]).split()).strip("\"'`<>(),.;")
+    plain = _plain(text)
     shown = repr(text[:_SHOWN_MAX])
     if found := re.fullmatch("(?:0[xX])?(?:41)?([0-9a-fA-F]{40})", plain):
         if has_bad_checksum(found[1]):
@@ -55,6 +55,24 @@ def parse(text: str) -> Address:
     if body[:1] != PREFIX or _check(body) != check:
         raise UsageError(f"{shown} contains a typo, because its checksum is wrong: copy the address again")
     return Address(body[1:])
+
+
+def parse_recipient(text: str) -> Address:
+    """Parse an address that is to receive money or control it. Unlike `parse`, refuse Ethereum's notation.
+
+    An exchange's deposit address for Ethereum is nobody's on TRON, although its bytes are a valid TRON address.
+    """
+    if re.fullmatch("(?:0[xX])?[0-9a-fA-F]{40}", _plain(text)):
+        raise UsageError(
+            f"{text[:_SHOWN_MAX]!r} is an Ethereum address, and money sent to it on TRON may be lost: choose the "
+            "network TRON (TRC-20) in your wallet or exchange and copy the address that starts with T; "
+            "`lucid-node wallet` shows a node's own"
+        )
+    return parse(text)
+
+
+def _plain(text: str) -> str:
+    return "".join(line(text[:1000]).split()).strip("\"'`<>(),.;")
 
 
 def _fault(plain: str) -> str:

@@ -12,6 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.tron.amounts import format_amount
 from node.value_parsers import (
     account,
     chunk_bytes,
@@ -344,6 +345,28 @@ def test_amounts_are_exact() -> None:
     for text in ("-1", "1e3", "0.0000000000000000001", "", "ten"):
         with pytest.raises(ArgumentTypeError, match=r"such as 0\.05"):
             coins(text)
+
+
+@pytest.mark.parametrize(
+    ("text", "spellings"),
+    [
+        ("100.000", "100000 or 100"),
+        ("1,000 USDT", "1000 or 1"),
+        ("2.500", "2500 or 2.5"),
+        ("12.345", "12345 or 12.3450"),
+        ("1000.000", "1000000 or 1000"),
+        ("1.000,50", "1000.50 or 1000,50"),
+    ],
+)
+def test_ambiguous_amount_is_refused_with_spellings_that_are_accepted(text: str, spellings: str) -> None:
+    with pytest.raises(ArgumentTypeError, match=f" {spellings}(:|$)"):
+        dollars(text)
+    assert all(dollars(one) > 0 for one in spellings.split(" or "))
+
+
+@given(st.integers(1, 10**12), st.sampled_from([1, 1000, 10**5]))
+def test_printed_amount_is_read_back(number: int, scale: int) -> None:
+    assert dollars(format_amount(number * scale)) == number * scale
 
 
 @pytest.mark.parametrize(
