@@ -22,7 +22,7 @@ from node.console import Console, format_time, shell_word
 from node.control.client import ask, memory_file
 from node.exits import DONE, NO, CheckFailedError, CommandError, UsageError
 from node.input_files import read_input
-from node.network_spec.membership import joined_network, network_of
+from node.network_spec.membership import current_payouts, joined_network, network_of
 from node.network_spec.network_file import PayingTerms, payouts_of
 from node.network_spec.payout_config import Payouts
 from node.payouts.batch import (
@@ -280,7 +280,7 @@ def _read_batch_file(name: str, home: Home) -> tuple[BatchFile, Payouts]:
     """Read a payment batch of this node's network, and return it with the network's payout configuration."""
     home.check()
     terms = joined_network(home)
-    payouts = None if terms is None else payouts_of(terms)
+    payouts = current_payouts(terms)
     if terms is None or payouts is None:
         raise UsageError(
             f"the network of {home.path} has no payouts: `lucid-node payout setup --help` shows how its author sets "

@@ -18,8 +18,7 @@ from node.console import Console, format_count, format_time, shell_word
 from node.control.client import ask
 from node.exits import DONE, NO, CheckFailedError, UnavailableError, UsageError, reason
 from node.input_files import read_input
-from node.network_spec.membership import joined_network
-from node.network_spec.network_file import payouts_of
+from node.network_spec.membership import current_payouts, joined_network
 from node.payouts.calls import SEND_SIGNED, TREASURY_SIGNERS, SendSignedArguments
 from node.tron.addresses import format_address
 from node.tron.transactions import RAW_BYTES_MAX, SignedTransaction, read, signer_of, txid
@@ -124,7 +123,7 @@ def _print_transaction(home: Home, signed: SignedTransaction, console: Console) 
 def _names(home: Home) -> dict[Address, str]:
     """Return the names of the TRON accounts in this node's network file."""
     terms = joined_network(home) if home.path.exists() else None
-    payouts = None if terms is None else payouts_of(terms)
+    payouts = current_payouts(terms)
     if payouts is None:
         return {}
     names = {payouts.usdt: USDT, payouts.treasury: "the treasury", payouts.router: "the payout router"}

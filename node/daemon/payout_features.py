@@ -32,8 +32,10 @@ class TronFeature:
     def __init__(self, context: DaemonContext, client: Tron) -> None:
         interval_s = SANDBOX_POLL_S if context.terms.genesis.carrier is Carrier.LOOPBACK else TRON_LOOK_S
         self.client = client
-        self.outbox = TronOutbox(context.opened.store, client, context.log, interval_s)
-        if payouts_of(context.terms) is None:
+        payouts = payouts_of(context.terms)
+        books = 0 if payouts is None else payouts.books
+        self.outbox = TronOutbox(context.opened.store, client, context.log, interval_s, books=books)
+        if payouts is None:
             secret = context.opened.secrets.account_key
             PayoutSetupApi(client, self.outbox, context.network, secret).register(context.control)
 

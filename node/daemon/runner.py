@@ -42,7 +42,7 @@ from node.net.addresses import AddressBook
 from node.net.multiaddrs import encode_multiaddr
 from node.network_spec.calls import RELOAD_NETWORK
 from node.network_spec.membership import joined_network
-from node.network_spec.network_file import NetworkTerms, newer
+from node.network_spec.network_file import NetworkTerms, newer, period_start, stages_of
 from node.overlay.machine import Received
 from node.sessions.key_api import KeyApi
 from node.sessions.library import reclaim
@@ -187,12 +187,22 @@ class _RestartLoop:
                 nursery.start_soon(_extend_start_timeout, starting, daemon)
                 await nursery.start(daemon.run)
                 starting.cancel()
+                nursery.start_soon(self._renew_for_next_books, daemon)
                 await self._serve_until_renewed(daemon, daemon.host.clock.now, nursery)
         finally:
             if isinstance(daemon.host.handling, Received):
                 self._refused = {daemon.host.handling.peer: None, **self._refused}
                 while len(self._refused) > REFUSED_MAX:
                     self._refused.popitem()
+
+    async def _renew_for_next_books(self, daemon: Daemon) -> None:
+        """Replace the daemon when the network file's next books open, which may be on another TRON chain."""
+        assert self._terms is not None, "a node never leaves its network"
+        if waiting := stages_of(self._terms)[len(stages_of(daemon.terms)) :]:
+            opens = period_start(self._terms, waiting[0].period)
+            await trio.sleep(max(0, opens - daemon.host.clock.now()) / 1_000)
+            self._log.info("payout.switched", period=waiting[0].period)
+            self._renewed.set()
 
     async def _serve_until_renewed(
         self, daemon: Daemon | StandaloneDaemon, now: Callable[[], Millis], nursery: trio.Nursery

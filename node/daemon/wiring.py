@@ -13,10 +13,12 @@ The daemon stops within seconds with all data durable. Work interrupted by a cra
 Source: docs/architecture.md.
 """
 
+import time
 from typing import Protocol
 
 import trio
 
+from consensus.ids import Millis
 from node.chain.jsonrpc.server import RpcServer
 from node.daemon import host_events
 from node.daemon.chain_features import AnchoringFeature, ChainFeature, RpcFeature
@@ -32,6 +34,7 @@ from node.net.host import TABLES, load
 from node.net.swarm import Swarm
 from node.network_spec.adoption import StoredChain
 from node.network_spec.network_file import NetworkTerms, payouts_of
+from node.payouts.stage_change import apply_stages
 from node.sessions.open_home import OpenHome
 from node.supervisor import TaskSupervisor
 from node.tor.interface import Tor
@@ -136,4 +139,6 @@ async def build(
             reason="the chain continued under rules 1 after the date in the network file, so this node keeps rules 1",
             mend="ask the founder to set a new date with `lucid-node network upgrade`",
         )
+    now = Millis(time.time_ns() // 1_000_000)
+    followed = await trio.to_thread.run_sync(apply_stages, opened.home.payrolls, followed, now)
     return Daemon(opened, followed, swarm, book, tor, rows, log, parts, onion)

@@ -1,9 +1,10 @@
 """The network file of the network that a node has joined. It is verified whenever it is read."""
 
+import time
 from pathlib import Path
 
 from consensus.encoding import MalformedError
-from consensus.ids import NO_NETWORK, Network
+from consensus.ids import NO_NETWORK, Millis, Network
 from consensus.signing import KeyPair
 from node.config import Home
 from node.exits import UnavailableError, UsageError
@@ -12,12 +13,13 @@ from node.network_spec.network_file import (
     FILE_CHARACTERS_MAX,
     Carrier,
     NetworkTerms,
+    in_force,
     open_terms,
     payouts_of,
     read_file,
     seal_terms,
 )
-from node.network_spec.payout_config import LedgerMode, ledger_mode
+from node.network_spec.payout_config import LedgerMode, Payouts, ledger_mode
 from node.settings import AUTO
 from node.value_parsers import decode_text
 from pipeline import durable
@@ -85,8 +87,12 @@ def network_in(file: Path) -> Network:
 
 def ledger_mode_of(home: Home) -> LedgerMode:
     """Return whether the joined network pays real USDT, test tokens or nothing."""
-    terms = joined_network(home)
-    return ledger_mode(None if terms is None else payouts_of(terms))
+    return ledger_mode(current_payouts(joined_network(home)))
+
+
+def current_payouts(terms: NetworkTerms | None) -> Payouts | None:
+    """Return the payout configuration that pays now, or None if there is no network or it has no payouts."""
+    return None if terms is None else payouts_of(in_force(terms, Millis(time.time_ns() // 1_000_000)))
 
 
 def carrier_of(home: Home, terms: NetworkTerms) -> Carrier:

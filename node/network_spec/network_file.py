@@ -18,7 +18,7 @@ import hashlib
 import re
 from base64 import b32decode, b32encode
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from typing import Annotated, ClassVar, Final
 
@@ -27,7 +27,8 @@ from consensus.ids import NO_NETWORK, Millis, Network, NodeId
 from consensus.params import RANK_MS_MIN, RULES_1, RULES_2, LeaderRule
 from consensus.records import Added, Between, Most, Size, from_value, pack, unpack
 from consensus.signing import KeyPair, digest, verify
-from node.network_spec.payout_config import Payouts, check_payouts
+from node.network_spec.payout_config import Payouts
+from node.network_spec.stages import STAGES_MAX, PayoutStage, check_first, check_successor
 from pipeline.proofs.manifest import Signed
 
 HEADER: Final = "lucid-network 1"
@@ -145,6 +146,14 @@ class PayingTerms(NetworkTerms):
     payouts: Payouts
 
 
+@dataclass(frozen=True, slots=True)
+class StagedTerms(PayingTerms):
+    """The specification of a network that has changed its payouts. `payouts` remains the first configuration."""
+
+    VERSION: ClassVar = 3
+    stages: Annotated[tuple[PayoutStage, ...], Most(STAGES_MAX)]
+
+
 _USUAL: Final = Timing(120, 30, 168, 720, 5_000, 45_000, 30)
 TIMINGS: Final = {Mode.MAINNET: _USUAL, Mode.SANDBOX: _USUAL, Mode.DEVNET: Timing(5, 4, 3, 12, 300, 3_000, 30)}
 """The default timing of each mode (docs/protocol.md §1)."""
@@ -182,12 +191,59 @@ def open_terms(signed: Signed) -> NetworkTerms:
 def _read(body: bytes) -> NetworkTerms:
     value = decode(body)
     version = value.get("v") if isinstance(value, dict) else None
-    return from_value(PayingTerms if version == PayingTerms.VERSION else NetworkTerms, value)
+    return from_value(
+        next((kind for kind in (PayingTerms, StagedTerms) if version == kind.VERSION), NetworkTerms), value
+    )
 
 
 def payouts_of(terms: NetworkTerms) -> Payouts | None:
-    """Return the payout configuration, or None if the network has none."""
-    return terms.payouts if isinstance(terms, PayingTerms) else None
+    """Return the newest payout configuration, or None if the network has none.
+
+    It may belong to books that open in the future, unless the terms come from `in_force`.
+    """
+    stages = stages_of(terms)
+    return stages[-1].payouts if stages else None
+
+
+def stages_of(terms: NetworkTerms) -> tuple[PayoutStage, ...]:
+    """Return all payout stages, including the first configuration; none if the network has no payouts."""
+    if not isinstance(terms, PayingTerms):
+        return ()
+    first = PayoutStage(terms.payouts.first_month, terms.genesis.created, terms.payouts, 0)
+    return (first, *(terms.stages if isinstance(terms, StagedTerms) else ()))
+
+
+def stage_of(terms: NetworkTerms, period: int) -> PayoutStage:
+    """Return the stage under which a period's payroll is calculated. The network must have payouts."""
+    stages = stages_of(terms)
+    return next((stage for stage in reversed(stages) if stage.period <= period), stages[0])
+
+
+def first_stages(terms: NetworkTerms, count: int) -> NetworkTerms:
+    """Return the terms with only their first `count` payout stages."""
+    return replace(terms, stages=terms.stages[: count - 1]) if isinstance(terms, StagedTerms) else terms
+
+
+def in_force(terms: NetworkTerms, now: Millis) -> NetworkTerms:
+    """Return the terms without the stages whose books have not opened yet."""
+    period = period_at(terms, now)
+    opened = [stage for stage in stages_of(terms) if not stage.payouts.books or stage.payouts.first_month <= period]
+    return first_stages(terms, len(opened))
+
+
+def period_at(terms: NetworkTerms, time: Millis) -> int:
+    """Return the payout period that contains a time."""
+    return (time - terms.genesis.created) // _period_ms(terms)
+
+
+def period_start(terms: NetworkTerms, period: int) -> Millis:
+    """Return the time at which a payout period begins."""
+    return Millis(terms.genesis.created + period * _period_ms(terms))
+
+
+def _period_ms(terms: NetworkTerms) -> int:
+    timing = terms.genesis.timing
+    return 1_000 * timing.slot_s * timing.hour_slots * timing.month_hours
 
 
 def newer(terms: NetworkTerms, than: NetworkTerms) -> bool:
@@ -209,8 +265,13 @@ def check_terms(terms: NetworkTerms) -> None:
             raise MalformedError(f"bootstrap node {bootstrap.node.hex()[:8]} has no address")
         for address in bootstrap.addresses:
             check_address(address, genesis.carrier)
-    if (payouts := payouts_of(terms)) is not None:
-        check_payouts(payouts)
+    if isinstance(terms, PayingTerms):
+        check_first(terms.payouts)
+    stages = stages_of(terms)
+    for at, stage in enumerate(stages[1:], 1):
+        if stage.period <= period_at(terms, stage.signed):
+            raise MalformedError("a payout stage must start in a period after the one in which it is signed")
+        check_successor(stages[:at], stage)
 
 
 def check_genesis(genesis: Genesis) -> None:

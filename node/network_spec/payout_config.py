@@ -10,7 +10,7 @@ from typing import Annotated, ClassVar, Final
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest
-from consensus.records import Most, Size
+from consensus.records import Added, Most, Size
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +34,25 @@ class Payouts:
     """The three initial signers, until a vote replaces them in the chain's SignerRegistry."""
     first_month: int
     """The first payout period whose income is distributed."""
+    books: Annotated[int, Added()] = 0
+    """The number of earlier treasuries, which held test money. Nothing carries over from their books."""
+    former_routers: Annotated[tuple[Annotated[Address, Size(20)], ...], Most(32), Added()] = ()
+    """The routers that paid from this treasury before the current ones, oldest first, each before its KYC router."""
+
+    @property
+    def all_routers(self) -> tuple[Address, ...]:
+        """The former and the current routers, any of which may have paid a period."""
+        return (*self.former_routers, self.router, self.kyc_router)
+
+    @property
+    def own_addresses(self) -> tuple[Address, ...]:
+        """The treasury and all of its routers."""
+        return (self.treasury, *self.all_routers)
+
+    @property
+    def batch_tag(self) -> bytes:
+        """The value that binds a batch to these routers. It is empty for a network's first routers."""
+        return self.router if self.books or self.former_routers else b""
 
 
 class LedgerMode(StrEnum):
@@ -72,7 +91,7 @@ def check_payouts(payouts: Payouts) -> None:
     for name, place in places.items():
         if not any(place):
             raise MalformedError(f"the payout configuration has no {name} address")
-    if len(set(places.values())) != len(places):
+    if len({*places.values(), *payouts.former_routers}) != len(places) + len(payouts.former_routers):
         raise MalformedError(
             "the payout configuration uses the same account for two of the token, the treasury and the routers"
         )

@@ -15,7 +15,7 @@ from typing import Annotated, ClassVar, Final, NamedTuple
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, Millis, Network
-from consensus.records import Most, Size, unpack
+from consensus.records import Added, Most, Size, unpack
 from consensus.rewards.revenue import settle
 from consensus.signing import digest
 from node.exits import CheckFailedError
@@ -107,6 +107,8 @@ class PayrollBatch:
     to_kyc_router: int
     """The µUSDT that the treasury transfers to the KYC router before the payments; `to_router` funds the other one."""
     payments: Annotated[tuple[PayrollPayment, ...], Most(PAYMENTS_MAX)]
+    routers: Annotated[bytes, Most(20), Added()] = b""
+    """The `batch_tag` of the payout configuration for which the batch was prepared."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,8 +153,13 @@ def net(batch: PayrollBatch, payment: PayrollPayment) -> int:
 def transactions(network: Network, payouts: Payouts, batch: PayrollBatch) -> list[PayrollOrder]:
     """Build a batch's transactions, which are the same on every node: first the routers are funded, then they pay.
 
-    A router gets no funds for payments that are not attested yet.
+    A router gets no funds for payments that are not attested yet. Raises CheckFailedError for a batch of another stage.
     """
+    if batch.routers != payouts.batch_tag:
+        raise CheckFailedError(
+            "this batch was prepared for other routers than the ones in this node's network file: install the newest "
+            "file on every node with `lucid-node network update FILE`, then prepare the payout period again"
+        )
     ref = BlockRef(batch.block, batch.block_id)
 
     def made(contract: Address, data: bytes) -> bytes:

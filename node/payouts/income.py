@@ -27,7 +27,7 @@ async def income(tron: TronLogs, payouts: Payouts, span: MonthSpan) -> int:
     """
     wanted = [TRANSFER, None, _word(payouts.treasury)]
     found = await tron.logs(payouts.usdt, wanted, span.begins, span.ends)
-    own = {*map(_word, (payouts.treasury, payouts.router, payouts.kyc_router))}
+    own = {*map(_word, payouts.own_addresses)}
     return sum(int.from_bytes(log.data, "big") for log in found if log.topics[1] not in own)
 
 

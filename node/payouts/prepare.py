@@ -63,7 +63,7 @@ class TronViews(Protocol):
 
 async def find_paid(tron: TronViews, payouts: Payouts, since: Millis, until: Millis) -> dict[Digest, Digest]:
     """Return the payments that either router made between two times, as a map from payment ID to transaction ID."""
-    logs = [log for router in (payouts.router, payouts.kyc_router) for log in await tron.logs(router, [], since, until)]
+    logs = [log for router in payouts.all_routers for log in await tron.logs(router, [], since, until)]
     return {event.id: log.txid for log in logs if (event := routers.parse_paid_event(log.topics, log.data)) is not None}
 
 
@@ -155,6 +155,7 @@ class BatchBuilder:
             0,
             0,
             tuple(due),
+            routers=self._payouts.batch_tag,
         )
         payable, too_large = await self._payable(batch)
         later = len(due) - len(payable) - len(too_large)

@@ -66,7 +66,7 @@ async def find_payments(
         end = Millis(min(until, known.until + STEP_MS))
         payments = [
             SeenPayment(event.id, event.amount, log.txid, (await tron.block(log.block)).time)
-            for router in (payouts.router, payouts.kyc_router)
+            for router in payouts.all_routers
             for log in await tron.logs(router, [], known.until, end)
             if (event := parse_paid_event(log.topics, log.data)) is not None and event.id in ours
         ]

@@ -29,6 +29,8 @@ from node.tron.transactions import RAW_BYTES_MAX, SignedTransaction, read, signe
 
 TRON: Final = "tron"
 """The name of the store's table."""
+BOOKS: Final = "books"
+"""The prefix of the stored keys of a network's later treasuries. Their number and the transaction's key follow."""
 EARLIER_MAX: Final = 64
 REASON_MAX: Final = 500
 POLL_S: Final = 3.0
@@ -89,8 +91,10 @@ class AlreadySentError(LucidError):
 class TronOutbox:
     """The durable queue of the TRON transactions that this node has sent or is about to send."""
 
-    def __init__(self, store: Store, tron: TronPort, log: EventLog, look_s: float = POLL_S) -> None:
+    def __init__(self, store: Store, tron: TronPort, log: EventLog, look_s: float = POLL_S, books: int = 0) -> None:
         self._store = store
+        self._scope: Key = (BOOKS, books) if books else ()
+        """Keeps test transactions from being resent on another chain, and from counting as real payments."""
         self._tron = tron
         self._log = log
         self._look_s = look_s
@@ -105,8 +109,9 @@ class TronOutbox:
 
     async def load(self) -> None:
         """Load the stored transactions. Call this first."""
-        async for key, row in self._store.scan(TRON):
-            self._rows[key] = unpack(TronOutboxEntry, row)
+        async for key, row in self._store.scan(TRON, self._scope):
+            if self._scope or key[0] != BOOKS:
+                self._rows[key[len(self._scope) :]] = unpack(TronOutboxEntry, row)
 
     def status(self, key: Key) -> TronOutboxEntry | None:
         """Return the stored transaction for a key, which identifies its purpose, or None."""
@@ -140,7 +145,7 @@ class TronOutbox:
             earlier = () if before is None else (before.txid, *before.earlier)[:EARLIER_MAX]
             row = TronOutboxEntry(signed.raw, signed.signatures, OutcomeState.WAITING, 0, 0, 0, "", earlier)
             rows[key] = row
-            ops.append(Put(TRON, key, pack(row), ABSENT if before is None else pack(before)))
+            ops.append(Put(TRON, (*self._scope, *key), pack(row), ABSENT if before is None else pack(before)))
         if ops:
             await self._store.commit(ops)
             self._rows |= rows
@@ -221,7 +226,7 @@ class TronOutbox:
             fee=found.fee,
             reason=found.reason[:REASON_MAX],
         )
-        await self._store.commit([Put(TRON, key, pack(done), pack(row))])
+        await self._store.commit([Put(TRON, (*self._scope, *key), pack(done), pack(row))])
         self._rows[key] = done
         self.refusals.pop(key, None)
         self._log.info("tron.sent", txid=row.txid, state=found.state.name.lower(), fee=found.fee, reason=found.reason)

@@ -16,8 +16,7 @@ from node.config import Home
 from node.control.client import ask, memory_file
 from node.exits import CheckFailedError, CommandError, UsageError
 from node.network_spec.calls import EXPLAIN
-from node.network_spec.membership import joined_network
-from node.network_spec.network_file import payouts_of
+from node.network_spec.membership import current_payouts, joined_network
 from node.network_spec.payout_config import ledger_mode
 from node.payouts.batch import NEEDED, BatchFile, is_ready, net
 from node.payouts.calls import (
@@ -57,7 +56,7 @@ PAYS: Final = [needs(Scope.PAY), requires_totp]
 def payouts(home: Home) -> dict[str, Any]:
     """Return the pending payment batches and the account's balance. Blocks."""
     terms = joined_network(home)
-    paying = None if terms is None else payouts_of(terms)
+    paying = current_payouts(terms)
     facts: dict[str, Any] = {
         "ledger": ledger_mode(paying),
         "wallet": None,

@@ -1,0 +1,97 @@
+"""Applies new payout stages to HOME/payrolls before the daemon starts, however late the node has learnt of them.
+
+Files that a stage outdates move to a subdirectory, so the payrolls are calculated again and nothing is lost.
+
+Source: docs/protocol.md §8.
+"""
+
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import ClassVar, Final
+
+from consensus.encoding import MalformedError
+from consensus.ids import Millis
+from consensus.records import pack, unpack
+from node.exits import UnavailableError, reason
+from node.network_spec.network_file import NetworkTerms, first_stages, in_force, period_at, stages_of
+from node.network_spec.stages import PayoutStage
+from pipeline import durable
+
+APPLIED: Final = "stages"
+"""The name of the file that contains the `AppliedStages`."""
+OUTDATED: Final = "outdated"
+"""The name of the directory with a subdirectory of outdated files for each change."""
+_PERIOD: Final = re.compile(r"(\d+)[.-]")
+
+
+@dataclass(frozen=True, slots=True)
+class AppliedStages:
+    """The payout stages under which this node's stored payrolls were calculated."""
+
+    VERSION: ClassVar = 1
+    count: int
+    routers_since: Millis
+    """When this node stopped signing for the former routers; 0 if it never did."""
+
+
+def read_applied(folder: Path) -> AppliedStages:
+    """Return the stages that this node has applied. Raises OSError."""
+    with suppress(FileNotFoundError, MalformedError):  # applying a stage again is safe
+        return unpack(AppliedStages, (folder / APPLIED).read_bytes())
+    return AppliedStages(1, Millis(0))
+
+
+def apply_stages(folder: Path, terms: NetworkTerms, now: Millis) -> NetworkTerms:
+    """Move aside the files that new stages outdate, and return the terms that the daemon follows.
+
+    Blocks. Raises UnavailableError.
+    """
+    if len(stages_of(terms)) < 2:
+        return terms
+    try:
+        applied = read_applied(folder)
+        # A clock that is set back must not reopen closed books.
+        followed = first_stages(terms, max(applied.count, len(stages_of(in_force(terms, now)))))
+        stages = stages_of(followed)
+        if len(stages) > applied.count:
+            before = stages[applied.count - 1]
+            folder.mkdir(mode=0o700, exist_ok=True)
+            _move_aside(folder, list(_outdated(folder, followed, before, stages[applied.count :])), now)
+            has_new_routers = stages[-1].payouts.former_routers != before.payouts.former_routers
+            since = now if has_new_routers else applied.routers_since
+            durable.replace(folder / APPLIED, pack(AppliedStages(len(stages), since)))
+    except OSError as error:
+        raise UnavailableError(f"cannot apply the new payout stage to {folder}: {reason(error)}") from error
+    return followed
+
+
+def _outdated(folder: Path, terms: NetworkTerms, before: PayoutStage, new: tuple[PayoutStage, ...]) -> Iterator[Path]:
+    """Yield the entries of the directory that are wrong under the new stages."""
+    entries = [entry for entry in sorted(folder.iterdir()) if entry.name not in {APPLIED, OUTDATED}]
+    if new[-1].payouts.books != before.payouts.books:
+        yield from entries
+        return
+    first = new[0].period
+    migration = next((stage for stage in new if stage.payouts != before.payouts), None)
+    if migration is not None:  # the routers may have returned funds since then, which would have counted as income
+        first = min(first, period_at(terms, migration.signed))
+    for entry in entries:
+        numbered = _PERIOD.match(entry.name)
+        is_later = numbered is not None and int(numbered[1]) >= first
+        depends_on_routers = entry.name in {"received", "inbox"} or entry.suffix == ".batch"
+        if is_later or (migration is not None and depends_on_routers):
+            yield entry
+
+
+def _move_aside(folder: Path, entries: list[Path], now: Millis) -> None:
+    if not entries:
+        return
+    target = folder / OUTDATED / str(now)
+    target.mkdir(mode=0o700, parents=True, exist_ok=True)
+    for entry in entries:
+        entry.rename(target / entry.name)
+    for changed in (target, target.parent, folder):
+        durable.sync(changed)
