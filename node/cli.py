@@ -85,6 +85,7 @@ COMMANDS: Final = {
         ("withdraw", "send USDT or TRX from this node's TRON account", "wallet_account"),
         ("payroll", "calculate and compare the payroll of a payout period", "payroll"),
         ("payout", "pay a payroll in USDT from the 2-of-3 multisig treasury", "payout"),
+        ("treasury", "move the treasury's other money, and manage its routers", "treasury"),
         ("governance", "list, create and vote on proposals", "governance"),
     ),
     "installation and development": (

@@ -1,6 +1,6 @@
 """Sets up a network's payouts: a 2-of-3 multisig treasury on TRON, and the two routers that pay from it.
 
-The founder's account funds the treasury and deploys PayoutRouterV0 and PayoutRouterKYC. The treasury's initial key,
+The founder's account funds the treasury and deploys the plain router and the KYC router. The treasury's initial key,
 which is derived from the founder's, then hands control to the three signers and has no rights afterwards. Finally the
 founder signs a new revision of the network file.
 
@@ -9,17 +9,20 @@ the same transactions, so nothing is paid twice.
 """
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Final, NamedTuple
 
-from consensus.ids import Address, Digest, Network
+from consensus.ids import Address, Digest, Network, keccak256
 from node.exits import UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
 from node.payouts.treasury import multisig_permissions
 from node.secp256k1 import address_of, sign_digest
+from node.store import Key
 from node.tron import routers
 from node.tron.outbox import OPEN, TronOutbox
 from node.tron.quorum import BroadcastRefusedError
 from node.tron.responses import OutcomeState
+from node.tron.router_state import direct_predecessors
 from node.tron.transactions import (
     Deploy,
     Operation,
@@ -35,7 +38,7 @@ from pipeline.sealing.seal import expand, extract
 
 TRX: Final = 1_000_000
 DEPLOY_MOST: Final = 500 * TRX
-"""Deploying a router costs 60 to 160 TRX, depending on the price of energy."""
+"""The larger router takes 1.5 million energy to deploy (contracts/energy.json): 150 TRX at 100 sun per unit."""
 TREASURY_SPARE: Final = 10 * TRX
 """The treasury's funds beyond the fee for changing its permissions: for bandwidth and a first transfer."""
 LASTS_MS: Final = 600_000
@@ -51,6 +54,8 @@ class PayoutsWanted(NamedTuple):
     compliance: Address
     caps: routers.Caps
     first_month: int
+    router_version: int = 2
+    """Version 1 has keys and caps that can never change."""
 
 
 class PayoutSetup:
@@ -94,15 +99,9 @@ class PayoutSetup:
         await self._progress("activating the treasury")
         given = TrxTransfer(self.author, self.treasury, prices.permissions + TREASURY_SPARE)
         await self._send_once("treasury", given, self._secret)
-        places = []
-        for name, compliance in (("router", None), ("kyc_router", wanted.compliance)):
-            await self._progress(f"creating the {name.replace('_', ' ')}")
-            code = routers.router(wanted.usdt, self.treasury, self.author, wanted.caps, compliance)
-            raw = await self._send_once(name, Deploy(self.author, code, name), self._secret, DEPLOY_MOST)
-            places.append(deployed_at(raw, self.author))
+        router, kyc_router = await self._first_routers(wanted)
         await self._progress("handing the treasury to the signers")
         await self._send_once("signers", multisig_permissions(self.treasury, wanted.signers), self._first_key)
-        router, kyc_router = places
         return Payouts(
             genesis,
             wanted.usdt,
@@ -114,9 +113,54 @@ class PayoutSetup:
             wanted.first_month,
         )
 
-    async def _send_once(self, name: str, operation: Operation, secret: bytes, fee_limit: int = 0) -> bytes:
+    async def replacement_costs(self) -> int:
+        """Return the most that `replace_routers` can cost the founder's account, in sun."""
+        return 2 * DEPLOY_MOST
+
+    async def replace_routers(
+        self, payouts: Payouts, compliance: Address, pauser: Address, caps: routers.Caps
+    ) -> tuple[Address, Address]:
+        """Deploy a plain and a KYC router that refuse every ID that the treasury's routers have paid or will pay.
+
+        They do nothing until the treasury uses them. Repeating the call with the same values deploys nothing more.
+        Raises UnavailableError or UsageError.
+        """
+        pairs = list(zip(payouts.all_routers[::2], payouts.all_routers[1::2], strict=True))
+        earlier = await direct_predecessors(self._tron, pairs)
+        settings = routers.RouterSettings(compliance, pauser, caps)
+        code = routers.plain_router_2(payouts.usdt, payouts.treasury, settings, earlier)
+        attempt = (keccak256(code),)
+        if self._outbox.status((FOUNDING, "router", *attempt)) is None:
+            has, costs = (await self._tron.account(self.author)).sun, await self.replacement_costs()
+            if has < costs:
+                raise UnavailableError(
+                    f"new routers cost up to {costs // TRX} TRX, but this node's account has {has / TRX:.2f}: "
+                    "send it the rest"
+                )
+        router = await self._deploy("router", code, attempt)
+        return router, await self._deploy("kyc_router", routers.kyc_router_2(router), attempt)
+
+    async def _first_routers(self, wanted: PayoutsWanted) -> tuple[Address, Address]:
+        first = partial(routers.router, wanted.usdt, self.treasury, self.author, wanted.caps)
+        begun = self._outbox.status((FOUNDING, "router"))
+        # A set-up that was interrupted before an update of Lucid has already paid for a router of version 1.
+        was_begun = begun is not None and begun.state in OPEN and first() in begun.raw
+        if wanted.router_version == 1 or was_begun:
+            return await self._deploy("router", first()), await self._deploy("kyc_router", first(wanted.compliance))
+        settings = routers.RouterSettings(wanted.compliance, self.author, wanted.caps)
+        router = await self._deploy("router", routers.plain_router_2(wanted.usdt, self.treasury, settings))
+        return router, await self._deploy("kyc_router", routers.kyc_router_2(router))
+
+    async def _deploy(self, name: str, code: bytes, attempt: Key = ()) -> Address:
+        await self._progress(f"creating the {name.replace('_', ' ')}")
+        raw = await self._send_once(name, Deploy(self.author, code, name), self._secret, DEPLOY_MOST, attempt)
+        return deployed_at(raw, self.author)
+
+    async def _send_once(
+        self, name: str, operation: Operation, secret: bytes, fee_limit: int = 0, attempt: Key = ()
+    ) -> bytes:
         """Send a transaction exactly once, even across crashes, and return its raw data."""
-        key = (FOUNDING, name)
+        key = (FOUNDING, name, *attempt)
         row = self._outbox.status(key)
         if row is None or row.state not in OPEN:
             newest = await self._tron.newest()

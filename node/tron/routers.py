@@ -1,7 +1,10 @@
 """The router contracts that pay USDT on TRON: calls, events, errors, and the message that the compliance key signs.
 
-    disburse ─────→ PayoutRouterV0 ──┐
-    disburse_kyc ─→ PayoutRouterKYC ─┴─ USDT ──→ recipient; a Paid event, or a revert that changes nothing
+    disburse ─────→ the plain router ─┐
+    disburse_kyc ─→ the KYC router ───┴─ USDT ──→ recipient; a Paid event, or a revert that changes nothing
+
+Version 1 is PayoutRouterV0 and PayoutRouterKYC. Version 2, PayoutRouter2 and PayoutRouterKYC2, pays through the same
+calls, shares one list of paid IDs, and lets the treasury change the keys and caps.
 
 Amounts are in millionths of a USDT. Source: contracts/tron.
 """
@@ -21,6 +24,9 @@ from node.tron.addresses import format_address
 
 UNLIMITED: Final = (1 << 64) - 1
 """The value of a cap that imposes no limit."""
+CHANGE_DELAY_S: Final = 2 * 86_400
+"""The time between proposing and applying a change of keys or caps (`changeDelay` in PayoutRouter2.sol)."""
+SETTINGS_TYPES: Final = ("address", "address", "uint64", "uint64", "uint64")
 
 
 class PayoutReason(IntEnum):
@@ -32,6 +38,13 @@ class PayoutReason(IntEnum):
     """A correction of an earlier payment."""
     TRIAL = 3
     """A test of a router."""
+    TAXES = 4
+    MANAGEMENT = 5
+    VAULT = 6
+    FEES = 7
+    MANUAL = 8
+    """A part of a holder's entitlement that is paid outside a batch."""
+    OTHER = 9
 
 
 class Disbursement(NamedTuple):
@@ -44,11 +57,24 @@ class Disbursement(NamedTuple):
 
 
 class Caps(NamedTuple):
-    """A router's immutable limits: per payment, per day (UTC), and per recipient and day."""
+    """A router's limits: per payment, per day (UTC), and per recipient and day."""
 
     payment: int
     day: int
     recipient: int = UNLIMITED
+
+
+class RouterSettings(NamedTuple):
+    """The keys and caps of a pair of routers."""
+
+    compliance: Address
+    pauser: Address
+    caps: Caps
+
+    @property
+    def words(self) -> tuple[Address, Address, int, int, int]:
+        """The values in the order of SETTINGS_TYPES."""
+        return self.compliance, self.pauser, *self.caps
 
 
 class Attestation(NamedTuple):
@@ -77,6 +103,17 @@ def router(usdt: Address, disburser: Address, pauser: Address, caps: Caps, compl
     return _creation("PayoutRouterKYC") + encode([*types, "address"], [*arguments, compliance])
 
 
+def plain_router_2(usdt: Address, disburser: Address, first: RouterSettings, earlier: Sequence[Address] = ()) -> bytes:
+    """Return the deployment bytecode of PayoutRouter2, which refuses the IDs that the `earlier` routers have paid."""
+    types = ["address", "address", *SETTINGS_TYPES, "address[]"]
+    return _creation("PayoutRouter2") + encode(types, [usdt, disburser, *first.words, list(earlier)])
+
+
+def kyc_router_2(plain: Address) -> bytes:
+    """Return the deployment bytecode of PayoutRouterKYC2. The account that deployed `plain` must deploy it, once."""
+    return _creation("PayoutRouterKYC2") + encode(["address"], [plain])
+
+
 def worthless_usdt(supply: int) -> bytes:
     """Return the creation code of a valueless token that behaves like USDT. Its creator gets the whole supply."""
     return _creation("TestUSDT") + encode(["uint256"], [supply])
@@ -100,17 +137,21 @@ def _types(spelled: str) -> list[str]:
 
 
 PAUSE: Final = call("pause()")
-"""The call data that pauses a router. Only the account that was given this right at deployment may send it."""
+"""The call data that pauses a router. Only its pauser may send it."""
 UNPAUSE: Final = call("unpause()")
+CANCEL_CHANGE: Final = call("cancelChange()")
+PROPOSE_CHANGE: Final = f"proposeChange({','.join(SETTINGS_TYPES)})"
+APPLY_CHANGE: Final = f"applyChange({','.join(SETTINGS_TYPES)})"
+"""The signatures of the calls that take `RouterSettings.words`. The treasury sends them to the plain router."""
 
 
 def disburse(payment: Disbursement) -> bytes:
-    """Encode the call that makes a payment through PayoutRouterV0. Only the disburser (the treasury) may send it."""
+    """Encode the call that makes a payment through the plain router. Only the disburser (the treasury) may send it."""
     return call("disburse(bytes32,address,uint256,uint16)", *payment)
 
 
 def disburse_kyc(payment: Disbursement, word: Attestation) -> bytes:
-    """Encode the call that makes a payment through PayoutRouterKYC. Only the disburser (the treasury) may send it."""
+    """Encode the call that makes a payment through the KYC router. Only the disburser (the treasury) may send it."""
     r = word.signature[:32]
     s = word.signature[32:64]
     v = 27 + word.signature[64]
@@ -203,6 +244,17 @@ _REFUSALS: Final[Mapping[str, Callable[..., str]]] = {
         "the KYC attestation has expired: ask the compliance officer for a new one"
     ),
     "NotAttested()": lambda: "the compliance key has not attested a payment of this amount to this recipient",
+    "BadRecipient(address)": lambda to: (
+        f"{_who(to)} is the token's contract, a router or the zero address: the recipient must name a wallet"
+    ),
+    "BadSettings()": lambda: "routers need a compliance key, a pauser and caps above zero",
+    "NotTwin()": lambda: "only the KYC router that was deployed together with this router can do that",
+    "IsRetired()": lambda: "newer routers have replaced this one: update the network file and prepare a new batch",
+    "ChangePending()": lambda: "another change of the routers is pending: apply or cancel it first",
+    "NoSuchChange()": lambda: "this change of the routers is not pending: see `lucid-node treasury routers`",
+    "ChangeNotDue(uint64)": lambda _due: (
+        f"a change of the routers must wait {CHANGE_DELAY_S // 3_600} hours: see `lucid-node treasury routers`"
+    ),
 }
 
 

@@ -3,8 +3,22 @@
 from typing import Final
 
 from consensus.ids import Address
-from node.tron.routers import PAUSE, call, reclaim
-from tests.contracts.tvm import DAY_S, DISBURSER, ISSUER, KYC_ROUTER, PAUSER, USDT, V0, VOLUNTEER, Tron, payment
+from node.tron.routers import APPLY_CHANGE, CANCEL_CHANGE, CHANGE_DELAY_S, PAUSE, PROPOSE_CHANGE, call, reclaim
+from tests.contracts.tvm import (
+    DAY_S,
+    DISBURSER,
+    ISSUER,
+    KYC_2,
+    KYC_ROUTER,
+    PAUSER,
+    PLAIN_2,
+    SETTINGS,
+    USDT,
+    V0,
+    VOLUNTEER,
+    Tron,
+    payment,
+)
 
 HIGHEST_FACTOR: Final = 34_000
 """The factor that TRON mainnet applies to its most used contract: a surcharge of 3.4 times the energy."""
@@ -32,6 +46,27 @@ def _payment_costs(router: Address, name: str, factor: int) -> dict[str, int]:
     }
 
 
+def _successors() -> dict[str, int]:
+    """Measure the routers that replace others. The first payment also retires a predecessor of version 2."""
+    found = {}
+    for version, earlier in ((1, [V0, KYC_ROUTER]), (2, [PLAIN_2])):
+        tron, plain = Tron(), Address(b"\x33" * 20)
+        tron.create_pair(plain, Address(b"\x44" * 20), earlier=earlier)
+        name = f"PayoutRouter2.disburse, after routers of version {version}"
+        found[f"{name}, first, to who has none"] = tron.pay(plain, payment(1)).energy
+        found[f"{name}, to who has some"] = tron.pay(plain, payment(2)).energy
+    return found
+
+
+def _changes() -> dict[str, int]:
+    tron = Tron()
+    found = {"proposeChange": tron.send(DISBURSER, PLAIN_2, call(PROPOSE_CHANGE, *SETTINGS.words)).energy}
+    found["cancelChange"] = tron.send(DISBURSER, PLAIN_2, CANCEL_CHANGE).energy
+    tron.send(DISBURSER, PLAIN_2, call(PROPOSE_CHANGE, *SETTINGS.words))
+    tron.now_s += CHANGE_DELAY_S
+    return found | {"applyChange": tron.send(DISBURSER, PLAIN_2, call(APPLY_CHANGE, *SETTINGS.words)).energy}
+
+
 def energies() -> dict[str, int]:
     """Return the energy cost of each call by name."""
     tron = Tron()
@@ -42,6 +77,12 @@ def energies() -> dict[str, int]:
         **_payment_costs(V0, "PayoutRouterV0.disburse", HIGHEST_FACTOR),
         **_payment_costs(KYC_ROUTER, "PayoutRouterKYC.disburseKYC", 0),
         **_payment_costs(KYC_ROUTER, "PayoutRouterKYC.disburseKYC", HIGHEST_FACTOR),
+        **_payment_costs(PLAIN_2, "PayoutRouter2.disburse", 0),
+        **_payment_costs(PLAIN_2, "PayoutRouter2.disburse", HIGHEST_FACTOR),
+        **_payment_costs(KYC_2, "PayoutRouterKYC2.disburseKYC", 0),
+        **_payment_costs(KYC_2, "PayoutRouterKYC2.disburseKYC", HIGHEST_FACTOR),
+        **_successors(),
+        **_changes(),
         "pause": tron.send(PAUSER, V0, PAUSE).energy,
         "reclaim": tron.send(DISBURSER, V0, reclaim(1)).energy,
     }

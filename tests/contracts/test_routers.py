@@ -35,9 +35,11 @@ from tests.contracts.tvm import (
     GENESIS,
     ISSUER,
     KYC,
+    KYC_2,
     KYC_ROUTER,
     OTHER,
     PAUSER,
+    PLAIN_2,
     SUPPLY,
     USDT,
     V0,
@@ -50,7 +52,7 @@ from tests.contracts.tvm import (
 
 pytestmark = pytest.mark.component
 
-BOTH = pytest.mark.parametrize("place", [V0, KYC_ROUTER], ids=["V0", "KYC"])
+EACH = pytest.mark.parametrize("place", [V0, KYC_ROUTER, PLAIN_2, KYC_2], ids=["V0", "KYC", "2", "KYC2"])
 USDT_1 = 10**6
 
 
@@ -67,7 +69,7 @@ def revert_message(done: Any) -> str:
 # ------------------------------------------------------------------ payments
 
 
-@BOTH
+@EACH
 def test_payment_succeeds_and_emits_event_although_usdt_returns_false(tron: Tron, place: Address) -> None:
     said = tron.send(ISSUER, USDT, call("transfer(address,uint256)", OTHER.address, 1))
     assert (said.result, said.output) == ("SUCCESS", bytes(32))  # USDT returns false on success
@@ -80,7 +82,7 @@ def test_payment_succeeds_and_emits_event_although_usdt_returns_false(tron: Tron
     assert events == [None, made]  # USDT's own event, then the router's
 
 
-@BOTH
+@EACH
 def test_payment_id_is_never_paid_twice(tron: Tron, place: Address) -> None:
     assert tron.pay(place, payment(1)).result == "SUCCESS"
     assert tron.ask(place, "paid(bytes32)", payment(1).id) == 1
@@ -89,7 +91,7 @@ def test_payment_id_is_never_paid_twice(tron: Tron, place: Address) -> None:
     assert again == "payment 000000000000 was already made and is not repeated"
 
 
-@BOTH
+@EACH
 def test_payment_daily_and_recipient_caps_apply_until_midnight(tron: Tron, place: Address) -> None:
     assert revert_message(tron.pay(place, payment(1, amount=CAPS.payment + 1))).startswith(
         "1,000.000001 USDT is more than the router's cap of 1,000 USDT per payment: split the payment"
@@ -111,7 +113,7 @@ def test_payment_daily_and_recipient_caps_apply_until_midnight(tron: Tron, place
     assert tron.pay(place, payment(6, amount=CAPS.payment)).result == "SUCCESS"
 
 
-@BOTH
+@EACH
 def test_only_pauser_pauses_and_only_disburser_pays_and_reclaims(tron: Tron, place: Address) -> None:
     for who in (OTHER, DISBURSER, COMPLIANCE):
         assert "only the router's pauser" in revert_message(tron.send(who, place, PAUSE))
@@ -130,7 +132,7 @@ def test_only_pauser_pauses_and_only_disburser_pays_and_reclaims(tron: Tron, pla
 # ------------------------------------------------------------------ USDT failure modes
 
 
-@BOTH
+@EACH
 def test_rejected_or_reduced_usdt_transfer_leaves_id_unpaid(tron: Tron, place: Address) -> None:
     def owner(function: str, *said: Any) -> None:
         assert tron.send(ISSUER, USDT, call(function, *said)).result == "SUCCESS"
@@ -155,7 +157,7 @@ def test_rejected_or_reduced_usdt_transfer_leaves_id_unpaid(tron: Tron, place: A
     assert tron.pay(place, payment(1, amount=1)).result == "SUCCESS"
 
 
-@BOTH
+@EACH
 def test_payment_to_frozen_recipient_reverts_and_id_stays_usable(tron: Tron, place: Address) -> None:
     tron.send(ISSUER, USDT, call("addBlackList(address)", VOLUNTEER.address))
     assert tron.send(ISSUER, USDT, call("transfer(address,uint256)", VOLUNTEER.address, 1)).result == "SUCCESS"
@@ -172,12 +174,13 @@ def test_zero_amount_and_payment_to_router_revert(tron: Tron) -> None:
 # ------------------------------------------------------------------ attestations
 
 
-def test_attestation_is_bound_to_payment_and_router_and_expires(tron: Tron) -> None:
+@pytest.mark.parametrize("place", [KYC_ROUTER, KYC_2], ids=["KYC", "KYC2"])
+def test_attestation_is_bound_to_payment_and_router_and_expires(tron: Tron, place: Address) -> None:
     right = payment(1)
-    word = tron.attest(right)
+    word = tron.attest(right, router=place)
 
     def tried(made: Disbursement, with_word: Attestation) -> str:
-        return revert_message(tron.send(DISBURSER, KYC_ROUTER, routers.disburse_kyc(made, with_word)))
+        return revert_message(tron.send(DISBURSER, place, routers.disburse_kyc(made, with_word)))
 
     for made, said in (
         (right._replace(id=payment(2).id), word),
@@ -186,16 +189,16 @@ def test_attestation_is_bound_to_payment_and_router_and_expires(tron: Tron) -> N
         (right, word._replace(kyc=Digest(bytes(32)))),
         (right, word._replace(expires_s=word.expires_s + 1)),
         (right, word._replace(signature=bytes(65))),
-        (right, tron.attest(right, by=OTHER)),
+        (right, tron.attest(right, by=OTHER, router=place)),
         (right, tron.attest(right, router=V0)),
     ):
         assert "has not attested a payment of this amount to this recipient" in tried(made, said)
-    elsewhere = routers.attestation(Digest(bytes(32)), KYC_ROUTER, right, KYC, word.expires_s)
+    elsewhere = routers.attestation(Digest(bytes(32)), place, right, KYC, word.expires_s)
     assert "has not attested" in tried(right, word._replace(signature=sign_digest(COMPLIANCE.secret, elsewhere)))
     tron.now_s = word.expires_s + 1
     assert "expired" in tried(right, word)
     tron.now_s = word.expires_s
-    assert tron.send(DISBURSER, KYC_ROUTER, routers.disburse_kyc(right, word)).result == "SUCCESS"
+    assert tron.send(DISBURSER, place, routers.disburse_kyc(right, word)).result == "SUCCESS"
 
 
 # ------------------------------------------------------------------ creation
@@ -214,7 +217,7 @@ def test_error_and_event_signatures_match_contract_abis() -> None:
     def spelled(one: Mapping[str, Any]) -> str:
         return f"{one['name']}({','.join(part['type'] for part in one['inputs'])})"
 
-    abis = [json.loads((TRON.built / f"PayoutRouter{name}.json").read_text())["abi"] for name in ("V0", "KYC")]
+    abis = [json.loads(file.read_text())["abi"] for file in TRON.built.glob("PayoutRouter*.json")]
     errors = {spelled(one) for abi in abis for one in abi if one["type"] == "error"}
     assert errors == routers._REFUSALS.keys()
     assert all(routers._PAID in {spelled(one) for one in abi if one["type"] == "event"} for abi in abis)
@@ -262,7 +265,7 @@ class RouterModel:
         return True
 
 
-@BOTH
+@EACH
 @given(steps=st.lists(STEPS, min_size=25, max_size=25), recipient=st.sampled_from([1_200, 2_000]))
 def test_no_call_sequence_pays_twice_exceeds_cap_or_leaks_funds(
     place: Address, steps: list[Any], recipient: int

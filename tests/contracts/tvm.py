@@ -1,6 +1,6 @@
-"""An in-memory TRON VM with a token and both routers, test accounts and a settable clock."""
+"""An in-memory TRON VM with a token and the routers of both versions, test accounts and a settable clock."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from eth.constants import BLANK_ROOT_HASH
@@ -13,11 +13,14 @@ from node.tron.routers import (
     Attestation,
     Caps,
     Disbursement,
+    RouterSettings,
     attestation,
     call,
     chain_id,
     disburse,
     disburse_kyc,
+    kyc_router_2,
+    plain_router_2,
     router,
     worthless_usdt,
 )
@@ -46,6 +49,8 @@ def party(name: str) -> Party:
 
 ISSUER, DISBURSER, PAUSER, COMPLIANCE, VOLUNTEER, OTHER = map(party, ("issuer", "disburser", "pauser", "kyc", "v", "o"))
 USDT, V0, KYC_ROUTER = (Address(keccak256(name)[12:]) for name in (b"usdt", b"v0", b"router"))
+PLAIN_2, KYC_2 = (Address(keccak256(name)[12:]) for name in (b"plain 2", b"kyc 2"))
+SETTINGS: Final = RouterSettings(COMPLIANCE.address, PAUSER.address, CAPS)
 
 
 class Tron:
@@ -66,8 +71,24 @@ class Tron:
                 ISSUER, KYC_ROUTER, router(USDT, DISBURSER.address, PAUSER.address, caps, COMPLIANCE.address)
             ).energy,
         }
+        self._plain = {V0}
+        self.created |= self.create_pair(PLAIN_2, KYC_2, SETTINGS._replace(caps=caps))
         for place in (V0, KYC_ROUTER):
             self.send(ISSUER, USDT, call("transfer(address,uint256)", place, SUPPLY // 10))
+
+    def create_pair(
+        self, plain: Address, kyc: Address, settings: RouterSettings = SETTINGS, earlier: Sequence[Address] = ()
+    ) -> dict[str, int]:
+        """Deploy and fund routers of version 2, and return the energy of each deployment."""
+        done = {
+            "PayoutRouter2": self.create(ISSUER, plain, plain_router_2(USDT, DISBURSER.address, settings, earlier)),
+            "PayoutRouterKYC2": self.create(ISSUER, kyc, kyc_router_2(plain)),
+        }
+        assert {deployment.result for deployment in done.values()} == {"SUCCESS"}
+        self._plain.add(plain)
+        for place in (plain, kyc):
+            self.send(ISSUER, USDT, call("transfer(address,uint256)", place, SUPPLY // 10))
+        return {name: deployment.energy for name, deployment in done.items()}
 
     def create(self, who: Party, place: Address, code: bytes) -> CodeRun:
         """Deploy a contract at the given address."""
@@ -87,9 +108,9 @@ class Tron:
 
     def pay(self, place: Address, payment: Disbursement, who: Party = DISBURSER) -> CodeRun:
         """Pay through a router, with an attestation if the router requires one."""
-        if place == V0:
-            return self.send(who, V0, disburse(payment))
-        return self.send(who, place, disburse_kyc(payment, self.attest(payment)))
+        if place in self._plain:
+            return self.send(who, place, disburse(payment))
+        return self.send(who, place, disburse_kyc(payment, self.attest(payment, router=place)))
 
     def attest(self, payment: Disbursement, by: Party = COMPLIANCE, router: Address = KYC_ROUTER) -> Attestation:
         """Return an attestation for a payment, valid for one hour."""

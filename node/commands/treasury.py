@@ -1,0 +1,8 @@
+"""The `treasury` group of commands: everything that the 2-of-3 multisig treasury does apart from paying a payroll."""
+
+from node.commands.options import CommandParser
+
+
+def define_treasury(parser: CommandParser) -> None:
+    """Define `lucid-node treasury`."""
+    parser.describe(None, "Two of the treasury's three signers must approve anything that changes it.")
