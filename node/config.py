@@ -95,6 +95,8 @@ class Home:
     """Directory of the payrolls of closed payout periods (node/payouts/month_close)."""
     inbox = _HomePath("payrolls/inbox")
     """Directory of the payment batches that are waiting for signatures (node/payouts/inbox)."""
+    scans = _HomePath("payrolls/scans")
+    """Directory of the unfinished scans for TRON events (node/tron/scan_progress)."""
     chain = _HomePath("chain")
     """Directory of the execution payloads and accounts of the network's chain."""
     settings = _HomePath("config.toml")

@@ -35,6 +35,8 @@ class TextFormat:
     description: str
     choices: tuple[str, ...] = ()
     """All values, if they are a fixed list."""
+    is_secret: bool = False
+    """Whether a value may contain a key, so that an error must not repeat it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +88,8 @@ class SettingSpec:
         for variant in (text, text.lower(), text.upper(), text.lower().replace("localhost", "127.0.0.1")):
             if re.fullmatch(self.accepts.pattern, variant):
                 return variant
+        if self.accepts.is_secret:
+            raise ArgumentTypeError(f"must be {self.accepted}")
         raise ArgumentTypeError(f"is {text!r} and must be {self.accepted}")
 
 
@@ -126,6 +130,7 @@ def _one_of(*words: str) -> TextFormat:
 _PORT: Final = "(?:[1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])"
 _BRIDGE: Final = rf"(?:\w+ )?(?:\d+(?:\.\d+){{3}}|\[[0-9A-Fa-f:.]+\]):{_PORT}(?: [0-9A-Fa-f]{{40}})?(?: [\w-]+=[!-~]+)*"
 _URL: Final = r"https?://[^\s,]+"
+_TRON_NODE: Final = rf"{_URL}(?:,[a-z-]+=[^\s,]+)*"
 _HTTP_URL: Final = rf"https?://[A-Za-z0-9.-]+(?::{_PORT})?(?:/[!-~]*)?"
 _ORIGIN: Final = r"[a-z][a-z-]*://[^\s/,]+"
 _LENGTH: Final = r"|[1-9]\d{0,4} ?(?:d|days?|w|weeks?|y|years?)"
@@ -473,8 +478,15 @@ class Config:
         "tron.nodes",
         "",
         'For a network with payouts: two TRON nodes with different operators, such as "https://HOST '
-        'http://ADDRESS.onion". They are queried through tor, and a response is trusted only if they agree.',
-        TextFormat(rf"|{_URL}(?: {_URL})*", "URLs such as https://HOST, separated by spaces, or empty"),
+        'http://ADDRESS.onion". They are queried through tor, unless they are on this machine, and a response is '
+        "trusted only if they agree. Options follow a URL after commas: solidity=PORT and jsonrpc=PORT for "
+        "java-tron's other ports, key-file=FILE or key=KEY for an API key, and rate=N for the most requests per "
+        "second. See docs/tron-nodes.md.",
+        TextFormat(
+            rf"|{_TRON_NODE}(?: {_TRON_NODE})*",
+            "URLs such as https://HOST or https://HOST,rate=3, separated by spaces, or empty",
+            is_secret=True,
+        ),
         separator=" ",
     )
 

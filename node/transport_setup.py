@@ -35,7 +35,7 @@ from node.net.loopback import Loopback
 from node.net.multiaddrs import format_multiaddr
 from node.net.swarm import Transport
 from node.network_spec.membership import carrier_of
-from node.network_spec.network_file import Carrier, Mode, NetworkTerms, payouts_of
+from node.network_spec.network_file import Carrier, NetworkTerms, payouts_of
 from node.settings import Config
 from node.tor.blocking import run_tor_in_thread
 from node.tor.control import target
@@ -278,8 +278,6 @@ def tron_of(home: Home, config: Config, terms: NetworkTerms) -> Tron | None:
     genesis = None if payouts is None else payouts.tron
     if not nodes:
         return None
-    if carrier_of(home, terms) is Carrier.LOOPBACK:
-        return create_client(nodes, None, may_be_plain=True, genesis=genesis)
-    return create_client(
-        nodes, exit_socks_endpoint(home, config), may_be_plain=terms.genesis.mode is not Mode.MAINNET, genesis=genesis
-    )
+    socks = None if carrier_of(home, terms) is Carrier.LOOPBACK else exit_socks_endpoint(home, config)
+    # A request to loopback does not leave this machine, so it is allowed on every network.
+    return create_client(nodes, socks, may_be_plain=True, directory=home.path, scans=home.scans, genesis=genesis)

@@ -100,6 +100,8 @@ class WorkerClient:
         self._words = words
         self._purpose = purpose
         self._remedy = remedy
+        self.greeting: Sequence[Any] = ()
+        """A message that each worker receives first. Unlike its arguments, other users cannot see it."""
         self._number = 0
         self._waiting: dict[int, tuple[bytes, trio.Event]] = {}
         self._answers: dict[int, list[Any]] = {}
@@ -150,6 +152,8 @@ class WorkerClient:
             theirs.close()
             self.worker = running
             self._send, self._receive = trio.open_memory_channel[bytes](float("inf"))
+            if self.greeting:
+                self._send.send_nowait(frame(self.greeting))
             for data, _ in self._waiting.values():
                 self._send.send_nowait(data)
             async with trio.open_nursery() as nursery:

@@ -67,7 +67,7 @@ def reach(home: Home) -> tuple[Reach, Path | None]:
     if terms is not None and terms.genesis.carrier is Carrier.LOOPBACK:
         return Reach.LOOPBACK, None
     needed, control = _of_tor(config)
-    asked = (config.alerts_webhook, config.backup_to, config.store_chunks_to, *config.tron_nodes.split())
+    asked = (config.alerts_webhook, config.backup_to, config.store_chunks_to, *re.split(r"[ ,=]", config.tron_nodes))
     here = (config.rpc, config.web_listen.startswith("127."), config.store_at, *map(_HERE.match, asked))
     if needed is Reach.NONE and any(here):
         return Reach.LOOPBACK, control  # the daemon serves or uses local TCP ports

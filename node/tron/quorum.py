@@ -4,6 +4,7 @@ A single response is enough only if a single node is configured; signers are war
 """
 
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import trio
@@ -11,7 +12,17 @@ import trio
 from consensus.errors import LucidError
 from consensus.ids import Address, Digest, Millis
 from node.exits import UnavailableError
-from node.tron.responses import BlockAt, Outcome, OutcomeState, Prices, SimulationResult, TronAccount, TronLog
+from node.tron.responses import (
+    BlockAt,
+    Outcome,
+    OutcomeState,
+    Prices,
+    SimulationResult,
+    SolidView,
+    TronAccount,
+    TronLog,
+)
+from node.tron.scan_progress import ScanProgress, name_scan
 from node.tron.transactions import SignedTransaction
 
 if TYPE_CHECKING:
@@ -24,6 +35,8 @@ AGAIN_S: Final = 1.0
 SPREAD_S: Final = 5.0
 """How long the other nodes get to accept a transaction after the first one has."""
 SHOWN_MAX: Final = 120
+STEP_BLOCKS: Final = 5000
+"""A scan compares the nodes, samples their log indexes and records its progress once per this many blocks."""
 Found = TypeVar("Found")
 
 
@@ -34,8 +47,9 @@ class BroadcastRefusedError(LucidError):
 class TronNodes:
     """Sends each query to all configured nodes and compares the first two responses."""
 
-    def __init__(self, nodes: "Sequence[TronNode]") -> None:
+    def __init__(self, nodes: "Sequence[TronNode]", progress: ScanProgress | None = None) -> None:
         self._nodes = nodes
+        self._progress = progress or ScanProgress(None)
 
     async def _collect(self, ask: "Callable[[TronNode], Awaitable[Found]]") -> "list[tuple[TronNode, Found]]":
         """Return the first responses, as many as are compared. Raises UnavailableError with the other nodes' errors."""
@@ -76,16 +90,12 @@ class TronNodes:
             tries -= 1
             if not tries:
                 second, other = differing[0]
-                raise UnavailableError(
-                    f"two TRON nodes disagree about {what}: {first.name} reports {_abbreviate(compared(one))}, but "
-                    f"{second.name} reports {_abbreviate(compared(other))}. Nothing is signed until they agree: "
-                    "choose another node in tron.nodes"
-                )
+                raise UnavailableError(_disagreement(what, first, compared(one), second, compared(other)))
             await trio.sleep(AGAIN_S)
 
     async def head(self) -> BlockAt:
         """Return the newest block that both TRON nodes consider solid (final)."""
-        solid = [found for _, found in await self._collect(lambda node: node.solid())]
+        solid = [found for _, found in await self._collect(lambda node: node.chain.solid())]
         if len(solid) == 1:
             return solid[0]
         number = min(block.ref.number for block in solid)
@@ -93,7 +103,7 @@ class TronNodes:
 
     async def block(self, number: int) -> BlockAt:
         """Return the TRON block at the given height, once two nodes agree on it."""
-        return await self._require_agreement(f"block {number}", lambda node: node.block(number), tries=1)
+        return await self._require_agreement(f"block {number}", lambda node: node.chain.block(number), tries=1)
 
     async def genesis(self) -> Digest:
         """Return the ID of the first block, which identifies the TRON network."""
@@ -118,6 +128,10 @@ class TronNodes:
         """Simulate a contract call without sending a transaction, and return the result on which two nodes agree."""
         return await self._require_agreement("a contract", lambda node: node.view(contract, data, caller, value))
 
+    async def solid_views(self, contract: Address, data: bytes, caller: Address) -> list[SolidView]:
+        """Simulate a call on the final state of two nodes. They may be at different blocks, so both are returned."""
+        return [found for _, found in await self._collect(lambda node: node.solid_view(contract, data, caller))]
+
     async def prices(self) -> Prices:
         """Return TRON's current fee rates, such as the prices of energy and bandwidth."""
         return await self._require_agreement("prices", lambda node: node.prices())
@@ -125,14 +139,37 @@ class TronNodes:
     async def logs(
         self, contract: Address, topics: Sequence[bytes | None], since: Millis, until: Millis
     ) -> list[TronLog]:
-        """Return all of a contract's events in final blocks between two times."""
+        """Return all of a contract's events in final blocks between two times.
 
-        async def ask(node: "TronNode") -> list[TronLog]:
-            solid = await node.solid()
-            first, end = await node.first_since(since, solid), await node.first_since(until, solid)
-            return await node.logs(contract, topics, first, end - 1)
+        After a failure, a scan for the same events from the same time continues where this one stopped.
+        """
 
-        return await self._require_agreement("events", ask, tries=1)
+        async def span(node: "TronNode") -> tuple[int, int]:
+            solid = await node.chain.solid()
+            end = await node.chain.first_since(until, solid)
+            return await node.chain.first_since(since, solid), end
+
+        first, end = await self._require_agreement("the blocks of a period", span, tries=1)
+
+        async def step(node: "TronNode", blocks: range) -> list[TronLog]:
+            if blocks.start == first:
+                await node.events.check_edge(blocks)
+            else:
+                await node.events.check_inside(blocks.start)
+            found = await node.events.logs(contract, topics, blocks.start, blocks[-1])
+            if blocks.stop == end:
+                await node.events.check_edge(blocks[::-1])
+            return found
+
+        name = name_scan([[list(node.settings.urls) for node in self._nodes], contract, list(topics), since, first])
+        following, logs = await trio.to_thread.run_sync(self._progress.load, name) or (first, [])
+        for start in range(following, end, STEP_BLOCKS):
+            blocks = range(start, min(end, start + STEP_BLOCKS))
+            logs = logs + await self._require_agreement("events", partial(step, blocks=blocks), tries=1)
+            if blocks.stop < end:
+                await trio.to_thread.run_sync(self._progress.save, name, blocks.stop, logs)
+        await trio.to_thread.run_sync(self._progress.forget, name)
+        return [log for log in logs if log.block < end]
 
     async def send(self, signed: SignedTransaction) -> None:
         """Broadcast to all nodes. Raises BroadcastRefusedError or UnavailableError if none accepts the transaction."""
@@ -162,11 +199,50 @@ class TronNodes:
             raise UnavailableError("; ".join(failed))
 
     async def outcome(self, name: Digest, expires_ms: int) -> Outcome:
-        """Return a transaction's outcome, which is WAITING until both nodes report a final one."""
-        found = [outcome for _, outcome in await self._collect(lambda node: node.outcome(name, expires_ms))]
-        if any(outcome.state is OutcomeState.WAITING for outcome in found):
-            return Outcome(OutcomeState.WAITING)
-        return await self._require_agreement("a transaction", lambda node: node.outcome(name, expires_ms), tries=1)
+        """Return a transaction's outcome, which is WAITING until both nodes report a final one.
+
+        Raises UnavailableError if the outcome cannot be proven.
+        """
+        (found,) = await self.outcomes([(name, expires_ms)])
+        if found.state is OutcomeState.WAITING and found.reason:
+            raise UnavailableError(found.reason)
+        return found
+
+    async def outcomes(self, asked: Sequence[tuple[Digest, int]]) -> list[Outcome]:
+        """Return the outcomes of transactions, given by ID and expiry.
+
+        One that cannot be proven does not hold up the others: it is WAITING and has a reason.
+        """
+        answers = await self._collect(lambda node: node.receipts.outcomes(asked))
+        (first, ones), (second, others) = answers[0], answers[-1]
+        found = []
+        for (name, _), one, other in zip(asked, ones, others, strict=True):
+            if waiting := [outcome for outcome in (one, other) if outcome.state is OutcomeState.WAITING]:
+                found.append(max(waiting, key=lambda outcome: outcome.reason))
+                continue
+            for node in self._nodes:
+                node.receipts.forget(name)
+            if _is_same_outcome(one, other):
+                found.append(min(one, other, key=lambda outcome: (outcome.is_partial, not outcome.block)))
+            else:
+                found.append(
+                    Outcome(OutcomeState.WAITING, reason=_disagreement("a transaction", first, one, second, other))
+                )
+        return found
+
+
+def _is_same_outcome(one: Outcome, other: Outcome) -> bool:
+    """Compare two outcomes in the fields that both nodes know."""
+    if one.is_partial or other.is_partial:
+        return one.state is other.state and (one.block == other.block or not one.block or not other.block)
+    return one == other
+
+
+def _disagreement(what: str, first: "TronNode", one: Any, second: "TronNode", other: Any) -> str:
+    return (
+        f"two TRON nodes disagree about {what}: {first.name} reports {_abbreviate(one)}, but {second.name} reports "
+        f"{_abbreviate(other)}. Nothing is signed until they agree: choose another node in tron.nodes"
+    )
 
 
 def _abbreviate(what: Any) -> str:

@@ -5,6 +5,7 @@ The nodes are untrusted, so anything of an unexpected shape raises BadTronRespon
 Source: tronprotocol/documentation, "HTTP API"; java-tron's `Util.printTransactionInfo`.
 """
 
+import re
 from collections.abc import Mapping, Sequence
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
@@ -17,6 +18,7 @@ from node.tron.transactions import BlockRef, Staked, TronPermission
 _MOST: Final = 1 << 63
 _ERROR: Final = bytes.fromhex("08c379a0")
 """The selector that precedes the message of `revert("message")`."""
+_FAILED_SOMEHOW: Final = "the call reverted or ran out of energy; a lite node does not say which"
 
 
 class BadTronResponseError(LucidError):
@@ -54,6 +56,8 @@ class TronAccount(NamedTuple):
     """The TRX staked for energy on all of TRON."""
     owner_permission: TronPermission | None
     actives: tuple[TronPermission, ...]
+    created: int = 0
+    """The Unix time in ms at which the account was activated; 0 if the node does not say."""
 
     @property
     def energy_a_trx(self) -> float:
@@ -68,6 +72,14 @@ class SimulationResult(NamedTuple):
     energy: int
     refusal: str | None
     """Why the call reverted, or None. The contract's own error data is in `output`."""
+
+
+class SolidView(NamedTuple):
+    """The output of a call on one node's final state, which was that of a block from `first` to `last`."""
+
+    output: bytes
+    first: BlockAt
+    last: BlockAt
 
 
 class TronLog(NamedTuple):
@@ -122,6 +134,28 @@ class Outcome(NamedTuple):
     output: bytes = b""
     logs: tuple[TronLog, ...] = ()
     reason: str = ""
+    """Why it failed or, if it is WAITING, why its outcome cannot be proven."""
+    is_partial: bool = False
+    """Whether the node has no whole receipt to offer. The fee is then unknown, and other fields may be too."""
+
+
+class BlockTransaction(NamedTuple):
+    """What a block records about a transaction."""
+
+    txid: Digest
+    result: str
+    """The contract's result, such as SUCCESS or REVERT; empty if the node does not say."""
+    callee: Address | None
+    """The contract that it calls, if any."""
+    selector: bytes
+
+    def outcome(self, block: int = 0) -> Outcome:
+        """Return the outcome, provided that the block is final. Only a contract call can fail inside a block."""
+        if not self.result and self.callee is not None:
+            return Outcome(OutcomeState.WAITING, reason="a TRON node does not report its result: use another node")
+        if self.result in {"", "SUCCESS", "DEFAULT"}:
+            return Outcome(OutcomeState.SOLID, block, is_partial=True)
+        return Outcome(OutcomeState.FAILED, block, reason=self.result, is_partial=True)
 
 
 def as_object(response: Any) -> dict[str, Any]:
@@ -137,6 +171,16 @@ def number(response: Any, key: str) -> int:
     if type(found) is not int or not 0 <= found < _MOST:
         raise BadTronResponseError(f"the field {key} is {str(found)[:40]!r}, not a number")
     return found
+
+
+def quantity(response: Any, key: str) -> int:
+    """Return a JSON-RPC field that is a number in hex digits. Zero may be written as `0x` or null."""
+    found = as_object(response).get(key, "")
+    if found is None:
+        return 0
+    if not isinstance(found, str) or not re.fullmatch(r"0x[0-9a-fA-F]{0,15}", found):
+        raise BadTronResponseError(f"the field {key} is {str(found)[:40]!r}, not a hexadecimal number")
+    return int(found[2:] or "0", 16)
 
 
 def part(response: Any, key: str) -> dict[str, Any]:
@@ -182,6 +226,26 @@ def block_in(response: Any) -> BlockAt:
     return BlockAt(BlockRef(at, Digest(name)), Millis(number(head, "timestamp")))
 
 
+def transactions_in(response: Any) -> list[BlockTransaction]:
+    """Parse the transactions of a block that was requested with details."""
+    return [transaction_in(row) for row in rows(response, "transactions")]
+
+
+def transaction_in(response: Any, name: Digest | None = None) -> BlockTransaction:
+    """Parse a transaction, which must have the ID `name` if that is given."""
+    found = Digest(octets(as_object(response).get("txID"), 32))
+    if name is not None and found != name:
+        raise BadTronResponseError("it describes a different transaction than the one requested")
+    raw = part(response, "raw_data")
+    result = "".join([printable(str(as_object(row).get("contractRet", ""))) for row in rows(response, "ret")[:1]])
+    callee, selector = None, b""
+    for contract in rows(raw, "contract")[:1]:
+        if as_object(contract).get("type") == "TriggerSmartContract":
+            call = part(part(contract, "parameter"), "value")
+            callee, selector = _address(call.get("contract_address")), octets(call.get("data", ""))[:4]
+    return BlockTransaction(found, result, callee, selector)
+
+
 def account_in(response: Any, resources: Any) -> TronAccount:
     """Parse the responses of `getaccount` and `getaccountresource`."""
     more = part(response, "account_resource")
@@ -209,6 +273,7 @@ def account_in(response: Any, resources: Any) -> TronAccount:
         number(resources, "TotalEnergyWeight"),
         _permission_in(owner) if owner else None,
         tuple(map(_permission_in, rows(response, "active_permission"))),
+        number(response, "create_time"),
     )
 
 
@@ -260,7 +325,7 @@ def outcome_in(response: Any, name: Digest) -> Outcome:
         raise BadTronResponseError("the receipt describes a different transaction than the one requested")
     receipt = part(response, "receipt")
     block = number(response, "blockNumber")
-    result = str(receipt.get("result", "SUCCESS"))
+    result = printable(str(receipt.get("result", "SUCCESS")))
     is_done = response.get("result") != "FAILED" and result in {"SUCCESS", "DEFAULT"}
     output = b"".join(map(octets, rows(response, "contractResult")[:1]))
     logs = [
@@ -276,19 +341,26 @@ def outcome_in(response: Any, name: Digest) -> Outcome:
     )
 
 
+def receipt_in(result: Any, name: Digest) -> Outcome:
+    """Parse the result of `eth_getTransactionReceipt`, which has neither the fee nor the reason for a failure."""
+    if octets(as_object(result).get("transactionHash"), 32) != name:
+        raise BadTronResponseError("the receipt describes a different transaction than the one requested")
+    block, status = quantity(result, "blockNumber"), result.get("status")
+    if not block or status not in ("0x0", "0x1"):
+        raise BadTronResponseError("the receipt has no block or no status")
+    logs = tuple([log._replace(place=place) for place, log in enumerate(logs_in(result.get("logs") or []))])
+    state, reason = (OutcomeState.SOLID, "") if status == "0x1" else (OutcomeState.FAILED, _FAILED_SOMEHOW)
+    return Outcome(state, block, quantity(result, "gasUsed"), 0, b"", logs, reason, is_partial=True)
+
+
 def logs_in(response: Any) -> list[TronLog]:
     """Parse the response of `eth_getLogs`, sorted in chain order."""
     found = []
     for row in map(as_object, rows({"events": response}, "events")):
-        at, place = (int.from_bytes(octets(_even(row.get(key)))) for key in ("blockNumber", "logIndex"))
+        at, place = quantity(row, "blockNumber"), quantity(row, "logIndex")
         name = Digest(octets(row.get("transactionHash"), 32))
         found.append(TronLog(_address(row.get("address")), _topics(row), octets(row.get("data", "")), name, at, place))
     return sorted(found, key=lambda log: (log.block, log.place))
-
-
-def _even(text: Any) -> str:
-    digits = str(text).removeprefix("0x")
-    return digits.zfill(len(digits) + len(digits) % 2)
 
 
 def _topics(row: Mapping[str, Any]) -> tuple[bytes, ...]:
@@ -301,6 +373,11 @@ def decode_message(message: Any) -> str:
         text = bytes.fromhex(str(message or "")).decode(errors="replace")
     except ValueError:
         text = str(message)
+    return printable(text)
+
+
+def printable(text: str) -> str:
+    """Shorten a node's words, and remove the characters that could control a terminal."""
     return "".join([letter if letter.isprintable() else " " for letter in text[:200]]).strip()
 
 
@@ -310,6 +387,12 @@ def reason_in(output: bytes) -> str:
         return ""
     size = int.from_bytes(output[36:68])
     return decode_message(output[68 : 68 + min(size, 200)].hex())
+
+
+def log_from(fields: Sequence[Any]) -> TronLog:
+    """Rebuild an event from the list that it was encoded as."""
+    contract, topics, data, name, block, index = fields
+    return TronLog(Address(contract), tuple(topics), data, Digest(name), block, index)
 
 
 def permission_from(response: Sequence[Any] | None) -> TronPermission | None:

@@ -1,16 +1,19 @@
-"""The process that connects to TRON nodes: python -P -m node.tron.worker FD SOCKS URL …
+"""The process that connects to TRON nodes: python -P -m node.tron.worker FD SOCKS
 
-No other process connects to them, and it does so only through tor's SOCKS port; `-` instead means a sandbox on
-loopback. It exits with its parent, stores nothing and has no keys.
+No other process connects to them, and it does so only through tor's SOCKS port or over loopback; `-` means that there
+is no tor. The entries of `tron.nodes` may contain API keys, so they arrive in the first message, not as arguments. The
+process exits with its parent, has no signing keys, and stores only the progress of unfinished scans.
 
 Source: docs/architecture.md, "Processes".
 """
 
+import os
 import signal
 import socket
 import sys
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack
+from pathlib import Path
 from typing import Any
 
 import trio
@@ -21,6 +24,7 @@ from node.net.endpoints import parse_endpoint
 from node.net.leaks import forbid_leaks
 from node.tron.client import open_node
 from node.tron.quorum import BroadcastRefusedError, TronNodes
+from node.tron.scan_progress import ScanProgress
 from node.tron.transactions import SignedTransaction
 from node.tron.worker_client import DIRECTLY
 from node.worker_rpc import READY, MessageReader, VerbFault, frame
@@ -39,11 +43,13 @@ def verbs(nodes: TronNodes) -> Mapping[str, Verb]:
         "view": lambda contract, data, caller, value: nodes.view(
             Address(contract) if contract else None, data, Address(caller), value
         ),
+        "solid_views": lambda contract, data, caller: nodes.solid_views(Address(contract), data, Address(caller)),
         "logs": lambda contract, topics, since, until: nodes.logs(
             Address(contract), topics, Millis(since), Millis(until)
         ),
         "send": lambda raw, signatures: nodes.send(SignedTransaction(raw, tuple(signatures))),
         "outcome": lambda name, expires_ms: nodes.outcome(Digest(name), expires_ms),
+        "outcomes": lambda asked: nodes.outcomes([(Digest(name), expires_ms) for name, expires_ms in asked]),
     }
 
 
@@ -58,11 +64,17 @@ async def answer(known: Mapping[str, Verb], question: list[Any]) -> list[Any]:
         return [number, VerbFault.UNAVAILABLE, str(error)]
 
 
-async def serve(stream: trio.SocketStream, socks: str, urls: list[str]) -> None:
+async def serve(stream: trio.SocketStream, socks: str) -> None:
     """Handle requests concurrently until the parent closes the stream."""
     through = None if socks == DIRECTLY else parse_endpoint(socks)
     async with AsyncExitStack() as stack, stream:
-        known = verbs(TronNodes([await stack.enter_async_context(open_node(url, through)) for url in urls]))
+        messages = MessageReader(stream)
+        if (greeting := await anext(messages, None)) is None:
+            return
+        entries, *paths = greeting
+        directory, scans = (Path(os.fsdecode(path)) if path else None for path in paths)
+        nodes = [await stack.enter_async_context(open_node(entry, through, directory)) for entry in entries]
+        known = verbs(TronNodes(nodes, ScanProgress(scans)))
         sending = trio.Lock()
 
         async def one(question: list[Any]) -> None:
@@ -72,12 +84,12 @@ async def serve(stream: trio.SocketStream, socks: str, urls: list[str]) -> None:
 
         await stream.send_all(frame([READY, VerbFault.NONE]))
         async with trio.open_nursery() as nursery:
-            async for question in MessageReader(stream):
+            async for question in messages:
                 nursery.start_soon(one, question)
             nursery.cancel_scope.cancel()
 
 
-def main(fd: str, socks: str, *urls: str) -> None:
+def main(fd: str, socks: str) -> None:
     """Serve on an inherited socket."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent process handles Ctrl-C
     forbid_leaks()
@@ -85,7 +97,7 @@ def main(fd: str, socks: str, *urls: str) -> None:
         connection.setblocking(False)
 
         async def run() -> None:
-            await serve(trio.SocketStream(trio.socket.from_stdlib_socket(connection)), socks, list(urls))
+            await serve(trio.SocketStream(trio.socket.from_stdlib_socket(connection)), socks)
 
         trio.run(run)
 

@@ -6,10 +6,11 @@
 The worker compares the responses of two nodes. If only one is configured (`alone`), code that signs must warn the user.
 """
 
-import re
+import os
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
+from pathlib import Path
 from typing import Any, Final
 
 import trio
@@ -18,6 +19,7 @@ from consensus.ids import Address, Digest, Millis
 from node.exits import UnavailableError, UsageError
 from node.net.endpoints import Endpoint, format_endpoint
 from node.net.nursery import run_concurrently
+from node.tron.node_settings import is_loopback, parse_nodes
 from node.tron.quorum import BroadcastRefusedError
 from node.tron.responses import (
     BlockAt,
@@ -25,26 +27,38 @@ from node.tron.responses import (
     OutcomeState,
     Prices,
     SimulationResult,
+    SolidView,
     TronAccount,
     TronLog,
+    log_from,
     permission_from,
 )
 from node.tron.transactions import BlockRef, SignedTransaction
 from node.worker_rpc import VerbFault, WorkerClient
 
 DIRECTLY: Final = "-"
-"""Passed to the worker instead of a SOCKS port, to reach a sandbox on loopback."""
-_ONION: Final = re.compile(r"https?://(?:[\w-]+\.)*[a-z2-7]{56}\.onion(?::\d{1,5})?(?:/[\w./~-]*)?")
-_OUTSIDE: Final = re.compile(r"https://[\w-]+(?:\.[\w-]+)+(?::\d{1,5})?(?:/[\w./~-]*)?")
-_PLAIN: Final = re.compile(r"http://127\.0\.0\.1:\d{1,5}(?:/[\w./~-]*)?")
+"""Passed to the worker instead of a SOCKS port if all nodes are on loopback."""
 
 
 class Tron(WorkerClient):
-    """Queries TRON; every method can raise UnavailableError. The worker starts with the first request."""
+    """Queries TRON; every method can raise UnavailableError. The worker starts with the first request.
 
-    def __init__(self, endpoints: Sequence[str], socks: Endpoint | None, genesis: Digest | None = None) -> None:
-        words = [DIRECTLY if socks is None else format_endpoint(socks), *endpoints]
+    `endpoints` are the entries of `tron.nodes`. Their relative key files start at `directory`, and unfinished scans
+    are kept in `scans`. A request can take minutes, because the worker waits out a node's bans.
+    """
+
+    def __init__(
+        self,
+        endpoints: Sequence[str],
+        socks: Endpoint | None,
+        genesis: Digest | None = None,
+        *,
+        directory: Path | None = None,
+        scans: Path | None = None,
+    ) -> None:
+        words = [DIRECTLY if socks is None else format_endpoint(socks)]
         super().__init__("node.tron.worker", words, "talks to TRON", "see the log")
+        self.greeting = [list(endpoints), os.fsencode(directory or ""), os.fsencode(scans or "")]
         self.endpoints = tuple(endpoints)
         self._genesis = genesis
         """The expected genesis block ID, until the nodes have confirmed it."""
@@ -110,7 +124,7 @@ class Tron(WorkerClient):
 
     async def account(self, address: Address) -> TronAccount:
         """Return a TRON account's balance, resources and permissions."""
-        *plain, unfreezing, total, staked, owner, actives = await self._ask("account", address)
+        *plain, unfreezing, total, staked, owner, actives, created = await self._ask("account", address)
         exists, sun, energy, bandwidth, free, own, lent = plain
         return TronAccount(
             exists,
@@ -125,17 +139,23 @@ class Tron(WorkerClient):
             staked,
             permission_from(owner),
             tuple([permission for permission in map(permission_from, actives) if permission is not None]),
+            created,
         )
 
     async def view(self, contract: Address | None, data: bytes, caller: Address, value: int = 0) -> SimulationResult:
         """Simulate a contract call without sending a transaction, or a deployment if `contract` is None."""
         return SimulationResult(*await self._ask("view", contract, data, caller, value))
 
+    async def solid_views(self, contract: Address, data: bytes, caller: Address) -> list[SolidView]:
+        """Simulate a call on the final state of each compared node. The results are not compared."""
+        found = await self._ask("solid_views", contract, data, caller)
+        return [SolidView(output, _block(first), _block(last)) for output, first, last in found]
+
     async def logs(
         self, contract: Address, topics: Sequence[bytes | None], since_ms: int, until_ms: int
     ) -> list[TronLog]:
-        """Return all of a contract's events in final blocks between two times."""
-        return list(map(_log, await self._ask("logs", contract, list(topics), since_ms, until_ms)))
+        """Return all of a contract's events in final blocks between two times. An interrupted scan is resumed."""
+        return list(map(log_from, await self._ask("logs", contract, list(topics), since_ms, until_ms)))
 
     async def prices(self) -> Prices:
         """Return TRON's current fee rates, such as the prices of energy and bandwidth."""
@@ -149,8 +169,14 @@ class Tron(WorkerClient):
 
     async def outcome(self, name: Digest, expires_ms: int) -> Outcome:
         """Return whether the transaction with the ID `name` is pending, has succeeded, has failed or has expired."""
-        state, block, energy, fee, output, logs, reason = await self._ask("outcome", name, expires_ms)
-        return Outcome(OutcomeState(state), block, energy, fee, output, tuple(map(_log, logs)), reason)
+        return _outcome(await self._ask("outcome", name, expires_ms))
+
+    async def outcomes(self, asked: Sequence[tuple[Digest, int]]) -> list[Outcome]:
+        """Return the outcomes of transactions, given by ID and expiry, with fewer requests than `outcome` needs.
+
+        One that cannot be proven is WAITING and has a reason.
+        """
+        return list(map(_outcome, await self._ask("outcomes", list(asked))))
 
 
 def _block(fields: Sequence[Any]) -> BlockAt:
@@ -158,38 +184,36 @@ def _block(fields: Sequence[Any]) -> BlockAt:
     return BlockAt(BlockRef(number, Digest(name)), Millis(time))
 
 
-def _log(fields: Sequence[Any]) -> TronLog:
-    contract, topics, data, name, block, index = fields
-    return TronLog(Address(contract), tuple(topics), data, Digest(name), block, index)
+def _outcome(fields: Sequence[Any]) -> Outcome:
+    state, block, energy, fee, output, logs, reason, is_partial = fields
+    return Outcome(OutcomeState(state), block, energy, fee, output, tuple(map(log_from, logs)), reason, is_partial)
 
 
 def check_urls(endpoints: Sequence[str], may_be_plain: bool) -> None:
-    """Raise UsageError if there is no URL, or one that is invalid, duplicate or would bypass Tor."""
-    if not endpoints:
-        raise UsageError(
-            "no TRON node is configured: add two, run by different operators, to tron.nodes in config.toml"
-        )
-    for url in endpoints:
-        if _PLAIN.fullmatch(url) and not may_be_plain:
-            raise UsageError(f"{url} would bypass Tor: a network with real money needs https://… or http://….onion")
-        if not any(form.fullmatch(url) for form in (_ONION, _OUTSIDE, _PLAIN)):
-            raise UsageError(f"{url!r} is not a valid URL for a TRON node: use https://HOST or http://ADDRESS.onion")
-    if len(set(endpoints)) < len(endpoints):
-        raise UsageError("a TRON node is listed twice, so it would be compared with itself: list a different one")
+    """Raise UsageError if there is no entry, or one that is invalid, duplicate or, unless allowed, on loopback."""
+    for node in parse_nodes(endpoints):
+        if not may_be_plain and any(map(is_loopback, node.urls)):
+            raise UsageError(f"{node.name} would bypass Tor: use https://… or http://….onion")
 
 
 def create_client(
-    endpoints: Sequence[str], socks: Endpoint | None, may_be_plain: bool = False, genesis: Digest | None = None
+    endpoints: Sequence[str],
+    socks: Endpoint | None,
+    may_be_plain: bool = False,
+    genesis: Digest | None = None,
+    *,
+    directory: Path | None = None,
+    scans: Path | None = None,
 ) -> Tron:
     """Create a TRON client, not yet running, that accepts only TRON nodes with the given genesis block.
 
     Raises UsageError.
     """
     check_urls(endpoints, may_be_plain)
-    is_plain = all(_PLAIN.fullmatch(url) for url in endpoints)
-    if not is_plain and socks is None:
+    needs_tor = any(node.needs_tor for node in parse_nodes(endpoints))
+    if needs_tor and socks is None:
         raise UsageError("TRON nodes are reached through Tor, but this node has no tor: check tor.mode in config.toml")
-    return Tron(endpoints, None if is_plain else socks, genesis)
+    return Tron(endpoints, socks if needs_tor else None, genesis, directory=directory, scans=scans)
 
 
 @asynccontextmanager

@@ -85,6 +85,8 @@ def _refusal(home: Home, key: str, value: Any) -> str | None:
             return "is inside the data directory, where alerts could damage the node's own files: choose another path"
         case "backup_to" | "store_chunks_to" if _is_inside(home, value):
             return "is inside the data directory, and would be lost with it: choose another disk"
+        case "tron_nodes" if ",key-file=" in value:
+            return "cannot name a key-file here, because that file is sent to the node: use key=KEY or edit config.toml"
         case "wallet_pkcs11" if value:
             return _library_refusal(Path(value))
         case "transport" if (terms := joined_network(home)) is not None:

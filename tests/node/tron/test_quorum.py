@@ -22,7 +22,8 @@ from hypothesis import strategies as st
 from consensus.ids import Address, Digest
 from node.exits import UnavailableError, UsageError
 from node.tron import responses
-from node.tron.client import PAUSES_S, TronNode, open_node
+from node.tron.client import TronNode, open_node
+from node.tron.connection import PAUSES_S
 from node.tron.quorum import BroadcastRefusedError, TronNodes
 from node.tron.responses import BadTronResponseError, Outcome, OutcomeState
 from node.tron.transactions import SignedTransaction
@@ -94,7 +95,7 @@ async def nodes_over(*fakes: Callable[[httpx.Request], httpx.Response]) -> Async
 @pytest.mark.parametrize(
     "bad",
     [
-        httpx.Response(429),
+        httpx.Response(502),
         httpx.Response(503),
         httpx.Response(200),
         httpx.Response(200, text="<html>"),
@@ -304,7 +305,7 @@ async def test_onion_is_reached_through_tor_without_dns_lookup() -> None:
 
     url = f"http://{'a' * 56}.onion"
     async with socks_port(serve) as socks, open_node(url, socks) as node:
-        assert (await node.solid()).ref.number == 7
+        assert (await node.chain.solid()).ref.number == 7
     assert ("a" * 56 + ".onion").encode() + b"\0\x50" in heard[0]
     assert heard[1].startswith(b"POST /walletsolidity/getblock HTTP/1.1\r\n")
     assert b"python" not in heard[1]
@@ -323,7 +324,7 @@ def self_signed_certificate(host: str, place: Path) -> ssl.SSLContext:
 
 
 async def test_man_in_the_middle_behind_tor_fails_certificate_check(tmp_path: Path, monkeypatch: Any) -> None:
-    monkeypatch.setattr("node.tron.client.PAUSES_S", ())
+    monkeypatch.setattr("node.tron.connection.PAUSES_S", ())
     context = self_signed_certificate("tron.example", tmp_path / "pem")
     asked_for: list[str | None] = []
     context.sni_callback = lambda _sock, name, _context: asked_for.append(name)
@@ -339,11 +340,11 @@ async def test_man_in_the_middle_behind_tor_fails_certificate_check(tmp_path: Pa
 
     async with socks_port(serve) as socks, open_node("https://tron.example", socks) as node:
         with pytest.raises(UnavailableError, match="certificate verify failed"):
-            await node.solid()
+            await node.chain.solid()
     assert asked_for == ["tron.example"]
 
 
 async def test_missing_tor_is_reported(autojump_clock: Any) -> None:
     async with open_node("https://api.example.org", Path("/nowhere/socks")) as node:
         with pytest.raises(UnavailableError, match="is tor running"):
-            await node.solid()
+            await node.chain.solid()

@@ -13,9 +13,9 @@ from node.log import EventLog
 from node.sandbox.process import sandbox
 from node.secp256k1 import address_of, sign_digest
 from node.store.memory import MemoryStore
-from node.tron.client import _relay
 from node.tron.outbox import TronOutbox
 from node.tron.responses import OutcomeState
+from node.tron.tor_forwarder import relay as copy_both_ways
 from node.tron.transactions import SignedTransaction, TrxTransfer, draft, txid
 from node.tron.worker_client import Tron, create_client, tron
 from tests.system.waiting import PATIENCE_S
@@ -29,7 +29,7 @@ async def relay(port: int, *, task_status: trio.TaskStatus[str]) -> None:
 
     async def serve(stream: trio.SocketStream) -> None:
         async with stream, await trio.open_tcp_stream("127.0.0.1", port) as box:
-            await _relay(stream, box)
+            await copy_both_ways(stream, box)
 
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     task_status.started(f"http://127.0.0.1:{listener.socket.getsockname()[1]}")
