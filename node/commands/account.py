@@ -8,12 +8,13 @@ from typing import Any
 
 from node import value_parsers
 from node.accounts.calls import COLLECT, SEND_COINS, CollectArguments, SendCoinsArguments
+from node.commands.confirming import add_yes, confirm_irreversible
 from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
 from node.control.client import answers, ask
-from node.exits import DONE
+from node.exits import DONE, NO
 from node.wallet.keystore import keystore
 from node.wallet.passphrases import new_passphrase
 
@@ -40,6 +41,10 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Send coins or LUCID from the node's account, and print the block that includes the transfer."""
+    what = f"{_format_amount(args.amount)} {'LUCID' if args.lucid else 'coins'}"
+    question = f"Send {what} to 0x{args.to} on this network's own chain? It cannot be undone."
+    if not confirm_irreversible(console, (), question, "nothing was sent", yes=args.yes):
+        return NO
     block = _send_coins(home, console, args.to, args.amount, is_lucid=args.lucid)
     console.result({"to": args.to, "amount": str(args.amount), "lucid": args.lucid, "block": block})
     return DONE
@@ -120,6 +125,7 @@ def _define_send(parser: CommandParser) -> None:
     parser.add_argument("to", metavar="ACCOUNT", type=value_parsers.account, help="the recipient: 0x and 40 hex digits")
     parser.add_argument("amount", metavar="N", type=value_parsers.coins, help="the amount, such as 0.05")
     parser.add_argument("--lucid", action="store_true", help="send LUCID instead of coins")
+    add_yes(parser)
 
 
 def _define_collect(parser: CommandParser) -> None:

@@ -4,6 +4,7 @@ import argparse
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
+from consensus.ids import Address
 from node import value_parsers
 from node.chain.governance_calls import (
     GOVERN,
@@ -18,6 +19,8 @@ from node.config import Home
 from node.console import Console, format_time
 from node.control.client import ask
 from node.exits import DONE, UsageError
+from node.network_spec.membership import current_payouts, joined_network
+from node.payouts.recipients import known_accounts, recipient_problem, refuse_key
 from node.tron.addresses import parse
 from node.value_parsers import account
 
@@ -62,6 +65,7 @@ def propose(args: argparse.Namespace, home: Home, console: Console) -> int:
     match " ".join(args.change).replace("=", " ").replace(",", " ").split():
         case ["signers", *accounts] if len(accounts) == 3:
             proposal["signers"] = [*map(_account, accounts)]
+            _check_signers(proposal["signers"], home)
             remark = _TREASURY
         case [parameter, value] if value.isdecimal() and len(value) <= DIGITS_MAX and parameter != "signers":
             proposal["parameter"] = parameter
@@ -72,6 +76,13 @@ def propose(args: argparse.Namespace, home: Home, console: Console) -> int:
                 "invalid proposal: write `PARAMETER N` with a whole number, or `signers ACCOUNT ACCOUNT ACCOUNT`"
             )
     return _submit(args, home, console, proposal, remark)
+
+
+def _check_signers(accounts: list[str], home: Home) -> None:
+    """Raise UsageError if a proposed signer is an address without a key."""
+    known = known_accounts(current_payouts(joined_network(home)))
+    for signer in [Address(bytes.fromhex(one)) for one in accounts]:
+        refuse_key(signer, recipient_problem(signer, known))
 
 
 def _account(text: str) -> str:

@@ -11,19 +11,18 @@ from typing import Final
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Millis
-from consensus.records import pack, unpack
+from consensus.records import pack
 from consensus.rewards.revenue import USDT
 from node import value_parsers
 from node.commands.keys import write_new_file
-from node.commands.network import write_terms
 from node.commands.options import CommandParser
+from node.commands.payout_setup import define_setup
 from node.config import Home
 from node.console import Console, format_time, shell_word
 from node.control.client import ask, memory_file
 from node.exits import DONE, NO, CheckFailedError, CommandError, UsageError
 from node.input_files import read_input
 from node.network_spec.membership import current_payouts, joined_network, network_of
-from node.network_spec.network_file import PayingTerms, payouts_of
 from node.network_spec.payout_config import Payouts
 from node.payouts.batch import (
     BATCH_BYTES_MAX,
@@ -40,13 +39,11 @@ from node.payouts.batch import (
     transactions,
 )
 from node.payouts.calls import (
-    FOUND_PAYOUTS,
     PASS_BATCH,
     PAUSE_PAYOUTS,
     PREPARE_BATCH,
     REVIEW_BATCH,
     SEND_BATCH,
-    FoundPayoutsArguments,
     PausePayoutsArguments,
     PrepareBatchArguments,
     StoredBatch,
@@ -65,35 +62,6 @@ _BATCH_HELP: Final = "the batch file (default: the next batch that was distribut
 
 SHOWN: Final = 40
 APPROVED_BYTES_MAX: Final = 4 << 20
-
-
-def setup(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Create the treasury and the routers on TRON, and write a network file that names them."""
-    home.check()
-    terms = joined_network(home)
-    if terms is None or terms.genesis.author != unlock(home, args.passphrase_file).identity.public:
-        raise CheckFailedError("only the network's author can set up payouts, and this node is not the author")
-    if payouts_of(terms) is not None:
-        raise CheckFailedError(
-            "payouts are already set up for this network: `lucid-node network show FILE` lists the accounts"
-        )
-    asked = FoundPayoutsArguments(
-        usdt=args.usdt,
-        signers=args.signer,
-        compliance=args.compliance,
-        caps=[args.most_payment, args.most_day],
-        first_month=args.first_month,
-    )
-    progress = console.progress("Setting up")
-    made = ask(home.path, FOUND_PAYOUTS, asked, progress=lambda update: progress.show(update["doing"]))
-    progress.end()
-    payouts = unpack(Payouts, bytes.fromhex(made["payouts"]))
-    now = Millis(time.time_ns() // 1_000_000)
-    later = PayingTerms(
-        terms.genesis, terms.sequence + 1, now, terms.bootstrap, payouts, adoption_era=terms.adoption_era
-    )
-    console.say(f"The treasury is {format_address(payouts.treasury)}. USDT sent to it is this network's income.")
-    return write_terms(later, args, home, console)
 
 
 def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -383,7 +351,7 @@ def define_payout(parser: CommandParser) -> None:
         "`send` then makes the payments.",
     )
     parser.add_command(
-        "setup", "create the network's treasury and payout routers on TRON", _define_setup, aliases=["found"]
+        "setup", "create the network's treasury and payout routers on TRON", define_setup, aliases=["found"]
     )
     parser.add_command("prepare", "write a period's payments to a batch file for signing", _define_prepare)
     parser.add_command(
@@ -399,59 +367,6 @@ def define_payout(parser: CommandParser) -> None:
         aliases=["elsewhere"],
     )
     parser.add_command("pause", "stop all payouts immediately", _define_pause)
-
-
-def _define_setup(parser: CommandParser) -> None:
-    parser.describe(
-        setup,
-        "Only the network's author can do this. It writes a new revision of the network file that names these "
-        "accounts.",
-        examples=[
-            "lucid-node payout setup --usdt USDT_CONTRACT --signer SIGNER_1 SIGNER_2 SIGNER_3 --compliance KYC_ACCOUNT"
-        ],
-    )
-    parser.add_argument("--usdt", metavar="TRON-ACCOUNT", required=True, help="the address of the USDT contract")
-    parser.add_argument(
-        "--signer",
-        metavar="TRON-ACCOUNT",
-        nargs=3,
-        required=True,
-        help="the three signers of the 2-of-3 multisig, until a vote replaces them",
-    )
-    parser.add_argument(
-        "--compliance",
-        metavar="TRON-ACCOUNT",
-        required=True,
-        help="the account that attests the identity (KYC) checks of node operators",
-    )
-    parser.add_argument(
-        "--max-payment",
-        "--most-payment",
-        metavar="USDT",
-        dest="most_payment",
-        type=value_parsers.dollars,
-        default=100_000 * USDT,
-        help="a router's permanent limit for one payment (default: 100,000)",
-    )
-    parser.add_argument(
-        "--max-daily",
-        "--most-day",
-        metavar="USDT",
-        dest="most_day",
-        type=value_parsers.dollars,
-        default=1_000_000 * USDT,
-        help="a router's permanent limit for one day (default: 1,000,000)",
-    )
-    parser.add_argument(
-        "--first-period",
-        "--first-month",
-        metavar="PERIOD",
-        dest="first_month",
-        type=value_parsers.payout_period,
-        default=0,
-        help="the first payout period whose income is shared (default: 0)",
-    )
-    parser.add_argument("--out", metavar="FILE", help="the network file to write (default: NAME.network)")
 
 
 def _define_prepare(parser: CommandParser) -> None:

@@ -8,13 +8,15 @@ from typing import Any, Final
 
 from node import value_parsers
 from node.commands import wallet_keys, wallet_multisig
+from node.commands.confirming import add_yes
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, format_time
 from node.control.client import ask
 from node.exits import DONE, NO, UsageError
 from node.payouts.calls import TRON_ACCOUNT, TRON_ORDER, TronAccountSummary, TronOrderArguments, TronOrderResult
-from node.tron.addresses import format_address, parse
+from node.tron.addresses import format_address, parse, parse_recipient
+from node.tron.amounts import format_amount
 from node.value_parsers import withdrawal
 
 MICRO: Final = 1_000_000
@@ -36,28 +38,28 @@ def wallet(_args: argparse.Namespace, home: Home, console: Console) -> int:
 def _format_account(facts: TronAccountSummary) -> Iterator[str]:
     bandwidth, energy = facts["staked"]
     yield f"This node's account on TRON is {facts['address']}."
-    yield f"  USDT       {_format_amount(facts['usdt'])}"
+    yield f"  USDT       {format_amount(facts['usdt'])}"
     yield (
-        f"  TRX        {_format_amount(facts['sun'])}, and {_format_amount(energy + bandwidth)} staked, "
-        f"{_format_amount(sum(facts['lent']))} lent"
+        f"  TRX        {format_amount(facts['sun'])}, and {format_amount(energy + bandwidth)} staked, "
+        f"{format_amount(sum(facts['lent']))} lent"
     )
     yield f"  energy     {facts['energy']} left now"
     yield f"  bandwidth  {facts['bandwidth'] + facts['free_bandwidth']} bytes left today"
     for sun, at in facts["unfreezing"]:
-        yield f"  {_format_amount(sun)} TRX can be claimed after {format_time(at)}"
+        yield f"  {format_amount(sun)} TRX can be claimed after {format_time(at)}"
     for name in facts["waiting"]:
         yield f"  transaction {name} is pending"
     holder = facts["payment"]["holder"]
     stranger = facts["payment"]["stranger"]
     if holder is not None and stranger is not None:
         yield (
-            f"Sending USDT costs {_format_amount(holder['sun'])} TRX now, "
-            f"or {_format_amount(stranger['sun'])} TRX to an account that "
+            f"Sending USDT costs {format_amount(holder['sun'])} TRX now, "
+            f"or {format_amount(stranger['sun'])} TRX to an account that "
             "has no USDT yet."
         )
     for one in facts["former"]:
         has = (
-            f"{_format_amount(one['usdt'])} USDT, {_format_amount(one['sun'])} TRX and {_format_amount(one['staked'])} "
+            f"{format_amount(one['usdt'])} USDT, {format_amount(one['sun'])} TRX and {format_amount(one['staked'])} "
             "staked"
         )
         yield (
@@ -72,7 +74,7 @@ def _format_account(facts: TronAccountSummary) -> Iterator[str]:
 
 def withdraw(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Send USDT or TRX to an address. Exit with 1 if the user declines."""
-    to = format_address(parse(args.to))
+    to = format_address(parse_recipient(args.to))
     try:
         coin, args.amount = withdrawal(" ".join(args.amount))
     except argparse.ArgumentTypeError as error:
@@ -103,7 +105,7 @@ def claim(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def lend(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Delegate energy (TRON's resource for contract calls) to another account, or end the delegation."""
-    to = format_address(parse(args.to))
+    to = format_address(parse(args.to) if args.back else parse_recipient(args.to))
     action, summary = ("take_back", "will be taken back from") if args.back else ("lend", "will be lent to")
     return _confirm_and_send(args, home, console, action, f"The energy of {{amount}} TRX {summary} {to}.", to=to)
 
@@ -120,21 +122,32 @@ def _confirm_and_send(
         order["from"] = format_address(parse(args.account))
     quote = ask(home.path, TRON_ORDER, order | {"look": True})
     a_day = quote["energy_a_trx"] * quote["amount"] / MICRO
-    saves = _format_amount(quote["energy_price"] * a_day)
+    saves = format_amount(round(quote["energy_price"] * a_day))
     console.say(
-        summary.format(**{**quote, "amount": _format_amount(quote["amount"])}, energy_a_day=round(a_day), saves=saves)
+        summary.format(**{**quote, "amount": format_amount(quote["amount"])}, energy_a_day=round(a_day), saves=saves)
     )
     for line in _cost(quote):
         console.say(line)
+    if quote["contract"]:
+        console.say(
+            "Warning: the recipient is a contract. Continue only if your wallet or exchange shows this address."
+        )
     for name in quote["waiting"]:
         console.say(f"Warning: your earlier transaction {name} is still pending.")
     if not console.confirm("Continue?", "nothing was sent", yes=args.yes):
         return NO
     progress = console.progress("waiting for TRON")
+    refusals = set[str]()
 
     def show_progress(facts: Mapping[str, Any]) -> None:
-        refused = f"; TRON has not accepted it yet ({facts['refused']})" if facts["refused"] else ""
-        progress.show(f"Waiting until transaction {facts['txid'][:12]}… is final{refused}")
+        if facts["refused"] and facts["refused"] not in refusals:
+            refusals.add(facts["refused"])
+            progress.end()
+            console.warn(
+                f"TRON refuses the transaction ({facts['refused']}). The node offers it again for up to 10 minutes: "
+                "do not repeat the command before it has expired."
+            )
+        progress.show(f"Waiting until transaction {facts['txid'][:12]}… is final")
 
     agreed: TronOrderArguments = {
         **order,
@@ -147,8 +160,7 @@ def _confirm_and_send(
     finally:
         progress.end()
     console.say(
-        f"Confirmed in block {done['block']}, for a fee of {_format_amount(done['sun'])} TRX. "
-        f"Transaction {done['txid']}"
+        f"Confirmed in block {done['block']}, for a fee of {format_amount(done['sun'])} TRX. Transaction {done['txid']}"
     )
     console.result(done)
     return DONE
@@ -157,22 +169,16 @@ def _confirm_and_send(
 def _cost(quote: TronOrderResult) -> Iterator[str]:
     spared = quote["full"] - quote["sun"]
     covered = (
-        f"; another {_format_amount(spared)} TRX is covered by the account's stake or its free daily allowance"
+        f"; another {format_amount(spared)} TRX is covered by the account's stake or its free daily allowance"
         if spared
         else ""
     )
     yield (
-        f"This costs {_format_amount(quote['sun'])} TRX, for {quote['energy']} energy and {quote['bytes']} "
+        f"This costs {format_amount(quote['sun'])} TRX, for {quote['energy']} energy and {quote['bytes']} "
         f"bytes{covered}."
     )
     if quote["alone"]:
         yield SINGLE_NODE_WARNING
-
-
-def _format_amount(micro: float) -> str:
-    """Format millionths as a decimal amount, such as 12.5."""
-    whole, rest = divmod(round(micro), MICRO)
-    return f"{whole}.{rest:06}".rstrip("0").rstrip(".")
 
 
 def _add_order_options(parser: CommandParser) -> None:
@@ -185,7 +191,7 @@ def _add_order_options(parser: CommandParser) -> None:
             "the current account)"
         ),
     )
-    parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+    add_yes(parser)
 
 
 def define_withdraw(parser: CommandParser) -> None:

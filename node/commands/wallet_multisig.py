@@ -11,15 +11,24 @@ from typing import Any
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address
+from node.commands.confirming import add_yes, confirm_irreversible
 from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, format_count, format_time, shell_word
 from node.control.client import ask
-from node.exits import DONE, NO, CheckFailedError, UnavailableError, UsageError, reason
+from node.exits import DONE, NO, CheckFailedError, CommandError, UnavailableError, UsageError, reason
 from node.input_files import read_input
 from node.network_spec.membership import current_payouts, joined_network
-from node.payouts.calls import SEND_SIGNED, TREASURY_SIGNERS, SendSignedArguments
+from node.network_spec.payout_config import Payouts
+from node.payouts.calls import (
+    CHECK_TRANSACTION,
+    SEND_SIGNED,
+    TREASURY_SIGNERS,
+    CheckTransactionArguments,
+    SendSignedArguments,
+)
+from node.payouts.transaction_review import transaction_problem
 from node.tron.addresses import format_address
 from node.tron.transactions import RAW_BYTES_MAX, SignedTransaction, read, signer_of, txid
 from node.value_parsers import decode_text
@@ -34,7 +43,9 @@ def explain(args: argparse.Namespace, home: Home, console: Console) -> int:
     _print_transaction(home, signed, console)
     found = describe_transaction(signed.raw, _names(home))
     signers = [signer_of(signed.raw, signature) for signature in signed.signatures]
-    console.result({"txid": txid(signed.raw), **found._asdict(), "signers": signers})
+    if (problem := transaction_problem(_payouts(home), signed.raw)) is not None:
+        console.say(f"  Do not sign it: {problem}.")
+    console.result({"txid": txid(signed.raw), **found._asdict(), "signers": signers, "problem": problem})
     return DONE
 
 
@@ -45,6 +56,7 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
     _print_transaction(home, signed, console)
     if (until := read(signed.raw).expires_ms) < time.time() * 1000:
         raise UsageError(f"the transaction expired at {format_time(until)}: ask for a new one")
+    _check_addresses(home, signed.raw, console)
     if not console.confirm("Sign it?", "nothing was signed", yes=args.yes):
         return NO
     with signer(home, args.by, args.passphrase_file) as key:
@@ -71,6 +83,9 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     _, signed = _read_transaction(args.file)
     _print_transaction(home, signed, console)
+    _check_addresses(home, signed.raw, console)
+    if not confirm_irreversible(console, (), "Send it?", "nothing was sent", yes=args.yes):
+        return NO
     progress = console.progress("Sending", "")
     asked = SendSignedArguments(raw=signed.raw.hex(), signatures=[signature.hex() for signature in signed.signatures])
     found = ask(
@@ -120,11 +135,25 @@ def _print_transaction(home: Home, signed: SignedTransaction, console: Console) 
         console.say(f"  {format_address(signer_of(signed.raw, signature))} has signed it.")
 
 
+def _check_addresses(home: Home, raw: bytes, console: Console) -> None:
+    """Raise CheckFailedError if a transaction would lose money or lock an account. A signer may be offline."""
+    problem = transaction_problem(_payouts(home), raw)
+    if problem is None:
+        try:
+            problem = ask(home.path, CHECK_TRANSACTION, CheckTransactionArguments(raw=raw.hex()))["problem"]
+        except CommandError as error:
+            console.warn(f"Warning: its addresses were not checked on TRON ({error}).")
+    if problem is not None:
+        raise CheckFailedError(f"{problem}: ask for a corrected transaction")
+
+
+def _payouts(home: Home) -> Payouts | None:
+    return current_payouts(joined_network(home) if home.path.exists() else None)
+
+
 def _names(home: Home) -> dict[Address, str]:
     """Return the names of the TRON accounts in this node's network file."""
-    terms = joined_network(home) if home.path.exists() else None
-    payouts = current_payouts(terms)
-    if payouts is None:
+    if (payouts := _payouts(home)) is None:
         return {}
     names = {payouts.usdt: USDT, payouts.treasury: "the treasury", payouts.router: "the payout router"}
     return names | {payouts.kyc_router: "the KYC payout router", payouts.compliance: "the compliance key"}
@@ -200,12 +229,13 @@ def _define_sign(parser: CommandParser) -> None:
         default="vault",
         help="the key to sign with, as `wallet keys` lists it (default: vault)",
     )
-    parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+    add_yes(parser)
 
 
 def _define_send(parser: CommandParser) -> None:
     parser.describe(send, examples=["lucid-node wallet send change.json"])
     _add_transaction(parser)
+    add_yes(parser)
 
 
 def _define_signers(parser: CommandParser) -> None:

@@ -72,12 +72,16 @@ _TETHER: Final = "a614f803b6fd780986a42c78ec9c7f77e6ded13c"
 """Tether's mainnet contract, TR7NHqjeKQxGTCi8q8ZY4pL8otSzgjLj6t. Anyone can create another token called USDT."""
 
 
+def is_real_usdt(genesis: Digest, token: Address) -> bool:
+    """Return whether a token is Tether's USDT on TRON's mainnet."""
+    return (genesis.hex(), token.hex()) == (_MAINNET, _TETHER)
+
+
 def ledger_mode(payouts: Payouts | None) -> LedgerMode:
     """Return the kind of money that a payout configuration pays."""
     if payouts is None:
         return LedgerMode.NONE
-    is_real = (payouts.tron.hex(), payouts.usdt.hex()) == (_MAINNET, _TETHER)
-    return LedgerMode.MAINNET if is_real else LedgerMode.SANDBOX
+    return LedgerMode.MAINNET if is_real_usdt(payouts.tron, payouts.usdt) else LedgerMode.SANDBOX
 
 
 def check_payouts(payouts: Payouts) -> None:

@@ -16,7 +16,7 @@ from consensus.records import pack
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, UsageError
-from node.network_spec.payout_config import Payouts
+from node.network_spec.payout_config import Payouts, is_real_usdt
 from node.payouts import calls
 from node.payouts.batch import BATCH_BYTES_MAX, BatchFile, PayoutAddress, read_address, read_batch
 from node.payouts.calls import (
@@ -28,18 +28,19 @@ from node.payouts.calls import (
     PrepareBatchResult,
     ReviewBatchResult,
     SendBatchResult,
+    SetupReview,
     WaitArguments,
 )
 from node.payouts.disburse import PayoutSender
 from node.payouts.prepare import BatchBuilder
-from node.payouts.setup import PayoutSetup, PayoutsWanted
+from node.payouts.setup import PayoutSetup
+from node.payouts.setup_review import check_wanted, read_wanted
 from node.secp256k1 import sign_digest
 from node.tron import routers
-from node.tron.addresses import format_address, parse
+from node.tron.addresses import format_address
 from node.tron.outbox import TronOutbox
 from node.tron.quorum import BroadcastRefusedError
 from node.tron.responses import OutcomeState
-from node.tron.routers import Caps
 from node.tron.transactions import ContractCall, SignedTransaction, draft, txid
 from node.tron.worker_client import Tron
 from node.wallet.signers import select_account
@@ -57,33 +58,40 @@ class PayoutSetupApi:
         self._secret = secret
 
     def register(self, control: ControlServer) -> None:
-        """Register the handler."""
+        """Register the handlers."""
+        control.register(calls.REVIEW_SETUP, self._review)
         control.register(calls.FOUND_PAYOUTS, self._set_up)
+
+    async def _review(self, request: Request[FoundPayoutsArguments]) -> SetupReview:
+        """Check a set-up without sending anything, and return how it is understood and what it costs."""
+        wanted = read_wanted(request.args)
+        founding = PayoutSetup(self._tron, self._outbox, self._network, self._secret, _ignore_progress)
+        await check_wanted(self._tron, wanted, founding.treasury, founding.author)
+        return {
+            "usdt": format_address(wanted.usdt),
+            "real": is_real_usdt(await self._tron.genesis(), wanted.usdt),
+            "treasury": format_address(founding.treasury),
+            "signers": [*map(format_address, wanted.signers)],
+            "compliance": format_address(wanted.compliance),
+            "author": format_address(founding.author),
+            "sun": (await self._tron.account(founding.author)).sun,
+            "most": await founding.costs(),
+        }
 
     async def _set_up(self, request: Request[FoundPayoutsArguments]) -> FoundPayoutsResult:
         """Perform the remaining set-up steps, and return the payout record for the network file."""
-        args = request.args
-        try:
-            first, second, third = map(parse, args["signers"])
-            payment_cap, day_cap = args["caps"]
-            wanted = PayoutsWanted(
-                parse(args["usdt"]),
-                (first, second, third),
-                parse(args["compliance"]),
-                Caps(payment_cap, day_cap),
-                args["first_month"],
-            )
-        except ValueError as error:
-            raise UsageError(
-                "setting up payouts requires a token contract, three signers, a compliance key, "
-                "two caps and a first payout period"
-            ) from error
+        wanted = read_wanted(request.args)
 
         async def progress(step: str) -> None:
             await request.progress({"doing": step})
 
         founding = PayoutSetup(self._tron, self._outbox, self._network, self._secret, progress)
+        await check_wanted(self._tron, wanted, founding.treasury, founding.author)
         return {"payouts": pack(await founding.run(await self._tron.genesis(), wanted)).hex()}
+
+
+async def _ignore_progress(_step: str) -> None:
+    """Discard the progress of a set-up that is only reviewed."""
 
 
 class PayoutPauseApi:

@@ -216,6 +216,7 @@ TronOrderResult = TypedDict(
         "energy_price": NotRequired[int],
         "waiting": NotRequired[Annotated[list[Hex], "Pending transactions."]],
         "unfreeze_days": NotRequired[int],
+        "contract": NotRequired[Annotated[bool, "Whether the recipient is a contract."]],
     },
 )
 """The result of `tron_order`. A repeated order returns only `txid`, `block`, `sun` and `energy`."""
@@ -226,6 +227,26 @@ TRON_ORDER: Final = DaemonCall(
     TronOrderResult,
     "Withdraw USDT, or send or stake TRX, and wait until the transaction is final.",
     http=HttpRoute("POST", "pay"),
+)
+
+
+class CheckTransactionArguments(TypedDict):
+    """The arguments of `check_transaction`."""
+
+    raw: Annotated[Hex, "The transaction's raw data."]
+
+
+class CheckTransactionResult(TypedDict):
+    """The result of `check_transaction`."""
+
+    problem: Annotated[str | None, "Why the transaction would lose money or lock an account."]
+
+
+CHECK_TRANSACTION: Final = DaemonCall(
+    "check_transaction",
+    CheckTransactionArguments,
+    CheckTransactionResult,
+    "Check on TRON the recipient of a transaction, or the keys that it gives an account.",
 )
 
 
@@ -251,6 +272,28 @@ FOUND_PAYOUTS: Final = DaemonCall(
     FoundPayoutsResult,
     "Create the treasury and the payout routers on TRON.",
     details="Only available on a network that has no payouts yet.",
+)
+
+
+class SetupReview(TypedDict):
+    """The result of `review_setup`."""
+
+    usdt: Annotated[str, "The TRON address of the token contract."]
+    real: Annotated[bool, "Whether the token is Tether's USDT on TRON's mainnet."]
+    treasury: Annotated[str, "The TRON address that the treasury will have."]
+    signers: Annotated[list[str], "The TRON addresses of the three signers."]
+    compliance: Annotated[str, "The TRON address of the compliance key."]
+    author: Annotated[str, "The TRON address of the account that pays for the set-up and can pause payouts."]
+    sun: Annotated[int, "That account's balance."]
+    most: Annotated[int, "The most that the set-up can cost, in sun."]
+
+
+REVIEW_SETUP: Final = DaemonCall(
+    "review_setup",
+    FoundPayoutsArguments,
+    SetupReview,
+    "Check the arguments of `found_payouts` on TRON, and return how they are understood and the cost.",
+    details="Nothing is sent.",
 )
 
 

@@ -51,6 +51,7 @@ def known_accounts(*configurations: Payouts | None) -> dict[Address, str]:
     known = dict[Address, str]()
     for payouts in configurations:
         if payouts is not None:
+            known |= dict.fromkeys(payouts.former_routers, "a former payout router of the network")
             known[payouts.usdt] = _TOKEN
             known[payouts.treasury] = "the network's treasury"
             known[payouts.router] = "the network's payout router"
@@ -88,7 +89,7 @@ async def check_on_tron(
     if is_usdt:
         _refuse(to, await usdt_problem(tron, payouts.usdt, to, contracts=to not in allow))
     elif to not in allow:
-        _refuse(to, await _contract_problem(tron, payouts.usdt, to))
+        _refuse(to, await contract_problem(tron, payouts.usdt, to))
 
 
 async def usdt_problem(tron: ContractViews, usdt: Address, to: Address, *, contracts: bool = True) -> str | None:
@@ -99,11 +100,11 @@ async def usdt_problem(tron: ContractViews, usdt: Address, to: Address, *, contr
     frozen = await tron.view(usdt, routers.call("isBlackListed(address)", to), usdt)
     if frozen.refusal is None and any(frozen.output):  # a test token may have no such list
         return "USDT's issuer has frozen it, so it can receive USDT but never spend them"
-    return await _contract_problem(tron, usdt, to) if contracts else None
+    return await contract_problem(tron, usdt, to) if contracts else None
 
 
 async def code_at(tron: ContractViews, address: Address, caller: Address) -> bytes:
-    """Return a contract's code, or nothing for an ordinary account. `caller` is any account that exists.
+    """Return a contract's code, or nothing for an ordinary account. `caller` is any account.
 
     A simulated deployment returns the code, so a TRON node needs to offer no further endpoint.
     """
@@ -119,8 +120,8 @@ async def code_at(tron: ContractViews, address: Address, caller: Address) -> byt
     return found.output
 
 
-async def _contract_problem(tron: ContractViews, caller: Address, to: Address) -> str | None:
-    """Refuse contracts that are certain to keep the money. Others may be an exchange's forwarder or a smart wallet."""
+async def contract_problem(tron: ContractViews, caller: Address, to: Address) -> str | None:
+    """Return why a contract would keep the money, or None. An exchange's forwarder or a smart wallet passes."""
     if not (code := await code_at(tron, to, caller)):
         return None
     for function, kind in _KINDS.items():
@@ -139,6 +140,14 @@ def _makes_calls(code: bytes) -> bool:
             return True
         at += 1 + (code[at] - _PUSH_0 if _PUSH_0 < code[at] <= _PUSH_32 else 0)
     return False
+
+
+def refuse_key(key: Address, problem: str | None) -> None:
+    """Raise UsageError if there is a problem with an address that is to sign."""
+    if problem is not None:
+        raise UsageError(
+            f"{format_address(key)} cannot sign, because {problem}: give an account that `lucid-node wallet keys` lists"
+        )
 
 
 def _refuse(to: Address, problem: str | None) -> None:

@@ -7,10 +7,11 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
-from node.exits import UnavailableError, UsageError
+from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
 from node.payouts import calls
 from node.payouts.calls import SendSignedArguments, SendSignedResult, TreasurySigners
+from node.payouts.transaction_review import transaction_problem_on_tron
 from node.payouts.treasury import missing_signers, succession
 from node.payouts.tron_account_api import require_tron
 from node.tron.addresses import format_address
@@ -73,6 +74,8 @@ class TreasuryApi:
             raise UnavailableError(
                 f"this transaction needs more signatures, from {' or '.join(map(format_address, lacking))}"
             )
+        if not outbox.status(key) and (problem := await transaction_problem_on_tron(tron, self._payouts, signed.raw)):
+            raise CheckFailedError(f"{problem}: nothing was sent")
         await outbox.put({key: signed})
         await request.progress({"txid": key[1]})
         try:

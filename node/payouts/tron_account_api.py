@@ -12,6 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
+from consensus.encoding import MalformedError
 from consensus.ids import Address, keccak256
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
@@ -20,6 +21,8 @@ from node.net.nursery import run_concurrently
 from node.network_spec.payout_config import Payouts
 from node.payouts import calls
 from node.payouts.calls import (
+    CheckTransactionArguments,
+    CheckTransactionResult,
     FeeEstimate,
     FormerTronAccount,
     RecentOrder,
@@ -28,9 +31,12 @@ from node.payouts.calls import (
     TronOrderResult,
 )
 from node.payouts.prepare import balance
+from node.payouts.recipients import check_on_tron, check_recipient, code_at, known_accounts
+from node.payouts.transaction_review import transaction_problem_on_tron
 from node.secp256k1 import sign_digest
 from node.tron import routers
-from node.tron.addresses import format_address, parse
+from node.tron.addresses import format_address, parse, parse_recipient
+from node.tron.amounts import format_amount
 from node.tron.fees import TRX, TronFee, fee_of, limit_of
 from node.tron.outbox import AlreadySentError, TronOutbox
 from node.tron.responses import BlockAt, OutcomeState, Prices, TronAccount
@@ -58,6 +64,8 @@ WALLET: Final = "wallet"
 LIVES_MS: Final = 600_000
 """The lifetime of a transaction. No replacement is sent before it expires."""
 ORDERS_MAX: Final = 10
+UNSTAKINGS_MAX: Final = 32
+"""The most unstakings in progress that TRON allows (java-tron 4.8.0, UnfreezeBalanceV2Actuator)."""
 STRANGER: Final = Address(keccak256(b"has never had USDT")[12:])
 USDT: Final = 1_000_000
 _TRANSFER: Final = "transfer(address,uint256)"
@@ -106,6 +114,7 @@ class TronAccountApi:
         """Register the handlers."""
         control.register(calls.TRON_ACCOUNT, self._account)
         control.register(calls.TRON_ORDER, self._order)
+        control.register(calls.CHECK_TRANSACTION, self._check_transaction)
 
     def _parts(self) -> tuple[Tron, TronOutbox, Payouts]:
         tron, outbox, payouts = self._known
@@ -158,6 +167,16 @@ class TronAccountApi:
             "alone": tron.alone,
         }
 
+    async def _check_transaction(self, request: Request[CheckTransactionArguments]) -> CheckTransactionResult:
+        """Check the addresses in a transaction that someone is about to sign."""
+        tron, _, payouts = self._parts()
+        try:
+            raw = bytes.fromhex(request.args["raw"])
+            read(raw)
+        except (MalformedError, ValueError) as error:
+            raise UsageError(f"not a valid TRON transaction ({error})") from error
+        return {"problem": await transaction_problem_on_tron(tron, payouts, raw)}
+
     async def _remaining_balances(self) -> FormerTronAccount | None:
         """Return the balances left in an account that this node used before a key rotation, or None if it is empty."""
         has, usdt = await run_concurrently(partial(self._parts()[0].account, self._me), partial(self._usdt, self._me))
@@ -185,7 +204,8 @@ class TronAccountApi:
         order = self._orders.get(does)
         if order is None or (amount is not None and amount <= 0):
             raise UsageError(f"an order must be one of {', '.join(self._orders)}, with an amount above 0")
-        whom = None if to is None else parse(to)
+        # Energy must be recoverable from any account that has it.
+        whom = None if to is None else parse(to) if does == "take_back" else parse_recipient(to)
         name = (WALLET, request.args.get("name", ""))
         if request.args.get("look") is not True and outbox.status(name) is not None:
             return await self._await_outcome(request, name)
@@ -212,6 +232,7 @@ class TronAccountApi:
                 "energy_price": prices.energy,
                 "waiting": _waiting(outbox),
                 "unfreeze_days": prices.unfreeze_days,
+                "contract": whom is not None and bool(await code_at(tron, whom, self._me)),
             }
         most = request.args.get("most")
         if most is None or not name[1]:
@@ -221,7 +242,7 @@ class TronAccountApi:
             )
         if fee.sun > most:
             raise CheckFailedError(
-                f"the fee has risen to {_format_trx(fee.sun)} TRX, above the {_format_trx(most)} you agreed to: "
+                f"the fee has risen to {format_amount(fee.sun)} TRX, above the {format_amount(most)} you agreed to: "
                 "nothing was sent"
             )
         with suppress(AlreadySentError):  # a concurrent request placed the same order
@@ -232,17 +253,20 @@ class TronAccountApi:
     async def _await_outcome(self, request: Request[TronOrderArguments], name: tuple[str, str]) -> TronOrderResult:
         """Wait for the final outcome of a transaction and return it."""
         _, outbox, _ = self._parts()
+        refusal = None
+        # A refused transaction stays valid until it expires. Failing earlier would invite a second payment.
         while (done := outbox.status(name)) is not None and done.state is OutcomeState.WAITING:
+            refusal = outbox.refusals.get(name, refusal)
             await request.progress({"txid": done.txid, "refused": outbox.refusals.get(name)})
             await outbox.wait_changed()
         assert done is not None
         match done.state:
             case OutcomeState.EXPIRED:
-                why = outbox.refusals.get(name, "the transaction expired")
+                why = done.reason or refusal or "the transaction expired"
                 raise UnavailableError(f"nothing was sent, and nothing will be ({why}): try again")
             case OutcomeState.FAILED:
                 raise UnavailableError(
-                    f"the transaction failed on TRON and cost {_format_trx(done.fee)} TRX in fees ({done.reason})"
+                    f"the transaction failed on TRON and cost {format_amount(done.fee)} TRX in fees ({done.reason})"
                 )
             case _:
                 return {"txid": done.txid.hex(), "block": done.block, "sun": done.fee, "energy": done.energy}
@@ -256,21 +280,25 @@ class TronAccountApi:
         shortfall = wanted.needs + fee.sun - has.sun
         if shortfall > 0:
             raise UnavailableError(
-                f"this transaction requires {_format_trx(wanted.needs + fee.sun)} TRX, but the account has "
-                f"{_format_trx(has.sun)}: send {_format_trx(-(-shortfall // TRX) * TRX)} TRX to "
+                f"this transaction requires {format_amount(wanted.needs + fee.sun)} TRX, but the account has "
+                f"{format_amount(has.sun)}: send {format_amount(-(-shortfall // TRX) * TRX)} TRX to "
                 f"{format_address(self._me)} first"
             )
 
     # ------------------------------------------------------------------ orders
 
+    def _refuse_self(self, to: Address) -> None:
+        if to == self._me:
+            raise UsageError(
+                f"cannot use {format_address(to)}, because it is the sending account: give another address"
+            )
+
     async def _withdraw(self, _has: TronAccount, amount: int | None, to: Address | None) -> _Order:
         tron, _, payouts = self._parts()
         if to is None:
             raise UsageError("a withdrawal requires a destination: give an address that you control")
-        if to in {self._me, payouts.usdt, payouts.router, payouts.kyc_router, payouts.treasury}:
-            raise UsageError(
-                f"cannot send USDT to {format_address(to)}: it is this account itself or part of the payout contracts"
-            )
+        self._refuse_self(to)
+        await check_on_tron(tron, payouts, to)
         usdt = await self._usdt(self._me)
         amount = usdt if amount is None else amount
         if not 0 < amount <= usdt:
@@ -286,21 +314,21 @@ class TronAccountApi:
 
     async def _send_trx(self, has: TronAccount, amount: int | None, to: Address | None) -> _Order:
         """Build a TRX transfer. Without an amount, send the whole balance minus the fee."""
-        tron, _, _ = self._parts()
+        tron, _, payouts = self._parts()
         to = _require_address(to)
-        if to == self._me:
-            raise UsageError(f"{format_address(to)} is the sending account: give a different address")
+        self._refuse_self(to)
+        await check_on_tron(tron, payouts, to, allow=[payouts.treasury], is_usdt=False)  # the treasury pays fees
         whole = _Order(TrxTransfer(self._me, to, has.sun), 0, has.sun, activates=not (await tron.account(to)).exists)
         if amount is None:
             amount = has.sun - self._draft(whole, has, await tron.prices(), await tron.newest())[1].sun
         if amount <= 0:
             raise UnavailableError(
-                f"{format_address(self._me)} has {_format_trx(has.sun)} TRX, which does not exceed the transfer fee"
+                f"{format_address(self._me)} has {format_amount(has.sun)} TRX, which does not exceed the transfer fee"
             )
         return whole._replace(operation=TrxTransfer(self._me, to, amount), needs=amount, amount=amount)
 
     async def _stake(self, _has: TronAccount, amount: int | None, _to: Address | None) -> _Order:
-        amount = _require_amount(amount)
+        amount = _require_stake(amount)
         return _Order(FreezeTrx(self._me, amount, Staked.ENERGY), amount, amount)
 
     async def _unstake(self, has: TronAccount, amount: int | None, _to: Address | None) -> _Order:
@@ -308,8 +336,15 @@ class TronAccountApi:
         amount = staked if amount is None else amount
         if not 0 < amount <= staked:
             raise UnavailableError(
-                f"you can unstake at most {_format_trx(staked)} TRX, the amount staked for energy and not lent"
+                f"you can unstake at most {format_amount(staked)} TRX, the amount staked for energy and not lent"
             )
+        if len(has.unfreezing) >= UNSTAKINGS_MAX:
+            now = (await self._parts()[0].newest()).time
+            if sum(at > now for _, at in has.unfreezing) >= UNSTAKINGS_MAX:
+                raise UnavailableError(
+                    f"TRON allows {UNSTAKINGS_MAX} unstakings at a time: wait until the first has ended, "
+                    "as `lucid-node wallet` shows"
+                )
         return _Order(UnfreezeTrx(self._me, amount, Staked.ENERGY), 0, amount)
 
     async def _claim(self, has: TronAccount, _amount: int | None, _to: Address | None) -> _Order:
@@ -318,20 +353,30 @@ class TronAccountApi:
         if ready := sum(sun for sun, at in has.unfreezing if at <= now):
             return _Order(WithdrawUnfrozen(self._me), 0, ready)
         raise UnavailableError(
-            f"no TRX are ready to claim: {_format_trx(sum(sun for sun, _ in has.unfreezing))} are still being "
+            f"no TRX are ready to claim: {format_amount(sum(sun for sun, _ in has.unfreezing))} are still being "
             "unstaked, "
             "see `lucid-node wallet`"
         )
 
     async def _lend(self, has: TronAccount, amount: int | None, to: Address | None) -> _Order:
-        amount = _require_amount(amount)
+        tron, _, payouts = self._parts()
+        amount = _require_stake(amount)
         to = _require_address(to)
+        self._refuse_self(to)
+        check_recipient(to, known_accounts(payouts), allow=[payouts.treasury])
+        if await code_at(tron, to, self._me):
+            raise UsageError(f"TRON lends no energy to a contract, and {format_address(to)} is one: give an account")
         if amount > has.staked[Staked.ENERGY]:
             raise UnavailableError(
-                f"you can lend at most {_format_trx(has.staked[Staked.ENERGY])} TRX, "
+                f"you can lend at most {format_amount(has.staked[Staked.ENERGY])} TRX, "
                 "the amount staked for energy and not lent"
             )
-        if not (await self._parts()[0].account(to)).exists:
+        if amount > (unused := _unused_stake(has)):
+            raise UnavailableError(
+                f"you can lend at most {format_amount(unused)} TRX now, because the energy of the rest has been used: "
+                "lend less, or wait up to 24 hours until it has recovered"
+            )
+        if not (await tron.account(to)).exists:
             raise UnavailableError(
                 f"cannot lend to {format_address(to)}, which is not activated on TRON: send it some TRX first"
             )
@@ -342,7 +387,7 @@ class TronAccountApi:
         to = _require_address(to)
         if amount > has.lent[Staked.ENERGY]:
             raise UnavailableError(
-                f"you can take back at most {_format_trx(has.lent[Staked.ENERGY])} TRX, the amount that is lent"
+                f"you can take back at most {format_amount(has.lent[Staked.ENERGY])} TRX, the amount that is lent"
             )
         return _Order(Undelegate(self._me, Staked.ENERGY, amount, to), 0, amount)
 
@@ -377,11 +422,22 @@ def _require_amount(amount: int | None) -> int:
     return amount
 
 
+def _require_stake(amount: int | None) -> int:
+    """Apply TRON's minimum (java-tron 4.8.0, FreezeBalanceV2Actuator and DelegateResourceActuator)."""
+    if (amount := _require_amount(amount)) < TRX:
+        raise UsageError(f"TRON stakes and lends no less than 1 TRX: give 1 or more instead of {format_amount(amount)}")
+    return amount
+
+
+def _unused_stake(has: TronAccount) -> int:
+    """Return the staked sun whose energy is unused. TRON lends no more (java-tron 4.8.0, DelegateResourceActuator)."""
+    staked = has.staked[Staked.ENERGY]
+    if not has.total_staked or has.energy >= staked * has.total_energy // (has.total_staked * TRX):
+        return staked
+    return has.energy * has.total_staked * TRX // has.total_energy
+
+
 def _require_address(to: Address | None) -> Address:
     if to is None:
         raise UsageError("this order requires the other account's address")
     return to
-
-
-def _format_trx(sun: int) -> str:
-    return f"{sun // TRX}.{sun % TRX:06}".rstrip("0").rstrip(".")

@@ -62,13 +62,18 @@ def parse_recipient(text: str) -> Address:
 
     An exchange's deposit address for Ethereum is nobody's on TRON, although its bytes are a valid TRON address.
     """
-    if re.fullmatch("(?:0[xX])?[0-9a-fA-F]{40}", _plain(text)):
+    if is_ethereum(text):
         raise UsageError(
             f"{text[:_SHOWN_MAX]!r} is an Ethereum address, and money sent to it on TRON may be lost: choose the "
             "network TRON (TRC-20) in your wallet or exchange and copy the address that starts with T; "
             "`lucid-node wallet` shows a node's own"
         )
     return parse(text)
+
+
+def is_ethereum(text: str) -> bool:
+    """Return whether an address is written as on Ethereum and on our chain: in hex, without TRON's prefix."""
+    return re.fullmatch("(?:0[xX])?[0-9a-fA-F]{40}", _plain(text)) is not None
 
 
 def _plain(text: str) -> str:

@@ -125,7 +125,7 @@ async def test_received_usdt_is_withdrawn_at_the_quoted_fee(tmp_path: Path) -> N
         with pytest.raises(CheckFailedError, match="you agreed to: nothing was sent"):
             await on.order("withdraw", to=format_address(PAYEE), most=1, name="b")
         for wrong in (ME, on.payouts.usdt, on.payouts.treasury):
-            with pytest.raises(UsageError, match="cannot send USDT to"):
+            with pytest.raises(UsageError, match="cannot use T"):
                 await on.order("withdraw", to=format_address(wrong), look=True)
         with pytest.raises(UnavailableError, match=r"has 30.000000 USDT, but you requested 31.000000"):
             await on.order("withdraw", amount=31 * USDT, to=format_address(PAYEE), look=True)
@@ -140,6 +140,8 @@ async def test_received_usdt_is_withdrawn_at_the_quoted_fee(tmp_path: Path) -> N
         assert (await on.paid("withdraw", to=format_address(PAYEE)))["amount"] == 30 * USDT
         assert await on.usdt(ME) == 0
 
+        await on.box.warp(DAY)  # used energy cannot be lent until it has recovered
+        await on.box.mine(4)
         with pytest.raises(UnavailableError, match="not activated on TRON"):
             await on.order("lend", amount=100 * TRX, to=format_address(PAYEE), look=True)
         await on.done(TrxTransfer(faucet, PAYEE, TRX))
