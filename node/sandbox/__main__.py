@@ -1,4 +1,4 @@
-"""Runs the sandbox as a process: python -P -m node.sandbox FOLDER PORT BLOCK_MS LAG
+"""Runs the sandbox as a process: python -P -m node.sandbox FOLDER PORT BLOCK_MS LAG [HEIGHT]
 
 It prints its address as one line of JSON, and serves until it is stopped.
 """

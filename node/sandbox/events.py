@@ -1,6 +1,7 @@
-"""Serves contract events: in Ethereum's format at java-tron's /jsonrpc, and decoded at TronGrid's /v1.
+"""Serves java-tron's /jsonrpc, with events and receipts in Ethereum's format, and TronGrid's decoded events at /v1.
 
-Source: java-tron, TronJsonRpcImpl and LogFilterWrapper; TronGrid's "Get events by transaction ID".
+Source: java-tron 4.8.0, services/jsonrpc (TronJsonRpcImpl, LogFilterWrapper, LogMatch, TransactionReceipt); TronGrid's
+"Get events by transaction ID".
 """
 
 from collections.abc import Iterator, Mapping
@@ -8,23 +9,38 @@ from typing import Any, Final
 
 from eth_abi.abi import decode
 
+from consensus.errors import LucidError
 from consensus.ids import keccak256
 from node.sandbox.blocks import Sandbox, SandboxBlock, txid
+from node.sandbox.fronts import Front
+from node.sandbox.ledger import TransactionRefusedError
+from node.sandbox.wire import operation
 from node.tron.addresses import format_address, parse
 
-BLOCKS_MAX = 5_000
-LOGS_MAX = 10_000
+INTERNAL = -32000
+TOO_MANY_RESULTS = -32005
+INVALID_REQUEST = -32600
 INVALID_PARAMS = -32602
 NO_METHOD = -32601
+_ERROR: Final = keccak256(b"Error(string)")[:4]
 _EVENT: Final = 3
 """The type of an ABI entry that describes an event."""
 
 
-class EventApi:
-    """The endpoints for contract events."""
+class _RpcRefusalError(LucidError):
+    """A JSON-RPC request that java-tron refuses, with its code."""
 
-    def __init__(self, sandbox: Sandbox) -> None:
+    def __init__(self, code: int, message: str) -> None:
+        super().__init__(message)
+        self.code = code
+
+
+class EventApi:
+    """The endpoints for JSON-RPC and contract events."""
+
+    def __init__(self, sandbox: Sandbox, front: Front | None = None) -> None:
         self._sandbox = sandbox
+        self._front = front or Front(sandbox)
 
     # ------------------------------------------------------------------ /jsonrpc
 
@@ -33,54 +49,110 @@ class EventApi:
         envelope = {"jsonrpc": "2.0", "id": asked.get("id") if isinstance(asked, dict) else None}
         try:
             return envelope | {"result": self._result(asked["method"], asked.get("params") or [])}
-        except NotImplementedError as error:
-            return envelope | {"error": {"code": NO_METHOD, "message": str(error)}}
-        except (KeyError, TypeError, ValueError, IndexError, AttributeError) as error:
-            return envelope | {"error": {"code": INVALID_PARAMS, "message": f"{error} ({type(error).__name__})"}}
+        except _RpcRefusalError as error:
+            return envelope | {"error": {"code": error.code, "message": str(error), "data": "{}"}}
+        except (KeyError, TypeError, ValueError, IndexError, AttributeError, LucidError):
+            return envelope | {"error": {"code": INVALID_PARAMS, "message": "method parameters invalid"}}
 
     def _result(self, method: str, params: list[Any]) -> Any:
         match method:
             case "eth_blockNumber":
                 return hex(self._sandbox.head.number)
             case "eth_chainId":
-                return hex(self._sandbox.moment().chain)
+                return f"0x{self._sandbox.moment().chain:08x}"
             case "eth_getBlockByNumber":
-                number = self._number(params[0])
-                return None if number > self._sandbox.head.number else _block(self._sandbox.blocks[number])
+                block = self._front.block(self._number(params[0]))
+                return None if block is None else _block(block)
             case "eth_getLogs":
                 return self._logs(params[0])
+            case "eth_getTransactionReceipt":
+                found = self._front.receipt(_bytes(params[0]))
+                return None if found is None else self._receipt(*found)
+            case "eth_call":
+                return self._call(*params)
             case _:
-                raise NotImplementedError(f"this sandbox does not support {method}")
+                raise _RpcRefusalError(NO_METHOD, "method not found")
 
     def _number(self, which: str) -> int:
+        if which == "pending":
+            raise _RpcRefusalError(INVALID_PARAMS, "TAG pending not supported")
         named = {"earliest": 0, "latest": self._sandbox.head.number, "finalized": self._sandbox.solid.number}
         return named[which] if which in named else int(which, 16)
 
     def _logs(self, asked: Mapping[str, Any]) -> list[dict[str, Any]]:
-        head = self._sandbox.head.number
-        begin, end = (self._number(asked.get(name) or "latest") for name in ("fromBlock", "toBlock"))
-        if begin > end:
-            raise ValueError("please verify: fromBlock <= toBlock")
-        if min(end, head) - begin > BLOCKS_MAX:
-            raise ValueError(f"exceed max block range: {BLOCKS_MAX}")
+        """Return the matching events. Blocks that the node lacks, old or new, are left out without an error."""
+        settings = self._front.settings
+        last = asked.get("toBlock") or "latest"
+        end = self._number(last)
+        begin = self._number(asked["fromBlock"]) if asked.get("fromBlock") else min(end, self._sandbox.head.number)
+        if begin > end and last != "latest":
+            raise _RpcRefusalError(INVALID_PARAMS, "please verify: fromBlock <= toBlock")
+        if 0 < settings.log_blocks < min(end, self._sandbox.head.number) - begin:
+            raise _RpcRefusalError(INVALID_PARAMS, f"exceed max block range: {settings.log_blocks}")
         places = _options(asked.get("address"))
+        for place in places:
+            if len(_bytes(place)) != 20:
+                raise _RpcRefusalError(INVALID_PARAMS, f"invalid address: {place}")
         topics = [_options(topic) for topic in asked.get("topics") or ()]
         found = [
             log
-            for block in self._sandbox.blocks[begin : end + 1]
+            for block in self._front.indexed(begin, end)
             for log in _logs_of(block)
             if (not places or log["address"] in places) and _fits(topics, log["topics"])
         ]
-        if len(found) > LOGS_MAX:
-            raise ValueError(f"query returned more than {LOGS_MAX} results")
+        if len(found) > settings.log_results:
+            raise _RpcRefusalError(TOO_MANY_RESULTS, f"query returned more than {settings.log_results} results")
         return found
+
+    def _receipt(self, block: SandboxBlock, at: int) -> dict[str, Any]:
+        """Format a receipt. It tells neither the fee nor why the transaction failed."""
+        info = block.receipts[at]
+        does = operation(block.transactions[at].raw_data.contract[0])
+        energy = [one["receipt"].get("energy_usage_total", 0) for one in block.receipts[: at + 1]]
+        targets = [getattr(does, name, b"") for name in ("contract_address", "to_address", "receiver_address")]
+        return {
+            "blockHash": f"0x{block.id.hex()}",
+            "blockNumber": hex(block.number),
+            "contractAddress": f"0x{info['contract_address'][2:]}" if hasattr(does, "new_contract") else None,
+            "cumulativeGasUsed": hex(sum(energy)),
+            "effectiveGasPrice": hex(block.energy_price),
+            "from": f"0x{does.owner_address[1:].hex()}",
+            "gasUsed": hex(energy[-1]),
+            "logs": [log for log in _logs_of(block) if log["transactionIndex"] == hex(at)],
+            "logsBloom": f"0x{bytes(256).hex()}",
+            "status": "0x0" if info.get("result") == "FAILED" else "0x1",
+            "to": next((f"0x{target[1:].hex()}" for target in targets if target), None),
+            "transactionHash": f"0x{info['id']}",
+            "transactionIndex": hex(at),
+            "type": "0x0",
+        }
+
+    def _call(self, call: Mapping[str, Any], when: Any) -> str:
+        """Simulate a call on the newest state. java-tron has no other, and ignores a block given as an object."""
+        if when in ("earliest", "pending", "finalized"):
+            raise _RpcRefusalError(INVALID_PARAMS, "TAG [earliest | pending | finalized] not supported")
+        if when != "latest" and not isinstance(when, dict):
+            raise _RpcRefusalError(INVALID_PARAMS, "QUANTITY not supported, just support TAG as latest")
+        owner = parse(call.get("from") or bytes(20).hex())
+        data = _bytes(call.get("data") or "")
+        try:
+            ran = self._front.simulate(
+                self._front.world, owner, parse(call["to"]), data, int(call.get("value", "0"), 16)
+            )
+        except TransactionRefusedError as error:
+            raise _RpcRefusalError(INTERNAL if error.code == "OTHER_ERROR" else INVALID_REQUEST, str(error)) from error
+        if ran.result == "REVERT":
+            size = int.from_bytes(ran.output[36:68])
+            why = f": {ran.output[68 : 68 + size].decode(errors='replace')}" if ran.output[:4] == _ERROR else ""
+            raise _RpcRefusalError(INTERNAL, f"REVERT opcode executed{why}")
+        return f"0x{ran.output.hex()}"
 
     # ------------------------------------------------------------------ /v1
 
     def of_transaction(self, name: str) -> dict[str, Any]:
         """Return the decoded contract events of the transaction with the hexadecimal ID `name`."""
         number, _ = self._sandbox.places.get(bytes.fromhex(name), (0, 0))
-        found = [event for event in self._decoded(self._sandbox.blocks[number]) if event["transaction_id"] == name]
+        found = [event for event in self._decoded(self._sandbox.block(number)) if event["transaction_id"] == name]
         return {"data": found, "success": True, "meta": {"at": self._sandbox.ms, "page_size": len(found)}}
 
     def _decoded(self, block: SandboxBlock) -> Iterator[dict[str, Any]]:
@@ -121,8 +193,8 @@ def _logs_of(block: SandboxBlock) -> Iterator[dict[str, Any]]:
         for log in receipt.get("log", ()):
             yield {
                 "address": f"0x{log['address']}",
-                "topics": [f"0x{topic}" for topic in log["topics"]],
-                "data": f"0x{log['data']}",
+                "topics": [f"0x{topic}" for topic in log.get("topics", ())],
+                "data": f"0x{log.get('data', '')}",
                 "blockHash": f"0x{block.id.hex()}",
                 "blockNumber": hex(block.number),
                 "transactionHash": f"0x{receipt['id']}",

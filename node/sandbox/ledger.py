@@ -6,7 +6,7 @@ never modified, so old states can serve solid queries and forks.
 Bandwidth is paid entirely from one source: staked, else free, else burned TRX. Energy is paid from the stake as far as
 that goes. Used resources recover linearly within a day of the last use.
 
-Source: java-tron's processors and actuators; developers.tron.network.
+Source: java-tron 4.8.0, its processors and actuators and Wallet.broadcastTransaction, whose messages these are.
 """
 
 from collections.abc import Callable, Mapping
@@ -20,7 +20,8 @@ from consensus.encoding import MalformedError
 from consensus.errors import LucidError
 from consensus.ids import Address, Digest, keccak256
 from node.sandbox import tvm
-from node.sandbox.wire import PERMISSION, TYPES, long, operation, sha256
+from node.sandbox.parameters import PARAMETERS
+from node.sandbox.wire import PERMISSION, TYPES, long, operation, sha256, without_zeros
 from node.secp256k1 import signer_of_digest
 from node.tron.addresses import format_address
 
@@ -31,24 +32,10 @@ ENERGY = 1
 FREE = 2
 RECEIPT_BYTES: Final = 64
 """The bandwidth charged for a transaction's result."""
-PARAMETERS: Final = {
-    "getCreateAccountFee": 100_000,
-    "getTransactionFee": 1_000,
-    "getCreateNewAccountFeeInSystemContract": 1_000_000,
-    "getUpdateAccountPermissionFee": 100_000_000,
-    "getMultiSignFee": 1_000_000,
-    "getMemoFee": 1_000_000,
-    "getEnergyFee": 100,
-    "getMaxFeeLimit": 15_000_000_000,
-    "getFreeNetLimit": 600,
-    "getTotalNetLimit": 43_200_000_000,
-    "getTotalEnergyCurrentLimit": 180_000_000_000,
-    "getUnfreezeDelayDays": 14,
-}
-"""The values that `getchainparameters` returned on the TRON mainnet in November 2026."""
 _ACTIVE_OPERATIONS: Final = bytes.fromhex("7fff1fc0033ec30f") + bytes(24)
 _OTHERS_STAKED: Final = (25_000_000_000 * TRX, 19_000_000_000 * TRX)
 """The sun that other accounts have staked for bandwidth and for energy, which determines the yield of a stake."""
+_TOTALS: Final = ("getTotalNetLimit", "getTotalEnergyCurrentLimit")
 _PERMISSION_KEYS_MAX = 5
 _ACTIVES_MAX = 8
 _UNFREEZING_MAX = 32
@@ -97,13 +84,14 @@ class SandboxWorld:
         self.factors: dict[bytes, int] = {}
         self.loans: dict[tuple[bytes, bytes, int], int] = {}
         self.staked: tuple[int, ...] = _OTHERS_STAKED
+        self.parameters = PARAMETERS
         evm = self.evm(BlockMoment(0, ms, 0, faucet))
         evm.set_balance(faucet, 10**10 * TRX)
         self.commit(evm)
 
     def evm(self, at: BlockMoment) -> Any:
         """Return the EVM state (balances, code and storage), for reading or modifying."""
-        return tvm.state_at(self.db, self.root, *at[:2], at.witness, at.chain, PARAMETERS["getEnergyFee"])
+        return tvm.state_at(self.db, self.root, *at[:2], at.witness, at.chain, self.parameters["getEnergyFee"])
 
     def commit(self, evm: Any) -> None:
         """Commit the changes made to an EVM state."""
@@ -140,14 +128,19 @@ class SandboxWorld:
     def limit(self, address: bytes, kind: int) -> int:
         """Return an account's daily allowance of a resource: staked bandwidth, energy or free bandwidth."""
         if kind == FREE:
-            return PARAMETERS["getFreeNetLimit"]
-        total = PARAMETERS[("getTotalNetLimit", "getTotalEnergyCurrentLimit")[kind]]
+            return self.parameters["getFreeNetLimit"]
         stake = self.accounts[address].staked[kind] + self.lent(address, kind, 1)
-        return stake // TRX * total // (self.staked[kind] // TRX)
+        return stake // TRX * self.parameters[_TOTALS[kind]] // (self.staked[kind] // TRX)
 
     def left(self, address: bytes, kind: int, ms: int) -> int:
         """Return how much of its bandwidth or energy allowance an account can still use at time `ms`."""
         return max(0, self.limit(address, kind) - used(self.accounts[address], kind, ms))
+
+    def lendable(self, address: bytes, kind: int, ms: int) -> int:
+        """Return the staked sun that an account can lend: the part whose bandwidth or energy is not used up."""
+        holding = self.accounts[address]
+        spent = used(holding, kind, ms) * self.staked[kind] // self.parameters[_TOTALS[kind]]
+        return max(0, holding.staked[kind] - max(0, spent - self.lent(address, kind, 1)))
 
 
 def used(holding: SandboxAccount, kind: int, ms: int) -> int:
@@ -165,7 +158,11 @@ def signer(name: Digest, signature: bytes) -> Address:
     try:
         return signer_of_digest(name, signature[:64] + bytes([signature[64] % 27]))  # some clients add 27
     except (MalformedError, IndexError) as error:
-        raise TransactionRefusedError("SIGERROR", f"{signature.hex()} is not a valid signature: {error}") from error
+        raise _bad_signature(f"{signature.hex()} is not a valid signature: {error}") from error
+
+
+def _bad_signature(why: str) -> TransactionRefusedError:
+    return TransactionRefusedError("SIGERROR", f"Validate signature error: {why}")
 
 
 def check_signatures(world: SandboxWorld, transaction: Any) -> tuple[Any, int, list[Address]]:
@@ -177,29 +174,35 @@ def check_signatures(world: SandboxWorld, transaction: Any) -> tuple[Any, int, l
     txid = sha256(transaction.raw_data.SerializeToString())
     permission = world.permission(operation(contract).owner_address[1:], contract.Permission_id)
     if permission is None:
-        raise TransactionRefusedError("SIGERROR", f"the account has no permission {contract.Permission_id}")
+        raise _bad_signature("permission isn't exit")
     if permission.type == 2 and not permission.operations[contract.type // 8] >> contract.type % 8 & 1:
-        raise TransactionRefusedError("SIGERROR", f"permission {permission.id} does not allow {TYPES[contract.type]}")
+        raise _bad_signature("Permission denied")
     weights = {key.address[1:]: key.weight for key in permission.keys}
     signers = list[Address]()
     for signature in transaction.signature:
         who = signer(txid, signature)
-        if who not in weights or who in signers:
-            wrong = "has signed twice" if who in signers else f"has no key in permission {permission.id}"
-            raise TransactionRefusedError("SIGERROR", f"{format_address(who)} {wrong}")
+        if who not in weights:
+            raise _bad_signature(
+                f"{signature.hex()} is signed by {format_address(who)} but it is not contained of permission."
+            )
+        if who in signers:
+            raise _bad_signature(f"{format_address(who)} has signed twice!")
         signers.append(who)
     return permission, sum(weights[who] for who in signers), signers
 
 
-def execute(world: SandboxWorld, at: BlockMoment, transaction: Any) -> tuple[SandboxWorld, dict[str, Any]]:
-    """Return the state after a transaction, and its receipt in java-tron's format. Raises TransactionRefusedError."""
+def execute(
+    world: SandboxWorld, at: BlockMoment, transaction: Any, *, is_new: bool = False
+) -> tuple[SandboxWorld, dict[str, Any]]:
+    """Return the state after a transaction, and its receipt in java-tron's format. Raises TransactionRefusedError.
+
+    `is_new` marks a transaction that is being broadcast. Only such a one is refused for lending used resources,
+    because stored chains can contain these loans and must replay to the same blocks.
+    """
     permission, weight, signers = check_signatures(world, transaction)
     if weight < permission.threshold:
-        few = (
-            f"the signatures have a weight of {weight}, but permission {permission.id} requires {permission.threshold}"
-        )
-        raise TransactionRefusedError("SIGERROR", few)
-    execution = _Execution(world.copy(), at, transaction)
+        raise _bad_signature("sig error" if signers else "miss sig or contract")
+    execution = _Execution(world.copy(), at, transaction, is_new=is_new)
     execution.run(len(signers))
     return execution.world, execution.info
 
@@ -207,8 +210,9 @@ def execute(world: SandboxWorld, at: BlockMoment, transaction: Any) -> tuple[San
 class _Execution:
     """The execution of one transaction."""
 
-    def __init__(self, world: SandboxWorld, at: BlockMoment, transaction: Any) -> None:
+    def __init__(self, world: SandboxWorld, at: BlockMoment, transaction: Any, *, is_new: bool) -> None:
         self.world = world
+        self._is_new = is_new
         self._at = at
         self._raw = transaction.raw_data
         self._bytes = transaction.ByteSize() + RECEIPT_BYTES
@@ -222,11 +226,11 @@ class _Execution:
 
     def run(self, signatures: int) -> None:
         """Charge the fees, then apply the operation."""
-        self._check(self._owner in self.world.accounts, f"account {format_address(self._owner)} does not exist")
+        self._check(self._owner in self.world.accounts, f"account [{format_address(self._owner)}] does not exist")
         if signatures > 1:
-            self._pay(PARAMETERS["getMultiSignFee"])
+            self._pay(self.world.parameters["getMultiSignFee"])
         if self._raw.data:
-            self._pay(PARAMETERS["getMemoFee"])
+            self._pay(self.world.parameters["getMemoFee"])
         self._pay_bandwidth()
         _OPERATIONS[TYPES[self._raw.contract[0].type]](self)
         self.world.commit(self._evm)
@@ -246,14 +250,15 @@ class _Execution:
         if not is_so:
             raise TransactionRefusedError("CONTRACT_VALIDATE_ERROR", f"Contract validate error : {otherwise}")
 
-    def _pay(self, sun: int, code: str = "CONTRACT_VALIDATE_ERROR") -> None:
-        """Deduct a fee in sun from the sender's balance. Raises TransactionRefusedError with `code` if it is too
-        low.
+    def _pay(self, sun: int, otherwise: str = "") -> None:
+        """Deduct a fee in sun from the sender's balance. Raises TransactionRefusedError if the balance is too low.
+
+        `otherwise` is the operation's own message. The general fees share one that does not name the fee.
         """
         if self._evm.get_balance(self._owner) < sun:
-            raise TransactionRefusedError(
-                code, f"{format_address(self._owner)} has fewer than the {sun} sun that this costs"
-            )
+            self._check(not otherwise, otherwise)
+            # the spelling is java-tron's
+            raise TransactionRefusedError("BANDWITH_ERROR", "Account resource insufficient error.")
         self._evm.delta_balance(self._owner, -sun)
         self._fee += sun
 
@@ -268,8 +273,12 @@ class _Execution:
                 self._use(kind, self._bytes)
                 self._receipt["net_usage"] = self._bytes
                 return
-        fee = PARAMETERS["getCreateAccountFee"] if makes else self._bytes * PARAMETERS["getTransactionFee"]
-        self._pay(fee, "BANDWITH_ERROR")  # java-tron's own spelling
+        fee = (
+            self.world.parameters["getCreateAccountFee"]
+            if makes
+            else self._bytes * self.world.parameters["getTransactionFee"]
+        )
+        self._pay(fee)
         self._receipt["net_fee"] = fee
 
     # ------------------------------------------------------------------ TRX and accounts
@@ -277,13 +286,16 @@ class _Execution:
     def _transfer(self) -> None:
         to = self._does.to_address[1:]
         sun = self._does.amount
-        self._check(sun > 0, "the amount has to be more than 0")
-        self._check(len(to) == 20 and to != self._owner, "cannot transfer TRX to the sender or to an invalid address")
-        self._check(to not in self.world.contracts, "cannot transfer TRX directly to a contract")
+        too_little = "Validate TransferContract error, balance is not sufficient."
+        self._check(len(to) == 20, "Invalid toAddress!")
+        self._check(to != self._owner, "Cannot transfer TRX to yourself.")
+        self._check(sun > 0, "Amount must be greater than 0.")
+        if self.world.parameters["getForbidTransferToContract"]:
+            self._check(to not in self.world.contracts, "Cannot transfer TRX to a smartContract.")
         if to not in self.world.accounts:
-            self._pay(PARAMETERS["getCreateNewAccountFeeInSystemContract"])
+            self._pay(self.world.parameters["getCreateNewAccountFeeInSystemContract"], too_little)
             self.world.accounts[to] = SandboxAccount(self._at.ms)
-        self._check(self._evm.get_balance(self._owner) >= sun, "balance is not sufficient")
+        self._check(self._evm.get_balance(self._owner) >= sun, too_little)
         self._evm.delta_balance(self._owner, -sun)
         self._evm.delta_balance(to, sun)
 
@@ -304,7 +316,7 @@ class _Execution:
             all(len(active.operations) == 32 for active in asked.actives),
             "an active permission's mask of allowed operations must have 32 bytes",
         )
-        self._pay(PARAMETERS["getUpdateAccountPermissionFee"])
+        self._pay(self.world.parameters["getUpdateAccountPermissionFee"], "balance is not sufficient")
         for number, permission in enumerate(asked.actives, 2):
             permission.id = number
             permission.type = 2
@@ -312,35 +324,39 @@ class _Execution:
 
     # ------------------------------------------------------------------ stakes
 
+    def _resource(self) -> int:
+        kind: int = self._does.resource
+        self._check(kind in {BANDWIDTH, ENERGY}, "ResourceCode error, valid ResourceCode[BANDWIDTH、ENERGY]")
+        return kind
+
     def _stake(self, kind: int, sun: int) -> None:
         """Change the sender's stake for bandwidth or energy by `sun`, which may be negative."""
         self._change(staked=_with(self._holding.staked, kind, self._holding.staked[kind] + sun))
         self.world.staked = _with(self.world.staked, kind, self.world.staked[kind] + sun)
 
     def _freeze(self) -> None:
-        kind = self._does.resource
+        kind = self._resource()
         sun = self._does.frozen_balance
+        self._check(sun > 0, "frozenBalance must be positive")
+        self._check(sun >= TRX, "frozenBalance must be greater than or equal to 1 TRX")
         self._check(
-            kind in {BANDWIDTH, ENERGY} and sun >= TRX, "a stake must be 1 TRX or more, for bandwidth or energy"
+            sun <= self._evm.get_balance(self._owner), "frozenBalance must be less than or equal to accountBalance"
         )
-        self._check(self._evm.get_balance(self._owner) >= sun, "balance is not sufficient")
         self._evm.delta_balance(self._owner, -sun)
         self._stake(kind, sun)
 
     def _unfreeze(self) -> None:
-        kind = self._does.resource
+        kind = self._resource()
         sun = self._does.unfreeze_balance
-        self._check(
-            kind in {BANDWIDTH, ENERGY} and 0 < sun <= self._holding.staked[kind],
-            "the account has no such stake to unstake",
-        )
+        self._check(self._holding.staked[kind], f"no frozenBalance({('BANDWIDTH', 'Energy')[kind]})")
+        self._check(0 < sun <= self._holding.staked[kind], f"Invalid unfreeze_balance, [{sun}] is error")
         self._check(
             len(self._holding.unfreezing) < _UNFREEZING_MAX,
-            "the account already has 32 pending unstaking requests, which is the limit",
+            "Invalid unfreeze operation, unfreezing times is over limit",
         )
         self._collect()
         self._stake(kind, -sun)
-        due = self._at.ms + PARAMETERS["getUnfreezeDelayDays"] * DAY_MS
+        due = self._at.ms + self.world.parameters["getUnfreezeDelayDays"] * DAY_MS
         self._change(unfreezing=(*self._holding.unfreezing, (kind, sun, due)))
         self.info["unfreeze_amount"] = sun
 
@@ -355,34 +371,34 @@ class _Execution:
         return sun
 
     def _withdraw(self) -> None:
-        self._check(self._collect(), "no unstaked TRX has reached the end of its waiting period")
+        self._check(self._collect(), "no unFreeze balance to withdraw ")
 
     def _cancel(self) -> None:
-        self._check(self._holding.unfreezing, "the account has no pending unstaking request to cancel")
+        self._check(self._holding.unfreezing, "No unfreezeV2 list to cancel")
         self._collect()
         for kind, sun, _ in self._holding.unfreezing:
             self._stake(kind, sun)
         self._change(unfreezing=())
 
     def _delegate(self, sign: int = 1) -> None:
-        kind = self._does.resource
+        kind = self._resource()
         sun = self._does.balance
         to = self._does.receiver_address[1:]
         loan = (self._owner, to, kind)
-        self._check(
-            to in self.world.accounts and to not in self.world.contracts | {self._owner: 0},
-            "the receiver of the lent resource does not exist, is a contract or is the sender",
-        )
+        self._check(to != self._owner, "receiverAddress must not be the same as ownerAddress")
         if sign > 0:
-            self._check(
-                kind in {BANDWIDTH, ENERGY} and sun >= TRX,
-                "the stake to lend must be 1 TRX or more, for bandwidth or energy",
-            )
-            self._check(sun <= self._holding.staked[kind], "the account has no such stake to lend")
+            free = self.world.lendable(self._owner, kind, self._at.ms) if self._is_new else self._holding.staked[kind]
+            stake = ("FreezeBandwidthV2", "FreezeEnergyV2")[kind]
+            self._check(sun >= TRX, "delegateBalance must be greater than or equal to 1 TRX")
+            self._check(sun <= free, f"delegateBalance must be less than or equal to available {stake} balance")
+            self._check(to in self.world.accounts, f"Account[{long(to).hex()}] not exists")
+            self._check(to not in self.world.contracts, "Do not allow delegate resources to contract addresses")
         else:
-            self._check(
-                0 < sun <= self.world.loans.get(loan, 0), "the account has not lent that amount to this receiver"
-            )
+            lent = self.world.loans.get(loan, 0)
+            stake = ("delegatedFrozenBalance(BANDWIDTH)", "delegateFrozenBalance(Energy)")[kind]
+            self._check(lent, "delegated Resource does not exist")
+            self._check(sun > 0, "unDelegateBalance must be more than 0 TRX")
+            self._check(sun <= lent, f"insufficient {stake}, request={sun}, unlock_balance={lent}")
         self.world.loans[loan] = self.world.loans.get(loan, 0) + sign * sun
         self._change(staked=_with(self._holding.staked, kind, self._holding.staked[kind] - sign * sun))
 
@@ -393,9 +409,10 @@ class _Execution:
 
     def _run(self, to: bytes, data: bytes, value: int, code: bytes | None = None) -> bool:
         """Run code within the sender's funds and fee limit; return whether it succeeded."""
-        price = PARAMETERS["getEnergyFee"]
+        price = self.world.parameters["getEnergyFee"]
         fee_limit = self._raw.fee_limit
-        self._check(0 <= fee_limit <= PARAMETERS["getMaxFeeLimit"], "fee_limit is beyond 15,000 TRX")
+        most = self.world.parameters["getMaxFeeLimit"]
+        self._check(0 <= fee_limit <= most, f"feeLimit must be >= 0 and <= {most}")
         self._check(0 <= value <= self._evm.get_balance(self._owner), "balance is not sufficient")
         staked = self.world.left(self._owner, ENERGY, self._at.ms)
         limit = min(staked + (self._evm.get_balance(self._owner) - value) // price, fee_limit // price)
@@ -411,7 +428,7 @@ class _Execution:
             "energy_penalty_total": ran.penalty,
             "result": ran.result,
         }
-        self._receipt.update({name: value for name, value in receipt.items() if value})
+        self._receipt.update(without_zeros(receipt))
         self.info |= {"contract_address": long(to).hex(), "contractResult": [ran.output.hex()]}
         if ran.result != "SUCCESS":
             self.info |= {"result": "FAILED", "resMessage": _failure(ran).encode().hex()}
@@ -421,7 +438,7 @@ class _Execution:
 
     def _call(self) -> None:
         to = self._does.contract_address[1:]
-        self._check(to in self.world.contracts, "there is no such contract")
+        self._check(to in self.world.contracts, "No contract or not a smart contract")
         self._run(to, self._does.data, self._does.call_value)
 
     def _deploy(self) -> None:
@@ -443,7 +460,7 @@ def _failure(ran: tvm.CodeRun) -> str:
 def log_json(ran: tvm.CodeRun) -> list[dict[str, Any]]:
     """Format events as java-tron does. Addresses have 20 bytes here."""
     return [
-        {"address": place.hex(), "topics": [topic.to_bytes(32, "big").hex() for topic in topics], "data": data.hex()}
+        without_zeros({"address": place.hex(), "topics": [f"{topic:064x}" for topic in topics], "data": data.hex()})
         for place, topics, data in ran.logs
     ]
 

@@ -68,15 +68,52 @@ class RunningSandbox(NamedTuple):
         """Inject a fault into the next responses under a path. The keywords are the fields of `faults.AnswerFault`."""
         await self.ask("sandbox/fault", path=path, **fault)
 
+    async def skip(self, blocks: int) -> None:
+        """Add any number of empty blocks at once, and advance the clock by three seconds for each."""
+        await self.ask("sandbox/skip", blocks=blocks)
+
+    async def parameter(self, name: str, value: int) -> None:
+        """Change a chain parameter, such as "getEnergyFee"."""
+        await self.ask("sandbox/parameter", name=name, value=value)
+
+    async def counts(self, front: int = 0) -> dict[str, Any]:
+        """Return the numbers of `requests`, of `refused` ones, of `bans`, and of requests by path (`paths`)."""
+        return dict(await self.ask("sandbox/counts", front=front))
+
+    async def front(self, kind: str, **settings: Any) -> "RunningFront":
+        """Serve the chain also as a "lite", "provider" or "full" node. The keywords are `fronts.FrontSettings`."""
+        found = await self.ask("sandbox/front", kind=kind, settings=settings)
+        return RunningFront(found["url"], found["solidity_url"], found["jsonrpc_url"], found["front"], self)
+
+
+class RunningFront(NamedTuple):
+    """The URLs and controls of one front. Only a lite node's three URLs differ."""
+
+    url: str
+    solidity_url: str
+    jsonrpc_url: str
+    number: int
+    sandbox: RunningSandbox
+
+    async def change(self, **settings: Any) -> None:
+        """Change some of the front's `fronts.FrontSettings`."""
+        await self.sandbox.ask("sandbox/change", front=self.number, settings=settings)
+
+    async def counts(self) -> dict[str, Any]:
+        """Return the front's counts of requests, as `RunningSandbox.counts` does."""
+        return await self.sandbox.counts(self.number)
+
 
 @asynccontextmanager
-async def sandbox(folder: Path, block_ms: int = 0, lag: int = 19, port: int = 0) -> AsyncIterator[RunningSandbox]:
+async def sandbox(
+    folder: Path, block_ms: int = 0, lag: int = 19, port: int = 0, height: int = 0
+) -> AsyncIterator[RunningSandbox]:
     """Run the TRON emulator as a child process, with its chain stored in a directory.
 
-    Without `block_ms` it mines a block for each transaction, and on request. Raises UnavailableError if it does not
-    start.
+    Without `block_ms` it mines a block for each transaction, and on request. A new chain starts at `height`, such as
+    `blocks.MAINNET_HEIGHT`. Raises UnavailableError if it does not start.
     """
-    command = [sys.executable, "-P", "-m", "node.sandbox", str(folder), str(port), str(block_ms), str(lag)]
+    command = [sys.executable, "-P", "-m", "node.sandbox", str(folder), *map(str, (port, block_ms, lag, height))]
     async with child(command, stdout=subprocess.PIPE, stderr=2) as process:
         output = process.process.stdout
         line = b""

@@ -1,14 +1,17 @@
-"""The sandbox's HTTP server, on a loopback port.
+"""The sandbox's HTTP server, on loopback ports: one for the permissive URL, and one or three for each further front.
 
 /wallet/NAME, /walletsolidity/NAME, /jsonrpc, /v1/…      as in java-tron and TronGrid
-/sandbox/NAME                                            controls for blocks, time and faults
+/sandbox/NAME                                            controls for blocks, time, fronts and faults
 """
 
 import json
 import os
+import socket
 import time
-from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager, closing, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import ExitStack, asynccontextmanager, closing, suppress
+from functools import partial
+from itertools import cycle
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import parse_qsl, urlsplit
@@ -17,11 +20,12 @@ import trio
 
 from node.exits import CommandError, UnavailableError
 from node.log import EventLog
-from node.net.http import HttpConnection, NoHttp
+from node.net.http import HttpConnection, HttpRequest, NoHttp
 from node.net.serving import ConnectionServer
 from node.sandbox.blocks import FAUCET, SOLID_AFTER, Sandbox
 from node.sandbox.events import EventApi
 from node.sandbox.faults import FaultList, override
+from node.sandbox.fronts import CLOSED, HISTORY_QUERIES, KEY_HEADER, SOLID_ENDPOINTS, Front
 from node.sandbox.wallet_api import WalletApi
 from node.tron.addresses import parse
 from node.tron.messages import UNREADABLE
@@ -30,6 +34,14 @@ BODY_BYTES_MAX: Final = 2 << 20
 BRACKETS_MAX: Final = 20_000
 """Limits a request's nesting. The EVM raises Python's recursion limit so far that 100,000 levels crash the process."""
 CONNECTIONS_MAX: Final = 64
+FRONTS_MAX: Final = 64
+_PORTS: Final = {"url": "wallet", "solidity_url": "walletsolidity", "jsonrpc_url": "jsonrpc"}
+"""What java-tron serves on each of its ports, by default 8090, 8091 and 8545."""
+_NO_SERVLET: Final = (
+    "<html><head><title>Error 405 HTTP method POST is not supported by this URL</title></head>"
+    "<body><h2>HTTP ERROR 405</h2></body></html>"
+)
+_CONTROLS: Final = "mine, skip, fork, warp, hold, factor, parameter, fault, calm, head, front, change or counts"
 _REQUEST_ERRORS: Final = (
     ValueError,
     TypeError,
@@ -44,14 +56,53 @@ _REQUEST_ERRORS: Final = (
 
 
 class SandboxServer:
-    """Serves one sandbox. Without `block_ms`, a block is mined as soon as a transaction arrives."""
+    """Serves one sandbox. Without `block_ms`, a block is mined as soon as a transaction arrives.
 
-    def __init__(self, sandbox: Sandbox, block_ms: int) -> None:
+    Ports can be opened only with a `nursery`, which serves them.
+    """
+
+    def __init__(self, sandbox: Sandbox, block_ms: int, nursery: trio.Nursery | None = None) -> None:
         self._sandbox = sandbox
         self._block_ms = block_ms
-        self._wallet, self._solid = (WalletApi(sandbox, is_solid=is_solid) for is_solid in (False, True))
-        self._events = EventApi(sandbox)
+        self._nursery = nursery
+        self._fronts = [Front(sandbox)]
         self._faults = FaultList()
+
+    def listen(self, port: int) -> str:
+        """Serve the permissive front, and return its URL. Raises UnavailableError if the port is in use."""
+        return self._start(_bind(port), self.serve)
+
+    def open_front(self, kind: str, settings: Mapping[str, Any], port: int = 0) -> dict[str, Any]:
+        """Serve a further front, from `port` upwards or on free ports; return its number and URLs.
+
+        Raises ValueError for invalid settings, and UnavailableError if a port is in use.
+        """
+        if len(self._fronts) >= FRONTS_MAX:
+            raise ValueError(f"a sandbox can have at most {FRONTS_MAX} fronts: change an existing one")
+        front = Front(self._sandbox, kind)
+        front.change({"logs_from": settings["first_block"], **settings} if "first_block" in settings else settings)
+        parts = [*_PORTS.values()] if kind == "lite" else [""]
+        with ExitStack() as undo:
+            sockets = [undo.enter_context(_bind(port and port + at)) for at in range(len(parts))]
+            undo.pop_all()
+        urls = [
+            self._start(listening, partial(self.serve, front=front, only=part))
+            for listening, part in zip(sockets, parts, strict=True)
+        ]
+        self._fronts.append(front)
+        return {"front": len(self._fronts) - 1, **dict(zip(_PORTS, cycle(urls), strict=False))}
+
+    def _start(self, listening: socket.socket, serve: Callable[[trio.SocketStream], Awaitable[None]]) -> str:
+        """Serve the connections to a socket, and return its URL."""
+        listener = trio.SocketListener(trio.socket.from_stdlib_socket(listening))
+
+        async def run() -> None:
+            async with listener:
+                await ConnectionServer(EventLog(), CONNECTIONS_MAX).run(listener, serve)
+
+        assert self._nursery is not None
+        self._nursery.start_soon(run)
+        return f"http://127.0.0.1:{listening.getsockname()[1]}"
 
     async def make_blocks(self) -> None:
         """Mine a block every `block_ms`."""
@@ -59,31 +110,48 @@ class SandboxServer:
             await trio.sleep(self._block_ms / 1000)
             self._sandbox.mine()
 
-    async def serve(self, stream: trio.SocketStream) -> None:
-        """Serve one connection."""
+    async def serve(self, stream: trio.SocketStream, front: Front | None = None, only: str = "") -> None:
+        """Serve one connection to a front. `only` is the first part of all paths on this port, if it has just one."""
+        front = front or self._fronts[0]
+        if only == "jsonrpc" and not front.settings.jsonrpc:
+            return
         connection = HttpConnection(stream, BODY_BYTES_MAX)
         with suppress(NoHttp, trio.BrokenResourceError):
             while (asked := await connection.request()) is not None:
-                request, body = asked
-                target = urlsplit(request.target.decode("latin-1"))
-                path = target.path.strip("/")
-                fault = self._faults.take(target.path.strip("/"))
-                await trio.sleep(fault.late_ms / 1000)
-                self._wallet.is_deaf = fault.lost
-                if fault.status != 200:
-                    status = fault.status
-                    response = {"Error": "injected fault"}
-                elif body is None:
-                    status = 413
-                    response = {"Error": f"a request may have at most {BODY_BYTES_MAX} bytes"}
-                else:
-                    status, response = self._answer(path, dict(parse_qsl(target.query)), body)
-                    response = override(response, fault.change) if fault.change else response
-                if not await connection.answer(status, b"" if fault.empty else json.dumps(response).encode()):
+                if not await connection.answer(*await self._respond(front, only, *asked)):
                     return
 
-    def _answer(self, path: str, query: Mapping[str, Any], body: bytes) -> tuple[int, Any]:
-        """Return a request's status and response. Like java-tron, it reports an invalid request with status 200."""
+    async def _respond(self, front: Front, only: str, request: HttpRequest, body: bytes | None) -> tuple[int, bytes]:
+        """Return the status and body of a response, after the front's limits and any injected fault."""
+        target = urlsplit(request.target.decode("latin-1"))
+        path = target.path.strip("/")
+        is_control = front.is_permissive and path.startswith("sandbox/")
+        key = dict(request.headers).get(KEY_HEADER, b"")
+        if not is_control and (refusal := front.admit(path, key, trio.current_time())):
+            return int(refusal[0]), json.dumps(refusal[1]).encode()
+        fault = self._faults.take(path)
+        await trio.sleep(fault.late_ms / 1000)
+        response: Any
+        if fault.status != 200:
+            status, response = fault.status, {"Error": "injected fault"}
+        elif body is None:
+            status, response = 413, {"Error": f"a request may have at most {BODY_BYTES_MAX} bytes"}
+        elif not _is_served(front, only, path):
+            status, response = 405, _NO_SERVLET
+        else:
+            status, response = self._answer(path, dict(parse_qsl(target.query)), body, front, is_deaf=fault.lost)
+            response = override(response, fault.change) if fault.change else response
+        text = response if isinstance(response, str) else json.dumps(response)
+        return status, b"" if fault.empty else text.encode()
+
+    def _answer(
+        self, path: str, query: Mapping[str, Any], body: bytes, front: Front | None = None, *, is_deaf: bool = False
+    ) -> tuple[int, Any]:
+        """Return a request's status and response, which is JSON unless it is a string.
+
+        Like java-tron, it reports an invalid request with status 200.
+        """
+        front = front or self._fronts[0]
         try:
             if body.count(b"[") + body.count(b"{") > BRACKETS_MAX:
                 raise ValueError(f"a request may have at most {BRACKETS_MAX} lists and objects")
@@ -91,31 +159,44 @@ class SandboxServer:
             match path.split("/"):
                 case ["jsonrpc"]:
                     calls = asked if isinstance(asked, list) else [asked]
-                    answers = [*map(self._events.answer, calls)]
+                    answers = [*map(EventApi(self._sandbox, front).answer, calls)]
                     return 200, answers if calls is asked else answers[0]
+                case ["wallet" | "walletsolidity", name] if (
+                    name in HISTORY_QUERIES and not front.settings.history_queries
+                ):
+                    return 200, CLOSED
                 case ["wallet" | "walletsolidity" as which, name]:
-                    api = self._wallet if which == "wallet" else self._solid
+                    api = WalletApi(self._sandbox, is_solid=which == "walletsolidity", front=front)
+                    api.is_deaf = is_deaf
                     truths = {"true": True, "false": False}
                     does = None if name.startswith("_") else getattr(api, name.lower(), None)
                     plain = {key: truths.get(value, value) for key, value in query.items()}
                     if callable(does):
                         response = does(plain | asked)
-                        if (
-                            name.startswith("broadcast")
-                            and response.get("result")
-                            and not (self._block_ms or api.is_deaf)
-                        ):
+                        if name.startswith("broadcast") and response.get("result") and not (self._block_ms or is_deaf):
                             self._sandbox.mine()
                         return 200, response
                 case ["v1", "transactions", name, "events"]:
-                    return 200, self._events.of_transaction(name)
-                case ["sandbox", name]:
+                    return 200, EventApi(self._sandbox, front).of_transaction(name)
+                case ["sandbox", "front" | "change" | "counts" as name] if front.is_permissive:
+                    return 200, self._control_front(name, asked)
+                case ["sandbox", name] if front.is_permissive:
                     return 200, self._control(name, asked)
                 case _:
                     pass
         except _REQUEST_ERRORS as error:
-            return 200, {"Error": f"{type(error).__name__} : {error}"}
-        return 404, {"Error": f"this sandbox has no /{path}"}
+            return 200, {"Error": f"class {type(error).__name__} : {error}"}
+        return (404, {"Error": f"this sandbox has no /{path}"}) if front.is_permissive else (405, _NO_SERVLET)
+
+    def _control_front(self, name: str, asked: Mapping[str, Any]) -> dict[str, Any]:
+        """Handle a request that opens a front, changes its settings or reads its counts."""
+        if name == "front":
+            return self.open_front(asked["kind"], asked.get("settings", {}))
+        front = self._fronts[asked.get("front", 0)]
+        if name == "counts":
+            return front.counts()
+        front.change(asked["settings"])
+        return front.settings._asdict()
 
     def _control(self, name: str, asked: Mapping[str, Any]) -> dict[str, Any]:
         """Handle a request to /sandbox/NAME, which controls mining, time or faults. Raises ValueError if it is
@@ -125,6 +206,10 @@ class SandboxServer:
             case "mine":
                 for _ in range(int(asked.get("blocks", 1))):
                     self._sandbox.mine()
+            case "skip":
+                self._sandbox.skip(int(asked["blocks"]))
+            case "parameter":
+                self._sandbox.set_parameter(asked["name"], int(asked["value"]))
             case "fork":
                 self._sandbox.fork(int(asked["blocks"]))
             case "warp":
@@ -140,35 +225,62 @@ class SandboxServer:
             case "head":
                 pass
             case _:
-                raise ValueError(f"unknown control {name}: use mine, fork, warp, hold, factor, fault, calm or head")
+                raise ValueError(f"unknown control {name}: use {_CONTROLS}")
         head = self._sandbox.head
         solid = self._sandbox.solid
         return {"head": head.number, "id": head.id.hex(), "solid": solid.number, "ms": self._sandbox.ms}
 
 
+def _is_served(front: Front, only: str, path: str) -> bool:
+    """Return whether java-tron has a path on the port for paths that start with `only`, or on any port."""
+    part, _, name = path.partition("/")
+    if part == "jsonrpc" and not front.settings.jsonrpc:
+        return False
+    if part == "walletsolidity" and name not in SOLID_ENDPOINTS and not front.is_permissive:
+        return False
+    return only in {"", part} or (only, path) == ("walletsolidity", "wallet/getnodeinfo")
+
+
+def _bind(port: int) -> socket.socket:
+    """Listen on a loopback port; 0 means any. Raises UnavailableError."""
+    try:
+        return socket.create_server(("127.0.0.1", port))
+    except OverflowError as error:
+        raise UnavailableError(f"there is no port {port}: choose a lower port") from error
+    except OSError as error:
+        raise UnavailableError(
+            f"cannot listen on port {port} ({os.strerror(error.errno or 0)}): choose another port"
+        ) from error
+
+
 @asynccontextmanager
 async def serve_sandbox(
-    folder: Path, port: int = 0, block_ms: int = 3_000, lag: int = SOLID_AFTER
-) -> AsyncIterator[Mapping[str, str]]:
+    folder: Path,
+    port: int = 0,
+    block_ms: int = 3_000,
+    lag: int = SOLID_AFTER,
+    height: int = 0,
+    *,
+    fronts: Sequence[tuple[str, Mapping[str, Any], int]] = (),
+) -> AsyncIterator[Mapping[str, Any]]:
     """Serve a sandbox stored in a directory for the duration of the block; yield its URL, faucet key and genesis.
 
-    Raises UnavailableError if the port or the directory is in use.
+    Each of `fronts` is a kind, its settings and its first port; its URLs are yielded under the name of the kind.
+    Raises UnavailableError if a port or the directory is in use.
     """
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with closing(Sandbox(folder / "blocks", lambda: time.time_ns() // 1_000_000, lag)) as sandbox:
-        server = SandboxServer(sandbox, block_ms)
-        try:
-            (listener,) = await trio.open_tcp_listeners(port, host="127.0.0.1")
-        except OSError as error:
-            raise UnavailableError(
-                f"cannot listen on port {port} ({os.strerror(error.errno or 0)}): choose another port"
-            ) from error
-        async with trio.open_nursery() as nursery, listener:
-            await nursery.start(ConnectionServer(EventLog(), CONNECTIONS_MAX).run, listener, server.serve)
-            nursery.start_soon(server.make_blocks)
-            yield {
-                "url": f"http://127.0.0.1:{listener.socket.getsockname()[1]}",
-                "faucet": FAUCET.hex(),
-                "genesis": sandbox.blocks[0].id.hex(),
-            }
+    with closing(Sandbox(folder / "blocks", lambda: time.time_ns() // 1_000_000, lag, height)) as sandbox:
+        async with trio.open_nursery() as nursery:
+            server = SandboxServer(sandbox, block_ms, nursery)
+            failure: UnavailableError | None = None
+            try:
+                url = server.listen(port)
+                opened = {front[0]: server.open_front(*front) for front in fronts}
+            except UnavailableError as error:
+                failure = error  # raised after the nursery, which would wrap it in a group
+            else:
+                nursery.start_soon(server.make_blocks)
+                yield {"url": url, "faucet": FAUCET.hex(), "genesis": sandbox.blocks[0].id.hex(), **opened}
             nursery.cancel_scope.cancel()
+        if failure is not None:
+            raise failure

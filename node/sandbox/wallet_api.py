@@ -3,38 +3,40 @@
 Each public method is the endpoint of the same name. Clients build and sign their own transactions; only tronweb asks
 the node to build its contract calls, which it checks before signing.
 
-Source: developers.tron.network/reference, and the requests that tronpy and tronweb make.
+Source: java-tron 4.8.0, Wallet and the servlets in services/http; and the requests that tronpy and tronweb make.
 """
 
+import json
 from collections.abc import Mapping
 from typing import Any, Final
 
 from consensus.ids import Address, keccak256
 from node.sandbox import tvm
-from node.sandbox.blocks import Sandbox, SandboxBlock, txid
+from node.sandbox.blocks import VERSION, Sandbox, SandboxBlock, txid
+from node.sandbox.fronts import Front
 from node.sandbox.ledger import (
     BANDWIDTH,
     ENERGY,
     FREE,
-    PARAMETERS,
     TRX,
     SandboxAccount,
+    SandboxWorld,
     TransactionRefusedError,
     check_signatures,
     log_json,
     used,
 )
-from node.sandbox.wire import TRANSACTION, long, raw_from_json, raw_to_json, sha256, to_json
+from node.sandbox.wire import TRANSACTION, long, raw_from_json, raw_to_json, sha256, to_json, without_zeros
 from node.tron.addresses import format_address, parse
 
 RequestFields = Mapping[str, Any]
 """The fields of a request. If `visible` is true, addresses are in base58."""
-VIEW_ENERGY: Final = 100_000_000
 CALL_LIVES_MS: Final = 60_000
 
 
-def _without_zeros(response: Mapping[str, Any]) -> dict[str, Any]:
-    return {name: value for name, value in response.items() if value}
+def _result(asked: RequestFields, code: str, message: str) -> dict[str, str]:
+    """Format the result of a failed request. Unless `visible` is set, its message is in hex."""
+    return without_zeros({"code": code, "message": message if asked.get("visible") else message.encode().hex()})
 
 
 def _calldata(asked: RequestFields) -> bytes:
@@ -55,8 +57,9 @@ def _format_transaction(asked: RequestFields, raw: Any) -> dict[str, Any]:
 class WalletApi:
     """The emulated java-tron wallet endpoints, serving the state at the newest block or at the newest final one."""
 
-    def __init__(self, sandbox: Sandbox, *, is_solid: bool) -> None:
+    def __init__(self, sandbox: Sandbox, *, is_solid: bool, front: Front | None = None) -> None:
         self._sandbox = sandbox
+        self._front = front or Front(sandbox)
         self._is_solid = is_solid
         self.is_deaf = False
         """Whether to acknowledge broadcast transactions and then drop them."""
@@ -66,8 +69,8 @@ class WalletApi:
         return self._sandbox.solid if self._is_solid else self._sandbox.head
 
     @property
-    def _world(self) -> Any:
-        return self._sandbox.solid_world if self._is_solid else self._sandbox.world
+    def _world(self) -> SandboxWorld:
+        return self._sandbox.solid_world if self._is_solid else self._front.world
 
     def _address(self, asked: RequestFields, address: Address) -> str:
         return format_address(address) if asked.get("visible") else long(address).hex()
@@ -80,10 +83,10 @@ class WalletApi:
             "txTrieRoot": block.trie_root.hex(),
             "witness_address": self._address(asked, self._sandbox.moment().witness),
             "parentHash": block.parent.hex(),
-            "version": 32,
+            "version": VERSION if block.number else 0,
             "timestamp": block.ms,
         }
-        response: dict[str, Any] = {"blockID": block.id.hex(), "block_header": {"raw_data": raw}}
+        response: dict[str, Any] = {"blockID": block.id.hex(), "block_header": {"raw_data": without_zeros(raw)}}
         if block.transactions:
             response["transactions"] = [self._transaction(asked, block, at) for at in range(len(block.transactions))]
         return response
@@ -98,31 +101,38 @@ class WalletApi:
     def getnowblock(self, asked: RequestFields) -> dict[str, Any]:
         return self._block(asked, self._head)
 
+    def _find_block(self, number: int) -> SandboxBlock | None:
+        return self._front.block(number) if number <= self._head.number else None
+
     def getblockbynum(self, asked: RequestFields) -> dict[str, Any]:
-        number = int(asked["num"])
-        return self._block(asked, self._sandbox.blocks[number]) if 0 <= number <= self._head.number else {}
+        found = self._find_block(int(asked.get("num") or 0))
+        return {} if found is None else self._block(asked, found)
 
     def getblockbyid(self, asked: RequestFields) -> dict[str, Any]:
         name = bytes.fromhex(asked["value"])
-        number = int.from_bytes(name[:8], "big")
-        is_here = number <= self._head.number and self._sandbox.blocks[number].id == name
-        return self._block(asked, self._sandbox.blocks[number]) if is_here else {}
+        found = self._find_block(int.from_bytes(name[:8], "big"))
+        return self._block(asked, found) if found is not None and found.id == name else {}
 
     def getblock(self, asked: RequestFields) -> dict[str, Any]:
-        which = str(asked.get("id_or_num") or self._head.number)
-        does = self.getblockbyid if len(which) == 64 else self.getblockbynum
-        found = does({**asked, "value": which, "num": which})
-        return (
-            found if asked.get("detail") else {name: value for name, value in found.items() if name != "transactions"}
-        )
+        which = str(asked.get("id_or_num", "")) or str(self._head.number)
+        is_id = len(which) == 64
+        found = self._find_block(int(which[:16], 16) if is_id else int(which))
+        if found is None or (is_id and found.id != bytes.fromhex(which)):
+            return {}
+        return self._block(asked, found if asked.get("detail") else found._replace(transactions=()))
 
     def getnodeinfo(self, _asked: RequestFields) -> dict[str, Any]:
         head, solid = (f"Num:{block.number},ID:{block.id.hex()}" for block in (self._sandbox.head, self._sandbox.solid))
-        version = {"codeVersion": "lucid sandbox, no TRON node", "p2pVersion": "0"}
-        return {"block": head, "solidityBlock": solid, "configNodeInfo": version}
+        config = {
+            "codeVersion": "lucid sandbox, no TRON node",
+            "p2pVersion": "0",
+            "supportConstant": self._front.settings.constant_calls,
+        }
+        return {"block": head, "solidityBlock": solid, "configNodeInfo": config}
 
     def getchainparameters(self, _asked: RequestFields) -> dict[str, Any]:
-        return {"chainParameter": [{"key": key, "value": value} for key, value in PARAMETERS.items()]}
+        rows = [without_zeros({"key": key, "value": value}) for key, value in self._world.parameters.items()]
+        return {"chainParameter": rows}
 
     # ------------------------------------------------------------------ accounts
 
@@ -144,17 +154,17 @@ class WalletApi:
             "owner_permission": to_json(self._world.permission(address, 0), visible=visible),
             "active_permission": [to_json(permission, visible=visible) for permission in holding.actives or [active]],
             "frozenV2": [
-                _without_zeros({"amount": holding.staked[BANDWIDTH]}),
-                _without_zeros({"type": "ENERGY", "amount": holding.staked[ENERGY]}),
+                without_zeros({"amount": holding.staked[BANDWIDTH]}),
+                without_zeros({"type": "ENERGY", "amount": holding.staked[ENERGY]}),
                 {"type": "TRON_POWER"},
             ],
             "unfrozenV2": [
-                _without_zeros({"type": "ENERGY" if kind else "", "unfreeze_amount": sun, "unfreeze_expire_time": due})
+                without_zeros({"type": "ENERGY" if kind else "", "unfreeze_amount": sun, "unfreeze_expire_time": due})
                 for kind, sun, due in holding.unfreezing
             ],
             "delegated_frozenV2_balance_for_bandwidth": self._world.lent(address, BANDWIDTH),
             "acquired_delegated_frozenV2_balance_for_bandwidth": self._world.lent(address, BANDWIDTH, 1),
-            "account_resource": _without_zeros(
+            "account_resource": without_zeros(
                 {
                     "energy_usage": used(holding, ENERGY, self._head.ms),
                     "delegated_frozenV2_balance_for_energy": self._world.lent(address, ENERGY),
@@ -162,23 +172,31 @@ class WalletApi:
                 }
             ),
         }
-        return _without_zeros(response)
+        return without_zeros(response)
 
     def getaccountresource(self, asked: RequestFields) -> dict[str, Any]:
         address, holding = self._holding(asked)
         if holding is None:
             return {}
         response = {
-            "freeNetLimit": PARAMETERS["getFreeNetLimit"],
-            "TotalNetLimit": PARAMETERS["getTotalNetLimit"],
+            "freeNetLimit": self._world.parameters["getFreeNetLimit"],
+            "TotalNetLimit": self._world.parameters["getTotalNetLimit"],
             "TotalNetWeight": self._world.staked[BANDWIDTH] // TRX,
-            "TotalEnergyLimit": PARAMETERS["getTotalEnergyCurrentLimit"],
+            "TotalEnergyLimit": self._world.parameters["getTotalEnergyCurrentLimit"],
             "TotalEnergyWeight": self._world.staked[ENERGY] // TRX,
         }
         for kind, name in ((FREE, "freeNet"), (BANDWIDTH, "Net"), (ENERGY, "Energy")):
             response[f"{name}Used"] = used(holding, kind, self._head.ms)
             response[f"{name}Limit"] = self._world.limit(address, kind)
-        return _without_zeros(response)
+        return without_zeros(response)
+
+    def getcandelegatedmaxsize(self, asked: RequestFields) -> dict[str, Any]:
+        address = parse(str(asked["owner_address"]))
+        kind = int(asked.get("type") or BANDWIDTH)
+        if address not in self._world.accounts or kind not in {BANDWIDTH, ENERGY}:
+            return {}
+        sun = self._world.lendable(address, kind, self._head.ms)
+        return {"max_size": sun} if sun >= TRX else {}
 
     # ------------------------------------------------------------------ contracts
 
@@ -186,26 +204,35 @@ class WalletApi:
         found = self._world.contracts.get(parse(str(asked["value"])))
         return {} if found is None else to_json(found, visible=bool(asked.get("visible")))
 
+    def getcontractinfo(self, asked: RequestFields) -> dict[str, Any]:
+        if not (contract := self.getcontract(asked)):
+            return {}
+        address = parse(str(asked["value"]))
+        cycle = self._head.ms // max(1, self._world.parameters["getMaintenanceTimeInterval"])
+        return {
+            "runtimecode": self._world.evm(self._sandbox.moment()).get_code(address).hex(),
+            "smart_contract": contract,
+            "contract_state": without_zeros({"energy_factor": self._world.factors.get(address), "update_cycle": cycle}),
+        }
+
+    def estimateenergy(self, asked: RequestFields) -> dict[str, Any]:
+        """Refuse, as a node does unless `vm.estimateEnergy` is set."""
+        return {"result": _result(asked, "CONTRACT_VALIDATE_ERROR", "this node does not support estimate energy")}
+
     def _view(self, asked: RequestFields) -> tvm.CodeRun:
         """Run a read-only contract call. Raises TransactionRefusedError."""
         owner = parse(str(asked["owner_address"]))
-        value = int(asked.get("call_value") or 0)
-        evm = self._world.evm(self._sandbox.moment())
-        evm.factors = self._world.factors
-        if not asked.get("contract_address"):
-            return tvm.run(evm, owner, bytes(20), b"", value, VIEW_ENERGY, _calldata(asked))
-        if (to := parse(str(asked["contract_address"]))) not in self._world.contracts:
-            raise TransactionRefusedError("CONTRACT_VALIDATE_ERROR", "Smart contract is not exist.")
-        return tvm.run(evm, owner, to, _calldata(asked), value, VIEW_ENERGY)
+        to = parse(str(asked["contract_address"])) if asked.get("contract_address") else None
+        return self._front.simulate(self._world, owner, to, _calldata(asked), int(asked.get("call_value") or 0))
 
     def triggerconstantcontract(self, asked: RequestFields) -> dict[str, Any]:
         try:
             ran = self._view(asked)
         except TransactionRefusedError as error:
-            return {"result": {"code": error.code, "message": str(error).encode().hex()}}
+            return {"result": _result(asked, error.code, str(error))}
         result: dict[str, Any] = {"result": True}
         if is_refused := ran.result != "SUCCESS":
-            result["message"] = ("REVERT opcode executed" if ran.result == "REVERT" else ran.result).encode().hex()
+            result |= _result(asked, "", "REVERT opcode executed")
         response = {
             "energy_used": ran.energy,
             "energy_penalty": ran.penalty,
@@ -214,7 +241,7 @@ class WalletApi:
         }
         return {
             "result": result,
-            **_without_zeros(response),
+            **without_zeros(response),
             "transaction": {"ret": [{"ret": "FAILED"} if is_refused else {}]},
         }
 
@@ -232,21 +259,27 @@ class WalletApi:
 
     # ------------------------------------------------------------------ transactions
 
-    def _find_transaction(self, asked: RequestFields) -> tuple[SandboxBlock, int] | None:
-        number, at = self._sandbox.places.get(bytes.fromhex(str(asked["value"])), (self._head.number + 1, 0))
-        return (self._sandbox.blocks[number], at) if number <= self._head.number else None
-
     def gettransactionbyid(self, asked: RequestFields) -> dict[str, Any]:
-        found = self._find_transaction(asked)
-        return {} if found is None else self._transaction(asked, *found)
+        found = self._front.transaction(bytes.fromhex(str(asked["value"])))
+        return {} if found is None or found[0].number > self._head.number else self._transaction(asked, *found)
 
-    def gettransactioninfobyid(self, asked: RequestFields) -> dict[str, Any]:
-        if (found := self._find_transaction(asked)) is None:
-            return {}
-        response = dict(found[0].receipts[found[1]])
+    def _info(self, asked: RequestFields, receipt: Mapping[str, Any]) -> dict[str, Any]:
+        response = dict(receipt)
         if "contract_address" in response:
             response["contract_address"] = self._address(asked, parse(response["contract_address"]))
         return response
+
+    def gettransactioninfobyid(self, asked: RequestFields) -> dict[str, Any]:
+        block, at = self._front.receipt(bytes.fromhex(str(asked["value"]))) or (None, 0)
+        return {} if block is None or block.number > self._head.number else self._info(asked, block.receipts[at])
+
+    def gettransactioninfobyblocknum(self, asked: RequestFields) -> dict[str, Any] | list[dict[str, Any]]:
+        if (number := int(asked.get("num") or 0)) <= 0:
+            return {}
+        block = self._find_block(number)
+        if block is None or not self._front.settings.transaction_history:
+            return []
+        return [self._info(asked, receipt) for receipt in block.receipts]
 
     def _parse_signed(self, asked: RequestFields) -> Any:
         raw = raw_from_json(asked["raw_data"])
@@ -273,17 +306,31 @@ class WalletApi:
         }
 
     def broadcasttransaction(self, asked: RequestFields) -> dict[str, Any]:
-        return self._broadcast(self._parse_signed(asked))
+        transaction = self._parse_signed(asked)
+        refusal = self._broadcast(transaction)
+        result = {"result": True} if refusal is None else _result(asked, refusal.code, str(refusal))
+        return {**result, "txid": txid(transaction).hex()}
 
     def broadcasthex(self, asked: RequestFields) -> dict[str, Any]:
+        """Broadcast a serialised transaction. Unlike the others, this response has every field, and plain text."""
         transaction = TRANSACTION.FromString(bytes.fromhex(str(asked["transaction"])))
-        return self._broadcast(transaction) | {"transaction": str(raw_to_json(transaction.raw_data))}
+        printed = json.dumps({"raw_data": raw_to_json(transaction.raw_data, visible=True)})
+        refusal = self._broadcast(transaction)
+        return {
+            "result": refusal is None,
+            "code": "SUCCESS" if refusal is None else refusal.code,
+            "message": "" if refusal is None else str(refusal),
+            "transaction": printed,
+            "txid": txid(transaction).hex(),
+        }
 
-    def _broadcast(self, transaction: Any) -> dict[str, Any]:
-        name = txid(transaction).hex()
+    def _broadcast(self, transaction: Any) -> TransactionRefusedError | None:
+        """Put a transaction into the pool; return the refusal, if any."""
+        if self._front.remember(txid(transaction)):
+            return TransactionRefusedError("DUP_TRANSACTION_ERROR", "Transaction already exists.")
         try:
             if not self.is_deaf:
                 self._sandbox.broadcast(transaction)
         except TransactionRefusedError as error:
-            return {"code": error.code, "txid": name, "message": str(error).encode().hex()}
-        return {"result": True, "txid": name}
+            return error
+        return None

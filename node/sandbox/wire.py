@@ -89,6 +89,11 @@ def sha256(data: bytes) -> Digest:
     return Digest(hashlib.sha256(data).digest())
 
 
+def without_zeros(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields that java-tron prints: those that are neither zero nor empty."""
+    return {name: value for name, value in fields.items() if value}
+
+
 def operation(contract: Any) -> Any:
     """Decode a transaction's operation. Raises KeyError for an unsupported type."""
     return _class(TYPES[contract.type]).FromString(contract.parameter.value)

@@ -28,9 +28,9 @@ def creation(code: bytes) -> bytes:
 class Stage:
     """One sandbox, its clock and its endpoints."""
 
-    def __init__(self, path: Path, lag: int = 2) -> None:
+    def __init__(self, path: Path, lag: int = 2, height: int = 0) -> None:
         self.ms, self.path = BEGAN_MS, path
-        self.box = Sandbox(path, lambda: self.ms, lag)
+        self.box = Sandbox(path, lambda: self.ms, lag, height)
         self.wallet, self.solid = (WalletApi(self.box, is_solid=one) for one in (False, True))
 
     def signed(
@@ -50,7 +50,7 @@ class Stage:
         """Broadcast a transaction. Return an empty string if it was accepted, otherwise the reason."""
         said = self.wallet.broadcasthex({"transaction": one.wire.hex()})
         assert said["txid"] == txid(one.raw).hex()
-        return "" if said.get("result") else f"{said['code']}: {bytes.fromhex(said['message']).decode()}"
+        return "" if said.get("result") else f"{said['code']}: {said['message']}"
 
     def outcome(self, one: SignedTransaction, *, solid: bool = False) -> dict[str, Any]:
         return (self.solid if solid else self.wallet).gettransactioninfobyid({"value": txid(one.raw).hex()})

@@ -1,12 +1,15 @@
 """Sandbox blocks: solidity, forks, and replay from the block file."""
 
 import os
+from itertools import pairwise
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from node.exits import UnavailableError
-from node.sandbox.blocks import FAUCET, FAUCET_ADDRESS, Sandbox
+from node.sandbox.blocks import FAUCET, FAUCET_ADDRESS, MAINNET_HEIGHT, Sandbox
+from node.sandbox.ledger import execute
 from node.tron.transactions import TrxTransfer
 from tests.node.sandbox.stage import PEOPLE, TRX, Stage
 
@@ -79,4 +82,45 @@ def test_state_is_replayed_from_the_file(tmp_path: Path) -> None:
     for world, former in ((again.world, stage.box.world), (again.solid_world, stage.box.solid_world)):
         assert (world.root, world.accounts, world.factors) == (former.root, former.accounts, former.factors)
     assert os.stat(stage.path).st_size == size - 15
+    again.close()
+
+
+def test_high_chain_is_linked_and_survives_a_restart(tmp_path: Path) -> None:
+    stage = Stage(tmp_path / "blocks", height=MAINNET_HEIGHT)
+    box = stage.box
+    stage.fund(PEOPLE[0])
+    before = box.ms
+    box.skip(864_000)
+    assert box.ms - before == 30 * 86_400_000
+    box.set_parameter("getMemoFee", 0)
+    stage.fund(PEOPLE[1])
+    assert (box.head.number, box.solid.number) == (MAINNET_HEIGHT + 864_002, MAINNET_HEIGHT + 864_000)
+    for edge in (4, MAINNET_HEIGHT - 7_200, MAINNET_HEIGHT, box.head.number - 4):
+        for older, newer in pairwise(map(box.block, range(edge - 4, edge + 5))):
+            assert (newer.number, newer.parent) == (older.number + 1, older.id)
+            assert newer.ms > older.ms
+    box.close()
+    again = Sandbox(stage.path, lambda: stage.ms, 2, MAINNET_HEIGHT)
+    assert (again.blocks, again.ms, again.world.parameters) == (box.blocks, box.ms, box.world.parameters)
+    again.close()
+
+
+def test_low_chain_cannot_be_resumed_as_a_high_one(tmp_path: Path) -> None:
+    Stage(tmp_path / "blocks").box.close()
+    with pytest.raises(UnavailableError, match="did not start at height 88,000,000"):
+        Stage(tmp_path / "blocks", height=MAINNET_HEIGHT)
+
+
+def test_pool_executed_once_gives_the_blocks_of_a_replay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    stage = Stage(tmp_path / "blocks")
+    executed = Mock(wraps=execute)
+    monkeypatch.setattr("node.sandbox.blocks.execute", executed)
+    for person in PEOPLE:
+        assert stage.broadcast(stage.signed(TrxTransfer(FAUCET_ADDRESS, person, TRX), FAUCET)) == ""
+        stage.ms += 400
+    assert len(stage.box.mine().transactions) == executed.call_count == len(PEOPLE)
+    stage.box.close()
+    again = Sandbox(stage.path, lambda: stage.ms, 2)
+    assert again.blocks == stage.box.blocks
+    assert (again.world.root, again.world.accounts) == (stage.box.world.root, stage.box.world.accounts)
     again.close()

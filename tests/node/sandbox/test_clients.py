@@ -35,7 +35,7 @@ async def test_both_clients_pay_stake_and_multisign_with_the_same_results(tmp_pa
         receipt = {"net_usage": 345, "energy_fee": 2_878_800, "energy_usage_total": 28_788, "result": "SUCCESS"}
         assert seen["paid"]["receipt"] == receipt, name
         assert (seen["balance"], seen["energy"]) == (5_000_000, 9_473), name
-        assert "permission 2 requires 2" in seen["refused"], name
+        assert "Validate signature error: sig error" in seen["refused"], name
         together = seen["together"]["receipt"]
         assert together["net_fee"] == 414_000, name  # the permission ID, and 67 bytes per signature
         assert seen["together"]["fee"] == 414_000 + together["energy_fee"] + 1_000_000, name

@@ -83,11 +83,11 @@ def test_multisig_needs_two_of_three_and_costs_one_trx(stage: Stage) -> None:
     told = stage.done(UpdatePermissions(PEOPLE[0], TronPermission("owner", 2, keys), (pays,)), KEYS[0])
     assert told["fee"] == 100 * TRX
     transfer = TrxTransfer(PEOPLE[0], FAUCET_ADDRESS, TRX)
-    assert "has no key" in stage.broadcast(stage.signed(transfer, KEYS[0], permission=2))
-    assert "weight of 1" in stage.broadcast(stage.signed(transfer, KEYS[1], permission=2))
+    assert "not contained of permission" in stage.broadcast(stage.signed(transfer, KEYS[0], permission=2))
+    assert "sig error" in stage.broadcast(stage.signed(transfer, KEYS[1], permission=2))
     assert _fee(stage.done(transfer, KEYS[1], KEYS[3], permission=2)) == TRX
     staking = FreezeTrx(PEOPLE[0], TRX, Staked.ENERGY)
-    assert "does not allow" in stage.broadcast(stage.signed(staking, KEYS[1], KEYS[2], permission=2))
+    assert "Permission denied" in stage.broadcast(stage.signed(staking, KEYS[1], KEYS[2], permission=2))
     assert _fee(stage.done(staking, KEYS[1], KEYS[2])) == TRX
 
 
@@ -99,10 +99,12 @@ def test_stake_gives_energy_and_unstakes_after_fourteen_days(stage: Stage) -> No
     assert stage.wallet.getaccountresource(asked[0])["EnergyLimit"] == worth
     stage.done(Delegate(PEOPLE[0], Staked.ENERGY, 200 * TRX, PEOPLE[1]), KEYS[0])
     assert stage.wallet.getaccountresource(asked[1])["EnergyLimit"] == worth * 2 // 5
-    assert "no such stake" in stage.broadcast(stage.signed(UnfreezeTrx(PEOPLE[0], 301 * TRX, Staked.ENERGY), KEYS[0]))
+    assert "Invalid unfreeze_balance" in stage.broadcast(
+        stage.signed(UnfreezeTrx(PEOPLE[0], 301 * TRX, Staked.ENERGY), KEYS[0])
+    )
     stage.done(Undelegate(PEOPLE[0], Staked.ENERGY, 200 * TRX, PEOPLE[1]), KEYS[0])
     stage.done(UnfreezeTrx(PEOPLE[0], 300 * TRX, Staked.ENERGY), KEYS[0])
-    assert "waiting period" in stage.broadcast(stage.signed(WithdrawUnfrozen(PEOPLE[0]), KEYS[0]))
+    assert "no unFreeze balance" in stage.broadcast(stage.signed(WithdrawUnfrozen(PEOPLE[0]), KEYS[0]))
     stage.ms += 14 * DAY_MS
     stage.box.mine()
     assert stage.done(WithdrawUnfrozen(PEOPLE[0]), KEYS[0])["withdraw_expire_amount"] == 300 * TRX
@@ -132,7 +134,7 @@ def test_execution_costs_tron_energy_and_a_multiple_for_busy_contracts(stage: St
     call = ContractCall(PEOPLE[0], place, _words(7, 1))
     told = stage.done(call, KEYS[0], fee_limit=100 * TRX)
     assert told["receipt"]["energy_usage_total"] == 20_774  # writes an empty slot
-    assert told["log"] == [{"address": place.hex(), "topics": [_words(7).hex()], "data": ""}]
+    assert told["log"] == [{"address": place.hex(), "topics": [_words(7).hex()]}]
     assert told["receipt"]["energy_fee"] == 2_077_400
     assert stage.done(call, KEYS[0], fee_limit=100 * TRX)["receipt"]["energy_usage_total"] == 5_774
     asked = {"owner_address": PEOPLE[0].hex(), "contract_address": place.hex(), "data": _words(7, 2).hex()}
@@ -163,3 +165,27 @@ def test_fee_limit_includes_staked_energy_and_failures_are_charged(stage: Stage)
         "net_fee": 0,
     }
     assert told["result"] == "FAILED"
+
+
+def test_stakes_and_loans_need_one_trx_and_used_energy_cannot_be_lent(stage: Stage) -> None:
+    stage.fund(*PEOPLE[:2])
+    place = _deployed(stage, 0, STORES)
+    stage.done(FreezeTrx(PEOPLE[0], 900 * TRX, Staked.ENERGY), KEYS[0])
+    for small in (FreezeTrx(PEOPLE[0], TRX - 1, Staked.ENERGY), Delegate(PEOPLE[0], Staked.ENERGY, TRX - 1, PEOPLE[1])):
+        assert "must be greater than or equal to 1 TRX" in stage.broadcast(stage.signed(small, KEYS[0]))
+    stage.done(ContractCall(PEOPLE[0], place, _words(7, 0)), KEYS[0], fee_limit=10 * TRX)  # 5,774 of 8,526 energy
+    free = stage.wallet.getcandelegatedmaxsize({"owner_address": PEOPLE[0].hex(), "type": 1})["max_size"]
+    assert free // TRX == 290
+    too_much = stage.signed(Delegate(PEOPLE[0], Staked.ENERGY, free + TRX, PEOPLE[1]), KEYS[0])
+    assert "available FreezeEnergyV2 balance" in stage.broadcast(too_much)
+    stage.done(Delegate(PEOPLE[0], Staked.ENERGY, free, PEOPLE[1]), KEYS[0])
+
+
+def test_contract_info_has_the_energy_factor(stage: Stage) -> None:
+    stage.fund(PEOPLE[0])
+    asked = {"value": (place := _deployed(stage, 0, STORES)).hex()}
+    assert stage.wallet.getcontractinfo(asked)["runtimecode"] == STORES.hex()
+    assert "energy_factor" not in stage.wallet.getcontractinfo(asked)["contract_state"]
+    stage.box.set_factor(place, 34_000)
+    assert stage.wallet.getcontractinfo(asked)["contract_state"]["energy_factor"] == 34_000
+    assert stage.wallet.getcontractinfo({"value": PEOPLE[0].hex()}) == {}

@@ -104,9 +104,8 @@ def test_events_are_served_over_ethereum_json_rpc(tmp_path: Path) -> None:
     assert len(rpc("eth_getLogs", every)) == 3
     assert rpc("eth_getLogs", every | {"address": [PEOPLE[0].hex()]}) == []
     assert (rpc("eth_blockNumber"), rpc("eth_getBlockByNumber", "finalized", False)["number"]) == ("0x4", "0x2")
-    assert rpc("eth_chainId") == hex(int.from_bytes(stage.box.blocks[0].id[-4:], "big"))
-    for _ in range(5_001):
-        stage.box.mine()
+    assert rpc("eth_chainId") == f"0x{stage.box.blocks[0].id[-4:].hex()}"
+    stage.box.skip(5_001)
     assert "max block range" in rpc("eth_getLogs", every)["message"]
     assert rpc("eth_sendTransaction")["code"] == -32601
     stage.box.close()
@@ -114,7 +113,7 @@ def test_events_are_served_over_ethereum_json_rpc(tmp_path: Path) -> None:
 
 @given(name=st.sampled_from(ENDPOINTS), asked=JSON)
 def test_arbitrary_json_gets_a_json_response(stage: Stage, name: str, asked: Any) -> None:
-    assert isinstance(_response(stage, f"wallet/{name}", json.dumps(asked).encode()), dict)
+    assert isinstance(_response(stage, f"wallet/{name}", json.dumps(asked).encode()), dict | list)
     assert isinstance(_response(stage, "jsonrpc", json.dumps(asked).encode()), dict | list)
 
 
@@ -133,6 +132,6 @@ def test_damaged_transaction_changes_no_state(stage: Stage, at: int, flips: byte
         damaged = (wire[:place] + flips + wire[place + len(flips) :])[: len(wire) - cut]
         if damaged != wire:
             told = _response(stage, "wallet/broadcasthex", json.dumps({"transaction": damaged.hex()}).encode())
-            assert "result" not in told, told
+            assert not told.get("result"), told
     assert stage.box.mine().transactions == ()
     assert stage.box.world.root == before
