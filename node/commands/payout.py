@@ -14,6 +14,7 @@ from consensus.ids import Address, Millis
 from consensus.records import pack
 from consensus.rewards.revenue import USDT
 from node import value_parsers
+from node.commands.confirming import add_yes, confirm_irreversible
 from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
 from node.commands.payout_setup import define_setup
@@ -49,13 +50,14 @@ from node.payouts.calls import (
     StoredBatch,
 )
 from node.payouts.inbox import list_batches
-from node.payouts.kyc import attest_payments, parse_approved
+from node.payouts.kyc import attest_payments, check_not_withdrawn
+from node.payouts.kyc_list import decode_list, read_kyc_list
 from node.secp256k1 import sign_digest
 from node.tron.addresses import format_address, parse
+from node.tron.amounts import format_amount
 from node.tron.transactions import txid
-from node.value_parsers import decode_text
 from node.wallet.passphrases import unlock
-from node.wallet.signers import sign_all, signer
+from node.wallet.signers import device_notice, parse_signer, sign_all, signer
 from pipeline import durable
 
 _BATCH_HELP: Final = "the batch file (default: the next batch that was distributed to this node)"
@@ -102,33 +104,29 @@ def attest(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Sign, with the compliance key, that the recipients in a payment batch have passed the identity check (KYC)."""
     name = _next(args.file, home)
     file, payouts = _read_batch_file(name, home)
-    try:
-        seen = parse_approved(
-            decode_text(read_input(args.approved, APPROVED_BYTES_MAX, "list of approved accounts")), args.approved
-        )
-    except ValueError as error:
-        raise UsageError(f"{args.approved} is not a list of approved accounts: {error}") from error
+    data = read_input(args.approved, APPROVED_BYTES_MAX, "list of approved accounts")
+    found = read_kyc_list(decode_list(data, args.approved), args.approved)
+    check_not_withdrawn(file, found)
+    seen = found.approved
     expires_s = int(time.time()) + args.days * 86_400
-    secrets = unlock(home, args.passphrase_file)
-    key = secrets.accounts.get(payouts.compliance)  # may be a former account: the routers accept only the original key
-    if key is None:
-        raise CheckFailedError(
-            f"this node does not have the compliance key {format_address(payouts.compliance)}: "
-            f"its account is {format_address(secrets.address)}"
-        )
-    made = attest_payments(file, payouts, seen, key, expires_s)
+    with signer(home, args.by, args.passphrase_file, [payouts.compliance]) as key:
+        if key.address != payouts.compliance:
+            raise CheckFailedError(
+                f"this node does not have the compliance key {format_address(payouts.compliance)}: "
+                f"its account is {format_address(key.address)}; name a token or a Ledger with --by"
+            )
+        made = attest_payments(file, payouts, seen, key, expires_s)
     name = _save_batch(args.file, made, home, console)
     lacking = [payment.account for payment in made.batch.payments if not is_ready(payment)]
     count = sum(payment.is_worker and payment.account in seen for payment in made.batch.payments)
     console.say(f"Attested {count} payments in {name}.")
     for account in lacking[:SHOWN]:
-        console.say(
-            f"  {format_address(account)} is not in {args.approved}, and is not paid by this batch. "
-            "The amount remains due."
-        )
+        why = f"not approved ({found.withheld[account]})" if account in found.withheld else f"not in {args.approved}"
+        console.say(f"  {format_address(account)} is {why}, and is not paid by this batch. The amount remains due.")
     if len(lacking) > SHOWN:
         console.say(f"  and {len(lacking) - SHOWN} more: --json lists all")
-    console.result({"file": name, "attested": count, "waiting": lacking})
+    withheld = {account.hex(): why for account, why in found.withheld.items()}
+    console.result({"file": name, "attested": count, "waiting": lacking, "withheld": withheld})
     return DONE
 
 
@@ -145,8 +143,9 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(f"  {line}")
     if found["waiting"]:
         console.say(f"  {len(found['waiting'])} more are waiting for KYC attestation, and are not paid by this batch.")
-    if args.by.startswith("ledger-blind"):
-        console.say("The Ledger shows only each transaction's ID. Compare them:")
+    if (notice := device_notice(args.by, [order.raw for order in orders])) is not None:
+        console.say(notice)
+    if parse_signer(args.by)[0] == "ledger-blind":
         for order in orders:
             console.say(
                 f"  {txid(order.raw).hex().upper()}  {format_address(order.to)}{order.amount / USDT:>16,.6f} USDT"
@@ -196,6 +195,8 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
         whole = merge_batches([_read_batch_file(one, home)[0] for one in args.file or [_next(None, home)]])
     except MalformedError as error:
         raise UsageError(str(error)) from error
+    if not confirm_irreversible(console, _format_sending(whole), "Send them?", "nothing was sent", yes=args.yes):
+        return NO
     progress = console.progress("Sending", "")
     with memory_file(pack(whole)) as fd:
         show_progress = lambda update: progress.show(f"{update['done']} of {update['of']} transactions finished")  # noqa: E731
@@ -338,6 +339,18 @@ def _format_orders(payouts: Payouts, file: BatchFile, orders: Sequence[PayrollOr
     )
 
 
+def _format_sending(file: BatchFile) -> Iterator[str]:
+    """Describe a batch that is about to be sent, and the most that its energy can cost."""
+    batch = file.batch
+    amounts = [net(batch, payment) for payment in batch.payments if is_ready(payment)]
+    most = batch.fee_limit * (len(amounts) + bool(batch.to_router) + bool(batch.to_kyc_router))
+    yield (
+        f"Payout period {batch.month}: {len(amounts)} payments totalling {format_amount(sum(amounts))} USDT. "
+        "They cannot be undone."
+    )
+    yield f"  The treasury pays TRON's fees, of which energy can cost at most {format_amount(most)} TRX."
+
+
 def _tron(account: str) -> str:
     return format_address(Address(bytes.fromhex(account)))
 
@@ -410,7 +423,14 @@ def _define_attest(parser: CommandParser) -> None:
         "--approved",
         metavar="FILE",
         required=True,
-        help="a file with one line per person: the account, and your reference for the identity documents",
+        help="a list with one row per person: the account, your reference for the identity documents, and optionally "
+        "a status",
+    )
+    parser.add_argument(
+        "--by",
+        metavar="SIGNER",
+        default="vault",
+        help="where the compliance key is: vault, pkcs11:TOKEN/KEY or ledger (default: vault)",
     )
     parser.add_argument(
         "--days",
@@ -430,7 +450,7 @@ def _define_sign(parser: CommandParser) -> None:
         default="vault",
         help="the key to sign with: vault, pkcs11:TOKEN/KEY or ledger (default: vault)",
     )
-    parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+    add_yes(parser)
 
 
 def _define_send(parser: CommandParser) -> None:
@@ -440,6 +460,7 @@ def _define_send(parser: CommandParser) -> None:
     parser.add_argument(
         "file", metavar="FILE", nargs="*", help=f"{_BATCH_HELP}; copies with one signature each are merged"
     )
+    add_yes(parser)
 
 
 def _define_set_address(parser: CommandParser) -> None:

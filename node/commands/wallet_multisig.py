@@ -33,7 +33,7 @@ from node.tron.addresses import format_address
 from node.tron.transactions import RAW_BYTES_MAX, SignedTransaction, read, signer_of, txid
 from node.value_parsers import decode_text
 from node.wallet.describe_transaction import USDT, describe_transaction
-from node.wallet.signers import signer
+from node.wallet.signers import device_notice, signer
 from pipeline import durable
 
 
@@ -57,6 +57,8 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
     if (until := read(signed.raw).expires_ms) < time.time() * 1000:
         raise UsageError(f"the transaction expired at {format_time(until)}: ask for a new one")
     _check_addresses(home, signed.raw, console)
+    if (notice := device_notice(args.by, [signed.raw])) is not None:
+        console.say(notice)
     if not console.confirm("Sign it?", "nothing was signed", yes=args.yes):
         return NO
     with signer(home, args.by, args.passphrase_file) as key:

@@ -210,6 +210,13 @@ def to_attest(
     return routers.attestation(payouts.tron, payouts.kyc_router, _payment(network, batch, payment), kyc, expires_s)
 
 
+def message_to_attest(
+    network: Network, payouts: Payouts, batch: PayrollBatch, payment: PayrollPayment, kyc: Digest, expires_s: int
+) -> bytes:
+    """Return the message whose digest is `to_attest`."""
+    return routers.attested_message(payouts.tron, payouts.kyc_router, _payment(network, batch, payment), kyc, expires_s)
+
+
 def with_attestations(batch: PayrollBatch, words: Mapping[Address, KycAttestation]) -> PayrollBatch:
     """Return a copy of a payout batch with KYC attestations added; `words` maps accounts to their attestations."""
     payments = [

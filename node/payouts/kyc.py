@@ -4,11 +4,12 @@ from collections.abc import Mapping
 
 from consensus.ids import Address
 from consensus.signing import digest
-from node.exits import UsageError
+from node.exits import CheckFailedError, UsageError
 from node.network_spec.payout_config import Payouts
-from node.payouts.batch import BatchFile, KycAttestation, to_attest, with_attestations
-from node.payouts.kyc_list import read_kyc_list
-from node.secp256k1 import sign_digest
+from node.payouts.batch import BatchFile, KycAttestation, message_to_attest, with_attestations
+from node.payouts.kyc_list import KycList, read_kyc_list
+from node.tron.addresses import format_address
+from node.wallet.signers import TronSigner, VaultSigner
 
 
 def parse_approved(text: str, name: str) -> dict[Address, str]:
@@ -16,8 +17,18 @@ def parse_approved(text: str, name: str) -> dict[Address, str]:
     return read_kyc_list(text, name).approved
 
 
+def check_not_withdrawn(file: BatchFile, found: KycList) -> None:
+    """Raise CheckFailedError if the batch already has an attestation for an account that the list does not approve."""
+    for payment in file.batch.payments:
+        if payment.attestation is not None and payment.account in found.withheld:
+            raise CheckFailedError(
+                f"{format_address(payment.account)} is already attested in this batch, but "
+                f"{found.withheld[payment.account]}: tell the signers not to sign it, and have the period prepared again"
+            )
+
+
 def attest_payments(
-    file: BatchFile, payouts: Payouts, seen: Mapping[Address, str], key: bytes, expires_s: int
+    file: BatchFile, payouts: Payouts, seen: Mapping[Address, str], key: TronSigner | bytes, expires_s: int
 ) -> BatchFile:
     """Return the batch with an attestation for each approved account. Raises UsageError if it is already signed."""
     if file.approvals:
@@ -25,10 +36,11 @@ def attest_payments(
             "these payments are already signed, and an attestation would change what was signed: send them, "
             "then prepare the payout period again for the remaining recipients"
         )
+    signer = VaultSigner(key) if isinstance(key, bytes) else key
     words = {}
     for payment in file.batch.payments:
         if payment.is_worker and payment.account in seen:
             kyc = digest("kyc", file.network, payment.account + seen[payment.account].encode())
-            message = to_attest(file.network, payouts, file.batch, payment, kyc, expires_s)
-            words[payment.account] = KycAttestation(kyc, expires_s, sign_digest(key, message))
+            message = message_to_attest(file.network, payouts, file.batch, payment, kyc, expires_s)
+            words[payment.account] = KycAttestation(kyc, expires_s, signer.sign_message(message))
     return BatchFile(file.network, with_attestations(file.batch, words), ())

@@ -14,13 +14,14 @@ import trio
 from consensus.ids import Address
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
-from node.exits import CheckFailedError
+from node.exits import CheckFailedError, UsageError
 from node.network_spec.payout_config import Payouts
 from node.payouts import calls
 from node.payouts.batch import Approval, BatchFile, check_payable
 from node.payouts.batch_api import read_batch_fd
 from node.payouts.calls import AttestBatchArguments, PayoutDuties, StoredBatch
-from node.payouts.kyc import attest_payments, parse_approved
+from node.payouts.kyc import attest_payments, check_not_withdrawn
+from node.payouts.kyc_list import read_kyc_list
 from node.payouts.prepare import BatchBuilder
 from node.payouts.signature_exchange import SignatureExchange
 from node.tron.addresses import format_address
@@ -70,13 +71,19 @@ class SigningApi:
 
     async def _attest(self, request: Request[AttestBatchArguments]) -> StoredBatch:
         """Attest the KYC status of recipients, given as a list in the format of `lucid-node payout attest`."""
-        seen = parse_approved(request.args["people"], "the list")
+        found = await trio.to_thread.run_sync(read_kyc_list, request.args["people"], "the list")
+        if not (seen := found.approved):
+            raise UsageError(
+                f"the list approves nobody ({next(iter(found.withheld.values()), 'it has no account')}): "
+                "write each account, then your reference for the identity documents"
+            )
         secret = self._keys.get(self._payouts.compliance)
         if secret is None:
             raise CheckFailedError(
                 f"none of this node's accounts is the compliance key, {format_address(self._payouts.compliance)}"
             )
         file = await trio.to_thread.run_sync(read_batch_fd, request.take_fd())
+        check_not_withdrawn(file, found)
         return await self._passing.submit(
             attest_payments(file, self._payouts, seen, secret, int(time.time()) + LASTS_S)
         )

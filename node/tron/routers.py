@@ -21,6 +21,7 @@ from eth_abi.exceptions import DecodingError
 
 from consensus.ids import Address, Digest, keccak256
 from node.tron.addresses import format_address
+from node.tron.transactions import message_digest
 
 UNLIMITED: Final = (1 << 64) - 1
 """The value of a cap that imposes no limit."""
@@ -171,9 +172,14 @@ def chain_id(genesis: Digest) -> int:
 
 def attestation(genesis: Digest, router: Address, payment: Disbursement, kyc: Digest, expires_s: int) -> Digest:
     """Return the digest that the compliance key signs for a payment, in the signed-message format of wallets."""
+    return message_digest(attested_message(genesis, router, payment, kyc, expires_s))
+
+
+def attested_message(genesis: Digest, router: Address, payment: Disbursement, kyc: Digest, expires_s: int) -> bytes:
+    """Return the message whose digest is `attestation`. A hardware wallet calculates the digest itself."""
     types = ["uint256", "address", "bytes32", "address", "uint256", "bytes32", "uint64"]
     arguments = [chain_id(genesis), router, payment.id, payment.to, payment.amount, kyc, expires_s]
-    return Digest(keccak256(b"\x19TRON Signed Message:\n32" + keccak256(encode(types, arguments))))
+    return keccak256(encode(types, arguments))
 
 
 # ------------------------------------------------------------------ results

@@ -200,6 +200,11 @@ def txid(raw: bytes) -> Digest:
     return Digest(sha256(raw).digest())
 
 
+def message_digest(message: bytes) -> Digest:
+    """Return the digest that wallets sign for a message. Its prefix keeps it from being a transaction's ID."""
+    return Digest(keccak256(b"\x19TRON Signed Message:\n%d" % len(message) + message))
+
+
 def signer_of(raw: bytes, signature: bytes) -> Address:
     """Return the address that signed a transaction. Raises MalformedError for a non-canonical signature."""
     return signer_of_digest(txid(raw), signature)

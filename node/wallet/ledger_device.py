@@ -6,9 +6,11 @@
     emulator   length 4 ‖ request; length 4 ‖ response, whose length excludes the status
 
 The app parses each part of a transaction separately, so a field cannot be split. A transaction with a field longer than
-one request must be signed another way.
+one request must be signed another way. The app decodes only `transfer` and `approve` of tokens on its built-in list.
+Of any other call, it shows the contract and the selector, and no arguments.
 
-Source: LedgerHQ/app-tron, docs/APDU.md; LedgerHQ/blue-loader-python, ledgerWrapper.py.
+Source: LedgerHQ/app-tron 0.7.1, src/handlers and src/parse.c;
+LedgerHQ/blue-loader-python, ledgerWrapper.py.
 """
 
 import os
@@ -21,8 +23,9 @@ from pathlib import Path
 from typing import Final
 
 from node.exits import CheckFailedError, UnavailableError, reason
+from node.tron.addresses import parse
 from node.tron.messages import RAW
-from node.tron.transactions import txid
+from node.tron.transactions import ContractCall, read, txid
 
 DATA_BYTES_MAX: Final = 250
 CONFIRM_TIMEOUT_S: Final = 300
@@ -36,6 +39,7 @@ _USAGE: Final = bytes.fromhex("06a0ff")
 _ADDRESS = 2
 _SIGN = 4
 _SIGN_NUMBER = 5
+_SIGN_MESSAGE = 8
 _WHOLE = 0x10
 _FIRST = 0x00
 _MORE = 0x80
@@ -43,6 +47,9 @@ _LAST = 0x90
 _DONE: Final = 0x9000
 _PACKET = 64
 _HEAD = 5
+_TETHER: Final = parse("TR7NHqjeKQxGTCi8q8ZY4pL8otSzgjLj6t")
+_DECODED: Final = {"a9059cbb", "095ea7b3"}
+"""The selectors of `transfer` and `approve`."""
 _OTHER_APP: Final = "is not running the TRON app: open the Tron app on it, and try again"
 _STATUS_MESSAGES: Final = {
     0x5515: "is locked: enter its PIN on the device, and try again",
@@ -52,13 +59,16 @@ _STATUS_MESSAGES: Final = {
     0x6D00: _OTHER_APP,
     0x6E00: _OTHER_APP,
     0x6E01: _OTHER_APP,
-    0x6A80: "cannot parse this transaction: install the latest Tron app with Ledger's software, and try again",
+    0x6A80: (
+        "cannot parse this transaction: update its Tron app, or, if this creates a contract or cancels unstaking, "
+        "which the app does not support, let other signers sign it or use `--by ledger-blind`"
+    ),
     0x6A8B: 'does not sign memos: enable "Transactions data" in the settings of its Tron app, and try again',
     0x6A8C: (
         'does not sign hashes: let other signers sign this, or enable "Sign by hash" in the settings of its Tron '
         "app, use `--by ledger-blind`, compare the hash that it shows, and disable the setting again"
     ),
-    0x6A8D: 'does not sign payouts: enable "Custom contracts" in the settings of its Tron app, and try again',
+    0x6A8D: 'does not sign calls to this contract: enable "Custom contracts" in the settings of its Tron app, and try again',
 }
 
 Exchange = Callable[[bytes], bytes]
@@ -72,8 +82,7 @@ class LedgerDevice:
         self._exchange = exchange
         steps = (44 | 1 << 31, 195 | 1 << 31, account | 1 << 31, 0, 0)
         self._path = bytes([len(steps)]) + b"".join(step.to_bytes(4, "big") for step in steps)
-        answer = self._ask(_ADDRESS, 0, self._path)
-        self.public = answer[1 : 1 + answer[0]]
+        self.public = self._ask(_ADDRESS, 0, self._path)[1:66]
         """The uncompressed public key: 4 ‖ x 32 ‖ y 32."""
 
     def sign(self, raw: bytes) -> bytes:
@@ -86,7 +95,7 @@ class LedgerDevice:
         for field in [RAW(**{kind.name: value}).SerializeToString() for kind, value in decoded.ListFields()]:
             if len(field) > DATA_BYTES_MAX:
                 raise UnavailableError(
-                    f"a Ledger accepts at most {DATA_BYTES_MAX} bytes of a contract call, and this one has "
+                    f"a Ledger accepts at most {DATA_BYTES_MAX} bytes of a call or a memo, and this one has "
                     f"{len(field)}: let other signers sign it, or review it here and use `--by ledger-blind`"
                 )
             if len(parts[-1]) + len(field) > DATA_BYTES_MAX:
@@ -100,6 +109,11 @@ class LedgerDevice:
     def sign_blindly(self, raw: bytes) -> bytes:
         """Sign a transaction that the device cannot display. The user confirms only its hash."""
         return self._ask(_SIGN_NUMBER, 0, self._path + txid(raw))
+
+    def sign_message(self, message: bytes) -> bytes:
+        """Sign a short message. The device shows its digest, and needs no setting for it."""
+        # One request only: the app does not keep its hash state for a second one.
+        return self._ask(_SIGN_MESSAGE, _FIRST, self._path + len(message).to_bytes(4, "big") + message)
 
     def _ask(self, what: int, part: int, data: bytes) -> bytes:
         try:
@@ -119,9 +133,15 @@ class LedgerDevice:
             raise UnavailableError(
                 f"the Ledger {_STATUS_MESSAGES.get(status, f'failed with {status:04x}: reconnect it, and try again')}"
             )
-        if len(answer) < 67 and (what != _SIGN or part in {_WHOLE, _LAST}):
+        if len(answer) < (68 if what == _ADDRESS else 67) and (what != _SIGN or part in {_WHOLE, _LAST}):
             raise UnavailableError("the Ledger's response is too short: reconnect it, and try again")
         return answer[:-2]
+
+
+def hides_arguments(raw: bytes) -> bool:
+    """Return whether the device may show a transaction without its recipient and amount."""
+    call = read(raw).operation
+    return isinstance(call, ContractCall) and (call.contract != _TETHER or call.data[:4].hex() not in _DECODED)
 
 
 @contextmanager
@@ -193,7 +213,7 @@ def usb(device: int) -> Exchange:
 def _emulated(line: socket.socket) -> Exchange:
     """Return an exchange function for the socket of an emulator."""
 
-    def read(size: int) -> bytes:
+    def receive(size: int) -> bytes:
         data = b""
         while len(data) < size:
             if not (more := line.recv(size - len(data))):
@@ -203,9 +223,9 @@ def _emulated(line: socket.socket) -> Exchange:
 
     def exchange(request: bytes) -> bytes:
         line.sendall(len(request).to_bytes(4, "big") + request)
-        size = int.from_bytes(read(4), "big")
+        size = int.from_bytes(receive(4), "big")
         if size > 1 << 16:
             raise EOFError
-        return read(size + 2)
+        return receive(size + 2)
 
     return exchange

@@ -6,6 +6,7 @@ A signer signs any data that it is given. The caller must parse the transaction 
 (node/tron/transactions).
 """
 
+import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
@@ -15,11 +16,11 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address, keccak256
 from node.config import Home
 from node.exits import UnavailableError, UsageError
-from node.secp256k1 import HALF_ORDER, address_of, sign_digest
+from node.secp256k1 import HALF_ORDER, address_of, sign_digest, signer_of_digest
 from node.tron.addresses import format_address, parse
-from node.tron.transactions import signer_of, txid
+from node.tron.transactions import message_digest, txid
 from node.value_parsers import line
-from node.wallet.ledger_device import ledger
+from node.wallet.ledger_device import hides_arguments, ledger
 from node.wallet.passphrases import unlock
 
 
@@ -38,6 +39,10 @@ class TronSigner(Protocol):
         """
         ...
 
+    def sign_message(self, message: bytes) -> bytes:
+        """Sign a message, such as a KYC attestation, in the format of TRON's wallets. Raises like `sign`."""
+        ...
+
 
 @dataclass(frozen=True, slots=True)
 class VaultSigner:
@@ -54,6 +59,10 @@ class VaultSigner:
         """Sign deterministically, as RFC 6979 specifies."""
         return sign_digest(self.key, txid(raw))
 
+    def sign_message(self, message: bytes) -> bytes:
+        """Sign a message deterministically."""
+        return sign_digest(self.key, message_digest(message))
+
 
 @dataclass(frozen=True, slots=True)
 class DeviceSigner:
@@ -63,6 +72,8 @@ class DeviceSigner:
     """The uncompressed public key: 4 ‖ x 32 ‖ y 32."""
     ask: Callable[[bytes], bytes] = field(repr=False)
     """The function that signs raw data on the device and returns r 32 ‖ s 32, not necessarily normalised."""
+    ask_message: Callable[[bytes], bytes] = field(default=bytes, repr=False)
+    """The same for a message. The default gives no valid signature."""
 
     @property
     def address(self) -> Address:
@@ -71,13 +82,19 @@ class DeviceSigner:
 
     def sign(self, raw: bytes) -> bytes:
         """Sign on the device and normalise the signature for TRON. Raises UnavailableError if it does not verify."""
-        device_signature = self.ask(raw)
+        return self._normalise(txid(raw), self.ask(raw))
+
+    def sign_message(self, message: bytes) -> bytes:
+        """Sign a message on the device. Raises UnavailableError if the signature does not verify."""
+        return self._normalise(message_digest(message), self.ask_message(message))
+
+    def _normalise(self, digest: bytes, device_signature: bytes) -> bytes:
         s = int.from_bytes(device_signature[32:64], "big")
         low = min(s, 2 * HALF_ORDER + 1 - s)
         for v in (0, 1):
             with suppress(MalformedError, OverflowError):
                 signature = device_signature[:32] + low.to_bytes(32, "big") + bytes([v])
-                if signer_of(raw, signature) == self.address:
+                if signer_of_digest(digest, signature) == self.address:
                     return signature
         raise UnavailableError("the device signed different data or used another key: its signature was discarded")
 
@@ -109,6 +126,19 @@ def parse_signer(spec: str) -> tuple[str, str]:
     return kind.strip().lower(), name.strip()
 
 
+def device_notice(spec: str, raws: Iterable[bytes]) -> str | None:
+    """Return what the user must know about a device's display before signing these transactions with it, or None."""
+    kind, _ = parse_signer(spec)
+    if kind == "ledger-blind":
+        return "The Ledger shows only each transaction's ID. Compare it with the one shown here."
+    if kind == "ledger" and any(map(hides_arguments, raws)):
+        return (
+            "For a contract other than Tether's USDT, the Ledger shows neither recipient nor amount, only the contract "
+            "and the function's selector. Review them here."
+        )
+    return None
+
+
 @contextmanager
 def signer(
     home: Home, spec: str = "vault", passphrase_file: str | None = None, wanted: Collection[Address] = ()
@@ -133,10 +163,19 @@ def signer(
         place, _, label = name.partition("/")
         with pkcs11_token.token(home.config(), place) as session:
             key = pkcs11_token.key(session, label)
-            yield DeviceSigner(key.public, lambda raw: key.sign(txid(raw)))
-    elif kind in {"ledger", "ledger-blind"} and (name or "0").isdecimal():
+            yield DeviceSigner(key.public, lambda raw: key.sign(txid(raw)), lambda text: key.sign(message_digest(text)))
+    elif kind in {"ledger", "ledger-blind"} and re.fullmatch("[0-9]{0,9}", name):
         with ledger(home.config().wallet_ledger, int(name or 0)) as device:
-            yield DeviceSigner(device.public, device.sign if kind == "ledger" else device.sign_blindly)
+            yield DeviceSigner(
+                device.public, device.sign if kind == "ledger" else device.sign_blindly, device.sign_message
+            )
+    elif kind == "trezor":
+        # trezor-firmware 2.12.5, messages-tron.proto: TronRawContract has no Permission_id, and the device rebuilds the
+        # transaction from the fields that it knows, so it would sign other bytes.
+        raise UsageError(
+            "a Trezor cannot sign for the treasury, because its firmware (as of 2.12.4) leaves out TRON's multisig "
+            "permission: use `vault`, `pkcs11:TOKEN/KEY` or `ledger`"
+        )
     else:
         raise UsageError(
             f"{spec!r} names no signer: use `vault` for this node's account, `vault:T…` for a former account, "

@@ -1,7 +1,7 @@
 """A protocol-level fake of the Ledger TRON app, with the framings of a USB device and of Ledger's Speculos emulator.
 
 Like the real app, it parses each part of a transaction separately, and it returns the app's status codes
-(LedgerHQ/app-tron, docs/APDU.md).
+(LedgerHQ/app-tron 0.7.1, src/handlers and src/parse.c).
 """
 
 import socket
@@ -14,9 +14,17 @@ from hashlib import blake2b, sha256
 from coincurve import PrivateKey
 from google.protobuf.message import DecodeError
 
+from consensus.ids import keccak256
 from node.secp256k1 import address_of, sign_digest
 from node.tron.addresses import format_address
 from node.tron.messages import RAW, message
+
+TETHER = bytes.fromhex("41a614f803b6fd780986a42c78ec9c7f77e6ded13c")
+"""The one entry of the app's token list that matters here."""
+CALL, UPDATE_PERMISSIONS = 31, 46
+PARSED = {1, CALL, UPDATE_PERMISSIONS, 54, 55, 56, 57, 58}
+"""Those of Lucid's transaction types that the app parses. Creating a contract and cancelling unstaking are missing."""
+TOKEN_SELECTORS = (bytes.fromhex("a9059cbb"), bytes.fromhex("095ea7b3"))
 
 
 @dataclass
@@ -25,6 +33,7 @@ class TronApp:
 
     custom_contracts: bool = True
     by_hash: bool = False
+    memos: bool = False
     is_locked: bool = False
     presses_no: bool = False
     is_pulled: bool = False
@@ -51,30 +60,49 @@ class TronApp:
             public = PrivateKey(key).public_key.format(compressed=False)
             return b"\x41" + public + b"\x22" + format_address(address_of(key)).encode() + b"\x90\x00"
         if what == 5:
-            return sign_digest(key, data) + b"\x90\x00" if self.by_hash else b"\x6a\x8c"
+            return self._confirm(key, data) if self.by_hash else b"\x6a\x8c"
+        if what == 8:
+            assert int.from_bytes(data[:4], "big") == len(data) - 4
+            return self._confirm(key, keccak256(b"\x19TRON Signed Message:\n" + str(len(data) - 4).encode() + data[4:]))
         if what != 4:
             return b"\x6d\x00"
+        if refusal := self._parse(data):
+            return refusal
+        self._raw += data
+        if data and part in {0x00, 0x80}:  # an empty part ends the transaction
+            return b"\x90\x00"
+        return self._missing_setting() or self._confirm(key, sha256(self._raw).digest())
+
+    def _confirm(self, key: bytes, digest: bytes) -> bytes:
+        return b"\x69\x85" if self.presses_no else sign_digest(key, digest) + b"\x90\x00"
+
+    def _parse(self, part: bytes) -> bytes | None:
+        """Return the status with which `processTx` refuses one part, if it does."""
         try:
-            RAW.FromString(data)
+            found = RAW.FromString(part)
         except DecodeError:
             return b"\x6a\x80"
-        self._raw += data
-        if part in {0x00, 0x80}:
-            return b"\x90\x00"
-        if self._calls() and not self.custom_contracts:
-            return b"\x6a\x8d"
-        return b"\x69\x85" if self.presses_no else sign_digest(key, sha256(self._raw).digest()) + b"\x90\x00"
+        if found.memo and not self.memos:
+            return b"\x6a\x8b"
+        for contract in found.contracts:
+            if contract.type not in PARSED:
+                return b"\x6a\x80"
+            if contract.type == CALL:
+                data = message("TriggerSmartContract").FromString(contract.parameter.value).data
+                if data and (len(data) % 32 != 4 or (data.startswith(TOKEN_SELECTORS) and len(data) != 68)):
+                    return b"\x6a\x80"
+        return None
 
-    def _calls(self) -> bool:
-        """Return whether the transaction is a custom contract call, for which the app has no display."""
+    def _missing_setting(self) -> bytes | None:
+        """Return the status with which `handleSign` asks for a setting, if it does."""
         (contract,) = RAW.FromString(self._raw).contracts
-        if contract.type != 31:
-            return False
-        return (
-            not message("TriggerSmartContract")
-            .FromString(contract.parameter.value)
-            .data.startswith(b"\xa9\x05\x9c\xbb")
-        )
+        if contract.type == UPDATE_PERMISSIONS and not self.by_hash:
+            return b"\x6a\x8c"
+        if contract.type == CALL and not self.custom_contracts:
+            call = message("TriggerSmartContract").FromString(contract.parameter.value)
+            if call.contract != TETHER or not call.data.startswith(TOKEN_SELECTORS):
+                return b"\x6a\x8d"
+        return None
 
 
 @contextmanager

@@ -12,13 +12,18 @@ from hypothesis import strategies as st
 
 from consensus.ids import Address, Digest
 from node.config import Home
-from node.exits import CheckFailedError, CommandError, UnavailableError
+from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError
+from node.payouts.batch import BatchFile, to_attest
+from node.payouts.kyc import attest_payments, check_not_withdrawn
+from node.payouts.kyc_list import read_kyc_list
+from node.secp256k1 import signer_of_digest
 from node.tron.addresses import format_address
-from node.tron.transactions import BlockRef, ContractCall, TrxTransfer, draft, signer_of
+from node.tron.transactions import BlockRef, CancelUnfreezes, ContractCall, TrxTransfer, draft, signer_of
 from node.wallet import ledger_device as module
 from node.wallet.ledger_device import LedgerDevice, usb
-from node.wallet.signers import DeviceSigner, sign_all, signer
-from tests.node.wallet.ledger_app import TronApp, emulated, plugged
+from node.wallet.signers import DeviceSigner, device_notice, sign_all, signer
+from tests.node.payouts.test_batch import BATCH, NETWORK, PAYOUTS
+from tests.node.wallet.ledger_app import TETHER, TronApp, emulated, plugged
 from tests.node.wallet.test_signers import check
 
 VECTORS = Path(__file__).parents[2] / "vectors"
@@ -155,6 +160,45 @@ def test_signing_failure_is_reported_with_a_fix(state: dict, kind: type[CommandE
                     setattr(app, name, value)
                 with pytest.raises(kind, match=said):
                     device.sign(call(4))
+
+
+def test_only_tethers_transfer_is_displayed_and_needs_no_setting() -> None:
+    device = LedgerDevice(TronApp(custom_contracts=False).answer)
+    test_token = call(2, bytes.fromhex("a9059cbb"))
+    tether = test_token.replace(b"\x41" + OTHER, TETHER)
+    check(DeviceSigner(device.public, device.sign), tether)
+    assert device_notice("ledger", [tether, TRANSFER]) is None
+    for raw in (test_token, call(4)):
+        assert "neither recipient nor amount" in str(device_notice("Ledger:1", [tether, raw]))
+        with pytest.raises(UnavailableError, match="Custom contracts"):
+            device.sign(raw)
+
+
+def test_transactions_that_the_app_refuses_name_the_way_out() -> None:
+    device = LedgerDevice(TronApp().answer)
+    with pytest.raises(UnavailableError, match=r"cancels unstaking.*ledger-blind"):
+        device.sign(draft(CancelUnfreezes(OWNER), BLOCK, 1, 2))
+    with pytest.raises(UnavailableError, match="Transactions data"):
+        device.sign(draft(TrxTransfer(OWNER, OTHER, 5), BLOCK, 1, 2, memo=b"tax"))
+
+
+def test_ledger_attests_kyc_as_the_router_expects(tmp_path: Path) -> None:
+    worker = next(payment for payment in BATCH.payments if payment.is_worker)
+    with emulated(TronApp(custom_contracts=False)) as place, signer(home_at(place, tmp_path), "ledger") as key:
+        made = attest_payments(BatchFile(NETWORK, BATCH, ()), PAYOUTS, {worker.account: "passport 7"}, key, 7)
+    (word,) = [payment.attestation for payment in made.batch.payments if payment.account == worker.account]
+    assert word is not None
+    assert signer_of_digest(to_attest(NETWORK, PAYOUTS, BATCH, worker, word.kyc, 7), word.signature) == key.address
+    with pytest.raises(CheckFailedError, match="already attested in this batch, but line 1 says 'revoked'"):
+        check_not_withdrawn(made, read_kyc_list(f"{format_address(worker.account)},revoked", "list"))
+
+
+@pytest.mark.parametrize(
+    ("spec", "said"), [(f"ledger:{1 << 31}", "names no signer"), ("trezor", "multisig permission")]
+)
+def test_unusable_device_is_refused_before_it_is_opened(tmp_path: Path, spec: str, said: str) -> None:
+    with pytest.raises(UsageError, match=said), signer(Home(tmp_path), spec):
+        pass
 
 
 def test_wrong_app_and_malformed_responses_have_distinct_errors() -> None:
