@@ -23,7 +23,7 @@ def check_not_withdrawn(file: BatchFile, found: KycList) -> None:
         if payment.attestation is not None and payment.account in found.withheld:
             raise CheckFailedError(
                 f"{format_address(payment.account)} is already attested in this batch, but "
-                f"{found.withheld[payment.account]}: tell the signers not to sign it, and have the period prepared again"
+                f"{found.withheld[payment.account]}: tell the signers not to sign it, and prepare the period again"
             )
 
 

@@ -68,7 +68,7 @@ _STATUS_MESSAGES: Final = {
         'does not sign hashes: let other signers sign this, or enable "Sign by hash" in the settings of its Tron '
         "app, use `--by ledger-blind`, compare the hash that it shows, and disable the setting again"
     ),
-    0x6A8D: 'does not sign calls to this contract: enable "Custom contracts" in the settings of its Tron app, and try again',
+    0x6A8D: 'does not sign this call: enable "Custom contracts" in the settings of its Tron app, and try again',
 }
 
 Exchange = Callable[[bytes], bytes]

@@ -64,7 +64,7 @@ def test_requests_match_those_recorded_with_a_real_device() -> None:
 
 
 def test_fake_app_responses_have_the_format_of_the_real_app() -> None:
-    app = TronApp()
+    app = TronApp(memos=True)
     for request, answer in recorded().items():
         ours = app.answer(request)
         assert (len(ours), ours[-2:]) == (len(answer), answer[-2:])
@@ -74,7 +74,7 @@ def test_fake_app_responses_have_the_format_of_the_real_app() -> None:
 
 @pytest.mark.parametrize("row", VENDOR["transactions"], ids=lambda row: f"{len(row['raw']) // 2} bytes")
 def test_transaction_is_split_as_in_the_vendor_client(row: dict) -> None:
-    app = TronApp()
+    app = TronApp(memos=True)
     LedgerDevice(app.answer).sign(bytes.fromhex(row["raw"]))
     assert [request.hex() for request in app.heard[1:]] == row["requests"]
 
