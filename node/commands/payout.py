@@ -17,6 +17,7 @@ from node import value_parsers
 from node.commands.confirming import add_yes, confirm_irreversible
 from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
+from node.commands.payout_progress import SendingDisplay
 from node.commands.payout_setup import define_setup
 from node.config import Home
 from node.console import Console, format_time, shell_word
@@ -81,9 +82,12 @@ def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
         f"Wrote {out}: {len(batch.payments)} payments for payout period {args.month}, "
         f"to be sent by {format_time(batch.expires)}."
     )
+    console.say(f"  Sending them burns up to {format_amount(made['sun'])} of the treasury's TRX at today's prices.")
+    for account in made["frozen"]:
+        console.say(f"  {_tron(account)} is left out: USDT has frozen its payout address, so it must set another one.")
     if made["later"]:
         console.say(
-            f"  {made['later']} more exceed the routers' remaining limit for today: prepare this period again tomorrow."
+            f"  {made['later']} more exceed today's limit or do not cover the fee: prepare this period again tomorrow."
         )
     for account in made["too_large"]:
         console.say(
@@ -96,7 +100,7 @@ def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
         )
     console.say(f"  Then two of the three signers run `lucid-node payout sign {shell_word(out)}`")
     facts = {"file": out, "month": args.month, "payments": len(batch.payments), "to_attest": workers, "fee": batch.fee}
-    console.result(facts | {"later": made["later"], "too_large": made["too_large"]})
+    console.result(facts | {name: fact for name, fact in made.items() if name != "batch"})
     return DONE
 
 
@@ -199,8 +203,7 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
         return NO
     progress = console.progress("Sending", "")
     with memory_file(pack(whole)) as fd:
-        show_progress = lambda update: progress.show(f"{update['done']} of {update['of']} transactions finished")  # noqa: E731
-        found = ask(home.path, SEND_BATCH, fd=fd, progress=show_progress)
+        found = ask(home.path, SEND_BATCH, fd=fd, progress=SendingDisplay(console, progress).update)
     progress.end()
     payments = [transaction for transaction in found["transactions"] if transaction["account"] is not None]
     for one in sorted(payments, key=lambda one: one["done"])[:SHOWN] if len(payments) > SHOWN else payments:

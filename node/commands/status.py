@@ -279,6 +279,8 @@ def _attention_lines(facts: NodeStatus) -> Iterator[str]:
             f"retention  {format_count(facts['retention_due'], 'session')} will be deleted within a day: "
             "`lucid-node hold SESSION` keeps one"
         )
+    for stopped in facts["payout_problems"]:
+        yield f"payouts    period {stopped['month']}: {stopped['problem']}"
     for month in facts["payouts_unattested"]:
         yield f"payouts    period {month} is waiting for KYC attestation: `lucid-node payout attest --approved FILE`"
     for month in facts["payouts_unsigned"]:

@@ -13,6 +13,7 @@ from node.payouts.batch_api import BatchApi, PayoutPauseApi, PayoutSetupApi
 from node.payouts.disburse import PayoutSender
 from node.payouts.inbox import BatchInbox
 from node.payouts.month_close import PayrollCalculator
+from node.payouts.preflight import BatchChecker
 from node.payouts.prepare import BatchBuilder
 from node.payouts.signature_exchange import SignatureExchange
 from node.payouts.signing_api import SigningApi
@@ -56,7 +57,8 @@ class PayoutFeature:
         keys = context.opened.secrets.accounts
         signers = partial(_signers, context)
         builder = BatchBuilder(context.network, payouts, payrolls, tron.client, context.host.clock.now)
-        self._sender = PayoutSender(payouts, tron.outbox, context.opened.home.payrolls, signers, context.log)
+        checker = BatchChecker(payouts, tron.client, context.host.clock.now)
+        self._sender = PayoutSender(payouts, tron.outbox, context.opened.home.payrolls, signers, context.log, checker)
         self._exchange = _signature_exchange(context, payouts)
         BatchApi(context.network, builder, self._sender, signers).register(control)
         PayoutPauseApi(payouts, tron.client, tron.outbox, keys).register(control)

@@ -12,6 +12,7 @@ from node.control.client import DaemonStartingError, DaemonUnresponsiveError, No
 from node.health.calls import STATUS, DaemonStatus, DiskSpace, ReplicaCounts
 from node.network_spec.membership import joined_network, ledger_mode_of
 from node.overlay.replicas import custody_index
+from node.payouts.send_problems import read_problems
 from node.sessions.calls import ReplicationSummary, SessionRow
 from node.sessions.deletions.queries import DUE, adjust_for_deletion, deletion_of, orphan_totals
 from node.sessions.index.catalog_rows import needs_other_keys
@@ -35,6 +36,13 @@ class BackupSummary(TypedDict):
     trouble: str
 
 
+class PayoutProblem(TypedDict):
+    """The reason why a period's payments are not being made."""
+
+    month: int
+    problem: str
+
+
 class _WaitingPayouts(TypedDict):
     payouts_unattested: list[int]
     payouts_unsigned: list[int]
@@ -56,6 +64,7 @@ class StoredStatus(_StoreStatus, _WaitingPayouts):
     """The status fields that always come from disk."""
 
     ledger: str
+    payout_problems: list[PayoutProblem]
     backup: BackupSummary | None
     alerts: list[str]
 
@@ -187,6 +196,7 @@ def stored_status(home: Home) -> StoredStatus:
         **_store_status(home),
         "ledger": ledger_mode_of(home),
         **_payouts(home),
+        "payout_problems": [{"month": month, "problem": why} for month, why in read_problems(home.payrolls).items()],
         "backup": _backup(home),
         "alerts": [*load_health_state(home).firing],
     }

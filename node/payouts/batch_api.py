@@ -27,9 +27,9 @@ from node.payouts.calls import (
     PrepareBatchArguments,
     PrepareBatchResult,
     ReviewBatchResult,
+    SendBatchArguments,
     SendBatchResult,
     SetupReview,
-    WaitArguments,
 )
 from node.payouts.disburse import PayoutSender
 from node.payouts.prepare import BatchBuilder
@@ -174,9 +174,14 @@ class BatchApi:
             raise UsageError(
                 f"the argument elsewhere must be a list of at most {ELSEWHERE_MAX} payout address overrides"
             )
-        batch, later, too_large = await self._preparing.prepare(month, price, self._address_overrides(overrides))
-        file = b64encode(pack(BatchFile(self._network, batch, ()))).decode()
-        return {"batch": file, "later": later, "too_large": [payment.account.hex() for payment in too_large]}
+        made = await self._preparing.prepare(month, price, self._address_overrides(overrides))
+        return {
+            "batch": b64encode(pack(BatchFile(self._network, made.batch, ()))).decode(),
+            "later": made.later,
+            "too_large": [payment.account.hex() for payment in made.too_large],
+            "frozen": [payment.account.hex() for payment in made.frozen],
+            "sun": made.sun,
+        }
 
     def _address_overrides(self, encoded: list[str]) -> dict[Address, PayoutAddress]:
         """Decode signed requests to be paid at another address, and return the latest one of each account."""
@@ -203,24 +208,20 @@ class BatchApi:
             "sent": dict(sent),
         }
 
-    async def _send(self, request: Request[WaitArguments]) -> SendBatchResult:
+    async def _send(self, request: Request[SendBatchArguments]) -> SendBatchResult:
         """Send a batch that two signers have signed, and return the outcome of each payment."""
         file = await trio.to_thread.run_sync(read_batch_fd, request.take_fd())
         await self._preparing.review(file)
-        await self._preparing.check_unpaid(file)
+        if request.args.get("look"):
+            return {"month": file.batch.month, "transactions": [], "sun": await self._disbursing.cost(file)}
         if request.args.get("wait") is False:
             await self._disbursing.enqueue(file)
             return {"month": file.batch.month, "transactions": []}
 
-        async def progress(done: int, of: int) -> None:
-            await request.progress({"done": done, "of": of})
+        async def progress(done: int, of: int, problem: str) -> None:
+            await request.progress({"done": done, "of": of, "problem": problem})
 
         found = await self._disbursing.send(file, progress)
-        why = {
-            result.sent.txid: await self._preparing.explain_failure(result.order)
-            for result in found
-            if result.sent.state is OutcomeState.FAILED
-        }
         return {
             "month": file.batch.month,
             "transactions": [
@@ -232,7 +233,7 @@ class BatchApi:
                     "state": result.sent.state.name.lower(),
                     "done": result.sent.state is OutcomeState.SOLID,
                     "fee": result.sent.fee,
-                    "reason": why.get(result.sent.txid) or result.sent.reason,
+                    "reason": result.sent.reason,
                 }
                 for result in found
             ],

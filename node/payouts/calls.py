@@ -333,6 +333,8 @@ class PrepareBatchResult(TypedDict):
     batch: Annotated[str, "The batch file, in base64."]
     later: Annotated[int, "Payments that exceed the daily limit or the batch size, and need a later batch."]
     too_large: Annotated[list[Hex], "Accounts that are due more than the limit per payment."]
+    frozen: Annotated[list[Hex], "Accounts that are left out because USDT has frozen their payout address."]
+    sun: Annotated[int, "The most that the batch burns at the current prices, in millionths of a TRX."]
 
 
 PREPARE_BATCH: Final = DaemonCall(
@@ -409,7 +411,7 @@ SIGN_BATCH: Final = DaemonCall(
 
 
 class WaitArguments(TypedDict):
-    """The arguments of `pass_batch` and `send_batch`."""
+    """The arguments of `pass_batch`."""
 
     wait: NotRequired[
         Annotated[bool | None, "False to return immediately and continue in the background (default: true)."]
@@ -419,6 +421,12 @@ class WaitArguments(TypedDict):
 PASS_BATCH: Final = DaemonCall(
     "pass_batch", WaitArguments, StoredBatch, "Store a batch and distribute it to the signers' nodes.", file="the batch"
 )
+
+
+class SendBatchArguments(WaitArguments):
+    """The arguments of `send_batch`."""
+
+    look: NotRequired[Annotated[bool | None, "True to check the batch on TRON and return its cost, without sending."]]
 
 
 class BatchTransaction(TypedDict):
@@ -439,10 +447,11 @@ class SendBatchResult(TypedDict):
 
     month: Annotated[int, "The payout period."]
     transactions: Annotated[list[BatchTransaction], "Empty if the call did not wait."]
+    sun: NotRequired[Annotated[int, "With `look`: the most that the batch burns, in millionths of a TRX."]]
 
 
 SEND_BATCH: Final = DaemonCall(
-    "send_batch", WaitArguments, SendBatchResult, "Send a batch that two signers have signed.", file="the batch"
+    "send_batch", SendBatchArguments, SendBatchResult, "Send a batch that two signers have signed.", file="the batch"
 )
 
 

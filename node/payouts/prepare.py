@@ -3,11 +3,11 @@
 A reviewer calculates the period independently from TRON and the chain, and rejects the batch at the first difference.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Final, NamedTuple, Protocol
 
-from consensus.ids import Address, Digest, Millis, Network
+from consensus.ids import Address, Millis, Network
 from consensus.rewards.revenue import USDT
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
@@ -22,61 +22,28 @@ from node.payouts.batch import (
     net,
     transactions,
 )
+from node.payouts.chain_state import RouterState, TronViews, find_paid, read_holders, read_routers
+from node.payouts.estimate import find_one_off, measure_costs
 from node.payouts.payroll import Payroll, payment_id, payroll_hash
+from node.payouts.preflight import check_funds
 from node.tron import routers
-from node.tron.addresses import format_address
-from node.tron.responses import BlockAt, Prices, SimulationResult, TronAccount, TronLog
-from node.tron.transactions import ContractCall, read, txid
+from node.tron.amounts import format_amount
+from node.tron.fees import TRX
+from node.tron.reader import TronSimulator
 
 LASTS_MS: Final = 23 * 3_600_000
 """How long a payout batch is valid. Signers may be in different time zones; TRON allows at most 24 hours."""
 FEE_MAX: Final = 10 * USDT
-"""The highest fee per payment. A payment costs less at any energy price, so a higher fee is the preparer's mistake."""
-MARGIN: Final = 2
-"""The fee limit as a multiple of the estimate, because the token's energy factor changes every six hours."""
-PAYMENT_BYTES: Final = 640
-"""The size of a router payment with an attestation and two signatures."""
-ROUTER_ENERGY: Final = 63_000
-"""The maximum energy that a router uses in addition to the token transfer (contracts/tron/energy.json)."""
+"""The highest fee that is deducted from a payment. If TRON charges more, the treasury bears the rest."""
+TRX_PRICE_MAX: Final = 2 * USDT
+"""Above this price of one TRX, a fee beyond FEE_MAX is taken for a typing mistake."""
 
 
-class TronViews(Protocol):
-    """The part of the TRON client that this module uses."""
-
-    async def newest(self) -> BlockAt:
-        """Return TRON's newest solid (final) block."""
-
-    async def account(self, address: Address) -> TronAccount:
-        """Return a TRON account's balance, resources and permissions."""
-
-    async def prices(self) -> Prices:
-        """Return TRON's prices for energy (computation) and bandwidth (transaction size)."""
-
-    async def view(self, contract: Address, data: bytes, caller: Address) -> SimulationResult:
-        """Simulate a contract call."""
-
-    async def logs(
-        self, contract: Address, topics: Sequence[bytes | None], since_ms: int, until_ms: int
-    ) -> list[TronLog]:
-        """Return a contract's events in final blocks between two times."""
-
-
-async def find_paid(tron: TronViews, payouts: Payouts, since: Millis, until: Millis) -> dict[Digest, Digest]:
-    """Return the payments that either router made between two times, as a map from payment ID to transaction ID."""
-    logs = [log for router in payouts.all_routers for log in await tron.logs(router, [], since, until)]
-    return {event.id: log.txid for log in logs if (event := routers.parse_paid_event(log.topics, log.data)) is not None}
-
-
-async def balance(tron: TronViews, payouts: Payouts, account: Address) -> int:
+async def balance(tron: TronSimulator, payouts: Payouts, account: Address) -> int:
     """Return a TRON account's USDT balance, in millionths."""
     return int.from_bytes(
         (await tron.view(payouts.usdt, routers.call("balanceOf(address)", account), account)).output, "big"
     )
-
-
-def _cost(prices: Prices, count: int, energy: int) -> int:
-    """Return the TRON fees, in millionths of a TRX, of `count` payments that must buy `energy` units in total."""
-    return prices.energy * energy + count * (prices.byte * PAYMENT_BYTES + prices.multisig)
 
 
 class MonthLists(Protocol):
@@ -99,9 +66,13 @@ class PreparedBatch(NamedTuple):
 
     batch: PayrollBatch
     later: int
-    """The number of payments deferred by the routers' daily cap or the batch size."""
+    """The number of payments deferred by the routers' daily cap or the batch size, or consumed by the fee."""
     too_large: tuple[PayrollPayment, ...]
-    """The payments above a router's fixed per-payment cap."""
+    """The payments above a router's per-payment cap."""
+    frozen: tuple[PayrollPayment, ...]
+    """The payments to addresses that the token has frozen."""
+    sun: int
+    """The most that the batch burns at the current prices."""
 
 
 class BatchBuilder:
@@ -119,142 +90,55 @@ class BatchBuilder:
     async def prepare(self, month: int, trx_price: int, wishes: Mapping[Address, PayoutAddress]) -> PreparedBatch:
         """Prepare a batch of a period's unpaid payments. `trx_price` is in µUSDT per TRX. Raises CommandError."""
         payroll = await self._lists.closed(month)
-        newest = await self._tron.newest()
-        done = await find_paid(self._tron, self._payouts, payroll.ends, newest.time)
-        due = [
-            PayrollPayment(
-                entitlement.account, entitlement.gross, entitlement.is_worker, wishes.get(entitlement.account)
-            )
-            for entitlement in payroll.entitlements()
-            if payment_id(self._network, month, entitlement.account) not in done
-        ]
+        due = await self._unpaid(payroll, month, wishes)
+        holders = await read_holders(self._tron, self._payouts, [payment.to for payment in due])
+        frozen = tuple(payment for payment in due if holders[payment.to].is_frozen)
+        due = [payment for payment in due if not holders[payment.to].is_frozen]
         if not due:
-            why = (
-                f"all {len(payroll.entitlements())} payments have been made"
-                if done
-                else "nobody is due 10 USDT or more"
-            )
-            raise CheckFailedError(f"payout period {month} has nothing to pay: {why}")
-        prices = await self._tron.prices()
-        energy = await self._energy()
-        sun = _cost(prices, 1, energy)
-        fee = -(-sun * trx_price // 1_000_000)
-        if fee > FEE_MAX:
-            raise UsageError(
-                f"the fee per payment would be {fee / USDT:.2f} USDT, more than {FEE_MAX // USDT}: "
-                f"is one TRX really worth {trx_price / USDT} USDT?"
-            )
+            raise UnavailableError(routers.frozen(frozen[0].to))
+        states = await read_routers(self._tron, self._payouts)
+        one_off = await find_one_off(self._tron, self._network, self._payouts, states, month, due)
+        costs = await measure_costs(self._tron, self._payouts, states, holders, one_off)
+        newest = await self._tron.newest()
         batch = PayrollBatch(
             month,
             payroll_hash(payroll),
             newest.time,
             Millis(newest.time + LASTS_MS),
             *newest.ref,
-            fee,
-            MARGIN * sun,
+            _fee(costs.mean_sun(due), trx_price),
+            costs.safe_limit(),
             0,
             0,
             tuple(due),
             routers=self._payouts.batch_tag,
         )
-        payable, too_large = await self._payable(batch)
-        later = len(due) - len(payable) - len(too_large)
-        return PreparedBatch(
-            await self._add_funding(replace(batch, payments=payable), prices, energy), later, too_large
-        )
+        payable, too_large = _payable(batch, states)
+        later = len(batch.payments) - len(payable) - len(too_large)
+        shortfalls = {}
+        for is_worker, router in states.items():
+            wanted = sum(net(batch, payment) for payment in payable if payment.is_worker is is_worker)
+            shortfalls[router.address] = max(0, wanted - holders[router.address].balance)
+        sun = costs.check_affordable([router for router, amount in shortfalls.items() if amount], payable)
+        check_funds(holders[self._payouts.treasury], sum(shortfalls.values()))
+        to_router, to_kyc_router = shortfalls[self._payouts.router], shortfalls[self._payouts.kyc_router]
+        batch = replace(batch, payments=payable, to_router=to_router, to_kyc_router=to_kyc_router)
+        return PreparedBatch(batch, later, too_large, frozen, sun)
 
-    async def _payable(self, batch: PayrollBatch) -> tuple[tuple[PayrollPayment, ...], tuple[PayrollPayment, ...]]:
-        """Return the payments that the routers would accept today, and those above their per-payment cap.
-
-        Each rejected payment would cost a fee. Raises UnavailableError.
-        """
-        payable = list[PayrollPayment]()
-        too_large = list[PayrollPayment]()
-        most = 0
-        for router, is_worker in ((self._payouts.router, False), (self._payouts.kyc_router, True)):
-            most, left = [await self._number(router, function) for function in ("paymentCap()", "leftToday(address)")]
-            for payment in batch.payments:
-                if payment.is_worker is not is_worker:
-                    continue
-                if (amount := net(batch, payment)) > most:
-                    too_large.append(payment)
-                elif amount <= left:
-                    payable.append(payment)
-                    left -= amount
-        if not payable:
-            raise UnavailableError(
-                "the routers have reached their daily cap: prepare this payout period again after midnight UTC"
-                if len(too_large) < len(batch.payments)
-                else f"each of these payments is above the routers' fixed cap of {most / USDT:,.2f} USDT per payment"
-            )
-        first = sorted(payable, key=lambda payment: payment.account)[:PAYMENTS_MAX]
-        return tuple(first), tuple(too_large)
-
-    async def _number(self, router: Address, function: str) -> int:
-        """Call a router's read-only function and return the first 32 bytes of the result as an integer."""
-        arguments = [self._payouts.treasury] if function.endswith("(address)") else []
-        return int.from_bytes(
-            (await self._tron.view(router, routers.call(function, *arguments), self._payouts.treasury)).output[:32],
-            "big",
-        )
-
-    async def _energy(self) -> int:
-        """Estimate a payment's energy with a transfer from the treasury, because an unfunded router would revert."""
-        data = routers.call("transfer(address,uint256)", self._payouts.compliance, 1)
-        sample = await self._tron.view(self._payouts.usdt, data, self._payouts.treasury)
-        return sample.energy + ROUTER_ENERGY
-
-    async def _add_funding(self, batch: PayrollBatch, prices: Prices, energy: int) -> PayrollBatch:
-        """Add to a batch the transfers that give each router enough USDT for its payments.
-
-        Raises UnavailableError if the treasury has too little USDT, or too little TRX for the fees.
-        """
-        payouts = self._payouts
-        shortfalls = []
-        for router, is_worker in ((payouts.router, False), (payouts.kyc_router, True)):
-            wanted = sum(net(batch, payment) for payment in batch.payments if payment.is_worker is is_worker)
-            shortfalls.append(max(0, wanted - await balance(self._tron, payouts, router)))
-        treasury = await self._tron.account(payouts.treasury)
-        count = len(batch.payments) + sum(map(bool, shortfalls))
-        sun = treasury.sun
-        needs = _cost(prices, count, max(0, count * energy - treasury.energy))
-        if sun < needs:
-            raise UnavailableError(
-                f"these payments burn up to {needs / 1_000_000:.0f} TRX, but the treasury has {sun / 1_000_000:.2f}: "
-                f"send the rest to {format_address(payouts.treasury)}, "
-                "or lend it energy with `lucid-node wallet lend TRX "
-                "--to ADDRESS`"
-            )
-        has = await balance(self._tron, payouts, payouts.treasury)
-        if has < sum(shortfalls):
-            raise UnavailableError(
-                f"the treasury has {has / USDT:.2f} USDT, but these payments need {sum(shortfalls) / USDT:.2f}: "
-                "nobody is paid until the rest arrives"
-            )
-        return replace(batch, to_router=shortfalls[0], to_kyc_router=shortfalls[1])
-
-    async def explain_failure(self, order: PayrollOrder) -> str | None:
-        """Simulate a failed payment again; return why it would still fail, or None."""
-        call = read(order.raw).operation
-        assert isinstance(call, ContractCall), "a batch contains only contract calls"
-        tried = await self._tron.view(call.contract, call.data, call.owner)
-        return None if tried.refusal is None else routers.refusal(tried.output)
-
-    async def check_unpaid(self, file: BatchFile) -> None:
-        """Raise CheckFailedError if another batch has made some of these payments.
-
-        The routers would be overfunded, and each rejected payment would cost a fee.
-        """
-        batch = file.batch
-        begin, now = (await self._lists.closed(batch.month)).ends, (await self._tron.newest()).time
-        done = await find_paid(self._tron, self._payouts, begin, now)
-        own = transactions(self._network, self._payouts, batch)
-        names = {payment_id(self._network, batch.month, payment.account) for payment in batch.payments}
-        if others := {done[name] for name in names if name in done} - {txid(transaction.raw) for transaction in own}:
-            raise CheckFailedError(
-                f"{len(others)} of these payments were already made by another batch: "
-                f"prepare payout period {batch.month} again for the rest"
-            )
+    async def _unpaid(
+        self, payroll: Payroll, month: int, wishes: Mapping[Address, PayoutAddress]
+    ) -> list[PayrollPayment]:
+        """Return a payroll's payments that no router has made. Raises CheckFailedError if there is none."""
+        entitled = {payment_id(self._network, month, one.account): one for one in payroll.entitlements()}
+        done = await find_paid(self._tron, self._payouts, entitled)
+        if len(done) == len(entitled):
+            why = f"all {len(done)} payments have been made" if done else "nobody is due 10 USDT or more"
+            raise CheckFailedError(f"payout period {month} has nothing to pay: {why}")
+        return [
+            PayrollPayment(one.account, one.gross, one.is_worker, wishes.get(one.account))
+            for name, one in entitled.items()
+            if name not in done
+        ]
 
     async def review(self, file: BatchFile) -> BatchReview:
         """Verify a batch against this node's own payroll. Raises CheckFailedError at the first difference."""
@@ -289,3 +173,43 @@ class BatchBuilder:
             raise CheckFailedError("this batch has expired: prepare another one; nobody will be paid twice")
         orders = transactions(self._network, self._payouts, batch)
         return BatchReview(orders, [payment for payment in batch.payments if not is_ready(payment)])
+
+
+def _fee(sun: int, trx_price: int) -> int:
+    """Return the µUSDT to deduct from each payment for a TRON fee. Raises UsageError for an implausible price."""
+    fee = -(-sun * trx_price // TRX)
+    if fee > FEE_MAX and trx_price > TRX_PRICE_MAX:
+        raise UsageError(
+            f"the fee per payment would be {format_amount(fee)} USDT, more than {FEE_MAX // USDT}: "
+            f"is one TRX really worth {format_amount(trx_price)} USDT?"
+        )
+    return min(fee, FEE_MAX)
+
+
+def _payable(
+    batch: PayrollBatch, states: Mapping[bool, RouterState]
+) -> tuple[tuple[PayrollPayment, ...], tuple[PayrollPayment, ...]]:
+    """Return the payments that the routers would accept today, and those above their per-payment cap.
+
+    Each rejected payment would cost a fee. Raises UnavailableError.
+    """
+    payable = list[PayrollPayment]()
+    too_large = list[PayrollPayment]()
+    left = {is_worker: router.left_today for is_worker, router in states.items()}
+    positive = [payment for payment in batch.payments if net(batch, payment)]
+    if not positive:
+        raise UnavailableError("the fee would consume each of these payments: try again when TRON's fees are lower")
+    for payment in positive:
+        if (amount := net(batch, payment)) > states[payment.is_worker].payment_cap:
+            too_large.append(payment)
+        elif amount <= left[payment.is_worker]:
+            payable.append(payment)
+            left[payment.is_worker] -= amount
+    if not payable:
+        raise UnavailableError(
+            "the routers have reached their daily cap: prepare this payout period again after midnight UTC"
+            if len(too_large) < len(positive)
+            else "each of these payments is above the routers' cap of "
+            f"{format_amount(states[too_large[0].is_worker].payment_cap)} USDT per payment"
+        )
+    return tuple(sorted(payable, key=lambda payment: payment.account)[:PAYMENTS_MAX]), tuple(too_large)

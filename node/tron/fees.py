@@ -4,9 +4,10 @@ Energy comes from staked or lent energy first, and the rest is bought with sun. 
 calculated from all of the energy. Bandwidth comes entirely from one source: staked bandwidth, else the free daily
 allowance, else sun.
 
-Source: developers.tron.network/docs, "Resource Model"; measured figures in contracts/tron/energy.json.
+Source: developers.tron.network/docs, "Resource Model"; measured figures in contracts/energy.json.
 """
 
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from node.tron.responses import Prices, TronAccount
@@ -58,3 +59,16 @@ def fee_of(
     return TronFee(
         energy, size, fixed + burned + (0 if is_free else bandwidth), fixed + energy * prices.energy + bandwidth
     )
+
+
+def total_of(fees: Sequence[TronFee], account: TronAccount, prices: Prices, reserve: int) -> int:
+    """Return the sun that an account needs for several contract calls, which share its staked and free resources.
+
+    `reserve` is energy that must be available but is not used.
+    """
+    energy = sum(fee.energy for fee in fees) + reserve
+    sizes = sorted(fee.bytes for fee in fees)
+    # The order on the chain is unknown, so count the places as if the largest took them, and save only the smallest.
+    covered = (account.bandwidth // sizes[-1] + account.free_bandwidth // sizes[-1]) if sizes else 0
+    saved = min(energy, account.energy) * prices.energy + sum(sizes[:covered]) * prices.byte
+    return sum(fee.full for fee in fees) + reserve * prices.energy - saved

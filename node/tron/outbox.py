@@ -1,18 +1,23 @@
 """The outbox for TRON: stores each transaction before it is broadcast, and resends it until its outcome is final.
 
-    put ── durable ──→ WAITING ── broadcast repeatedly ──→ SOLID or FAILED: in a solid block
+    put ── durable ──→ WAITING ── broadcast if overdue ──→ SOLID or FAILED: in a solid block
                                                      └──→ EXPIRED: a solid block is later than its expiry
 
 A transaction's key states its purpose. While one transaction can still take effect, no other is accepted under its key,
 so nothing is paid twice after a crash or a fork.
 
+Public TRON nodes allow only a few requests per second, so a transaction normally costs one broadcast and one query.
+Transactions become final in the order in which they were sent: queries start with the oldest and stop at the first that
+is still pending. A transaction is broadcast again only when it is overdue.
+
 Source: docs/formats.md, "Store".
 """
 
+import math
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Annotated, ClassVar, Final, Protocol
+from typing import Annotated, ClassVar, Final, NamedTuple, Protocol
 
 import trio
 
@@ -34,10 +39,14 @@ BOOKS: Final = "books"
 EARLIER_MAX: Final = 64
 REASON_MAX: Final = 500
 POLL_S: Final = 3.0
-"""The polling interval, which is TRON's block time."""
+"""The shortest polling interval, which is TRON's block time."""
+SLOWEST_POLLS: Final = 8
+"""The longest polling interval, as a multiple of the shortest. It doubles until a transaction is added."""
+OVERDUE_POLLS: Final = 30
+"""The time after which a transaction is overdue, in the same unit. TRON needs 19 blocks to make it final."""
 AT_ONCE: Final = 8
-"""The number of concurrent queries. With a thousand at once, each would time out."""
-NOWHERE: Final = Outcome(OutcomeState.WAITING)
+"""The number of concurrent broadcasts. With a thousand at once, an urgent one would have to wait for all of them."""
+QUERIED_TOGETHER: Final = 32
 OPEN: Final = (OutcomeState.WAITING, OutcomeState.SOLID)
 """The states in which a transaction blocks any other under its key."""
 
@@ -71,17 +80,22 @@ class TronOutboxEntry:
         return SignedTransaction(self.raw, self.signatures)
 
 
+class _Broadcast(NamedTuple):
+    """The latest broadcast of a pending transaction."""
+
+    is_stuck: bool
+    """Whether it was refused, or was accepted before without effect."""
+    at: float
+
+
 class TronPort(Protocol):
     """The part of the TRON client (node.tron.worker_client) that the outbox uses."""
 
     async def send(self, signed: SignedTransaction) -> None:
         """Broadcast a transaction. Raises BroadcastRefusedError or UnavailableError."""
 
-    async def outcome(self, name: Digest, expires_ms: int) -> Outcome:
-        """Return whether the transaction with the ID `name` is pending, has succeeded, has failed or has expired.
-
-        Raises UnavailableError.
-        """
+    async def outcomes(self, wanted: Sequence[tuple[Digest, int]]) -> list[Outcome]:
+        """Return the outcomes of transactions, given their IDs and expiries. Raises UnavailableError."""
 
 
 class AlreadySentError(LucidError):
@@ -100,12 +114,14 @@ class TronOutbox:
         self._look_s = look_s
         self._rows: dict[Key, TronOutboxEntry] = {}
         self._changed = trio.Event()
+        self._wake = trio.Event()
         self._due = deque[Key]()
-        """The keys that are still to be polled in this round."""
-        self._sent = set[Digest]()
-        """The transactions broadcast since this process started."""
+        """The keys that are to be broadcast."""
+        self._broadcasts = dict[Key, _Broadcast]()
         self.refusals: dict[Key, str] = {}
         """TRON's latest reason for rejecting each pending transaction."""
+        self.delays: dict[Key, str] = {}
+        """Why a pending transaction could not be broadcast or its outcome could not be learned. It may have effect."""
 
     async def load(self) -> None:
         """Load the stored transactions. Call this first."""
@@ -151,7 +167,15 @@ class TronOutbox:
             self._rows |= rows
             # new ones first, so that an emergency pause does not queue behind payments
             self._due.extendleft(reversed(rows))
+            self._wake.set()
             self._change()
+
+    def retry(self, keys: Iterable[Key]) -> None:
+        """Broadcast those of the transactions that TRON has rejected again now, because the cause may be gone."""
+        for key in keys:
+            if self.refusals.pop(key, None) is not None:
+                self._broadcasts.pop(key, None)
+                self._wake.set()
 
     def _change(self) -> None:
         changed, self._changed = self._changed, trio.Event()
@@ -176,58 +200,107 @@ class TronOutbox:
         await self._changed.wait()
 
     async def run(self) -> None:
-        """Poll and resend pending transactions until cancelled."""
+        """Broadcast and poll pending transactions until cancelled."""
+        polls = 1
         while True:
-            changed = self._changed
-            if not await self.settle():
-                await changed.wait()
-                continue
-            with trio.move_on_after(self._look_s):
-                await changed.wait()
+            self._wake = trio.Event()
+            pending = await self.settle(OVERDUE_POLLS * self._look_s)
+            with trio.move_on_after(polls * self._look_s if pending else math.inf):
+                await self._wake.wait()
+            polls = 1 if self._wake.is_set() else min(2 * polls, SLOWEST_POLLS)
 
-    async def settle(self) -> int:
-        """Poll each pending transaction and resend those that TRON does not have; return how many are still pending."""
+    async def settle(self, overdue_s: float = 0.0) -> int:
+        """Broadcast new transactions, poll the others, and resend overdue ones; return how many are still pending."""
+        now = trio.current_time()
         waiting = [key for key, row in self._rows.items() if row.state is OutcomeState.WAITING]
-        self._due = deque(dict.fromkeys([*self._due, *waiting]))
+        sent = sorted((key for key in waiting if key in self._broadcasts), key=self._broadcasts.__getitem__)
+        # Many stuck transactions are resent less often each, so that they do not use up a node's rate limit.
+        limits = {False: overdue_s, True: overdue_s * (1 + len(waiting) // OVERDUE_POLLS)}
+        overdue = [key for key in sent if now - (last := self._broadcasts[key]).at >= limits[last.is_stuck]]
+        recent = sorted(set(sent) - set(overdue), key=self._broadcasts.__getitem__)
+        self._due = deque(dict.fromkeys([*self._due, *(key for key in waiting if key not in self._broadcasts)]))
+        await self._broadcast_due()
+        for first in range(0, len(overdue), QUERIED_TOGETHER):
+            pending = await self._query(overdue[first : first + QUERIED_TOGETHER])
+            self._due.extend(pending)
+            await self._broadcast_due()
+            if self._due:  # the nodes do not answer
+                break
+        count = 1
+        while recent and not self._wake.is_set() and not await self._query(recent[:count]):
+            recent, count = recent[count:], min(2 * count, AT_ONCE)
+        return sum(row.state is OutcomeState.WAITING for row in self._rows.values())
+
+    async def _broadcast_due(self) -> None:
+        """Broadcast the queued transactions. Each task stops at its first failure, so an outage ends the round."""
 
         async def in_turn() -> None:
-            while self._due:
-                await self._poll(self._due.popleft())
+            while self._due and await self._broadcast(self._due.popleft()):
+                pass
 
         async with trio.open_nursery() as nursery:
             for _ in range(AT_ONCE):
                 nursery.start_soon(in_turn)
-        return sum(row.state is OutcomeState.WAITING for row in self._rows.values())
 
-    async def _poll(self, key: Key) -> None:
+    async def _broadcast(self, key: Key) -> bool:
+        """Broadcast a transaction unless it is finished; return whether a node answered."""
         row = self._rows[key]
+        if row.state is not OutcomeState.WAITING:
+            return True
+        was_accepted = key in self._broadcasts and key not in self.refusals
         try:
-            is_new = row.txid not in self._sent  # broadcast a new one without querying first
-            found = NOWHERE if is_new else await self._tron.outcome(row.txid, read(row.raw).expires_ms)
-            self._sent.add(row.txid)
-            if found.state is OutcomeState.WAITING:
-                await self._tron.send(row.signed)
-                self.refusals.pop(key, None)
-                return
+            await self._tron.send(row.signed)
         except BroadcastRefusedError as error:
-            if self.refusals.get(key) != str(error):
-                self.refusals[key] = str(error)
-                self._log.debug("tron.refused", txid=row.txid, reason=str(error))
-                self._change()
-            return
+            self._broadcasts[key] = _Broadcast(True, trio.current_time())
+            self.delays.pop(key, None)
+            # TRON also rejects a transaction as expired if it was included long ago.
+            if "EXPIRATION" not in str(error) or await self._query([key]):
+                self._note(self.refusals, "tron.refused", key, str(error))
         except UnavailableError as error:
-            self._log.warning("tron.silent", reason=str(error))
-            return
+            self._note(self.delays, "tron.silent", key, str(error))
+            return False
+        else:
+            self._broadcasts[key] = _Broadcast(was_accepted, trio.current_time())
+            self.refusals.pop(key, None)
+            self.delays.pop(key, None)
+        return True
+
+    async def _query(self, keys: Sequence[Key]) -> list[Key]:
+        """Store the outcomes of those transactions that are finished, and return the others."""
+        keys = [key for key in keys if key in self._broadcasts]  # some may have finished or been replaced meanwhile
+        rows = [self._rows[key] for key in keys]
+        try:
+            outcomes = await self._tron.outcomes([(row.txid, read(row.raw).expires_ms) for row in rows]) if rows else []
+        except UnavailableError as error:
+            outcomes = [Outcome(OutcomeState.WAITING, reason=str(error))] * len(rows)
+        pending = []
+        for key, row, found in zip(keys, rows, outcomes, strict=True):
+            if found.state is not OutcomeState.WAITING:
+                await self._finish(key, row, found)
+                continue
+            pending.append(key)
+            if found.reason:
+                self._note(self.delays, "tron.silent", key, found.reason)
+            else:
+                self.delays.pop(key, None)
+        return pending
+
+    def _note(self, reasons: dict[Key, str], event: str, key: Key, why: str) -> None:
+        """Record why a transaction is still pending. A reason that many transactions share is logged once."""
+        if reasons.get(key) != why:
+            if why not in reasons.values():
+                self._log.warning(event, txid=self._rows[key].txid, reason=why)
+            reasons[key] = why
+            self._change()
+
+    async def _finish(self, key: Key, row: TronOutboxEntry, found: Outcome) -> None:
+        why = found.reason or (self.refusals.get(key, "") if found.state is OutcomeState.EXPIRED else "")
         done = replace(
-            row,
-            state=found.state,
-            block=found.block,
-            energy=found.energy,
-            fee=found.fee,
-            reason=found.reason[:REASON_MAX],
+            row, state=found.state, block=found.block, energy=found.energy, fee=found.fee, reason=why[:REASON_MAX]
         )
         await self._store.commit([Put(TRON, (*self._scope, *key), pack(done), pack(row))])
         self._rows[key] = done
-        self.refusals.pop(key, None)
-        self._log.info("tron.sent", txid=row.txid, state=found.state.name.lower(), fee=found.fee, reason=found.reason)
+        for kept in (self._broadcasts, self.refusals, self.delays):
+            kept.pop(key, None)
+        self._log.info("tron.sent", txid=row.txid, state=found.state.name.lower(), fee=found.fee, reason=done.reason)
         self._change()

@@ -120,6 +120,12 @@ def worthless_usdt(supply: int) -> bytes:
     return _creation("TestUSDT") + encode(["uint256"], [supply])
 
 
+def chain_reader(reads: bytes) -> bytes:
+    """Return the creation code whose simulation makes many read-only calls (reader.py)."""
+    return _creation("ChainReader") + encode(["bytes"], [reads])
+
+
+@cache
 def _creation(contract: str) -> bytes:
     found = json.loads(files("contracts").joinpath("tron", "built", f"{contract}.json").read_text())
     return bytes.fromhex(found["creation"])
@@ -130,7 +136,12 @@ def _creation(contract: str) -> bytes:
 
 def call(function: str, *arguments: Any) -> bytes:
     """ABI-encode a contract call. `function` is a signature such as transfer(address,uint256)."""
-    return keccak256(function.encode())[:4] + encode(_types(function), arguments)
+    return selector(function) + encode(_types(function), arguments)
+
+
+def selector(function: str) -> bytes:
+    """Return the four bytes that start a call of the function with this signature."""
+    return keccak256(function.encode())[:4]
 
 
 def _types(spelled: str) -> list[str]:
@@ -204,6 +215,11 @@ def refusal(output: bytes) -> str:
         return "the contract rejects this call" if found is None else found[1](*decode(found[0], output[4:]))
     except DecodingError:
         return "the contract rejects this call"
+
+
+def frozen(to: Address) -> str:
+    """Return the message for a recipient that the token has frozen."""
+    return _REFUSALS["IsFrozen(address)"]("0x" + to.hex())
 
 
 def _usdt(amount: int) -> str:

@@ -35,10 +35,12 @@ from node.payouts.calls import (
     PausePayoutsArguments,
     PayoutDuties,
     PrepareBatchArguments,
+    SendBatchArguments,
     TronOrderArguments,
     WaitArguments,
 )
 from node.payouts.inbox import batch_id, list_batches
+from node.payouts.send_problems import read_problems
 from node.tron.addresses import format_address
 from node.value_parsers import dollars, dollars_or_all
 from node.web.accounts import Scope
@@ -108,6 +110,7 @@ def _describe_batch(home: Home, file: BatchFile, duties: PayoutDuties | None) ->
         "is_mine": duties is not None and duties["account"] in signed,
         "trouble": trouble,
         "sent": sent,
+        "problem": read_problems(home.payrolls).get(batch.month, ""),
     }
 
 
@@ -156,7 +159,7 @@ async def sign_batch(ask: DaemonClientDep, sent: Form) -> Response:
 @router.post("/send", dependencies=PAYS)
 async def send_batch(ask: DaemonClientDep, sent: Form) -> Response:
     """Start sending a batch that has two signatures. The page shows the progress."""
-    await ask.with_file(await ask.run_in_thread(_find_batch, sent["batch"]), SEND_BATCH, WaitArguments(wait=False))
+    await ask.with_file(await ask.run_in_thread(_find_batch, sent["batch"]), SEND_BATCH, SendBatchArguments(wait=False))
     return see_other("/payouts")
 
 

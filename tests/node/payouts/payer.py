@@ -21,7 +21,9 @@ from node.network_spec.payout_config import Payouts
 from node.payouts.batch import Approval, BatchFile, PayrollBatch, read_batch, transactions
 from node.payouts.batch_api import PayoutPauseApi
 from node.payouts.disburse import PayoutSender
+from node.payouts.kyc import attest_payments
 from node.payouts.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll
+from node.payouts.preflight import BatchChecker
 from node.payouts.prepare import BatchBuilder, balance
 from node.payouts.setup import PayoutSetup, PayoutsWanted
 from node.sandbox.process import RunningSandbox, sandbox
@@ -43,14 +45,21 @@ INCOME = 5_000 * USDT
 
 
 class FixedPayroll:
-    """The payroll of payout period 0, in which all accounts have the same balance."""
+    """The payroll of one payout period, in which all accounts have the same balance."""
 
-    def __init__(self, income: int = INCOME, people: Collection[Address] = PEOPLE) -> None:
-        found = Snapshot(9, Digest(b"\x09" * 32), dict.fromkeys(people, 10**18), ())
-        self.made = calculate_payroll(NETWORK, MonthSpan(0, Millis(0), Millis(1)), found, income, None)
+    def __init__(
+        self,
+        income: int = INCOME,
+        people: Collection[Address] = PEOPLE,
+        workers: Collection[Address] = (),
+        month: int = 0,
+    ) -> None:
+        found = Snapshot(9, Digest(b"\x09" * 32), dict.fromkeys(people, 10**18), workers)
+        self.month = month
+        self.made = calculate_payroll(NETWORK, MonthSpan(month, Millis(0), Millis(1)), found, income, None)
 
     async def closed(self, month: int) -> Payroll:
-        assert month == 0
+        assert month == self.month
         return self.made
 
 
@@ -64,7 +73,12 @@ class PayingNetwork:
         return BatchBuilder(NETWORK, self.payouts, lists or FixedPayroll(), self.tron, lambda: Millis(1))
 
     async def prepare(self, lists: FixedPayroll | None = None) -> PayrollBatch:
-        return (await self.preparing(lists).prepare(0, 300_000, {})).batch
+        return (await self.preparing(lists).prepare(lists.month if lists else 0, 300_000, {})).batch
+
+    def attested(self, batch: PayrollBatch, key: bytes = COMPLIANCE, lasts_s: int = 86_400) -> PayrollBatch:
+        seen = {payment.account: "passport" for payment in batch.payments}
+        file = BatchFile(NETWORK, batch, ())
+        return attest_payments(file, self.payouts, seen, key, batch.made // 1000 + lasts_s).batch
 
     async def pause(self, secret: bytes, *, pause: bool) -> list[Address]:
         """Pause or resume payouts with this key, and return the routers that changed."""
@@ -88,23 +102,35 @@ class PayingNetwork:
 
 
 @asynccontextmanager
-async def sending(asked: Tron, store: Store, payouts: Payouts, folder: Path) -> AsyncIterator[PayoutSender]:
+async def sending(
+    asked: Tron, store: Store, payouts: Payouts, folder: Path, *, checks: bool = True, look_s: float = 0.1
+) -> AsyncIterator[PayoutSender]:
+    """Yield a sender. Without `checks`, it lets a test reach the guards of TRON and of the routers."""
+
     async def signers() -> Collection[Address]:
         return payouts.signers
 
     async with trio.open_nursery() as nursery:
-        outbox = TronOutbox(store, asked, EventLog("error"), 0.1)
+        outbox = TronOutbox(store, asked, EventLog("error"), look_s)
         await outbox.load()
         nursery.start_soon(outbox.run)
-        yield PayoutSender(payouts, outbox, folder, signers, EventLog("error"))
+        checker = BatchChecker(payouts, asked, lambda: Millis(1)) if checks else None
+        yield PayoutSender(payouts, outbox, folder, signers, EventLog("error"), checker)
         nursery.cancel_scope.cancel()
 
 
 @asynccontextmanager
-async def paying(folder: Path) -> AsyncIterator[PayingNetwork]:
-    """Yield a network whose treasury holds the income and enough TRX."""
+async def paying(
+    folder: Path,
+    router_version: int = 2,
+    sun: int = 2_000 * TRX,
+    block_ms: int = 0,
+    lag: int = 0,
+    day_cap: int = 10_000 * USDT,
+) -> AsyncIterator[PayingNetwork]:
+    """Yield a network whose treasury holds the income and `sun`, by default enough."""
     async with (
-        sandbox(folder, lag=0) as box,
+        sandbox(folder, block_ms, lag) as box,
         tron([box.url], None, may_be_plain=True) as asked,
         trio.open_nursery() as nursery,
     ):
@@ -118,10 +144,12 @@ async def paying(folder: Path) -> AsyncIterator[PayingNetwork]:
             """Ignore progress messages."""
 
         first, second, third = map(address_of, SIGNERS)
-        caps = routers.Caps(10_000 * USDT, 10_000 * USDT)
-        wanted = PayoutsWanted(usdt, (first, second, third), address_of(COMPLIANCE), caps, 0)
+        caps = routers.Caps(10_000 * USDT, day_cap)
+        wanted = PayoutsWanted(
+            usdt, (first, second, third), address_of(COMPLIANCE), caps, 0, router_version=router_version
+        )
         payouts = await PayoutSetup(asked, outbox, NETWORK, AUTHOR, ignore_progress).run(box.genesis, wanted)
-        await faucet.execute(TrxTransfer(faucet.address, payouts.treasury, 2_000 * TRX))
+        await faucet.execute(TrxTransfer(faucet.address, payouts.treasury, sun))
         await faucet.pay(usdt, payouts.treasury, INCOME)
         yield PayingNetwork(box, asked, MemoryStore(), payouts, faucet)
         nursery.cancel_scope.cancel()

@@ -11,13 +11,15 @@ from pathlib import Path
 import pytest
 import trio
 
-from consensus.ids import Address
+from consensus.ids import Address, Millis
 from consensus.records import pack
 from consensus.rewards.revenue import USDT
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.payouts.batch import BatchFile, net
 from node.payouts.disburse import PayoutSender
+from node.payouts.preflight import BatchChecker
 from node.payouts.setup import PayoutSetup, PayoutsWanted
+from node.store.memory import MemoryStore
 from node.tron.fees import TRX
 from node.tron.responses import OutcomeState
 from node.tron.routers import Caps
@@ -61,10 +63,12 @@ async def test_payments_are_made_exactly_once_despite_sender_failures(tmp_path: 
 
         # Another node, unaware of the first batch, sends a second one. The routers never pay the same ID twice.
         again = stage.signed(replace(batch, made=batch.made + 1, to_router=0), *SIGNERS[1:])
-        await stage.preparing().check_unpaid(stage.signed(batch))
-        with pytest.raises(CheckFailedError, match="20 of these payments were already made by another batch"):
-            await stage.preparing().check_unpaid(again)
-        async with sending(stage.tron, stage.store, stage.payouts, tmp_path / "other") as other:
+        async with sending(stage.tron, MemoryStore(), stage.payouts, tmp_path / "same") as same:
+            with pytest.raises(CheckFailedError, match="20 of these payments were already made by another batch"):
+                await same.send(again)
+            found = await same.send(stage.signed(batch, *SIGNERS[:2]))
+            assert {one.sent.state for one in found} == {OutcomeState.SOLID}
+        async with sending(stage.tron, stage.store, stage.payouts, tmp_path / "other", checks=False) as other:
             found = await other.send(again)
         assert {one.sent.state for one in found} == {OutcomeState.FAILED}
         assert await paid(stage) == {each: 20}
@@ -115,7 +119,7 @@ async def test_blocked_payments_succeed_later(tmp_path: Path) -> None:
         batch = await stage.prepare()
         with pytest.raises(UnavailableError, match="only the router's pauser"):
             await stage.pause(SIGNERS[0], pause=True)
-        async with sending(stage.tron, stage.store, stage.payouts, tmp_path) as post:
+        async with sending(stage.tron, stage.store, stage.payouts, tmp_path, checks=False) as post:
             # The first batch allows too little energy: every payment fails and costs only its fee.
             poor = stage.signed(replace(batch, fee_limit=batch.fee_limit // 20, to_router=0), *SIGNERS[:2])
             found = await post.send(poor)
@@ -124,7 +128,8 @@ async def test_blocked_payments_succeed_later(tmp_path: Path) -> None:
             assert len(await stage.pause(AUTHOR, pause=True)) == 2
             found = await post.send(stage.signed(await stage.prepare(), *SIGNERS[1:]))
             assert {one.sent.state for one in found[1:]} == {OutcomeState.FAILED}
-            assert "is paused" in str(await stage.preparing().explain_failure(found[1].order))
+            why = await BatchChecker(stage.payouts, stage.tron, lambda: Millis(1)).simulate(batch, [found[1].order])
+            assert "is paused" in why[found[1].sent.txid]
             assert len(await stage.pause(AUTHOR, pause=False)) == 2
             assert await stage.pause(AUTHOR, pause=False) == []
             found = await post.send(stage.signed(await stage.prepare(), *SIGNERS[1:]))
@@ -135,9 +140,9 @@ async def test_blocked_payments_succeed_later(tmp_path: Path) -> None:
 async def check_router_caps(stage: PayingNetwork) -> None:
     """Check the caps of 10,000 USDT per payment and per day: only five payments of 2,000, less fees, fit."""
     await stage.faucet.pay(stage.payouts.usdt, stage.payouts.treasury, 2 * INCOME)
-    batch, later, too_large = await stage.preparing(FixedPayroll(20 * INCOME)).prepare(0, 300_000, {})
+    batch, later, too_large, *_ = await stage.preparing(FixedPayroll(20 * INCOME)).prepare(0, 300_000, {})
     assert ([one.account for one in batch.payments], later, too_large) == (PEOPLE[:5], 15, ())
-    with pytest.raises(UnavailableError, match=r"fixed cap of 10,000\.00 USDT per payment"):
+    with pytest.raises(UnavailableError, match=r"cap of 10000 USDT per payment"):
         await stage.prepare(FixedPayroll(20 * INCOME, PEOPLE[:1]))
 
 
@@ -145,7 +150,7 @@ async def cancel_waiting_caller(post: PayoutSender, file: BatchFile) -> None:
     """Cancel the caller, as Ctrl-C does, before the router is funded. The node continues sending."""
     with trio.CancelScope() as waits:
 
-        async def on_progress(_done: int, _of: int) -> None:
+        async def on_progress(_done: int, _of: int, _problem: str) -> None:
             waits.cancel()
 
         await post.send(file, on_progress)
@@ -157,9 +162,10 @@ async def test_expired_payments_are_made_by_the_next_batch(tmp_path: Path) -> No
         batch = await stage.prepare()
         await stage.box.warp(60_000)
         late = replace(batch, expires=batch.made + 1)
-        async with sending(stage.tron, stage.store, stage.payouts, tmp_path) as post, trio.open_nursery() as nursery:
+        async with sending(stage.tron, stage.store, stage.payouts, tmp_path, checks=False) as post:
             with pytest.raises(UnavailableError, match="no payment was made: prepare another batch"):
                 await post.send(stage.signed(late, *SIGNERS[:2]))
+        async with sending(stage.tron, stage.store, stage.payouts, tmp_path) as post, trio.open_nursery() as nursery:
             nursery.start_soon(post.run)
             await cancel_waiting_caller(post, stage.signed(await stage.prepare(), *SIGNERS[:2]))
             with trio.fail_after(PATIENCE_S):

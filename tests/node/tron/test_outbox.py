@@ -1,5 +1,6 @@
 """A queued transaction takes effect exactly once, despite crashes, lost messages and forks."""
 
+import math
 from collections import Counter
 from collections.abc import Sequence
 from io import StringIO
@@ -85,9 +86,12 @@ class FlakyTron:
                 [SimulatedCrashError("after it was sent"), UnavailableError("the answer did not come")]
             )
 
-    async def outcome(self, name: Digest, expires_ms: int) -> Outcome:
+    async def outcomes(self, wanted: Sequence[tuple[Digest, int]]) -> list[Outcome]:
         if self.bad():
             raise UnavailableError("nobody answers")
+        return [self.outcome(*one) for one in wanted]
+
+    def outcome(self, name: Digest, expires_ms: int) -> Outcome:
         for number, block in enumerate(self.blocks[: self.solid + 1]):
             if name in block:
                 return Outcome(OutcomeState.SOLID if block[name] else OutcomeState.FAILED, number, 0, 100)
@@ -228,3 +232,60 @@ async def test_concurrent_sends_are_limited_and_new_entry_skips_the_backlog(auto
         await trio.sleep(0.5)
         await box.put({(b"pause",): urgent})
     assert (Counter(sent_at.values()), sent_at[urgent]) == ({0: 8, 1: 8, 2: 8, 3: 8}, 1)
+
+
+class CountingTron:
+    """A fake TRON whose transactions are final 57 seconds after it has accepted them. It counts requests."""
+
+    def __init__(self) -> None:
+        self.accepted = dict[Digest, float]()
+        self.requests = 0
+        self.refusal = ""
+        self.drops = 0
+
+    async def send(self, signed: SignedTransaction) -> None:
+        self.requests += 1
+        await trio.sleep(2)
+        if self.refusal:
+            raise BroadcastRefusedError(self.refusal)
+        self.drops -= 1
+        if self.drops < 0:
+            self.accepted.setdefault(txid(signed.raw), trio.current_time())
+
+    async def outcomes(self, wanted: Sequence[tuple[Digest, int]]) -> list[Outcome]:
+        ages = [trio.current_time() - self.accepted.get(name, math.inf) for name, _ in wanted]
+        self.requests += len(wanted) + (min(ages) < 57)  # a missing receipt makes the client ask for the solid block
+        return [Outcome(OutcomeState.SOLID if age >= 57 else OutcomeState.WAITING) for age in ages]
+
+
+@pytest.mark.parametrize(("count", "drops", "most"), [(41, 0, 2.6), (300, 0, 2.3), (41, 3, 3.2), (41, 41, 5)])
+async def test_transaction_costs_about_two_requests(autojump_clock: Any, count: int, drops: int, most: float) -> None:
+    tron = CountingTron()
+    tron.drops = drops
+    box = await start_outbox(MemoryStore(), tron)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(box.run)
+        await box.put({(number,): transfer(number) for number in range(count)})
+        with trio.fail_after(300):
+            await box.wait_all([(number,) for number in range(count)])
+        nursery.cancel_scope.cancel()
+    assert tron.requests <= most * count
+
+
+async def test_rejected_transactions_are_reported_at_once_and_resent_sparingly(autojump_clock: Any) -> None:
+    tron, log, keys = CountingTron(), StringIO(), [(number,) for number in range(100)]
+    tron.refusal = "BANDWITH_ERROR: Account resource insufficient error."
+    box = TronOutbox(MemoryStore(), tron, EventLog(level="warning", out=log))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(box.run)
+        await box.put({key: transfer(key[0]) for key in keys})
+        with trio.fail_after(3), pytest.raises(BroadcastRefusedError, match="resource insufficient"):
+            await box.wait_settled(keys[0])
+        await trio.sleep(3_600)
+        assert tron.requests < 3_600
+        assert log.getvalue().count("resource insufficient") == 1
+        tron.refusal = ""
+        box.retry(keys)
+        with trio.fail_after(120):
+            await box.wait_all(keys)
+        nursery.cancel_scope.cancel()

@@ -1,0 +1,85 @@
+"""Reads many values from TRON contracts with few requests, because public TRON nodes allow only a few per second.
+
+A node simulates the deployment of a contract whose constructor makes the calls and returns their results. This needs
+no contract on the chain and no history.
+
+Source: contracts/tron/src/ChainReader.sol; java-tron 4.8.0, `Wallet.triggerConstantContract` and `VMActuator.execute`.
+"""
+
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import Final, NamedTuple, Protocol, TypeVar
+
+import trio
+
+from consensus.ids import Address
+from node.exits import UnavailableError
+from node.net.nursery import run_concurrently
+from node.tron import routers
+from node.tron.addresses import format_address
+from node.tron.responses import SimulationResult
+
+READS_PER_REQUEST: Final = 50
+"""A node ends a simulation after 80 ms, and each read may have to wait for its disk."""
+AT_ONCE: Final = 8
+"""The number of concurrent requests. One at a time would be slow over Tor."""
+_RESULT_BYTES: Final = 33
+Item = TypeVar("Item")
+Found = TypeVar("Found")
+
+
+class TronSimulator(Protocol):
+    """The part of the TRON client that this module uses."""
+
+    async def view(self, contract: Address | None, data: bytes, caller: Address) -> SimulationResult:
+        """Simulate a contract call, or a deployment if `contract` is None."""
+
+
+class ContractRead(NamedTuple):
+    """A call of a read-only function with at most one argument, which is an address or 32 bytes."""
+
+    contract: Address
+    function: str
+    """A signature such as balanceOf(address)."""
+    argument: bytes = b""
+    default: int | None = None
+    """The result if the call fails, for a function that not every version of the contract has."""
+
+
+async def read_numbers(tron: TronSimulator, reads: Sequence[ContractRead], caller: Address) -> list[int]:
+    """Return the first word of each call's result. Raises UnavailableError, also if a call fails."""
+
+    async def read_some(first: int) -> list[int]:
+        some = reads[first : first + READS_PER_REQUEST]
+        packed = [read.contract + routers.selector(read.function) + read.argument.rjust(32, b"\0") for read in some]
+        found = await tron.view(None, routers.chain_reader(b"".join(packed)), caller)
+        if found.refusal is not None or len(found.output) != len(some) * _RESULT_BYTES:
+            raise UnavailableError(
+                f"the TRON nodes do not simulate deployments ({found.refusal or 'the result has the wrong size'}): "
+                "choose other nodes in tron.nodes"
+            )
+        results = [found.output[at : at + _RESULT_BYTES] for at in range(0, len(found.output), _RESULT_BYTES)]
+        return list(map(_number, some, results))
+
+    return [word for some in await ask_each(read_some, range(0, len(reads), READS_PER_REQUEST)) for word in some]
+
+
+def _number(read: ContractRead, result: bytes) -> int:
+    number = int.from_bytes(result[1:], "big") if result[0] else read.default
+    if number is None:
+        raise UnavailableError(
+            f"the contract {format_address(read.contract)} does not answer {read.function}: "
+            "check that the nodes in tron.nodes are in sync"
+        )
+    return number
+
+
+async def ask_each(ask: Callable[[Item], Awaitable[Found]], items: Sequence[Item]) -> list[Found]:
+    """Make a request for each item, a few at a time, and return the results in order."""
+    slots = trio.Semaphore(AT_ONCE)
+
+    async def in_turn(item: Item) -> Found:
+        async with slots:
+            return await ask(item)
+
+    return await run_concurrently(*[partial(in_turn, item) for item in items])
