@@ -4,6 +4,7 @@ import argparse
 import signal
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Any, Final
 
 import trio
 
@@ -11,14 +12,19 @@ from node import value_parsers
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
-from node.exits import DONE, UnavailableError, reason
-from node.sandbox.blocks import FAUCET_ADDRESS
+from node.exits import DONE, UnavailableError, UsageError, reason
+from node.sandbox.blocks import FAUCET_ADDRESS, MAINNET_HEIGHT
 from node.sandbox.server import serve_sandbox
 from node.tron.addresses import format_address
+
+API_KEY: Final = "sandbox"
+"""The provider's API key. It protects nothing, and only shows whether a client sends one."""
 
 
 def run(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """Run the simulator until it is interrupted."""
+    if args.rate is not None and not args.provider:
+        raise UsageError("--rate applies only to the provider: add --provider")
     with TemporaryDirectory(prefix="sandbox-") as removed:
         folder = Path(args.dir or removed).absolute()
         try:
@@ -27,12 +33,34 @@ def run(args: argparse.Namespace, _home: Home, console: Console) -> int:
             raise UnavailableError(f"{folder}: {reason(error)}") from error
 
 
+def _fronts(args: argparse.Namespace) -> list[tuple[str, dict[str, Any], int]]:
+    """Return the kind, the settings and the first port of each front that the options ask for."""
+    fronts = list[tuple[str, dict[str, Any], int]]()
+    if args.lite:
+        fronts.append(("lite", {}, args.port and args.port + 1))
+    if args.provider:
+        rate = {} if args.rate is None else {"rate": args.rate}
+        fronts.append(("provider", {"api_key": API_KEY, **rate}, args.port and args.port + 4))
+    return fronts
+
+
 async def _run(args: argparse.Namespace, folder: Path, console: Console) -> int:
-    async with serve_sandbox(folder, args.port, round(args.block * 1000)) as endpoint:
+    height = MAINNET_HEIGHT if args.mainnet_height else 0
+    block_ms = round(args.block * 1000)
+    async with serve_sandbox(folder, args.port, block_ms, height=height, fronts=_fronts(args)) as endpoint:
         console.say(
             "This is a local simulator, not a testnet: one process controls everything, and its funds have no value."
         )
         console.say(f"  TRON API URL          {endpoint['url']}")
+        result = {**endpoint, "faucet_address": format_address(FAUCET_ADDRESS)}
+        if lite := endpoint.get("lite"):
+            console.say(f"  lite node             {lite['url']}")
+            console.say(f"    solidity API        {lite['solidity_url']}")
+            console.say(f"    JSON-RPC API        {lite['jsonrpc_url']}")
+        if provider := endpoint.get("provider"):
+            console.say(f"  provider              {provider['url']}")
+            console.say(f"    API key             {API_KEY}")
+            result["provider"] = {**provider, "api_key": API_KEY}
         console.say(f"  faucet (has all TRX)  {format_address(FAUCET_ADDRESS)}")
         console.say(f"  faucet private key    {endpoint['faucet']}")
         console.say(
@@ -40,7 +68,7 @@ async def _run(args: argparse.Namespace, folder: Path, console: Console) -> int:
             if args.dir
             else "Press Ctrl-C to stop. All data is then discarded; use --dir DIR to keep it."
         )
-        console.result({**endpoint, "faucet_address": format_address(FAUCET_ADDRESS)})
+        console.result(result)
         with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
             await anext(signals)
     return DONE
@@ -52,7 +80,7 @@ def define_sandbox(parser: CommandParser) -> None:
         run,
         "Wallets and programs can use the simulator like a TRON node. "
         "It prints its URL and the key of an account that holds all TRX, and runs until you press Ctrl-C.",
-        examples=["lucid-node sandbox --dir tron-blocks"],
+        examples=["lucid-node sandbox --dir tron-blocks", "lucid-node sandbox --mainnet-height --lite --provider"],
     )
     parser.add_argument(
         "--port", metavar="N", type=value_parsers.port, default=9090, help="the local port to listen on (default: 9090)"
@@ -68,4 +96,21 @@ def define_sandbox(parser: CommandParser) -> None:
         "--dir",
         metavar="DIR",
         help="keep the blocks here, and resume from existing ones (default: a temporary directory)",
+    )
+    parser.add_argument(
+        "--mainnet-height", action="store_true", help=f"start a new chain at block {MAINNET_HEIGHT:,} instead of 0"
+    )
+    parser.add_argument(
+        "--lite", action="store_true", help="also serve the chain as a java-tron lite node, on the next three ports"
+    )
+    parser.add_argument(
+        "--provider",
+        action="store_true",
+        help="also serve the chain as a public provider with an API key and 25-second bans, four ports higher",
+    )
+    parser.add_argument(
+        "--rate",
+        metavar="N",
+        type=lambda text: value_parsers.integer(text, 1, 10_000, "a number of requests"),
+        help="the requests per second that the provider allows (default: 3)",
     )

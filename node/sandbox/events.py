@@ -1,6 +1,6 @@
 """Serves java-tron's /jsonrpc, with events and receipts in Ethereum's format, and TronGrid's decoded events at /v1.
 
-Source: java-tron 4.8.0, services/jsonrpc (TronJsonRpcImpl, LogFilterWrapper, LogMatch, TransactionReceipt); TronGrid's
+Source: java-tron 4.8.0, services/jsonrpc (TronJsonRpcImpl, LogFilterWrapper, LogMatch, types/); TronGrid's
 "Get events by transaction ID".
 """
 
@@ -14,7 +14,7 @@ from consensus.ids import keccak256
 from node.sandbox.blocks import Sandbox, SandboxBlock, txid
 from node.sandbox.fronts import Front
 from node.sandbox.ledger import TransactionRefusedError
-from node.sandbox.wire import operation
+from node.sandbox.wire import TYPES, operation
 from node.tron.addresses import format_address, parse
 
 INTERNAL = -32000
@@ -67,7 +67,10 @@ class EventApi:
                 return self._logs(params[0])
             case "eth_getTransactionReceipt":
                 found = self._front.receipt(_bytes(params[0]))
-                return None if found is None else self._receipt(*found)
+                return None if found is None else _receipt(*found)
+            case "eth_getTransactionByHash":
+                found = self._front.transaction(_bytes(params[0]))
+                return None if found is None else self._transaction(*found)
             case "eth_call":
                 return self._call(*params)
             case _:
@@ -104,27 +107,16 @@ class EventApi:
             raise _RpcRefusalError(TOO_MANY_RESULTS, f"query returned more than {settings.log_results} results")
         return found
 
-    def _receipt(self, block: SandboxBlock, at: int) -> dict[str, Any]:
-        """Format a receipt. It tells neither the fee nor why the transaction failed."""
+    def _transaction(self, block: SandboxBlock, at: int) -> dict[str, Any]:
+        """Format a transaction, without its value and signature. A node without receipts still has it."""
         info = block.receipts[at]
         does = operation(block.transactions[at].raw_data.contract[0])
-        energy = [one["receipt"].get("energy_usage_total", 0) for one in block.receipts[: at + 1]]
-        targets = [getattr(does, name, b"") for name in ("contract_address", "to_address", "receiver_address")]
-        return {
-            "blockHash": f"0x{block.id.hex()}",
-            "blockNumber": hex(block.number),
-            "contractAddress": f"0x{info['contract_address'][2:]}" if hasattr(does, "new_contract") else None,
-            "cumulativeGasUsed": hex(sum(energy)),
-            "effectiveGasPrice": hex(block.energy_price),
-            "from": f"0x{does.owner_address[1:].hex()}",
-            "gasUsed": hex(energy[-1]),
-            "logs": [log for log in _logs_of(block) if log["transactionIndex"] == hex(at)],
-            "logsBloom": f"0x{bytes(256).hex()}",
-            "status": "0x0" if info.get("result") == "FAILED" else "0x1",
-            "to": next((f"0x{target[1:].hex()}" for target in targets if target), None),
-            "transactionHash": f"0x{info['id']}",
-            "transactionIndex": hex(at),
-            "type": "0x0",
+        energy = info["receipt"].get("energy_usage_total", 0) if self._front.settings.transaction_history else 0
+        return _placed(block, at) | {
+            "gas": hex(energy),
+            "gasPrice": hex(block.energy_price),
+            "hash": f"0x{info['id']}",
+            "input": f"0x{getattr(does, 'data', b'').hex()}",
         }
 
     def _call(self, call: Mapping[str, Any], when: Any) -> str:
@@ -214,6 +206,37 @@ def _block(block: SandboxBlock) -> dict[str, Any]:
         "transactionsRoot": f"0x{block.trie_root.hex()}",
         "timestamp": hex(block.ms // 1000),
         "transactions": [f"0x{txid(transaction).hex()}" for transaction in block.transactions],
+    }
+
+
+def _placed(block: SandboxBlock, at: int) -> dict[str, Any]:
+    """Return the fields that a transaction and its receipt share."""
+    does = operation(block.transactions[at].raw_data.contract[0])
+    targets = [getattr(does, name, b"") for name in ("contract_address", "to_address", "receiver_address")]
+    return {
+        "blockHash": f"0x{block.id.hex()}",
+        "blockNumber": hex(block.number),
+        "from": f"0x{does.owner_address[1:].hex()}",
+        "to": next((f"0x{target[1:].hex()}" for target in targets if target), None),
+        "transactionIndex": hex(at),
+        "type": "0x0",
+    }
+
+
+def _receipt(block: SandboxBlock, at: int) -> dict[str, Any]:
+    """Format a receipt. It tells neither the fee nor why the transaction failed."""
+    info = block.receipts[at]
+    is_deployment = TYPES[block.transactions[at].raw_data.contract[0].type] == "CreateSmartContract"
+    energy = [one["receipt"].get("energy_usage_total", 0) for one in block.receipts[: at + 1]]
+    return _placed(block, at) | {
+        "contractAddress": f"0x{info['contract_address'][2:]}" if is_deployment else None,
+        "cumulativeGasUsed": hex(sum(energy)),
+        "effectiveGasPrice": hex(block.energy_price),
+        "gasUsed": hex(energy[-1]),
+        "logs": [log for log in _logs_of(block) if log["transactionIndex"] == hex(at)],
+        "logsBloom": f"0x{bytes(256).hex()}",
+        "status": "0x0" if info.get("result") == "FAILED" else "0x1",
+        "transactionHash": f"0x{info['id']}",
     }
 
 

@@ -32,7 +32,7 @@ async def test_both_clients_pay_stake_and_multisign_with_the_same_results(tmp_pa
             nursery.start_soon(ask, name)
     for name, seen in said.items():
         assert seen["transfer"]["fee"] == 1_100_000, name
-        receipt = {"net_usage": 345, "energy_fee": 2_878_800, "energy_usage_total": 28_788, "result": "SUCCESS"}
+        receipt = {"net_usage": 345, "energy_fee": 2_885_300, "energy_usage_total": 28_853, "result": "SUCCESS"}
         assert seen["paid"]["receipt"] == receipt, name
         assert (seen["balance"], seen["energy"]) == (5_000_000, 9_473), name
         assert "Validate signature error: sig error" in seen["refused"], name

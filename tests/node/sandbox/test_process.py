@@ -68,6 +68,23 @@ def test_sandbox_command_starts_a_server(tmp_path: Path) -> None:
     assert process.returncode == 0
 
 
+def test_command_serves_a_high_chain_as_a_lite_node_and_a_provider() -> None:
+    options = ["--json", "--port", "0", "--mainnet-height", "--lite", "--provider", "--rate", "5"]
+    with subprocess.Popen([sys.executable, "-P", "-m", "node", "sandbox", *options], stdout=subprocess.PIPE) as process:
+        try:
+            assert process.stdout is not None
+            told = json.loads(process.stdout.readline())
+            with urllib.request.urlopen(f"{told['lite']['solidity_url']}/walletsolidity/getblock") as answer:
+                assert json.load(answer)["block_header"]["raw_data"]["number"] >= 88_000_000 - 19
+            key = {"TRON-PRO-API-KEY": told["provider"]["api_key"]}
+            request = urllib.request.Request(f"{told['provider']['url']}/wallet/getblockbynum?num=0", headers=key)
+            with urllib.request.urlopen(request) as answer:
+                assert json.load(answer)["blockID"] == told["genesis"]
+        finally:
+            process.send_signal(signal.SIGINT)
+    assert process.returncode == 0
+
+
 async def test_injected_faults_apply_only_as_requested(tmp_path: Path) -> None:
     transfer = TrxTransfer(FAUCET_ADDRESS, PEOPLE[0], TRX)
     async with sandbox(tmp_path, lag=2) as box:
