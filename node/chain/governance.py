@@ -74,7 +74,7 @@ class BallotCount(NamedTuple):
         return 3 * (self.in_favour + self.abstaining) > eligible and self.in_favour > self.against
 
 
-class ContractViews(Protocol):
+class GovernanceViews(Protocol):
     """The part of the executor that this module uses."""
 
     async def calls(self, name: Digest, to: Address, datas: Sequence[bytes]) -> list[bytes | None]:
@@ -110,7 +110,7 @@ def change_of(target: Address, data: bytes) -> Mapping[str, Any]:
     return {"signers": list(signers)}
 
 
-async def parameters(views: ContractViews, head: Digest) -> list[Mapping[str, Any]]:
+async def parameters(views: GovernanceViews, head: Digest) -> list[Mapping[str, Any]]:
     """Return every parameter with its recorded value, default and bounds."""
     place = PLACES["ParamRegistry"]
     (listed,) = await views.calls(head, place, [calldata("ParamRegistry", "keys")])
@@ -127,14 +127,14 @@ async def parameters(views: ContractViews, head: Digest) -> list[Mapping[str, An
     return made
 
 
-async def signers_of(views: ContractViews, head: Digest) -> list[Address]:
+async def signers_of(views: GovernanceViews, head: Digest) -> list[Address]:
     """Return the payout signers. The list is empty until a vote has appointed them."""
     (found,) = await views.calls(head, PLACES["SignerRegistry"], [calldata("SignerRegistry", "signers")])
     (signers,) = decode(["address[3]"], found or b"")
     return [Address(bytes.fromhex(signer[2:])) for signer in signers if int(signer, 16)]
 
 
-async def voters(views: ContractViews, head: Digest, snapshot: int, account: Address) -> tuple[int, bool]:
+async def voters(views: GovernanceViews, head: Digest, snapshot: int, account: Address) -> tuple[int, bool]:
     """Return the number of eligible voters at `snapshot` and whether `account` is one; (0, False) for a future
     block.
     """
@@ -149,7 +149,7 @@ async def voters(views: ContractViews, head: Digest, snapshot: int, account: Add
 # ------------------------------------------------------------------ proposals
 
 
-async def periods_of(views: ContractViews, head: Digest) -> Periods:
+async def periods_of(views: GovernanceViews, head: Digest) -> Periods:
     """Return the periods of the governance contract, which are shorter on a devnet."""
     asked = [calldata("Governance", name) for name in ("VOTING", "DELAY", "EXECUTION")]
     return Periods(*(number_of(found or b"") for found in await views.calls(head, PLACES["Governance"], asked)))
@@ -179,7 +179,9 @@ def read_proposal(topics: Sequence[bytes], data: bytes) -> Proposal:
     return Proposal(Digest(topics[1]), Address(topics[2][12:]), place, call, description, snapshot)
 
 
-async def tallies(views: ContractViews, head: Digest, voted: Sequence[Proposal], account: Address) -> list[BallotCount]:
+async def tallies(
+    views: GovernanceViews, head: Digest, voted: Sequence[Proposal], account: Address
+) -> list[BallotCount]:
     """Return each proposal's state and tally, and whether `account` has voted."""
     asked = [
         calldata("Governance", function, proposal.name, *arguments)
@@ -195,7 +197,7 @@ async def tallies(views: ContractViews, head: Digest, voted: Sequence[Proposal],
     return made
 
 
-async def proposal_id(views: ContractViews, head: Digest, proposal: Proposal) -> Digest:
+async def proposal_id(views: GovernanceViews, head: Digest, proposal: Proposal) -> Digest:
     """Return the ID that a proposal will have."""
     (found,) = await views.calls(head, PLACES["Governance"], [calldata("Governance", "idOf", *_parts(proposal))])
     return Digest(found or b"")

@@ -10,6 +10,7 @@ import re
 from collections.abc import Collection, Iterator, Sequence
 from itertools import zip_longest
 from typing import Final, NamedTuple
+from unicodedata import normalize
 
 from consensus.ids import Address
 from node.exits import UsageError
@@ -32,11 +33,12 @@ _YES: Final = _words(
     "genehmigt freigegeben bestanden bestätigt verifiziert ja wahr"
 )
 _NO: Final = _words(
-    r"reject\w* den(?:y|ied) declin\w* refus\w* fail\w* pending wait\w* await\w* expired revoked suspended blocked "
+    r"reject\w* den(?:y|ied) declin\w* refus\w* fail\w* pending waiting await\w* expired revoked suspended blocked "
     r"banned blacklist\w* sanctioned fraud\w* fake forged invalid incomplete missing unknown unclear withdrawn "
     r"cancel\w* (?:un|dis)(?:approved|verified|confirmed|checked|seen|readable) (?:re)?submit\w* requested required "
-    r"outstanding processing progress review hold todo tbd tbc not never without mismatch \w+n['’]t "
-    r"no(?![\s.:#]*\w*\d) abgelehnt ausstehend abgelaufen gesperrt ungültig unvollständig offen fehl\w* nicht kein\w* "
+    r"outstanding processing progress review hold todo tbd tbc not never without mismatch \w{1,9}n['’]t "
+    r"to\sbe needs? needed lost stolen no(?![\s.:#]{0,4}\w{0,9}\d) "
+    r"abgelehnt ausstehend abgelaufen gesperrt ungültig unvollständig offen fehl\w* nicht kein\w* "
     r"nein prüfung rechazad[oa] pendiente refusé\w* rejeté\w* attente rejeitad[oa] pendente отклон\w* отказ\w* ❌ ✗ ✘"
 )
 """Words that withhold approval wherever they stand. "No" before a number abbreviates "number"."""
@@ -52,7 +54,10 @@ _DETAIL_HEADING: Final = _words("by at on date time am von datum")
 """Words that make a heading such as "approved by" describe something other than the status."""
 _REFERENCE_HEADING: Final = _words(r"ref reference papers documents? referenz dokumente? ausweis")
 _ACCOUNT_HEADING: Final = _words("account konto")
-_DOCUMENT: Final = _words(r"passport id card licen[cs]e permit documents? papers file case seen \w*ausweis reisepass")
+_DOCUMENT: Final = _words(
+    "passport id card licen[cs]e permit documents? papers file folder case ref reference seen (?:personal)?ausweis "
+    "reisepass"
+)
 _DATE: Final = re.compile(r"\b(?:\d{4}[-./]\d\d?[-./]\d\d?|\d\d?[-./]\d\d?[-./]\d{2,4})(?:[ T]\d\d?:[\d:]+)?\b")
 
 
@@ -117,7 +122,7 @@ def _doubt(row: _Row, headings: Sequence[str], statuses: Collection[int]) -> str
         elif _BARE_NO.fullmatch(cell):
             if not statuses:  # beside a status, it answers another question
                 return f"says {cell!r}"
-        elif _NO.search(cell):
+        elif _NO.search(cell) or cell.endswith("?"):
             return f"says {cell[:_SHOWN]!r}"
     for column in sorted(statuses):
         if not _YES.fullmatch((status := row.cells.get(column, "")).rstrip(".!\ufe0f")) and status != "1":
@@ -126,7 +131,7 @@ def _doubt(row: _Row, headings: Sequence[str], statuses: Collection[int]) -> str
     if not filled or (references and not references & filled.keys()):
         return "has no reference to identity documents"
     evidence = _DATE.sub("", " ".join(filled[column] for column in filled if column in (references or filled)))
-    if statuses or _YES.search(evidence) or _DOCUMENT.search(evidence) or re.search(r"\d", evidence):
+    if statuses or _YES.fullmatch(evidence.strip()) or _DOCUMENT.search(evidence) or re.search(r"\d", evidence):
         return None
     return f"says {row.reference[:_SHOWN]!r}, which names no document: add its number, or a column with the status"
 
@@ -138,7 +143,7 @@ def _table(text: str, name: str) -> tuple[list[str], list[_Row]]:
     headings = list[str]()
     rows = list[_Row]()
     for number, saved in _records(text, delimiter, name):
-        cells = [line(cell).strip("\"' ") for cell in saved]
+        cells = [normalize("NFKC", line(cell)).strip("\"' ") for cell in saved]
         if not any(map(str.isalnum, "".join(cells))) or cells[0].startswith(("#", "sep=")):
             continue
         accounts = {column: match for column, cell in enumerate(cells) if (match := _ACCOUNT_CELL.fullmatch(cell))}

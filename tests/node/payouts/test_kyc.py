@@ -40,6 +40,7 @@ def test_line_without_a_valid_account_is_reported_by_number(text: str, number: i
         *("", ",", ',""', ", -", ",n/a", ",#N/A", ",0", ",?", ",no", ",FALSE", ",no papers", ",NOT approved"),
         *(",REJECTED", " rejected", ";Pending", ",passport 8 (expired)", ",passport 8,denied", ",passport 8,no"),
         *(",in_review", ",abgelehnt", ",odrzucony", ",却下 2026-05-01", ",passport 8,❌", ',"passport 8\nrejected"'),
+        *(",approved?", ",passport 8 to be verified", ",almost approved", ",ＲＥＪＥＣＴＥＤ 2"),
         f",passport 8\n{BOB},revoked",
         f",revoked\n{BOB},passport 8",
     ],
