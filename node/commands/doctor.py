@@ -1,4 +1,4 @@
-"""The `doctor` command: diagnose this machine and the data directory. It contacts only the local daemon and tor."""
+"""The `doctor` command: diagnose this machine and the data directory. It contacts nothing outside this machine."""
 
 import argparse
 from dataclasses import asdict
@@ -20,7 +20,7 @@ def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print each finding with its fix. Exit with 1 if one prevents the node from running; warnings exit with 0."""
     from node.health.check_portal import command_without_consent
 
-    found = run_checks(home, _checks(args.display))
+    found = run_checks(home, _checks(args.display) | _tron_check(home, is_offline=args.offline))
     for name, findings in found:
         for finding in findings:
             console.say(f"  {'FAIL' if finding.stops else 'warn'}  {name}: {finding.mend}")
@@ -68,14 +68,30 @@ def _checks(screen: str | None) -> dict[str, Check]:
     }
 
 
+def _tron_check(home: Home, *, is_offline: bool) -> dict[str, Check]:
+    """Return the check of the TRON nodes, if any are configured."""
+    try:
+        if not home.config().tron_nodes:
+            return {}
+    except (CommandError, OSError):
+        return {}  # reported by the check of the settings
+    from node.health.check_tron import tron_nodes
+
+    return {"TRON settings" if is_offline else "TRON nodes": partial(tron_nodes, is_offline=is_offline)}
+
+
 def define_doctor(parser: CommandParser) -> None:
     """Define `lucid-node doctor`."""
     parser.describe(
         doctor,
-        "Checks this machine and the data directory, and contacts only the local daemon and tor. "
+        "Checks this machine and the data directory, and contacts nothing outside this machine. If TRON nodes are "
+        "configured, it asks the running daemon to check them. "
         "Exits with 1 if a problem prevents the node from running; warnings alone exit with 0.",
         examples=["lucid-node doctor"],
     )
     parser.add_argument(
         "--display", metavar=":N", help="the display to check (default: $DISPLAY, else $WAYLAND_DISPLAY)"
+    )
+    parser.add_argument(
+        "--offline", action="store_true", help="do not query the TRON nodes, not even through the daemon"
     )

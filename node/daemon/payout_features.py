@@ -19,6 +19,7 @@ from node.payouts.signature_exchange import SignatureExchange
 from node.payouts.signing_api import SigningApi
 from node.payouts.treasury_api import TreasuryApi
 from node.payouts.tron_account_api import TronAccountApi
+from node.payouts.tron_check_api import register_tron_check
 from node.tron.outbox import POLL_S as TRON_LOOK_S
 from node.tron.outbox import TronOutbox
 from node.tron.worker_client import Tron
@@ -74,6 +75,7 @@ class PayoutFeature:
 def register_tron_calls(context: DaemonContext, outbox: TronOutbox | None) -> None:
     """Register the account and treasury calls, which also exist without TRON in order to say what is missing."""
     payouts = payouts_of(context.terms)
+    register_tron_check(context.control, None if outbox is None else context.tron, payouts)
     TronAccountApi(context.tron, outbox, payouts, context.opened.secrets.accounts).register(context.control)
     TreasuryApi(payouts, context.tron, outbox, partial(_signers, context)).register(context.control)
 

@@ -486,3 +486,22 @@ class SendSignedResult(TypedDict):
 SEND_SIGNED: Final = DaemonCall(
     "send_signed", SendSignedArguments, SendSignedResult, "Send a signed TRON transaction, and wait until it is final."
 )
+
+
+class TronNodeProblem(TypedDict):
+    """A requirement that a TRON node does not meet."""
+
+    requirement: Annotated[str, "`reach`, `network`, `sync`, `calls`, `receipts`, `history` or `events`."]
+    message: Annotated[str, "The problem and its fix."]
+
+
+class TronCheckResult(TypedDict):
+    """The result of `tron_check`."""
+
+    nodes: Annotated[list[str], "The hosts of the TRON nodes that the daemon uses."]
+    problems: list[TronNodeProblem]
+
+
+TRON_CHECK: Final = DaemonCall(
+    "tron_check", NoFields, TronCheckResult, "Check each TRON node against what payouts need from it."
+)

@@ -92,6 +92,13 @@ class ChainReader:
             self._found[time] = await self._search(time, solid)
         return self._found[time]
 
+    async def oldest_since(self, time: Millis, solid: BlockAt) -> tuple[int, bool]:
+        """Return the node's first block since a time, and whether no block since then is pruned."""
+        try:
+            return await self.first_since(time, solid), True
+        except BlocksPrunedError as error:
+            return (error.oldest or solid).ref.number, False
+
     async def _search(self, time: Millis, solid: BlockAt) -> int:
         """Approach a time from the newest block, so that no block much older than needed is requested."""
         high = solid

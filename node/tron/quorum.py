@@ -12,6 +12,8 @@ import trio
 from consensus.errors import LucidError
 from consensus.ids import Address, Digest, Millis
 from node.exits import UnavailableError
+from node.net.nursery import run_concurrently
+from node.tron.requirements import NodeCheck, TronProblem
 from node.tron.responses import (
     BlockAt,
     Outcome,
@@ -92,6 +94,11 @@ class TronNodes:
                 second, other = differing[0]
                 raise UnavailableError(_disagreement(what, first, compared(one), second, compared(other)))
             await trio.sleep(AGAIN_S)
+
+    async def check(self, genesis: Digest | None, token: Address | None) -> list[TronProblem]:
+        """Check every node on its own against the requirements."""
+        found = await run_concurrently(*[NodeCheck(node, genesis, token).run for node in self._nodes])
+        return [problem for problems in found for problem in problems]
 
     async def head(self) -> BlockAt:
         """Return the newest block that both TRON nodes consider solid (final)."""

@@ -26,7 +26,7 @@ from node.tron.client import open_node
 from node.tron.quorum import BroadcastRefusedError, TronNodes
 from node.tron.scan_progress import ScanProgress
 from node.tron.transactions import SignedTransaction
-from node.tron.worker_client import DIRECTLY
+from node.tron.worker_client import DIRECTLY, REFUSED
 from node.worker_rpc import READY, MessageReader, VerbFault, frame
 
 Verb = Callable[..., Awaitable[Any]]
@@ -35,6 +35,7 @@ Verb = Callable[..., Awaitable[Any]]
 def verbs(nodes: TronNodes) -> Mapping[str, Verb]:
     """Return the request handlers by name. Their arguments are plain values."""
     return {
+        "check": nodes.check,
         "head": nodes.head,
         "genesis": nodes.genesis,
         "block": nodes.block,
@@ -59,7 +60,7 @@ async def answer(known: Mapping[str, Verb], question: list[Any]) -> list[Any]:
     try:
         return [number, VerbFault.NONE, await known[verb](*arguments)]
     except BroadcastRefusedError as error:
-        return [number, VerbFault.INVALID, str(error)]
+        return [number, REFUSED, str(error)]
     except UnavailableError as error:
         return [number, VerbFault.UNAVAILABLE, str(error)]
 

@@ -21,6 +21,7 @@ from node.net.endpoints import Endpoint, format_endpoint
 from node.net.nursery import run_concurrently
 from node.tron.node_settings import is_loopback, parse_nodes
 from node.tron.quorum import BroadcastRefusedError
+from node.tron.requirements import TronProblem
 from node.tron.responses import (
     BlockAt,
     Outcome,
@@ -38,6 +39,8 @@ from node.worker_rpc import VerbFault, WorkerClient
 
 DIRECTLY: Final = "-"
 """Passed to the worker instead of a SOCKS port if all nodes are on loopback."""
+REFUSED: Final = VerbFault.UNKNOWN
+"""Marks a refused broadcast. INVALID would not do: it also reports a crash, after which nothing is known."""
 
 
 class Tron(WorkerClient):
@@ -93,13 +96,14 @@ class Tron(WorkerClient):
 
     async def _request(self, verb: str, *arguments: Any) -> Any:
         fault, result = await self.put(verb, *arguments)
-        match fault:
-            case VerbFault.NONE:
-                return result
-            case VerbFault.INVALID:
-                raise BroadcastRefusedError(result)
-            case _:
-                raise UnavailableError(result)
+        if fault is VerbFault.NONE:
+            return result
+        raise BroadcastRefusedError(result) if fault is REFUSED else UnavailableError(result)
+
+    async def check(self, genesis: Digest | None = None, token: Address | None = None) -> list[TronProblem]:
+        """Check each node against the requirements, including the genesis block and USDT contract if given."""
+        self._wanted.set()
+        return [TronProblem(*problem) for problem in await self._request("check", genesis, token)]
 
     async def newest(self) -> BlockAt:
         """Return TRON's newest solid (final) block and its time, from which transaction expiries are counted."""

@@ -12,7 +12,8 @@ FAIL: Final = "FAIL"
 WARN: Final = "warn"
 INTRODUCTION: Final = """
 `lucid-node doctor` checks the machine and the data directory, and prints a fix for each problem. It queries the daemon,
-tor's control port and the kernel, and never the network.
+tor's control port and the kernel, and never the network. If you have configured
+[TRON nodes](tron-nodes.md#check-your-nodes), the running daemon checks them through Tor, unless you pass `--offline`.
 
 A finding marked FAIL prevents the node from running, and the command exits with 1. With only warnings it exits with 0.
 With `--json`, each entry of `findings` has a `code` that stays the same in later releases, `stops` (true for FAIL), and
@@ -393,6 +394,29 @@ CODES: Final = {
             WARN,
             "The firewall that restricts the node's user to Tor is not loaded.",
             "Restart the systemd unit that the message names, and check its journal.",
+        ),
+    ),
+    "TRON nodes": (
+        ("tron.invalid", FAIL, "An entry of `tron.nodes` is invalid.", "Correct the entry that the message names."),
+        ("tron.alone", WARN, "Only one TRON node is configured.", "Add one from another operator."),
+        ("tron.key", WARN, "A `key-file` is unreadable, holds no key, or is readable by all.", "Follow the message."),
+        ("tron.unchecked", WARN, "The TRON nodes could not be checked.", "Start or restart the daemon."),
+        (
+            "tron.reach",
+            WARN,
+            "A node does not serve `/wallet` or `/walletsolidity`.",
+            "Check its URL, ports and API key.",
+        ),
+        ("tron.network", WARN, "A node belongs to another TRON network.", "Replace it in `tron.nodes`."),
+        ("tron.sync", WARN, "A node's newest final block is over 10 minutes old.", "Wait until it has caught up."),
+        ("tron.calls", WARN, "A node does not simulate contract calls.", "Set `vm.supportConstant = true`."),
+        ("tron.receipts", WARN, "A node does not report the outcome of transactions.", "Follow the message."),
+        ("tron.history", WARN, "A node lacks blocks of the last 60 days.", "Keep it running, or use a full node."),
+        (
+            "tron.events",
+            WARN,
+            "A node has no JSON-RPC API, or no log index for some of the last 60 days.",
+            "Enable JSON-RPC. It indexes only the blocks that arrive from then on.",
         ),
     ),
     "Updates": (

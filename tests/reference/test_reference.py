@@ -8,6 +8,7 @@ from typing import Final
 import pytest
 
 from node.tor.interface import TorState
+from node.tron.requirements import REQUIREMENTS
 from tests.reference import doctor
 from tests.reference.__main__ import ROOT, main
 
@@ -17,6 +18,7 @@ COMPUTED: Final = {
     "setpriv.missing": True,
     "ffmpeg.missing": False,
     **dict.fromkeys(("portal.bus", "portal.missing", "portal.backend"), False),
+    **{f"tron.{requirement}": False for requirement in REQUIREMENTS},
     "tor.control": True,
     "tor.socks": True,
     **{f"tor.{state.value}": False for state in TorState if state is not TorState.UP},
