@@ -14,6 +14,7 @@ from node.health import calls as health
 from node.jobs import calls as jobs
 from node.network_spec import calls as network
 from node.payouts import calls as payouts
+from node.payouts import request_calls as payout_requests
 from node.search import calls as search
 from node.sessions import calls as sessions
 from node.sessions import key_calls as keys
@@ -38,5 +39,6 @@ BY_FEATURE: Final[Mapping[str, tuple[DaemonCall[Any, Any], ...]]] = {
     "Governance": _declared_in(governance),
     "Pools": _declared_in(pools),
     "Payouts": _declared_in(payouts),
+    "Payout requests": _declared_in(payout_requests),
 }
 CALLS: Final[Mapping[str, DaemonCall[Any, Any]]] = {call.name: call for calls in BY_FEATURE.values() for call in calls}

@@ -97,6 +97,8 @@ class Home:
     """Directory of the payment batches that are waiting for signatures (node/payouts/inbox)."""
     scans = _HomePath("payrolls/scans")
     """Directory of the unfinished scans for TRON events (node/tron/scan_progress)."""
+    payout_requests = _HomePath("payrolls/requests")
+    """Directory of the signed requests to be paid at another address (node/payouts/request_files)."""
     chain = _HomePath("chain")
     """Directory of the execution payloads and accounts of the network's chain."""
     settings = _HomePath("config.toml")

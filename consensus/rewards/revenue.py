@@ -7,6 +7,8 @@
 
     distributable ── by snapshot balance, rounded down ──→ shares ── + rolled over ──→ entitlements of 10 USDT or more
 
+From payroll version 2 on, an amount also rolls over while the fee would exceed its holder's fee share (`FeeRule`).
+
 No money is lost. Remainders are carried forward in `Books`, and the parts plus the new books equal the old books plus
 the income. All amounts are in µUSDT, and a USDT counts as one USD. LUCID balances are in base units, and only their
 ratios matter.
@@ -37,6 +39,25 @@ STIMULUS: Final = 10
 PAYABLE_MIN: Final = 10 * USDT
 """The minimum payment before fees. Smaller entitlements roll over until they reach it."""
 
+FEE_SHARE: Final = 5
+"""The percentage of a payment that fees may take, unless the recipient has chosen another one from 1 to 100."""
+
+
+class FeeRule(NamedTuple):
+    """The rule that keeps fees within each holder's fee share. The default, without a fee, is payroll version 1."""
+
+    fee: int = 0
+    """The fee per payment, in µUSDT."""
+    fee_shares: Mapping[Address, int] = {}
+    """The percentages that holders have chosen."""
+
+    def minimum(self, holder: Address) -> int:
+        """Return the smallest amount that is paid to a holder, in µUSDT before fees."""
+        return max(PAYABLE_MIN, -(-self.fee * 100 // self.fee_shares.get(holder, FEE_SHARE)))
+
+
+NO_FEE: Final = FeeRule()
+
 
 class Split(NamedTuple):
     """The four parts of an income, in µUSDT."""
@@ -57,7 +78,7 @@ class Books(NamedTuple):
     dust: int = 0
     """The rounding remainder: less than 1 µUSDT per token holder, or the whole amount if there were no holders."""
     rolled: Mapping[Address, int] = {}
-    """Entitlements below 10 USDT, ordered by address."""
+    """Amounts below their holder's minimum, ordered by address."""
 
 
 class MonthClose(NamedTuple):
@@ -71,7 +92,7 @@ class MonthClose(NamedTuple):
     remainder.
     """
     entitlements: Mapping[Address, int]
-    """Gross entitlements of 10 USDT or more, ordered by address. They are the leaves of the period's Merkle tree."""
+    """Gross amounts that reach their holder's minimum, ordered by address: the leaves of the period's Merkle tree."""
     books: Books
     """The books after the period."""
 
@@ -101,7 +122,7 @@ def goal(number: int) -> int:
     return GOAL_FIRST + (number - 1) * GOAL_STEP
 
 
-def close_month(books: Books, income: int, snapshot: Mapping[Address, int]) -> MonthClose:
+def close_month(books: Books, income: int, snapshot: Mapping[Address, int], rule: FeeRule = NO_FEE) -> MonthClose:
     """Compute a payout period's split, entitlements and new books from its income in µUSDT and its balance snapshot.
 
     The vault is compared with the goal before this period's 40 % is added, and at most one goal is reached per period.
@@ -123,12 +144,12 @@ def close_month(books: Books, income: int, snapshot: Mapping[Address, int]) -> M
         parts,
         stimulus,
         distributable,
-        {holder: gross for holder, gross in ordered if gross >= PAYABLE_MIN},
+        {holder: gross for holder, gross in ordered if gross >= rule.minimum(holder)},
         Books(
             books.vault - stimulus + parts.vault,
             books.goal + reached,
             dust,
-            {holder: gross for holder, gross in ordered if 0 < gross < PAYABLE_MIN},
+            {holder: gross for holder, gross in ordered if 0 < gross < rule.minimum(holder)},
         ),
     )
 

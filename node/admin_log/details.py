@@ -13,7 +13,7 @@ TEXTS: Final = frozenset(
         *("session", "reason", "stream", "out"),
         *("name", "role", "scope", "scopes"),
         *("right", "rights", "allow", "node", "nodes", "days"),
-        *("amount", "month", "batch", "proposal", "support"),
+        *("amount", "percent", "month", "batch", "proposal", "support"),
         *("what", "choice", "version", "area"),
     }
 )
@@ -21,7 +21,7 @@ FLAGS: Final = frozenset(
     {
         *("playable", "chunks", "with_chunks", "page", "in_page", "unknown"),
         *("link", "fresh", "once", "watch"),
-        *("account", "lucid", "pause", "end", "force", "dry_run", "look"),
+        *("account", "lucid", "pause", "end", "force", "dry_run", "look", "withdraw"),
     }
 )
 """Arguments of which only the presence is logged."""

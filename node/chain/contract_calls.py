@@ -115,6 +115,11 @@ def pay_lucid(to: Address, amount: int) -> Order:
     return _order("LucidToken", "transfer", 200_000, to, amount)
 
 
+def approve(spender: Address, amount: int) -> Order:
+    """Build a call that sets the sender's LUCID allowance for `spender`."""
+    return _order("LucidToken", "approve", 75_000, spender, amount)
+
+
 def _order(contract: str, function: str, gas: int, *arguments: Any) -> Order:
     return Order(PLACES[contract], calldata(contract, function, *arguments), gas)
 

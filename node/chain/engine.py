@@ -111,6 +111,8 @@ class Engine:
             "between": partial(token_holders.blocks_between, evm),
             "named_in": partial(token_holders.accounts_in, evm),
             "balances": lambda name, *asked: token_holders.balances(evm, self._name(name), *asked),
+            "approvals_in": partial(token_holders.approvals_in, evm),
+            "allowances": lambda name, pairs: token_holders.allowances(evm, self._name(name), pairs),
         }
 
     def _name(self, name: bytes) -> Digest:

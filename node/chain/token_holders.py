@@ -1,4 +1,4 @@
-"""Finding LUCID holders and registered accounts in the chain database. Runs in the execution worker.
+"""Finding LUCID holders, their allowances and registered accounts in the chain database. Runs in the execution worker.
 
     times ──→ block numbers ──→ accounts ── `balances` ──→ base units at the last block
 
@@ -27,6 +27,8 @@ _GRANTS: Final = 3
 """The index of the grants in a payload's RLP."""
 _TO: Final = 2
 """The index of the account in a grant."""
+_ALLOWANCES: Final = 1
+"""LucidToken's storage slot for ERC-20 allowances."""
 _TRACES: Final = 5
 """LucidToken's storage slot for historical balances."""
 _BLOCK: Final = (1 << 48) - 1
@@ -86,13 +88,38 @@ def accounts_in(evm: Evm, first: int, last: int) -> list[list[bytes]]:
     return [sorted(given - {NOBODY}), sorted(registered)]
 
 
+def approvals_in(evm: Evm, first: int, last: int, spender: bytes) -> list[list[bytes]]:
+    """Return [owner, amount] for the last allowance that each owner gave `spender` in blocks `first` to `last`."""
+    approval = topic("LucidToken", "Approval")
+    wanted = (PLACES["LucidToken"], (approval,), (spender.rjust(32, b"\0"),))
+    found = dict[bytes, bytes]()
+    for number in range(first, last + 1):
+        name = evm.canonical_hash(number)
+        row = None if name is None else evm.node(receipts_key(name))
+        if row is not None and spender in row:
+            logs = [log for receipt in read_receipts(row) for log in receipt.logs]
+            found |= {
+                log.topics[1][12:]: log.data for log in logs if (log.address, log.topics[:1], log.topics[2:]) == wanted
+            }
+    return [*map(list, found.items())]
+
+
+def allowances(evm: Evm, name: Digest, pairs: Sequence[Sequence[bytes]]) -> list[bytes]:
+    """Return the allowance for each pair of owner and spender after the payload `name`, from LucidToken's storage."""
+    word = _token_storage(evm, name)
+
+    def allowance(owner: bytes, spender: bytes) -> int:
+        place = keccak256(owner.rjust(32, b"\0") + encode_uint256(_ALLOWANCES))
+        return word(number_of(keccak256(spender.rjust(32, b"\0") + place)))
+
+    found = [encode_uint256(allowance(*pair)) for pair in pairs]
+    _node.cache_clear()
+    return found
+
+
 def balances(evm: Evm, name: Digest, block: int, accounts: Sequence[bytes]) -> list[bytes]:
     """Return balances as of `block` by reading LucidToken's storage, which is twenty times faster than balanceOfAt."""
-    token = _trie_get(evm, evm.header(name).state_root, PLACES["LucidToken"])
-    storage = bytes(rlp.decode(token)[_STORAGE])
-
-    def word(slot: int) -> int:
-        return number_of(rlp.decode(_trie_get(evm, storage, encode_uint256(slot)) or _NOTHING))
+    word = _token_storage(evm, name)
 
     def had(account: bytes) -> int:
         place = keccak256(account.rjust(32, b"\0") + encode_uint256(_TRACES))
@@ -115,6 +142,13 @@ def balances(evm: Evm, name: Digest, block: int, accounts: Sequence[bytes]) -> l
     return found
 
 
+def _token_storage(evm: Evm, name: Digest) -> Callable[[int], int]:
+    """Return a function that reads a slot of LucidToken's storage after the payload `name`."""
+    token = _trie_get(evm, evm.header(name).state_root, PLACES["LucidToken"])
+    storage = bytes(rlp.decode(token)[_STORAGE])
+    return lambda slot: number_of(rlp.decode(_trie_get(evm, storage, encode_uint256(slot)) or _NOTHING))
+
+
 def _trie_get(evm: Evm, root: bytes, key: bytes) -> bytes:
     """Return the value under a key in a state trie, or b"" if it is absent (yellow paper, appendix D)."""
     way = keccak256(key).hex()
@@ -133,6 +167,8 @@ def _trie_get(evm: Evm, root: bytes, key: bytes) -> bytes:
             at = at + len(part)
             if at == len(way):
                 return bytes(below)
+        if not below:
+            break  # an empty branch, which LMDB would refuse as a key
         node = below if isinstance(below, list) else _node(evm.node(below) or _NOTHING)
     return b""
 

@@ -12,12 +12,14 @@ from node.accounts.calls import MintedReward
 from node.accounts.monthly_earnings import MonthTotals, fetch_rewards, month_of, monthly_totals
 from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
+from node.commands.payout_requests import explain_requests
 from node.config import Home
 from node.console import Console
 from node.control.client import ask
 from node.exits import DONE, CommandError
 from node.payouts.calls import PAYOUTS, PayoutRow
 from node.payouts.payroll import usdt
+from node.tron.amounts import format_amount
 
 COLUMNS = ("time", "month", "month_closed", "slot", "block", "transaction", "account", "lucid")
 PAID_COLUMNS = ("payroll", "usdt_due", "usdt_fees", "usdt_paid", "tron_transaction", "rolls_on")
@@ -39,6 +41,7 @@ def earnings(args: argparse.Namespace, home: Home, console: Console) -> int:
     payouts, unknown = _payouts(home, console, args.since or 0)
     for line in (*_table(rows, last["begins"]), "", *_format_payouts(payouts, unknown)):
         console.say(line)
+    explain_requests(home, console)
     if args.csv is not None:
         write_new_file(Path(args.csv), _csv(rewards, payouts, last["now"]).encode())
         console.say(f"Wrote {len(rewards)} rewards and {len(payouts)} payouts to {args.csv}, one per line.")
@@ -85,7 +88,8 @@ def _format_payouts(payouts: Sequence[PayoutRow], unknown: str | None) -> Iterat
         if payout["txid"] is not None and payout["time"] is not None:
             how = f"{_day(payout['time'])} in {payout['txid']}"
         else:
-            how = "carried over: less than 10 USDT is due" if payout["rolls_on"] else "TRON shows no payment yet"
+            carried = f"carried over: less than {format_amount(payout['minimum'])} USDT is due"
+            how = carried if payout["rolls_on"] else "TRON shows no payment yet"
         fee, paid = ("" if amount is None else usdt(amount) for amount in (payout["fee"], payout["paid"]))
         yield f"{payout['month']:<7}{_day(payout['ends']):<12}{usdt(payout['due']):>16}{fee:>12}{paid:>16}  {how}"
     if not payouts:

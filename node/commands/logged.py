@@ -31,6 +31,7 @@ READ_ONLY: Final = frozenset(
         *("network show", "network members", "checkpoint show", "onion", "alerts", "alerts rules", "update status"),
         *("web account list", "web token list", "earnings", "explain", "pool show", "pool list", "governance list"),
         *("wallet", "wallet keys", "wallet read", "payroll show", "payroll check", "backup list", "backup check"),
+        "payout requests",
     }
 )
 """The commands that change nothing and reveal no recorded content."""

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from consensus.encoding import MalformedError
-from consensus.ids import Address, Millis
+from consensus.ids import Address
 from consensus.records import pack
 from consensus.rewards.revenue import USDT
 from node import value_parsers
@@ -18,25 +18,24 @@ from node.commands.confirming import add_yes, confirm_irreversible
 from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
 from node.commands.payout_progress import SendingDisplay
+from node.commands.payout_requests import define_requests, define_set_address, define_set_fee_share
 from node.commands.payout_setup import define_setup
 from node.config import Home
 from node.console import Console, format_time, shell_word
 from node.control.client import ask, memory_file
 from node.exits import DONE, NO, CheckFailedError, CommandError, UsageError
 from node.input_files import read_input
-from node.network_spec.membership import current_payouts, joined_network, network_of
+from node.network_spec.membership import current_payouts, joined_network
 from node.network_spec.payout_config import Payouts
 from node.payouts.batch import (
     BATCH_BYTES_MAX,
     Approval,
     BatchFile,
-    PayoutAddress,
     PayrollOrder,
     check_payable,
     is_ready,
     merge_batches,
     net,
-    payout_address_digest,
     read_batch,
     transactions,
 )
@@ -53,11 +52,9 @@ from node.payouts.calls import (
 from node.payouts.inbox import list_batches
 from node.payouts.kyc import attest_payments, check_not_withdrawn
 from node.payouts.kyc_list import decode_list, read_kyc_list
-from node.secp256k1 import sign_digest
-from node.tron.addresses import format_address, parse
+from node.tron.addresses import format_address
 from node.tron.amounts import format_amount
 from node.tron.transactions import txid
-from node.wallet.passphrases import unlock
 from node.wallet.signers import device_notice, parse_signer, sign_all, signer
 from pipeline import durable
 
@@ -71,7 +68,7 @@ def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write a payout period's payments to a batch file, which the treasury's signers then sign."""
     home.check()
     wishes = [read_input(one, 1_000, "payout address override").hex() for one in args.elsewhere or ()]
-    asked = PrepareBatchArguments(month=args.month, trx_price=args.trx_price, elsewhere=wishes)
+    asked = PrepareBatchArguments(month=args.month, trx_price=args.trx_price, elsewhere=wishes, skip=args.skip)
     made = ask(home.path, PREPARE_BATCH, asked)
     file = read_batch(b64decode(made["batch"]))
     batch = file.batch
@@ -85,6 +82,10 @@ def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
     console.say(f"  Sending them burns up to {format_amount(made['sun'])} of the treasury's TRX at today's prices.")
     for account in made["frozen"]:
         console.say(f"  {_tron(account)} is left out: USDT has frozen its payout address, so it must set another one.")
+    for held in made["held"][:SHOWN]:
+        console.say(f"  {held['account']} is left for later, because {held['reason']}.")
+    if len(made["held"]) > SHOWN:
+        console.say(f"  and {len(made['held']) - SHOWN} more: --json lists all")
     if made["later"]:
         console.say(
             f"  {made['later']} more exceed today's limit or do not cover the fee: prepare this period again tomorrow."
@@ -216,23 +217,6 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     console.say(f"{paid} of {len(payments)} payments are final.{next_step}")
     console.result(found)
     return DONE if paid == len(payments) else NO
-
-
-def set_address(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Write a signed request to pay this node's USDT to another address."""
-    home.check()
-    secrets = unlock(home, args.passphrase_file)
-    network = network_of(home)
-    now = Millis(time.time_ns() // 1_000_000)
-    to = parse(args.account)
-    wanted = sign_digest(secrets.account_key, payout_address_digest(network, secrets.address, to, now))
-    write_new_file(Path(args.out), pack(PayoutAddress(secrets.address, to, now, wanted)))
-    console.say(
-        f"Wrote {args.out}. Give it to the person who prepares the payouts, "
-        f"and this node's USDT will go to {format_address(to)}."
-    )
-    console.result({"file": args.out, "account": secrets.address, "to": to})
-    return DONE
 
 
 def pause(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -379,9 +363,11 @@ def define_payout(parser: CommandParser) -> None:
     parser.add_command(
         "set-address",
         "request that this node's USDT go to another TRON address",
-        _define_set_address,
+        define_set_address,
         aliases=["elsewhere"],
     )
+    parser.add_command("set-fee-share", "choose how much of a payment fees may take", define_set_fee_share)
+    parser.add_command("requests", "show payout addresses and fee shares", define_requests)
     parser.add_command("pause", "stop all payouts immediately", _define_pause)
 
 
@@ -403,8 +389,9 @@ def _define_prepare(parser: CommandParser) -> None:
         metavar="FILE",
         dest="elsewhere",
         nargs="+",
-        help="payout address overrides that recipients wrote with `payout set-address`",
+        help="requests from `payout set-address` that are not on the chain; the node stores them for later batches",
     )
+    parser.add_argument("--skip", metavar="TRON-ACCOUNT", nargs="+", help="accounts to leave for a later batch")
     parser.add_argument("--out", metavar="FILE", help="the file to write (default: payouts-PERIOD.batch)")
 
 
@@ -464,23 +451,6 @@ def _define_send(parser: CommandParser) -> None:
         "file", metavar="FILE", nargs="*", help=f"{_BATCH_HELP}; copies with one signature each are merged"
     )
     add_yes(parser)
-
-
-def _define_set_address(parser: CommandParser) -> None:
-    parser.describe(
-        set_address,
-        "Writes a signed payout address override, for example for an account at an exchange. "
-        "Give the file to the person who prepares the payouts.",
-        examples=["lucid-node payout set-address TJRabPrwbZy45sbavfcjinPJC18kjpRTv8"],
-    )
-    parser.add_argument(
-        "account",
-        metavar="TRON-ACCOUNT",
-        help="the address to pay (T…); the node's own address cancels an earlier override",
-    )
-    parser.add_argument(
-        "--out", metavar="FILE", default="elsewhere.wish", help="the file to write (default: elsewhere.wish)"
-    )
 
 
 def _define_pause(parser: CommandParser) -> None:

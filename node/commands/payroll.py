@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from consensus.encoding import MalformedError
-from consensus.rewards.revenue import PAYABLE_MIN, USDT
+from consensus.rewards.revenue import PAYABLE_MIN, USDT, FeeRule
 from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
 from node.config import Home
@@ -30,10 +30,10 @@ def show(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print a period's payroll, and optionally write it to a CSV file."""
     facts, made = _close_period(args, home, console)
     rows = made.rows()
-    for line in (*_summary(facts), *_table(rows)):
+    for line in (*_summary(facts), *_table(rows, made.fee_rule())):
         console.say(line)
     if args.csv is not None:
-        write_new_file(Path(args.csv), _csv(made.month, rows).encode())
+        write_new_file(Path(args.csv), _csv(made.month, rows, made.fee_rule()).encode())
         console.say(f"Wrote {len(rows)} accounts to {args.csv}, one per line.")
     accounts = [row._asdict() | {"lucid": str(row.lucid)} for row in rows]
     console.result({**facts, "accounts": accounts, "csv": args.csv})
@@ -100,6 +100,8 @@ def _summary(facts: PayrollResult) -> Iterator[str]:
         else "in the next period, because no account has LUCID"
     )
     goes = f"the vault then has {_format_amount(facts['vault_after'])} of {_format_amount(facts['goal'])}"
+    fee = facts["reference_fee"]
+    fee_rule = "" if fee is None else f", or too little for a fee of {_format_amount(fee)} at their fee share"
     for what, amount, remark in (
         ("income", facts["income"], "paid into the treasury, in USDT"),
         ("taxes", facts["tax"], "18 %"),
@@ -111,7 +113,7 @@ def _summary(facts: PayrollResult) -> Iterator[str]:
         (
             "carried over",
             facts["rolled_due"],
-            f"for {facts['rolled']} accounts that are due less than {PAYABLE_MIN // USDT} USDT",
+            f"for {facts['rolled']} accounts that are due less than {PAYABLE_MIN // USDT} USDT{fee_rule}",
         ),
     ):
         yield f"  {what:<15}{_format_amount(amount):>22}  {remark}"
@@ -123,14 +125,14 @@ def _summary(facts: PayrollResult) -> Iterator[str]:
         )
 
 
-def _table(rows: list[PayrollRow]) -> Iterator[str]:
+def _table(rows: list[PayrollRow], rule: FeeRule) -> Iterator[str]:
     if not rows:
         return
     first = sorted(rows, key=lambda one: -one.due)[:ROWS_SHOWN]
     yield f"{'account on TRON':<36}{'LUCID':>16}{'USDT due':>18}  "
     for one in first:
         how = "due, node operator" if one.is_worker else "due"
-        how = "" if not one.due else "carried over" if one.due < PAYABLE_MIN else how
+        how = "" if not one.due else "carried over" if one.due < rule.minimum(one.account) else how
         amounts = f"{one.lucid / 10**18:>16.2f}{_format_amount(one.due):>18}"
         yield f"{format_address(one.account):<36}{amounts}  {how}".rstrip()
     if len(rows) > len(first):
@@ -141,13 +143,14 @@ def _format_amount(amount: int) -> str:
     return f"{amount // USDT:,}.{amount % USDT:06}"
 
 
-def _csv(month: int, rows: list[PayrollRow]) -> str:
+def _csv(month: int, rows: list[PayrollRow], rule: FeeRule) -> str:
     out = StringIO()
     writer = csv.writer(out)
     writer.writerow(COLUMNS)
     for row in rows:
         lucid = f"{row.lucid // 10**18}.{row.lucid % 10**18:018}"
-        columns = ("yes" if row.is_worker else "no"), usdt(row.due), ("yes" if 0 < row.due < PAYABLE_MIN else "no")
+        is_carried = 0 < row.due < rule.minimum(row.account)
+        columns = ("yes" if row.is_worker else "no"), usdt(row.due), ("yes" if is_carried else "no")
         writer.writerow([month, "0x" + row.account.hex(), format_address(row.account), lucid, *columns])
     return out.getvalue()
 

@@ -10,6 +10,7 @@ from node import value_parsers
 from node.commands import wallet_keys, wallet_multisig
 from node.commands.confirming import add_yes
 from node.commands.options import CommandParser
+from node.commands.payout_requests import explain_requests
 from node.config import Home
 from node.console import Console, format_time
 from node.control.client import ask
@@ -31,6 +32,7 @@ def wallet(_args: argparse.Namespace, home: Home, console: Console) -> int:
     facts = ask(home.path, TRON_ACCOUNT)
     for line in _format_account(facts):
         console.say(line)
+    explain_requests(home, console)
     console.result(facts)
     return DONE
 

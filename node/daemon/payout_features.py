@@ -15,6 +15,8 @@ from node.payouts.inbox import BatchInbox
 from node.payouts.month_close import PayrollCalculator
 from node.payouts.preflight import BatchChecker
 from node.payouts.prepare import BatchBuilder
+from node.payouts.request_rules import RequestRules
+from node.payouts.requests import RequestBook
 from node.payouts.signature_exchange import SignatureExchange
 from node.payouts.signing_api import SigningApi
 from node.payouts.treasury_api import TreasuryApi
@@ -52,12 +54,18 @@ class PayoutFeature:
     """The preparation, signing and sending of payout batches."""
 
     def __init__(
-        self, context: DaemonContext, payouts: Payouts, payrolls: PayrollCalculator, tron: TronFeature
+        self,
+        context: DaemonContext,
+        payouts: Payouts,
+        payrolls: PayrollCalculator,
+        tron: TronFeature,
+        requests: RequestBook,
     ) -> None:
         control = context.control
         keys = context.opened.secrets.accounts
         signers = partial(_signers, context)
-        builder = BatchBuilder(context.network, payouts, payrolls, tron.client, context.host.clock.now)
+        rules = RequestRules(requests, payouts, tron.client, context.host.clock.now)
+        builder = BatchBuilder(context.network, payouts, payrolls, tron.client, context.host.clock.now, rules)
         checker = BatchChecker(payouts, tron.client, context.host.clock.now)
         self._sender = PayoutSender(payouts, tron.outbox, context.opened.home.payrolls, signers, context.log, checker)
         self._exchange = _signature_exchange(context, payouts)

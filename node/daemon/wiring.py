@@ -26,6 +26,7 @@ from node.daemon.contacts_feature import ContactsFeature
 from node.daemon.context import DaemonContext, Rows, SupervisedTasks
 from node.daemon.network_features import OnionFeature, PeerFeature, PresenceFeature, WebFeature
 from node.daemon.payout_features import PayoutFeature, TronFeature, register_tron_calls
+from node.daemon.payout_request_feature import PayoutRequestFeature
 from node.daemon.session_features import DeletionFeature, ReplicaFeature, SessionFeature
 from node.daemon.status_api import StatusApi
 from node.log import EventLog
@@ -95,13 +96,15 @@ class Daemon(DaemonContext):
             rpc = RpcFeature(self, self.chain)
             self.rpc = rpc.server
             self._features.append(rpc)
+        requests = PayoutRequestFeature(self, self.chain, self.anchoring, chain.payrolls)
         tron = None if self.tron is None else TronFeature(self, self.tron)
         register_tron_calls(self, None if tron is None else tron.outbox)
         if tron is not None:
             self._features.append(tron)
             if (payouts := payouts_of(self.terms)) is not None:
-                self._features.append(PayoutFeature(self, payouts, chain.payrolls, tron))
+                self._features.append(PayoutFeature(self, payouts, chain.payrolls, tron, requests.book))
         self._features.append(AnchoringFeature(self, self.chain, self.anchoring))
+        self._features.append(requests)
 
     def start_progress(self) -> int:
         """Return a number that grows while start-up is recounting replicas or executing blocks."""

@@ -43,19 +43,20 @@ class PayoutAddress:
     since: Millis
     """The later of two requests applies."""
     signature: Annotated[bytes, Size(65)]
+    books: Annotated[int, Added()] = 0
+    """The `Payouts.books` that the request is for, so that an address given for test money never gets real money."""
 
     def check(self, network: Network) -> None:
         """Raise MalformedError unless the account itself signed the request."""
-        if (
-            signer_of_digest(payout_address_digest(network, self.account, self.to, self.since), self.signature)
-            != self.account
-        ):
+        signed = payout_address_digest(network, self.account, self.to, self.since, self.books)
+        if signer_of_digest(signed, self.signature) != self.account:
             raise MalformedError(f"the payout address of 0x{self.account.hex()} is not signed by that account")
 
 
-def payout_address_digest(network: Network, account: Address, to: Address, since: Millis) -> Digest:
+def payout_address_digest(network: Network, account: Address, to: Address, since: Millis, books: int = 0) -> Digest:
     """Return the digest that an account signs to set its payout address."""
-    return digest("payout address", network, account + to + since.to_bytes(8, "big"))
+    scope = books.to_bytes(8, "big") if books else b""
+    return digest("payout address", network, account + to + since.to_bytes(8, "big") + scope)
 
 
 @dataclass(frozen=True, slots=True)

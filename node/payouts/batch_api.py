@@ -37,7 +37,7 @@ from node.payouts.setup import PayoutSetup
 from node.payouts.setup_review import check_wanted, read_wanted
 from node.secp256k1 import sign_digest
 from node.tron import routers
-from node.tron.addresses import format_address
+from node.tron.addresses import format_address, parse
 from node.tron.outbox import TronOutbox
 from node.tron.quorum import BroadcastRefusedError
 from node.tron.responses import OutcomeState
@@ -174,12 +174,14 @@ class BatchApi:
             raise UsageError(
                 f"the argument elsewhere must be a list of at most {ELSEWHERE_MAX} payout address overrides"
             )
-        made = await self._preparing.prepare(month, price, self._address_overrides(overrides))
+        skip = {*map(parse, request.args.get("skip") or ())}
+        made = await self._preparing.prepare(month, price, self._address_overrides(overrides), skip)
         return {
             "batch": b64encode(pack(BatchFile(self._network, made.batch, ()))).decode(),
             "later": made.later,
             "too_large": [payment.account.hex() for payment in made.too_large],
             "frozen": [payment.account.hex() for payment in made.frozen],
+            "held": [{"account": format_address(one.account), "reason": one.reason} for one in made.held],
             "sun": made.sun,
         }
 
@@ -211,7 +213,7 @@ class BatchApi:
     async def _send(self, request: Request[SendBatchArguments]) -> SendBatchResult:
         """Send a batch that two signers have signed, and return the outcome of each payment."""
         file = await trio.to_thread.run_sync(read_batch_fd, request.take_fd())
-        await self._preparing.review(file)
+        await self._preparing.review(file, is_approved=True)  # the sender verifies the signatures
         if request.args.get("look"):
             return {"month": file.batch.month, "transactions": [], "sun": await self._disbursing.cost(file)}
         if request.args.get("wait") is False:

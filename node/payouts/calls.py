@@ -38,6 +38,7 @@ class PayrollTotals(TypedDict):
     due: Annotated[int, "The sum of those payments."]
     rolled: Annotated[int, "Accounts whose amount is carried over to the next period."]
     rolled_due: Annotated[int, "The sum that is carried over."]
+    reference_fee: Annotated[int | None, "The fee per payment that payroll version 2 assumes; null in version 1."]
     root: Hex
     hash: Hex
 
@@ -90,6 +91,7 @@ class PayoutDue(TypedDict):
     account: Hex
     due: Annotated[int, "In µUSDT."]
     rolls_on: Annotated[bool, "Whether the amount is below the minimum and is carried over."]
+    minimum: Annotated[int, "The smallest amount that this payroll pays to the account, in µUSDT."]
     id: Annotated[Hex, "The payment ID."]
 
 
@@ -325,6 +327,14 @@ class PrepareBatchArguments(TypedDict):
     month: Annotated[int, "The payout period."]
     trx_price: Annotated[int, "The price of one TRX, in µUSDT."]
     elsewhere: Annotated[list[Hex], "Signed payout address overrides."]
+    skip: NotRequired[Annotated[list[str] | None, "The TRON addresses of accounts to leave for a later batch."]]
+
+
+class PaymentHeld(TypedDict):
+    """A payment that is left for later because of its recipient's payout address or fee share."""
+
+    account: Annotated[str, "The account's TRON address."]
+    reason: str
 
 
 class PrepareBatchResult(TypedDict):
@@ -333,6 +343,7 @@ class PrepareBatchResult(TypedDict):
     batch: Annotated[str, "The batch file, in base64."]
     later: Annotated[int, "Payments that exceed the daily limit or the batch size, and need a later batch."]
     too_large: Annotated[list[Hex], "Accounts that are due more than the limit per payment."]
+    held: list[PaymentHeld]
     frozen: Annotated[list[Hex], "Accounts that are left out because USDT has frozen their payout address."]
     sun: Annotated[int, "The most that the batch burns at the current prices, in millionths of a TRX."]
 

@@ -26,7 +26,7 @@ from node.chain.execution.worker_protocol import number_of
 from node.chain.follower import Chain
 from node.console import format_time
 from node.exits import CheckFailedError, UnavailableError, UsageError, reason
-from node.network_spec.network_file import NetworkTerms, payouts_of
+from node.network_spec.network_file import NetworkTerms, payouts_of, stage_of
 from node.network_spec.payout_config import Payouts
 from node.payouts.income import income
 from node.payouts.payroll import (
@@ -40,6 +40,7 @@ from node.payouts.payroll import (
     read_payroll,
 )
 from node.payouts.received import PaymentsSeen, TronBlocks, find_payments
+from node.payouts.request_slots import fee_share_spender
 from pipeline import durable
 
 PAGE_BLOCKS: Final = 2_000
@@ -106,6 +107,15 @@ class PayrollCalculator:
         """Return the start and end of a payout period."""
         hours = self._terms.genesis.timing.month_hours
         return MonthSpan(month, *(self._calendar.starts(at * hours) for at in (month, month + 1)))
+
+    def period_of(self, slot: int) -> int:
+        """Return the payout period that contains a slot."""
+        timing = self._terms.genesis.timing
+        return slot // (timing.month_hours * timing.hour_slots)
+
+    def reference_fee(self, month: int) -> int:
+        """Return the fee per payment that a period's payroll assumes, in µUSDT, or 0 under payroll version 1."""
+        return 0 if payouts_of(self._terms) is None else stage_of(self._terms, month).reference_fee
 
     def file_of(self, month: int) -> tuple[Path, bool]:
         """Return the path of a period's stored payroll, and whether this node verified all of its inputs."""
@@ -203,7 +213,8 @@ class PayrollCalculator:
         await progress(f"payout period {month}: income")
         came = await income(tron, self.payouts, span)
         await progress(f"payout period {month}: shares")
-        return await trio.to_thread.run_sync(calculate_payroll, self._terms.network, span, found, came, before), unseen
+        inputs = self._terms.network, span, found, came, before, self.reference_fee(month)
+        return await trio.to_thread.run_sync(calculate_payroll, *inputs), unseen
 
     # ------------------------------------------------------------------ the chain
 
@@ -239,7 +250,24 @@ class PayrollCalculator:
             known |= {*map(Address, given)}
             workers |= {*map(Address, registered)} if page.start >= begin else set()
         balances = await self._balances(span, last, sorted(known), progress)
-        return Snapshot(last, Digest(name), balances, workers), tuple(unseen)
+        if not self.reference_fee(span.month):
+            shares = {}
+        elif whole <= max(1, begin):
+            shares = await self._fee_shares(begin, last, known)
+        else:
+            unseen.append("which fee shares were chosen")
+            listed_shares = {} if listed is None else listed.fee_rule().fee_shares
+            shares = {row.account: listed_shares.get(row.account, 0) for row in rows}
+        return Snapshot(last, Digest(name), balances, workers, shares), tuple(unseen)
+
+    async def _fee_shares(self, begin: int, last: int, accounts: Collection[Address]) -> dict[Address, int]:
+        """Return the last fee share that each of these accounts recorded in blocks `begin` to `last`."""
+        spender = fee_share_spender(self._terms.network)
+        shares = dict[Address, int]()
+        for page in _pages(begin, begin, last):
+            found = await self._chain.executor.ask("approvals_in", page.start, page.stop - 1, spender)
+            shares |= {account: number_of(word) for account, word in found if account in accounts}
+        return shares
 
     async def _balances(
         self, span: MonthSpan, block: int, accounts: Sequence[Address], progress: CloseProgress

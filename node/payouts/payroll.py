@@ -3,6 +3,8 @@
 A payroll is calculated from a snapshot of the chain, the income and the previous payroll. It contains the Merkle root
 of its entitlements and the hash of the previous payroll, so two equal payrolls also have the same history.
 
+Version 2 adds a reference fee and the holders' fee shares. A payroll of version 1 has neither field.
+
 Source: docs/protocol.md §8; consensus/rewards/revenue.py.
 """
 
@@ -10,6 +12,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from itertools import pairwise
 from struct import Struct
+from types import MappingProxyType
 from typing import Annotated, ClassVar, Final, NamedTuple
 
 from blake3 import blake3
@@ -17,17 +20,18 @@ from blake3 import blake3
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, Millis, Network
 from consensus.merkle import leaf, root
-from consensus.records import Most, Size, pack, unpack
-from consensus.rewards.revenue import PAYABLE_MIN, USDT, Books, MonthClose, close_month, split
+from consensus.records import Added, Most, Size, pack, unpack
+from consensus.rewards.revenue import USDT, Books, FeeRule, MonthClose, close_month, split
 from consensus.signing import digest
 
-PAYROLL_BYTES_MAX: Final = (1 << 26) + 1_024
+PAYROLL_BYTES_MAX: Final = (1 << 26) + (1 << 25) + 1_024
 NOTHING_BEFORE: Final = Digest(bytes(32))
 """The value that the first payroll contains in place of its predecessor's hash."""
 _HOLDING: Final = Struct(">20s16sQ?")
 HOLDERS_MAX: Final = 1_000_000
 """Only this many of the largest holders share the income, so sending dust to many accounts cannot block payouts."""
 _LEAF: Final = Struct(">20sQ?")
+_FEE_SHARE: Final = Struct(">20sB")
 
 
 class MonthSpan(NamedTuple):
@@ -49,6 +53,8 @@ class Snapshot(NamedTuple):
     """Every non-zero balance, in base units of LUCID."""
     workers: Collection[Address]
     """The accounts named in the period's node registrations."""
+    fee_shares: Mapping[Address, int] = MappingProxyType({})
+    """The last fee share that each account recorded in the period. One outside 1 to 100 restores the default."""
 
 
 class PayrollRow(NamedTuple):
@@ -58,7 +64,7 @@ class PayrollRow(NamedTuple):
     lucid: int
     """The account's LUCID balance, in base units."""
     due: int
-    """In µUSDT, including any amount carried over. Less than 10 USDT is carried over again."""
+    """In µUSDT, including any amount carried over. Less than the account's minimum is carried over again."""
     is_worker: bool
 
 
@@ -68,7 +74,10 @@ class Entitlement(NamedTuple):
     account: Address
     gross: int
     is_worker: bool
-    """Whether the account registered a node in the period. Such accounts are paid through the KYC router."""
+    """Whether the account registered a node in the period. Such accounts are paid through the KYC router.
+
+    In version 2, so is an account whose amount was carried over from such a period.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +100,18 @@ class Payroll:
     dust: int
     root: Annotated[Digest, Size(32)]
     holdings: Annotated[bytes, Most(1 << 26)]
+    reference_fee: Annotated[int, Added()] = 0
+    """The fee per payment that the network file tells version 2 to assume. It is 0 in version 1."""
+    fee_shares: Annotated[bytes, Most(1 << 25), Added()] = b""
+
+    @property
+    def version(self) -> int:
+        """The version of the rules by which the payroll was calculated."""
+        return 2 if self.reference_fee else 1
+
+    def fee_rule(self) -> FeeRule:
+        """Return the rule that decides which amounts are paid and which are carried over."""
+        return FeeRule(self.reference_fee, dict(_FEE_SHARE.iter_unpack(self.fee_shares)))
 
     def rows(self) -> list[PayrollRow]:
         """Return each account's LUCID balance and amount due, sorted by account."""
@@ -101,7 +122,9 @@ class Payroll:
 
     def entitlements(self) -> list[Entitlement]:
         """Return the payable amounts, sorted by account. They are the leaves of `root`."""
-        return [Entitlement(row.account, row.due, row.is_worker) for row in self.rows() if row.due >= PAYABLE_MIN]
+        minimum = self.fee_rule().minimum
+        payable = (row for row in self.rows() if row.due >= minimum(row.account))
+        return [Entitlement(row.account, row.due, row.is_worker) for row in payable]
 
     def close(self) -> MonthClose:
         """Rebuild the period's accounting from this payroll: the income split, the payments and the amounts carried
@@ -110,8 +133,8 @@ class Payroll:
         The result is the one that `revenue.close_month` returned.
         """
         due = {row.account: row.due for row in self.rows() if row.due}
-        rolled = {account: gross for account, gross in due.items() if gross < PAYABLE_MIN}
-        paid = {account: gross for account, gross in due.items() if gross >= PAYABLE_MIN}
+        paid = {entitlement.account: entitlement.gross for entitlement in self.entitlements()}
+        rolled = {account: gross for account, gross in due.items() if account not in paid}
         books = Books(self.vault, self.goal, self.dust, rolled)
         return MonthClose(split(self.income), self.stimulus, self.distributable, paid, books)
 
@@ -124,12 +147,22 @@ def largest_holders(balances: Mapping[Address, int], most: int = HOLDERS_MAX) ->
 
 
 def calculate_payroll(
-    network: Network, span: MonthSpan, found: Snapshot, income: int, before: Payroll | None
+    network: Network, span: MonthSpan, found: Snapshot, income: int, before: Payroll | None, reference_fee: int = 0
 ) -> Payroll:
-    """Calculate a period's payroll. `before` is the previous one, or None for the first period with payouts."""
-    made = close_month(Books() if before is None else before.close().books, income, found.balances)
+    """Calculate a period's payroll. `before` is the previous one, or None for the first period with payouts.
+
+    A `reference_fee` in µUSDT selects version 2.
+    """
+    books = Books() if before is None else before.close().books
+    workers = set(found.workers)
+    chosen = dict(found.fee_shares) if reference_fee else {}
+    if reference_fee and before is not None:
+        chosen = {**before.fee_rule().fee_shares, **chosen}
+        # Otherwise a worker could let earnings roll over, stop working, and collect them without KYC.
+        workers |= {row.account for row in before.rows() if row.is_worker and row.account in books.rolled}
+    rule = FeeRule(reference_fee, {account: share for account, share in chosen.items() if 1 <= share <= 100})
+    made = close_month(books, income, found.balances, rule)
     due = {**made.entitlements, **made.books.rolled}
-    workers = frozenset(found.workers)
     accounts = sorted({*due, *(account for account, lucid in found.balances.items() if lucid)})
     holdings = [
         _HOLDING.pack(
@@ -151,6 +184,8 @@ def calculate_payroll(
         made.books.dust,
         root_of([Entitlement(account, gross, account in workers) for account, gross in made.entitlements.items()]),
         b"".join(holdings),
+        reference_fee,
+        b"".join(_FEE_SHARE.pack(one, rule.fee_shares[one]) for one in accounts if one in rule.fee_shares),
     )
 
 
@@ -183,9 +218,20 @@ def read_payroll(data: bytes) -> Payroll:
         != made.holdings
     ):
         raise MalformedError("an account's entry in the payroll is empty or not in canonical form")
+    _check_fee_shares(made, {row.account for row in rows})
     if made.root != root_of(made.entitlements()):
         raise MalformedError("the payroll's Merkle root does not match the payments that it lists")
     return made
+
+
+def _check_fee_shares(payroll: Payroll, accounts: Collection[Address]) -> None:
+    if len(payroll.fee_shares) % _FEE_SHARE.size or (payroll.fee_shares and not payroll.reference_fee):
+        raise MalformedError("the payroll's fee shares are incomplete or lack a reference fee")
+    entries = list(_FEE_SHARE.iter_unpack(payroll.fee_shares))
+    if any(one[0] >= other[0] for one, other in pairwise(entries)) or any(
+        account not in accounts or not 1 <= share <= 100 for account, share in entries
+    ):
+        raise MalformedError("the payroll's fee shares are not in canonical form")
 
 
 def first_difference(ours: Payroll, theirs: Payroll) -> str | None:
@@ -206,6 +252,11 @@ def first_difference(ours: Payroll, theirs: Payroll) -> str | None:
                     f"0x{account.hex()} {what}: {_format_field(field, own)} on this node, "
                     f"but {_format_field(field, other)} in the file"
                 )
+    own_shares, other_shares = ours.fee_rule().fee_shares, theirs.fee_rule().fee_shares
+    for account in sorted({*own_shares, *other_shares}):
+        own, other = own_shares.get(account, "the default"), other_shares.get(account, "the default")
+        if own != other:
+            return f"the fee share of 0x{account.hex()} is {own} on this node, but {other} in the file"
     return None
 
 
@@ -216,6 +267,8 @@ _COMPARED: Final = {
     "ends": "the end of the period",
     "block": "the number of the last block",
     "payload": "the hash of the last block",
+    "version": "the payroll version",
+    "reference_fee": "the reference fee",
     "income": "the income",
     "before": "the hash of the previous payroll",
     "stimulus": "the reserve vault's contribution",
@@ -224,7 +277,7 @@ _COMPARED: Final = {
     "goal": "the number of the next goal",
     "dust": "the rounding remainder",
 }
-_MONEY: Final = ("income", "stimulus", "distributable", "vault", "dust", "due")
+_MONEY: Final = ("income", "stimulus", "distributable", "vault", "dust", "due", "reference_fee")
 
 
 def _format_field(field: str, value: object) -> str:

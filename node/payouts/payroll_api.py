@@ -8,7 +8,7 @@ import trio
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address
-from consensus.rewards.revenue import PAYABLE_MIN, goal
+from consensus.rewards.revenue import goal
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import UsageError
@@ -67,13 +67,15 @@ class PayrollApi:
         due = list[PayoutDue]()
         for month in range(closing.payouts.first_month, closing.last + 1):
             payroll = await closing.known(month, progress)
+            minimum = payroll.fee_rule().minimum
             due += [
                 {
                     "month": month,
                     "ends": payroll.ends,
                     "account": row.account.hex(),
                     "due": row.due,
-                    "rolls_on": row.due < PAYABLE_MIN,
+                    "rolls_on": row.due < minimum(row.account),
+                    "minimum": minimum(row.account),
                     "id": payment_id(payroll.network, month, row.account).hex(),
                 }
                 for row in payroll.rows()
@@ -138,6 +140,7 @@ def _totals(made: Payroll) -> PayrollTotals:
         "due": sum(entitlement.gross for entitlement in paid),
         "rolled": len(close.books.rolled),
         "rolled_due": sum(close.books.rolled.values()),
+        "reference_fee": made.reference_fee or None,
         "root": made.root.hex(),
         "hash": payroll_hash(made).hex(),
     }

@@ -3,7 +3,7 @@
 A reviewer calculates the period independently from TRON and the chain, and rejects the batch at the first difference.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from typing import Final, NamedTuple, Protocol
 
@@ -26,6 +26,7 @@ from node.payouts.chain_state import RouterState, TronViews, find_paid, read_hol
 from node.payouts.estimate import find_one_off, measure_costs
 from node.payouts.payroll import Payroll, payment_id, payroll_hash
 from node.payouts.preflight import check_funds
+from node.payouts.request_rules import HeldPayment, RequestRules
 from node.tron import routers
 from node.tron.amounts import format_amount
 from node.tron.fees import TRX
@@ -73,24 +74,41 @@ class PreparedBatch(NamedTuple):
     """The payments to addresses that the token has frozen."""
     sun: int
     """The most that the batch burns at the current prices."""
+    held: tuple[HeldPayment, ...] = ()
+    """The payments that are left for later because of their recipients' requests."""
 
 
 class BatchBuilder:
     """The service that builds payout batches from this node's payrolls, and verifies batches built by other nodes."""
 
     def __init__(
-        self, network: Network, payouts: Payouts, lists: MonthLists, tron: TronViews, now: Callable[[], Millis]
+        self,
+        network: Network,
+        payouts: Payouts,
+        lists: MonthLists,
+        tron: TronViews,
+        now: Callable[[], Millis],
+        requests: RequestRules | None = None,
     ) -> None:
         self._network = network
         self._payouts = payouts
         self._lists = lists
         self._tron = tron
         self._now = now
+        self._requests = requests
 
-    async def prepare(self, month: int, trx_price: int, wishes: Mapping[Address, PayoutAddress]) -> PreparedBatch:
-        """Prepare a batch of a period's unpaid payments. `trx_price` is in µUSDT per TRX. Raises CommandError."""
+    async def prepare(
+        self, month: int, trx_price: int, wishes: Mapping[Address, PayoutAddress], skip: Collection[Address] = ()
+    ) -> PreparedBatch:
+        """Prepare a batch of a period's unpaid payments. `trx_price` is in µUSDT per TRX. Raises CommandError.
+
+        `wishes` are address requests from files, and `skip` names accounts to leave for later.
+        """
         payroll = await self._lists.closed(month)
         due = await self._unpaid(payroll, month, wishes)
+        held = list[HeldPayment]()
+        if self._requests is not None:
+            due, held = await self._requests.address(due, wishes.values(), skip)
         holders = await read_holders(self._tron, self._payouts, [payment.to for payment in due])
         frozen = tuple(payment for payment in due if holders[payment.to].is_frozen)
         due = [payment for payment in due if not holders[payment.to].is_frozen]
@@ -113,6 +131,9 @@ class BatchBuilder:
             tuple(due),
             routers=self._payouts.batch_tag,
         )
+        if self._requests is not None:
+            batch, too_dear = await self._requests.limit_fees(batch, payroll)
+            held += too_dear
         payable, too_large = _payable(batch, states)
         later = len(batch.payments) - len(payable) - len(too_large)
         shortfalls = {}
@@ -123,7 +144,7 @@ class BatchBuilder:
         check_funds(holders[self._payouts.treasury], sum(shortfalls.values()))
         to_router, to_kyc_router = shortfalls[self._payouts.router], shortfalls[self._payouts.kyc_router]
         batch = replace(batch, payments=payable, to_router=to_router, to_kyc_router=to_kyc_router)
-        return PreparedBatch(batch, later, too_large, frozen, sun)
+        return PreparedBatch(batch, later, too_large, frozen, sun, tuple(held))
 
     async def _unpaid(
         self, payroll: Payroll, month: int, wishes: Mapping[Address, PayoutAddress]
@@ -132,7 +153,8 @@ class BatchBuilder:
         entitled = {payment_id(self._network, month, one.account): one for one in payroll.entitlements()}
         done = await find_paid(self._tron, self._payouts, entitled)
         if len(done) == len(entitled):
-            why = f"all {len(done)} payments have been made" if done else "nobody is due 10 USDT or more"
+            too_little = "nobody is due 10 USDT or more" if payroll.version < 2 else "every amount is carried over"
+            why = f"all {len(done)} payments have been made" if done else too_little
             raise CheckFailedError(f"payout period {month} has nothing to pay: {why}")
         return [
             PayrollPayment(one.account, one.gross, one.is_worker, wishes.get(one.account))
@@ -140,8 +162,11 @@ class BatchBuilder:
             if name not in done
         ]
 
-    async def review(self, file: BatchFile) -> BatchReview:
-        """Verify a batch against this node's own payroll. Raises CheckFailedError at the first difference."""
+    async def review(self, file: BatchFile, *, is_approved: bool = False) -> BatchReview:
+        """Verify a batch against this node's own payroll. Raises CheckFailedError at the first difference.
+
+        `is_approved` is for sending: a later request does not stop a batch that the signers have approved.
+        """
         batch = file.batch
         if file.network != self._network:
             raise CheckFailedError("this batch belongs to another network")
@@ -172,6 +197,8 @@ class BatchBuilder:
         if batch.expires <= self._now():
             raise CheckFailedError("this batch has expired: prepare another one; nobody will be paid twice")
         orders = transactions(self._network, self._payouts, batch)
+        if self._requests is not None and not is_approved:
+            await self._requests.check(batch, payroll)
         return BatchReview(orders, [payment for payment in batch.payments if not is_ready(payment)])
 
 

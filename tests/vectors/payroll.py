@@ -1,4 +1,4 @@
-"""Generator for `payroll_v1.json`: two payout periods, the second with amounts rolled over from the first."""
+"""Generators for `payroll_v1.json` and `payroll_v2.json`: four payout periods with amounts that roll over."""
 
 from typing import Any, Final
 
@@ -7,6 +7,7 @@ from consensus.records import pack
 from consensus.rewards.revenue import USDT
 from node.payouts.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll
 from node.payouts.received import PaymentsSeen, SeenPayment
+from node.payouts.request_slots import address_orders, fee_share_spender, sign_address
 
 NETWORK: Final = Network(b"\x0a" * 32)
 RICH, POOR, GONE = (Address(bytes([at]) * 20) for at in (3, 1, 2))
@@ -32,4 +33,26 @@ def payroll_v1() -> dict[str, Any]:
         "origin": "Payrolls of version 1 as first released.",
         "payrolls": [pack(one).hex() for one in months()],
         "received": pack(RECEIVED).hex(),
+    }
+
+
+def months_v2() -> list[Payroll]:
+    """Return two payrolls of version 2 that follow those of version 1. The poor holder chooses a share of 25 %."""
+    balances = {RICH: 980 * LUCID, POOR: 20 * LUCID}
+    first = Snapshot(270, Digest(b"\x03" * 32), balances, {POOR}, {POOR: 25})
+    later = Snapshot(360, Digest(b"\x04" * 32), balances, ())
+    spans = MonthSpan(5, Millis(5_000), Millis(6_000)), MonthSpan(6, Millis(6_000), Millis(7_000))
+    one = calculate_payroll(NETWORK, spans[0], first, 1_000 * USDT, months()[-1], 6 * USDT)
+    return [one, calculate_payroll(NETWORK, spans[1], later, 2_000 * USDT, one, 6 * USDT)]
+
+
+def payroll_v2() -> dict[str, Any]:
+    """Return both encoded payrolls, and a payout address request with the calls that record it on the chain."""
+    request = sign_address(b"\x01" * 32, NETWORK, 1, RICH, Millis(5_500))
+    return {
+        "origin": "Payrolls of version 2 and payout requests as first released.",
+        "payrolls": [pack(one).hex() for one in months_v2()],
+        "request": pack(request).hex(),
+        "request_calls": [order.data.hex() for order in address_orders(NETWORK, request)],
+        "fee_share_spender": fee_share_spender(NETWORK).hex(),
     }

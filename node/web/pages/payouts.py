@@ -130,13 +130,15 @@ def _read(reader: Callable[[str], _Amount], text: str) -> _Amount:
 
 
 @router.post("/prepare", dependencies=[needs(Scope.PAY)])
-async def prepare_batch(ask: DaemonClientDep, sent: Form) -> Response:
+async def prepare_batch(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Prepare a payout period's batch and distribute it to the signers. Nothing is signed or paid."""
     if not sent["month"].isdecimal():
         raise UsageError("enter the payout period as a number")
     price = _read(dollars, sent["price"])
     made = await ask(PREPARE_BATCH, PrepareBatchArguments(month=int(sent["month"]), trx_price=price, elsewhere=[]))
     await ask.with_file(b64decode(made["batch"]), PASS_BATCH, WaitArguments(wait=False))
+    if made["held"]:
+        return page(request, "held_payments.html", held=made["held"][:SHOWN], count=len(made["held"]))
     return see_other("/payouts")
 
 

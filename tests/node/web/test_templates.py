@@ -63,6 +63,7 @@ def test_vote_buttons_appear_only_for_active_proposals(state: str) -> None:
 
 def test_earnings_page_shows_the_status_of_each_payout() -> None:
     due = {"month": 3, "ends": AT, "due": 12 * USDT, "paid": None, "txid": None, "time": None, "rolls_on": False}
+    due |= {"minimum": 10 * USDT}
     paid = due | {"paid": 11 * USDT, "txid": "ab" * 32, "time": AT}
     sums = dict.fromkeys(("income", "tax", "management", "vault", "shared", "due", "rolled_due"), 1_234_567_890)
     payroll = {"month": 3, "begins": AT, "ends": AT, "paid": 5, "hash": "ff" * 32, **sums}
@@ -78,7 +79,7 @@ def test_earnings_page_shows_the_status_of_each_payout() -> None:
     for said in (
         "has no value",
         "no payment on TRON yet",
-        "less than 10 USDT",
+        "less than 10.00 USDT",
         "paid on 23 Dec 2026",
         "11.00",
         "1,234.56 USDT",
