@@ -64,8 +64,8 @@ def propose(args: argparse.Namespace, home: Home, console: Console) -> int:
     proposal = GovernArguments(do="propose", description=args.why)
     match " ".join(args.change).replace("=", " ").replace(",", " ").split():
         case ["signers", *accounts] if len(accounts) == 3:
-            proposal["signers"] = [*map(_account, accounts)]
-            _check_signers(proposal["signers"], home)
+            proposal["signers"] = signers = [*map(_account, accounts)]
+            _check_signers(signers, home)
             remark = _TREASURY
         case [parameter, value] if value.isdecimal() and len(value) <= DIGITS_MAX and parameter != "signers":
             proposal["parameter"] = parameter

@@ -1,0 +1,80 @@
+"""`payout setup`, `attest` and `send` as they are typed: what they show, and that a refusal changes nothing."""
+
+import sys
+from dataclasses import replace
+from io import StringIO
+from pathlib import Path
+
+import pytest
+import trio
+
+from consensus.records import pack
+from node.cli import parser
+from node.config import Home
+from node.console import Console
+from node.control.server import ControlServer
+from node.exits import UsageError
+from node.network_spec.membership import current_payouts, joined_network, network_of
+from node.network_spec.network_file import TIMINGS, Carrier, Mode
+from node.payouts.batch import BatchFile, read_batch
+from node.payouts.batch_api import PayoutSetupApi
+from node.testbed.devnet import create_nodes
+from node.tron.addresses import format_address
+from node.tron.transactions import TrxTransfer
+from node.wallet.passphrases import unlock
+from tests.node.payouts.test_batch import BATCH, BOB
+from tests.node.payouts.test_recipients import Keyboard
+from tests.node.payouts.test_tron_account_api import ME, OTHER, PAYEE, SECRET, TRX, bank
+
+pytestmark = pytest.mark.component
+
+
+async def test_person_is_asked_and_a_script_is_not(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("LUCID_PASSPHRASE_FILE", raising=False)
+    ((home, _),) = create_nodes(tmp_path, 1, Carrier.LOOPBACK, TIMINGS[Mode.DEVNET])
+
+    async def run(*words: str | Path, answer: str | None = None) -> tuple[int, str]:
+        """Run a command as a script, or as a person who gives an answer."""
+        monkeypatch.setattr(Console, "is_interactive", answer is not None)
+        monkeypatch.setattr(sys, "stdin", StringIO() if answer is None else Keyboard(answer))
+        args, said = parser().parse_args([*map(str, words)]), StringIO()
+        args.passphrase_file = None
+        return await trio.to_thread.run_sync(args.handler, args, home, Console(out=said, err=said)), said.getvalue()
+
+    async with bank(tmp_path / "box") as on, trio.open_nursery() as nursery:
+        control = ControlServer(home.path)
+        PayoutSetupApi(on.tron, on.outbox, network_of(home), SECRET).register(control)
+        await nursery.start(control.serve)
+        await on.done(TrxTransfer(on.payouts.treasury, ME, 2_000 * TRX))
+        revision = tmp_path / "2.network"
+        setup = (
+            *("payout", "found", "--usdt", format_address(on.payouts.usdt), "--out", revision),
+            *("--signer", *map(format_address, (ME, PAYEE, OTHER))),
+            *("--compliance", f"0x{unlock(home, None).address.hex()}"),
+        )
+        with pytest.raises(UsageError, match=r"100\.000 could be 100000 or 100"):
+            await run(*setup, "--most-payment", "100.000")
+        code, said = await run(*setup, answer="n\n")
+        assert (code, revision.exists(), (await on.tron.account(ME)).sun) == (1, False, 2_000 * TRX)
+        for part in ("is taken as an account of this network", "limit per payment  100000 USDT", "It costs up to"):
+            assert part in said
+        assert (await run(*setup))[0] == 0
+        nursery.cancel_scope.cancel()
+
+    home.network.write_bytes(revision.read_bytes())
+    batch, people = write_batch(home, tmp_path), tmp_path / "people.csv"
+    people.write_text(f"{format_address(BOB)},REJECTED")
+    assert "is not approved (line 1 says 'REJECTED')" in (await run("payout", "attest", batch, "--approved", people))[1]
+    assert [payment.attestation for payment in read_batch(batch.read_bytes()).batch.payments] == [None] * 3
+    people.write_text(f"{format_address(BOB)},passport 7")
+    assert "Attested 1 payments" in (await run("payout", "attest", batch, "--approved", people))[1]
+    code, said = await run("payout", "send", batch, answer="\n")
+    assert (code, "3 payments totalling 114 USDT" in said, "Nothing was sent" in said) == (1, True, True)
+
+
+def write_batch(home: Home, folder: Path) -> Path:
+    payouts = current_payouts(joined_network(home))
+    assert payouts is not None
+    file = folder / "3.batch"
+    file.write_bytes(pack(BatchFile(network_of(home), replace(BATCH, routers=payouts.batch_tag), ())))
+    return file
