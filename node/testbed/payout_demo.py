@@ -3,10 +3,14 @@
 Five nodes run a chain and earn LUCID. A customer pays into the network's treasury on a TRON sandbox. When the payout
 period has closed, which takes about a minute here, each node calculates the same payroll, two of three signers sign it,
 and every volunteer receives USDT.
+
+The sandbox's chain is as high as mainnet's. Each node reaches it only through two unlike TRON nodes: a java-tron lite
+node on its three ports, and a public provider that requires an API key and bans a client that is too fast.
 """
 
 import argparse
 import json
+import secrets
 import shlex
 import shutil
 import sys
@@ -31,7 +35,8 @@ from node.log import EventLog
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import Carrier, Timing, payouts_of
 from node.payouts.calls import PAYOUTS, PAYROLL, PayrollArguments
-from node.sandbox.process import RunningSandbox, sandbox
+from node.sandbox.blocks import MAINNET_HEIGHT
+from node.sandbox.process import RunningFront, RunningSandbox, sandbox
 from node.secp256k1 import address_of, sign_digest
 from node.store import Key
 from node.store.memory import MemoryStore
@@ -68,6 +73,10 @@ LAG = 2
 TRX: Final = 1_000_000
 INCOME: Final = 5_000 * USDT
 PRICE: Final = "0.30"
+PROVIDER_RATE: Final = 15
+"""The requests per second that the provider allows each API key. The nodes are not told, and learn it from a ban."""
+PROVIDER_BAN_MS: Final = 5_000
+KEY_FILE: Final = "provider.key"
 TIMEOUT_S: Final = 300.0
 
 
@@ -125,6 +134,7 @@ class Payday:
             home for home, _ in create_nodes(root, NODES, Carrier.LOOPBACK, TIMING, founders=NODES, lead_s=LEAD_S)
         ]
         self.accounts = [open_vault(home.vault.read_bytes(), None).address for home in self._homes]
+        self._fronts = dict[str, list[RunningFront]]()
 
     async def _run_command(self, at: int, *words: str) -> dict[str, Any]:
         self._console.say(f"  node {at}$ lucid-node {shlex.join(words)}")
@@ -135,9 +145,7 @@ class Payday:
         usdt = await self._faucet.usdt()
         file = self._root / "payouts.network"
         await self._faucet.execute(TrxTransfer(self._faucet.address, self.accounts[0], 2_000 * TRX))
-        for home in self._homes:
-            text = home.settings.read_text()
-            home.settings.write_text(text.replace('# nodes = ""', f'nodes = "{self._box.url}"'))
+        await self._configure_tron()
         file.unlink(missing_ok=True)
         signers = map(format_address, self.accounts[:3])
         async with run_daemon(self._homes[0]):
@@ -152,6 +160,30 @@ class Payday:
         assert payouts is not None, "the founder's node has just set up payouts"
         await self._faucet.execute(TrxTransfer(self._faucet.address, payouts.treasury, 1_000 * TRX))
         return usdt, payouts.treasury
+
+    async def _configure_tron(self) -> None:
+        """Give every node the same lite node, and its own account at the provider."""
+        lite = await self._box.front("lite")
+        self._fronts["the lite node"] = [lite]
+        self._fronts["the provider"] = []
+        for home in self._homes:
+            key = secrets.token_hex(16)
+            provider = await self._box.front("provider", api_key=key, rate=PROVIDER_RATE, ban_ms=PROVIDER_BAN_MS)
+            self._fronts["the provider"].append(provider)
+            durable.replace(home.path / KEY_FILE, key.encode(), 0o600)
+            nodes = (
+                f"{lite.url},solidity={lite.solidity_url},jsonrpc={lite.jsonrpc_url} {provider.url},key-file={KEY_FILE}"
+            )
+            home.settings.write_text(home.settings.read_text().replace('# nodes = ""', f'nodes = "{nodes}"'))
+
+    async def report_load(self) -> None:
+        """Print how many requests each TRON node has received."""
+        for name, fronts in self._fronts.items():
+            counts = [await front.counts() for front in fronts]
+            requests, bans = (sum(count[what] for count in counts) for what in ("requests", "bans"))
+            if not requests:
+                raise CheckFailedError(f"no node has asked {name}: check tron.nodes in {self._homes[0].settings}")
+            self._console.say(f"The nodes sent {requests:,} requests to {name}; bans: {bans}.")
 
     async def _retry_call(self, call: Callable[[], object], progress: Progress | None = None) -> None:
         """Retry a daemon call until it succeeds."""
@@ -237,7 +269,7 @@ class Payday:
 async def _payday(root: Path, reader: Sequence[str], console: Console) -> int:
     began = time.monotonic()
     console.say("Starting a TRON sandbox on this machine. Nothing on it has any value.")
-    async with sandbox(root / "tron", BLOCK_MS, LAG) as box, _faucet(box) as faucet:
+    async with sandbox(root / "tron", BLOCK_MS, LAG, height=MAINNET_HEIGHT) as box, _faucet(box) as faucet:
         day = Payday(root, box, faucet, console)
         usdt, treasury = await day.set_up()
         console.say(f"{NODES} nodes run a chain and take turns publishing blocks.")
@@ -250,6 +282,7 @@ async def _payday(root: Path, reader: Sequence[str], console: Console) -> int:
             paid = {payment["account"]: payment["amount"] for payment in payments if payment["done"]}
             if (reported := await day.reported_payments(month)) != paid:
                 raise CheckFailedError(f"the volunteers' nodes report different payments than were made: {reported}")
+        await day.report_load()
         accounts = [format_address(account) for account in day.accounts]
         found = await _read(reader, box.url, format_address(usdt), accounts)
     for address, account in zip(day.accounts, accounts, strict=True):
