@@ -222,7 +222,7 @@ class TronOutbox:
         await self._broadcast_due()
         for first in range(0, len(overdue), QUERIED_TOGETHER):
             pending = await self._query(overdue[first : first + QUERIED_TOGETHER])
-            self._due.extend(pending)
+            self._due.extend([key for key in pending if key not in self._due])
             await self._broadcast_due()
             if self._due:  # the nodes do not answer
                 break

@@ -1,5 +1,6 @@
 """`payout` and `status` while payments wait for signatures."""
 
+import os
 import time
 from dataclasses import replace
 from pathlib import Path
@@ -10,6 +11,7 @@ from consensus.ids import Millis
 from consensus.records import pack
 from node.config import Home
 from node.payouts.batch import BatchFile
+from node.payouts.send_problems import SHOWN_S, note_problem
 from tests.node.payouts.test_batch import BATCH, NETWORK, SIGNERS, approved
 from tests.node.test_cli import Typed, home, passphrase, typed
 
@@ -40,3 +42,13 @@ def test_status_lists_periods_whose_newest_batch_needs_signatures(home: Path, ty
         place.write_bytes(pack(BatchFile(NETWORK, batch, tuple(sorted(approvals, key=lambda one: one.signer)))))
     found = typed("status")[1]
     assert (found["payouts_unsigned"], found["payouts_unattested"]) == ([4], [6])
+
+
+def test_status_shows_why_a_period_is_not_being_paid_for_a_day(home: Path, typed: Typed) -> None:
+    folder = Home(home).payrolls
+    for month in (3, 4):
+        note_problem(folder, month, "TRON rejects transactions of this batch")
+    os.utime(folder / "3.problem", (0, time.time() - SHOWN_S - 1))
+    assert typed("status")[1]["payout_problems"] == [{"month": 4, "problem": "TRON rejects transactions of this batch"}]
+    note_problem(folder, 4, "")
+    assert typed("status")[1]["payout_problems"] == []

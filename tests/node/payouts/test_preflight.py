@@ -76,6 +76,10 @@ async def test_each_unmet_precondition_stops_the_batch_before_its_first_transact
             await stage.box.ask("sandbox/factor", contract=format_address(stage.payouts.usdt), factor=factor)
             await refused(good, why)
         await stage.box.ask("sandbox/factor", contract=format_address(stage.payouts.usdt), factor=0)
+        price = (await stage.tron.prices()).energy
+        await stage.box.parameter("getEnergyFee", 4 * price)
+        await refused(good, "at the current prices")
+        await stage.box.parameter("getEnergyFee", price)
 
         file = stage.signed(good, *SIGNERS[:2])
         assert 0 < await post.cost(file) <= 45 * TRX
