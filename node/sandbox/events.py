@@ -85,6 +85,11 @@ class EventApi:
     def _logs(self, asked: Mapping[str, Any]) -> list[dict[str, Any]]:
         """Return the matching events. Blocks that the node lacks, old or new, are left out without an error."""
         settings = self._front.settings
+        if "blockHash" in asked:
+            block = self._front.block(int.from_bytes(_bytes(asked["blockHash"])[:8]))
+            if block is None or block.id != _bytes(asked["blockHash"]):
+                raise _RpcRefusalError(INVALID_PARAMS, "invalid blockHash")
+            asked = {**asked, "fromBlock": hex(block.number), "toBlock": hex(block.number)}
         last = asked.get("toBlock") or "latest"
         end = self._number(last)
         begin = self._number(asked["fromBlock"]) if asked.get("fromBlock") else min(end, self._sandbox.head.number)

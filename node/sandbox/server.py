@@ -192,7 +192,7 @@ class SandboxServer:
         """Handle a request that opens a front, changes its settings or reads its counts."""
         if name == "front":
             return self.open_front(asked["kind"], asked.get("settings", {}))
-        front = self._fronts[asked.get("front", 0)]
+        front = self._fronts[int(asked.get("front", 0))]
         if name == "counts":
             return front.counts()
         front.change(asked["settings"])

@@ -106,6 +106,8 @@ def test_event_queries_have_silent_gaps_and_loud_limits(stage: Stage) -> None:
     wanted = {"address": f"0x{place.hex()}", "fromBlock": hex(head - 5_000), "toBlock": hex(head + 10)}
     assert len(AskedFront(stage, "full").rpc("eth_getLogs", wanted)) == 3
     assert len(AskedFront(stage, "full", logs_from=infos[2]["blockNumber"]).rpc("eth_getLogs", wanted)) == 1
+    older = f"0x{stage.box.block(head - 1).id.hex()}"
+    assert [log["blockHash"] for log in AskedFront(stage, "full").rpc("eth_getLogs", {"blockHash": older})] == [older]
     assert AskedFront(stage, "full", log_blocks=4_999).rpc("eth_getLogs", wanted) == {
         "code": -32602,
         "message": "exceed max block range: 4999",

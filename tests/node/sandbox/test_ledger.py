@@ -1,5 +1,6 @@
 """Transaction fees and effects, with the parameters of TRON mainnet."""
 
+import json
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -7,7 +8,7 @@ from typing import Any
 import pytest
 
 from consensus.ids import Address
-from node.sandbox.blocks import FAUCET, FAUCET_ADDRESS
+from node.sandbox.blocks import FAUCET, FAUCET_ADDRESS, Sandbox
 from node.tron.transactions import (
     CancelUnfreezes,
     ContractCall,
@@ -179,6 +180,12 @@ def test_stakes_and_loans_need_one_trx_and_used_energy_cannot_be_lent(stage: Sta
     too_much = stage.signed(Delegate(PEOPLE[0], Staked.ENERGY, free + TRX, PEOPLE[1]), KEYS[0])
     assert "available FreezeEnergyV2 balance" in stage.broadcast(too_much)
     stage.done(Delegate(PEOPLE[0], Staked.ENERGY, free, PEOPLE[1]), KEYS[0])
+    # Released versions accepted such a loan, so a stored block that has one must keep it.
+    stage.box.close()
+    with stage.path.open("a") as file:
+        print(json.dumps(["block", stage.ms + 3_000, [too_much.wire.hex()]]), file=file)
+    stage.box = Sandbox(stage.path, lambda: stage.ms, 2)
+    assert len(stage.box.head.transactions) == 1
 
 
 def test_contract_info_has_the_energy_factor(stage: Stage) -> None:
