@@ -13,6 +13,7 @@ from node.control.declaration import DaemonCall
 from node.health import calls as health
 from node.jobs import calls as jobs
 from node.network_spec import calls as network
+from node.payouts import books_calls as books
 from node.payouts import calls as payouts
 from node.payouts import request_calls as payout_requests
 from node.search import calls as search
@@ -40,5 +41,6 @@ BY_FEATURE: Final[Mapping[str, tuple[DaemonCall[Any, Any], ...]]] = {
     "Pools": _declared_in(pools),
     "Payouts": _declared_in(payouts),
     "Payout requests": _declared_in(payout_requests),
+    "Bookkeeping": _declared_in(books),
 }
 CALLS: Final[Mapping[str, DaemonCall[Any, Any]]] = {call.name: call for calls in BY_FEATURE.values() for call in calls}

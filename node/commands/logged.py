@@ -32,6 +32,7 @@ READ_ONLY: Final = frozenset(
         *("web account list", "web token list", "earnings", "explain", "pool show", "pool list", "governance list"),
         *("wallet", "wallet keys", "wallet read", "payroll show", "payroll check", "backup list", "backup check"),
         "payout requests",
+        "treasury statement",
     }
 )
 """The commands that change nothing and reveal no recorded content."""

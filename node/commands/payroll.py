@@ -11,6 +11,7 @@ from consensus.encoding import MalformedError
 from consensus.rewards.revenue import PAYABLE_MIN, USDT, FeeRule
 from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
+from node.commands.payroll_recompute import define_recompute
 from node.config import Home
 from node.console import Console, format_time
 from node.control.client import ask, memory_file
@@ -175,6 +176,7 @@ def define_payroll(parser: CommandParser) -> None:
     parser.add_command("show", "show a period's income and the amount due to each account", _define_show)
     parser.add_command("export", "write a period's payroll to a file for others to check", _define_export)
     parser.add_command("check", "compare an exported payroll with this node's own calculation", _define_check)
+    parser.add_command("recompute", "replace a payroll that was stored wrongly and has not been paid", define_recompute)
 
 
 def _define_show(parser: CommandParser) -> None:

@@ -18,6 +18,7 @@ from node.daemon.voter_api import VoterApi
 from node.net.endpoints import parse_endpoint
 from node.payouts.month_close import PayrollCalculator
 from node.payouts.payroll_api import PayrollApi
+from node.payouts.statement_api import TreasuryBooks
 from node.sessions.onchain.anchoring import SessionAnchorer
 from node.sessions.onchain.storage_claims import StorageClaimer
 from node.tor.interface import OnionService
@@ -45,6 +46,7 @@ class ChainFeature:
         VoterApi(context, chain.participant).register(control)
         PoolApi(context.host, chain.participant).register(control)
         PayrollApi(self.payrolls, accounts).register(control)
+        TreasuryBooks(self.payrolls).register(control)
         SweepApi(chain, accounts, anchoring.outbox, now).register(control)
 
     async def start(self, tasks: SupervisedTasks) -> None:

@@ -1,7 +1,7 @@
 """Closes payout periods: calculates each payroll from the chain and TRON, and stores it for the next period.
 
     balances and registrations at the period's final end ──┐
-    solid transfers into the treasury ─────────────────────┼──→ HOME/payrolls/PERIOD.payroll
+    the income in the treasury's reconciled cashbook ───────┼──→ HOME/payrolls/PERIOD.payroll
     the previous payroll ──────────────────────────────────┘
 
 A set of balances that adds up to the total supply must include every token holder, wherever the list of accounts came
@@ -10,9 +10,9 @@ verify them that way. It stores the result as PERIOD.taken, and signs no payment
 completely.
 """
 
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 import trio
 
@@ -28,7 +28,8 @@ from node.console import format_time
 from node.exits import CheckFailedError, UnavailableError, UsageError, reason
 from node.network_spec.network_file import NetworkTerms, payouts_of, stage_of
 from node.network_spec.payout_config import Payouts
-from node.payouts.income import income
+from node.payouts.cashbook import Cashbook
+from node.payouts.income import CloseProgress, FinishedScans, TronBalances, ignore_progress
 from node.payouts.payroll import (
     MonthSpan,
     Payroll,
@@ -38,7 +39,10 @@ from node.payouts.payroll import (
     largest_holders,
     payment_id,
     read_payroll,
+    usdt,
 )
+from node.payouts.payroll_payments import contradicts, payments_for
+from node.payouts.payroll_replacement import finish_replacement
 from node.payouts.received import PaymentsSeen, TronBlocks, find_payments
 from node.payouts.request_slots import fee_share_spender
 from pipeline import durable
@@ -46,12 +50,14 @@ from pipeline import durable
 PAGE_BLOCKS: Final = 2_000
 PAGE_ACCOUNTS: Final = 2_000
 """The number of accounts per balance query, kept small so that new blocks are delayed only briefly."""
-CloseProgress = Callable[[str], Awaitable[None]]
-"""A callback for progress messages."""
 
 
-async def _ignore_progress(_said: str) -> None:
-    """Discard progress messages."""
+class TronHistory(TronBlocks, TronBalances, Protocol):
+    """The part of the TRON client that this module uses."""
+
+
+class WrongPayrollError(UnavailableError):
+    """A stored payroll has the wrong income, and can still be recomputed."""
 
 
 class ListVerdict(NamedTuple):
@@ -67,14 +73,18 @@ class PayrollCalculator:
     """Calculates and stores the payrolls of one network."""
 
     def __init__(
-        self, chain: Chain, terms: NetworkTerms, calendar: Timeline, folder: Path, tron: TronBlocks | None
+        self, chain: Chain, terms: NetworkTerms, calendar: Timeline, folder: Path, tron: TronHistory | None
     ) -> None:
         self._chain = chain
         self._terms = terms
         self._calendar = calendar
-        self._folder = folder
+        self.folder = folder
         self._tron = tron
-        self._one = trio.Lock()
+        self.lock = trio.Lock()
+        """Hold this while you use the cashbook or a method that does not take it itself."""
+        self._scans: FinishedScans = {}
+        self._audited = -1
+        """The last period whose stored payroll has been compared with the cashbook."""
 
     @property
     def payouts(self) -> Payouts:
@@ -85,7 +95,8 @@ class PayrollCalculator:
         return found
 
     @property
-    def _asked(self) -> TronBlocks:
+    def tron(self) -> TronHistory:
+        """The TRON client. Raises UnavailableError if there is none."""
         if self._tron is None:
             raise UnavailableError(
                 "no TRON node is configured: add two, run by different operators, under [tron] in config.toml, "
@@ -119,47 +130,61 @@ class PayrollCalculator:
 
     def file_of(self, month: int) -> tuple[Path, bool]:
         """Return the path of a period's stored payroll, and whether this node verified all of its inputs."""
-        own, taken = (self._folder / f"{month}.{kind}" for kind in ("payroll", "taken"))
+        own, taken = (self.folder / f"{month}.{kind}" for kind in ("payroll", "taken"))
         return (taken, False) if taken.exists() else (own, True)
 
-    async def closed(self, month: int, progress: CloseProgress = _ignore_progress) -> Payroll:
-        """Return a period's payroll, calculated entirely by this node. Raises UsageError or UnavailableError."""
-        self._check(month)
-        async with self._one:
-            return await self._closed(month, progress)
+    def files_of(self, month: int) -> list[Path]:
+        """Return the files that hold a period's payroll."""
+        return [file for kind in ("payroll", "taken") if (file := self.folder / f"{month}.{kind}").exists()]
 
-    async def known(self, month: int, progress: CloseProgress = _ignore_progress) -> Payroll:
+    def cashbook(self, progress: CloseProgress) -> Cashbook:
+        """Return the treasury's cashbook. Raises UnavailableError."""
+        return Cashbook(self.folder, self.tron, self.payouts, self.span, progress, self._scans)
+
+    async def stored(self, month: int) -> Payroll | None:
+        """Return a period's stored payroll; None if it is missing or damaged."""
+        return await self._load(month, "taken") or await self._load(month, "payroll")
+
+    async def closed(self, month: int, progress: CloseProgress = ignore_progress) -> Payroll:
+        """Return a period's payroll, calculated entirely by this node. Raises UsageError or UnavailableError."""
+        self.check_closed(month)
+        async with self.lock:
+            made = await self._closed(month, progress)
+            await self._audit(month, progress)
+            return made
+
+    async def known(self, month: int, progress: CloseProgress = ignore_progress) -> Payroll:
         """Return a period's payroll, even if some of its inputs were taken unverified from another node's payroll."""
-        self._check(month)
-        async with self._one:
+        self.check_closed(month)
+        async with self.lock:
             return await self._known(month, progress)
 
-    async def catch_up(self) -> None:
+    async def catch_up(self, progress: CloseProgress = ignore_progress) -> None:
         """Calculate the payroll of every finished payout period, if this node takes part in payouts.
 
         Raises UsageError or UnavailableError.
         """
         payouts = payouts_of(self._terms)
         if payouts is not None and self._tron is not None and self.last >= payouts.first_month:
-            await self.known(self.last)
+            await self.known(self.last, progress)
 
     async def received(self, accounts: Collection[Address]) -> PaymentsSeen:
         """Return the payments to the given accounts that TRON shows for all closed periods. Raises UnavailableError."""
         payouts = self.payouts
-        tron = self._asked
-        file = self._folder / "received"
+        tron = self.tron
+        file = self.folder / "received"
         first, until = self.span(payouts.first_month), (await tron.newest()).time
         over = range(first.month, self._calendar.hour(until) // self._terms.genesis.timing.month_hours)
         ours = {payment_id(self._terms.network, month, account) for month in over for account in accounts}
-        async with self._one:
+        async with self.lock:
             return await find_payments(tron, payouts, file, ours, first.ends, until)
 
-    async def check(self, listed: Payroll, progress: CloseProgress = _ignore_progress) -> ListVerdict:
+    async def check(self, listed: Payroll, progress: CloseProgress = ignore_progress) -> ListVerdict:
         """Recalculate the period of another node's payroll, `listed`, and compare the results. Raises CommandError."""
         if listed.network != self._terms.network:
             raise CheckFailedError("this is the payroll of another network")
-        self._check(listed.month)
-        async with self._one:
+        self.check_closed(listed.month)
+        async with self.lock:
             if (kept := await self._load(listed.month, "payroll")) is not None:
                 return ListVerdict(first_difference(kept, listed), ())
             made, unseen = await self._calculate(listed.month, progress, listed)
@@ -168,7 +193,8 @@ class PayrollCalculator:
                 await self._store(made, "taken" if unseen else "payroll")
             return ListVerdict(difference, unseen)
 
-    def _check(self, month: int) -> None:
+    def check_closed(self, month: int) -> None:
+        """Raise UsageError or UnavailableError unless a period has payouts and its end is final."""
         first = self.payouts.first_month
         if month < first:
             raise UsageError(f"payout period {month} has no payouts: they start with period {first}")
@@ -192,14 +218,36 @@ class PayrollCalculator:
             await self._store(kept, "payroll")
         return kept
 
-    async def _before(self, month: int, progress: CloseProgress) -> Payroll | None:
+    async def previous(self, month: int, progress: CloseProgress) -> Payroll | None:
         """Return the previous period's payroll, first closing any earlier periods in order."""
         earlier = range(self.payouts.first_month, month)
         made = None
         kept = next((period for period in reversed(earlier) if self.file_of(period)[0].exists()), earlier.start)
         for period in range(kept, month):
             made = await self._known(period, progress)
+        await self._audit(month - 1, progress)
         return made
+
+    async def _audit(self, month: int, progress: CloseProgress) -> None:
+        """Raise WrongPayrollError if a payroll up to this period has the wrong income and can still be recomputed.
+
+        Payrolls of earlier releases were stored without reconciliation. Paying one, or a later one, would make the
+        mistake permanent.
+        """
+        cashbook = self.cashbook(progress)
+        for period in range(max(self.payouts.first_month, min(month, self._audited + 1)), month + 1):
+            payroll = await self.stored(period)
+            if payroll is None or (came := (await cashbook.complete(period)).income) == payroll.income:
+                continue
+            pages = await cashbook.since(period)
+            chained = [later for page in pages if (later := await self.stored(page.month)) is not None]
+            payments = payments_for(range(period, pages[-1].month), chained, pages)
+            if not payments or contradicts(payments, payroll):
+                raise WrongPayrollError(
+                    f"the stored payroll of payout period {period} has an income of {usdt(payroll.income)} USDT, "
+                    f"but the treasury received {usdt(came)}: run `lucid-node payroll recompute {period}`"
+                )
+        self._audited = max(self._audited, month)
 
     async def _known(self, month: int, progress: CloseProgress) -> Payroll:
         return await self._load(month, "taken") or await self._closed(month, progress)
@@ -207,11 +255,16 @@ class PayrollCalculator:
     async def _calculate(
         self, month: int, progress: CloseProgress, listed: Payroll | None = None
     ) -> tuple[Payroll, tuple[str, ...]]:
-        """Return a period's payroll, and the inputs that this node could not verify."""
-        tron, before, span = self._asked, await self._before(month, progress), self.span(month)
+        return await self.calculate_after(await self.previous(month, progress), month, progress, listed)
+
+    async def calculate_after(
+        self, before: Payroll | None, month: int, progress: CloseProgress, listed: Payroll | None
+    ) -> tuple[Payroll, tuple[str, ...]]:
+        """Return the payroll that follows `before`, and the inputs that had to be taken from `listed`."""
+        span = self.span(month)
         found, unseen = await self._snapshot(span, before, progress, listed)
         await progress(f"payout period {month}: income")
-        came = await income(tron, self.payouts, span)
+        came = (await self.cashbook(progress).complete(month)).income
         await progress(f"payout period {month}: shares")
         inputs = self._terms.network, span, found, came, before, self.reference_fee(month)
         return await trio.to_thread.run_sync(calculate_payroll, *inputs), unseen
@@ -297,21 +350,25 @@ class PayrollCalculator:
     async def _load(self, month: int, kind: str) -> Payroll | None:
         def read() -> Payroll | None:
             try:
-                return read_payroll((self._folder / f"{month}.{kind}").read_bytes())
+                return read_payroll((self.folder / f"{month}.{kind}").read_bytes())
             except (OSError, MalformedError):
                 return None  # it will be calculated again
 
+        try:
+            await trio.to_thread.run_sync(finish_replacement, self.folder)
+        except OSError as error:
+            raise UnavailableError(f"cannot write to {self.folder}: {reason(error)}") from error
         return await trio.to_thread.run_sync(read)
 
     async def _store(self, payroll: Payroll, kind: str) -> None:
         def write() -> None:
-            self._folder.mkdir(mode=0o700, exist_ok=True)
-            durable.replace(self._folder / f"{payroll.month}.{kind}", pack(payroll))
+            self.folder.mkdir(mode=0o700, exist_ok=True)
+            durable.replace(self.folder / f"{payroll.month}.{kind}", pack(payroll))
 
         try:
             await trio.to_thread.run_sync(write)
         except OSError as error:
-            raise UnavailableError(f"cannot write to {self._folder}: {reason(error)}") from error
+            raise UnavailableError(f"cannot write to {self.folder}: {reason(error)}") from error
 
 
 def _pages(first: int, begin: int, last: int) -> Iterator[range]:

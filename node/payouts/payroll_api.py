@@ -1,4 +1,4 @@
-"""Handlers that close a payout period, verify another node's payroll, and list the payouts due to this node."""
+"""Handlers that close or recompute a payout period, verify another node's payroll, and list this node's payouts."""
 
 import os
 from collections.abc import Collection
@@ -13,6 +13,7 @@ from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import UsageError
 from node.payouts import calls
+from node.payouts.books_calls import RECOMPUTE_PAYROLL, PayrollDifference, RecomputeArguments, RecomputeResult
 from node.payouts.calls import (
     PayoutDue,
     PayoutList,
@@ -22,9 +23,11 @@ from node.payouts.calls import (
     PayrollResult,
     PayrollTotals,
 )
-from node.payouts.month_close import CloseProgress, PayrollCalculator
-from node.payouts.payroll import PAYROLL_BYTES_MAX, Payroll, payment_id, payroll_hash, read_payroll
+from node.payouts.income import CloseProgress
+from node.payouts.month_close import PayrollCalculator
+from node.payouts.payroll import PAYROLL_BYTES_MAX, Payroll, first_difference, payment_id, payroll_hash, read_payroll
 from node.payouts.received import SeenPayment
+from node.payouts.recompute import PayrollRecomputer
 
 
 class PayrollApi:
@@ -38,6 +41,7 @@ class PayrollApi:
         """Register the handlers."""
         control.register(calls.PAYROLL, self._payroll)
         control.register(calls.CHECK_PAYROLL, self._check)
+        control.register(RECOMPUTE_PAYROLL, self._recompute)
         control.register(calls.PAYOUTS, self._payouts)
 
     async def _payroll(self, request: Request[PayrollArguments]) -> PayrollResult:
@@ -50,20 +54,36 @@ class PayrollApi:
             month = max(last, self._closing.payouts.first_month)
         if month < 0:
             raise UsageError("the argument month must be the number of a payout period")
-        made = await self._closing.known(month, _progress_reporter(request))
+        made = await self._closing.known(month, progress_reporter(request))
         file, is_proven = self._closing.file_of(month)
         return {**_totals(made), "name": self._closing.name, "last": last, "file": str(file), "proven": is_proven}
 
     async def _check(self, request: Request[NoFields]) -> PayrollCheck:
         """Recompute the payroll sent as a file descriptor, and report the first difference."""
         listed = await trio.to_thread.run_sync(_read, request.take_fd())
-        found = await self._closing.check(listed, _progress_reporter(request))
+        found = await self._closing.check(listed, progress_reporter(request))
         return {"month": listed.month, "difference": found.difference, "not_proven": list(found.not_proven)}
+
+    async def _recompute(self, request: Request[RecomputeArguments]) -> RecomputeResult:
+        """Return what recomputing a period changes, and make the changes if the caller has confirmed them."""
+        recomputer = PayrollRecomputer(self._closing, progress_reporter(request))
+        month = request.args["month"]
+        if (confirmed := request.args.get("confirm")) is None:
+            plan, kept = await recomputer.preview(month), None
+        else:
+            plan, kept = await recomputer.apply(month, confirmed)
+        return {
+            "periods": [_difference(*change) for change in plan.changes],
+            "batches": len(plan.batches),
+            "payments": plan.payments,
+            "plan": plan.id,
+            "kept": None if kept is None else str(kept),
+        }
 
     async def _payouts(self, request: Request[NoFields]) -> PayoutList:
         """Return the amounts due to this node's accounts per closed period, in µUSDT, and the payments seen on TRON."""
         closing = self._closing
-        progress = _progress_reporter(request)
+        progress = progress_reporter(request)
         due = list[PayoutDue]()
         for month in range(closing.payouts.first_month, closing.last + 1):
             payroll = await closing.known(month, progress)
@@ -90,6 +110,22 @@ class PayrollApi:
         }
 
 
+def _difference(old: Payroll | None, new: Payroll) -> PayrollDifference:
+    before = set() if old is None else {(row.account, row.due) for row in old.rows() if row.due}
+    changed = before ^ {(row.account, row.due) for row in new.rows() if row.due}
+    return {
+        "month": new.month,
+        "old_income": None if old is None else old.income,
+        "new_income": new.income,
+        "old_due": None if old is None else sum(entitlement.gross for entitlement in old.entitlements()),
+        "new_due": sum(entitlement.gross for entitlement in new.entitlements()),
+        "old_hash": None if old is None else payroll_hash(old).hex(),
+        "new_hash": payroll_hash(new).hex(),
+        "accounts": len({account for account, _ in changed}),
+        "difference": (None if old is None else first_difference(new, old)) or "the file is missing or damaged",
+    }
+
+
 def _receipt(due: int, found: SeenPayment | None) -> PayoutReceipt:
     """Return the fields that describe a payment. They are None if TRON shows no payment."""
     if found is None:
@@ -97,7 +133,9 @@ def _receipt(due: int, found: SeenPayment | None) -> PayoutReceipt:
     return {"paid": found.amount, "fee": due - found.amount, "txid": found.txid.hex(), "time": found.at}
 
 
-def _progress_reporter(request: Request[Any]) -> CloseProgress:
+def progress_reporter(request: Request[Any]) -> CloseProgress:
+    """Return a callback that sends progress messages to the caller."""
+
     async def progress(step: str) -> None:
         await request.progress({"doing": step})
 

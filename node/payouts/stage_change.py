@@ -78,6 +78,7 @@ def _outdated(folder: Path, terms: NetworkTerms, before: PayoutStage, new: tuple
     migration = next((stage for stage in new if stage.payouts != before.payouts), None)
     if migration is not None:  # the routers may have returned funds since then, which would have counted as income
         first = min(first, period_at(terms, migration.signed))
+        entries += sorted(folder.glob("cashbook/*/*.page"))
     for entry in entries:
         numbered = _PERIOD.match(entry.name)
         is_later = numbered is not None and int(numbered[1]) >= first

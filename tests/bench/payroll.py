@@ -58,7 +58,7 @@ def _node(hall: Any, folder: Path) -> PayrollCalculator:
     genesis = replace(GENESIS, timing=Timing(LAW.slot_s, 30, 168, 720, 300, 3_000, 30))
     terms = replace(TERMS, genesis=genesis, payouts=replace(TERMS.payouts, first_month=0))
     hall.participant = SimpleNamespace(final=SimpleNamespace(hour=720), head=lambda: SimpleNamespace(payload=hall.head))
-    paid = Paid((GENESIS.created, b"\x55" * 20, 10**12))
+    paid = Paid((GENESIS.created, b"\x55" * 20, 10**12), now=GENESIS.created + 720 * 30 * LAW.slot_s * 1_000)
     return PayrollCalculator(hall, terms, replace(CALENDAR, hour_slots=30), folder, paid)
 
 

@@ -65,7 +65,7 @@ from tests.vectors.index import index_v1
 from tests.vectors.onion import onion_v1
 from tests.vectors.pairing import pairing_v1
 from tests.vectors.paying import storage_v1
-from tests.vectors.payroll import payroll_v1, payroll_v2
+from tests.vectors.payroll import cashbook_v1, payroll_v1, payroll_v2
 from tests.vectors.snapped import checkpoint_v3, snapshot_v4
 from tests.vectors.spoken import kept_v1, spoken_v1, spoken_v2, vault_v2, vault_v3
 from tests.vectors.stored import FOLDER
@@ -385,6 +385,7 @@ MAKERS: Final[dict[str, Callable[[], dict[str, Any]]]] = {
     "kept_v1": kept_v1,
     "payroll_v1": payroll_v1,
     "payroll_v2": payroll_v2,
+    "cashbook_v1": cashbook_v1,
     "releases_v1": releases_v1,
     "sending_v1": sending_v1,
     "snapshot_v4": snapshot_v4,

@@ -5,6 +5,7 @@ from typing import Any, Final
 from consensus.ids import Address, Digest, Millis, Network
 from consensus.records import pack
 from consensus.rewards.revenue import USDT
+from node.payouts.cashbook_page import CashbookAccount, CashbookPage, CashbookTransfer
 from node.payouts.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll
 from node.payouts.received import PaymentsSeen, SeenPayment
 from node.payouts.request_slots import address_orders, fee_share_spender, sign_address
@@ -56,3 +57,17 @@ def payroll_v2() -> dict[str, Any]:
         "request_calls": [order.data.hex() for order in address_orders(NETWORK, request)],
         "fee_share_spender": fee_share_spender(NETWORK).hex(),
     }
+
+
+def cashbook_page() -> CashbookPage:
+    """Return a page on which the treasury receives income and funds a router, which pays a holder."""
+    treasury, router = Address(b"\x11" * 20), Address(b"\x12" * 20)
+    funding = CashbookTransfer(treasury, router, 387 * USDT, Digest(b"\x05" * 32), 70)
+    payment = CashbookTransfer(router, RICH, 387 * USDT, Digest(b"\x04" * 32), 90, Digest(b"\x03" * 32), 1)
+    accounts = CashbookAccount(treasury, 1_000 * USDT + 1, 400 * USDT), CashbookAccount(router, 0)
+    return CashbookPage(4, Millis(5_000), accounts, (funding, payment))
+
+
+def cashbook_v1() -> dict[str, Any]:
+    """Return an encoded page of the treasury's cashbook."""
+    return {"origin": "A cashbook page of version 1 as first released.", "page": pack(cashbook_page()).hex()}

@@ -1,5 +1,6 @@
 """Closing a payout period: nodes with the full chain agree, and a node without it verifies another node's payroll."""
 
+import re
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -33,7 +34,7 @@ from node.payouts.received import STEP_MS, PaymentsSeen, SeenPayment, find_payme
 from node.settings import Config
 from node.store import Put
 from node.store.memory import MemoryStore
-from node.tron.responses import BlockAt, TronLog
+from node.tron.responses import BlockAt, SolidView, TronLog
 from node.tron.transactions import BlockRef
 from tests.node.chain.test_governance_api import Direct, Hall
 from tests.node.chain.test_outbox import LAW, ME, SECRET
@@ -50,40 +51,81 @@ CALENDAR = Timeline(Millis(GENESIS.created), 1_000 * LAW.slot_s, 3, 3)
 
 
 class Paid:
-    """A fake TRON with the given payments into the treasury, as (time, payer, amount)."""
+    """A fake TRON with the given payments into the treasury, as (time, payer, amount). A block's number is its time."""
 
-    def __init__(self, *paid: tuple[int, bytes, int]) -> None:
+    def __init__(self, *paid: tuple[int, bytes, int], now: int | None = None) -> None:
         self.paid = paid
+        self.now = period_end(3) if now is None else now
         self.payments: list[tuple[int, Address, Digest, int]] = []
         """Outgoing payments, as (time, router, payment ID, amount received)."""
+        self.others: list[tuple[int, bytes, bytes, int]] = []
+        """Further transfers, as (time, sender, recipient, amount)."""
+        self.unindexed = range(0)
+        """The times whose events are omitted."""
         self.asked: list[tuple[int, int]] = []
         """The time ranges for which outgoing payments were queried."""
 
+    def transfers(self) -> list[tuple[int, bytes, bytes, int, Digest]]:
+        """Return all transfers with their transaction IDs. A router gets what it sends just in time."""
+        treasury = PAYOUTS.treasury
+        plain = [
+            *((at, payer, treasury, amount) for at, payer, amount in self.paid),
+            *((at, OTHER, payer, amount) for at, payer, amount in self.paid if payer in PAYOUTS.all_routers),
+            *((at, treasury, router, amount) for at, router, _, amount in self.payments),
+            *self.others,
+        ]
+        return [
+            *((*transfer, Digest(keccak256(repr(transfer).encode()))) for transfer in plain),
+            *((at, router, ME, amount, name) for at, router, name, amount in self.payments),
+        ]
+
+    def balance(self, account: bytes, block: int) -> int:
+        moved = [transfer for transfer in self.transfers() if transfer[0] <= block]
+        return sum(((to == account) - (sender == account)) * amount for _, sender, to, amount, _ in moved)
+
     async def newest(self) -> BlockAt:
-        return await self.block(period_end(3))
+        return await self.block(self.now)
 
     async def block(self, number: int) -> BlockAt:
-        return BlockAt(BlockRef(number, PAYOUTS.tron), Millis(number))  # a block's number is its time
+        return BlockAt(BlockRef(number, PAYOUTS.tron), Millis(number))
+
+    async def account(self, _address: Address) -> Any:
+        return SimpleNamespace(created=GENESIS.created)
+
+    async def view(self, contract: Address | None, data: bytes, _caller: Address) -> Any:
+        """Answer `deprecated()` of the token, and the chain reader's `paid(id)` of the routers."""
+        reads = [] if contract else re.findall(re.escape(keccak256(b"paid(bytes32)")[:4]) + b"(.{32})", data, re.DOTALL)
+        done = {name for _, _, name, _ in self.payments}
+        return SimpleNamespace(refusal=None, output=b"".join(b"\1" + bytes(31) + bytes([one in done]) for one in reads))
+
+    async def solid_views(self, _contract: Address, data: bytes, _caller: Address) -> list[SolidView]:
+        solid = await self.newest()
+        return [SolidView(self.balance(data[-20:], self.now).to_bytes(32, "big"), solid, solid)]
 
     async def logs(self, contract: Address, topics: Any, since_ms: int, until_ms: int) -> list[TronLog]:
-        if contract != PAYOUTS.usdt:
-            self.asked.append((since_ms, until_ms))
-            return [
-                TronLog(
-                    contract, (PAID, name, ME.rjust(32, b"\0")), encode(["uint256", "uint16"], [amount, 1]), name, at, 0
-                )
-                for at, router, name, amount in self.payments
-                if router == contract and since_ms <= at < until_ms
+        if contract == PAYOUTS.usdt:
+            logs = [
+                TronLog(contract, (TRANSFER, word(sender), word(to)), amount.to_bytes(32, "big"), name, at, 0)
+                for at, sender, to, amount, name in self.transfers()
             ]
-        treasury = PAYOUTS.treasury.rjust(32, b"\0")
-        assert (contract, topics) == (PAYOUTS.usdt, [TRANSFER, None, treasury])
+        else:
+            self.asked.append((since_ms, until_ms))
+            logs = [
+                TronLog(contract, (PAID, name, word(ME)), encode(["uint256", "uint16"], [amount, 1]), name, at, 1)
+                for at, router, name, amount in self.payments
+                if router == contract
+            ]
         return [
-            TronLog(
-                contract, (TRANSFER, payer.rjust(32, b"\0"), treasury), amount.to_bytes(32, "big"), PAYOUTS.tron, at, 0
-            )
-            for at, payer, amount in self.paid
-            if since_ms <= at < until_ms
+            log
+            for log in logs
+            if since_ms <= log.block < until_ms
+            and log.block not in self.unindexed
+            and all(wanted in (None, topic) for wanted, topic in zip(topics, log.topics, strict=False))
         ]
+
+
+def word(address: bytes) -> bytes:
+    return address.rjust(32, b"\0")
 
 
 def period_end(month: int) -> int:
@@ -126,7 +168,7 @@ def calculator_of(hall: Any, folder: Path, hour: int = 12) -> PayrollCalculator:
     hall.participant = SimpleNamespace(
         final=SimpleNamespace(hour=hour), head=lambda: SimpleNamespace(payload=hall.head)
     )
-    return PayrollCalculator(hall, TERMS, CALENDAR, folder, TRON)
+    return PayrollCalculator(hall, TERMS, CALENDAR, folder, Paid(*TRON.paid, now=period_end(hour // 4)))
 
 
 def node_from_checkpoint(hall: Hall, number: int) -> Any:
@@ -290,7 +332,7 @@ async def test_blocks_are_retained_until_their_periods_are_closed(tmp_path: Path
     await kept.prune()
     assert store.peek("chain", (key_of(0),)) is None
     chain.executor.ask.assert_awaited_with("prune", 6, 6)
-    assert sorted(file.name for file in tmp_path.iterdir()) == ["1.payroll", "2.payroll"]
+    assert sorted(file.name for file in tmp_path.iterdir()) == ["1.payroll", "2.payroll", "cashbook"]
 
 
 def test_balances_match_the_token_contract() -> None:

@@ -8,7 +8,8 @@ import pytest
 from consensus.ids import Address, Digest, Millis
 from consensus.rewards.revenue import USDT
 from node.exits import UnavailableError
-from node.payouts.income import income
+from node.payouts.cashbook_page import DESTROYED
+from node.payouts.income import TransferReader, income
 from node.payouts.payroll import MonthSpan, payment_id
 from node.payouts.received import SeenPayment, find_payments
 from node.sandbox.blocks import FAUCET_ADDRESS
@@ -18,6 +19,7 @@ from node.tron.routers import Caps, Disbursement
 from node.tron.transactions import ContractCall, Deploy, SignedTransaction, deployed_at, txid
 from node.tron.worker_client import tron
 from tests.node.network_spec.test_network_file import PAYOUTS
+from tests.node.payouts.payer import INCOME, paying
 from tests.node.sandbox.stage import PEOPLE, TRX
 from tests.node.sandbox.test_process import _send
 
@@ -70,3 +72,21 @@ async def test_only_solid_blocks_count_for_income_and_payments(tmp_path: Path) -
         (seen,) = (await find_payments(asked, payouts, file, {name}, begins, await later())).payments
         assert seen == SeenPayment(name, 58 * USDT, txid(paid.raw), seen.at)
         assert ends < seen.at < (await asked.newest()).time
+
+
+async def test_balances_reveal_a_missing_index_and_destroyed_funds(tmp_path: Path) -> None:
+    async with paying(tmp_path / "tron") as stage:
+        box, payouts, faucet = stage.box, stage.payouts, stage.faucet
+        span = MonthSpan(0, Millis(0), Millis((await stage.tron.newest()).time + 1))
+        await box.skip(10)
+        fronts = [await box.front("full", logs_from=(await stage.tron.newest()).ref.number) for _ in range(2)]
+        async with tron([front.url for front in fronts], None, may_be_plain=True) as unindexed:
+            with pytest.raises(UnavailableError, match="index"):
+                await income(unindexed, payouts, span)
+        await faucet.pay(payouts.usdt, payouts.router, 3)
+        for function in ("addBlackList(address)", "destroyBlackFunds(address)"):
+            await _call(box, payouts.usdt, routers.call(function, payouts.treasury))
+        reader = TransferReader(stage.tron, payouts, lambda month: MonthSpan(month, Millis(0), Millis(1 << 60)))
+        (page,) = await reader.since_creation(await reader.solid_until())
+        assert (page.income, [*page.closing().values()]) == (INCOME, [0, 3, 0])
+        assert [(transfer.to, transfer.amount) for transfer in page.transfers] == [(DESTROYED, INCOME)]

@@ -16,7 +16,7 @@ from consensus.records import pack
 from consensus.rewards.revenue import USDT
 from node.accounts.rewards_api import RewardsApi
 from node.cli import parser
-from node.commands import earnings, payroll
+from node.commands import earnings, payroll, payroll_recompute, statement
 from node.config import Home
 from node.console import Console
 from node.control.server import ControlServer
@@ -24,6 +24,7 @@ from node.exits import CommandError, UnavailableError, UsageError
 from node.payouts.month_close import PayrollCalculator
 from node.payouts.payroll import payment_id, read_payroll
 from node.payouts.payroll_api import PayrollApi
+from node.payouts.statement_api import TreasuryBooks
 from node.store.memory import MemoryStore
 from node.tron.addresses import format_address
 from tests.node.control.declared import checked_call
@@ -55,6 +56,8 @@ class Shell:
         calculator_of(hall, folder)
         closing = PayrollCalculator(hall, PAYING, CALENDAR, folder / "payrolls", self.tron)  # type: ignore[arg-type]
         PayrollApi(closing, [ME, BOUGHT]).register(control)
+        TreasuryBooks(closing).register(control)
+        self.closing = closing
         RewardsApi(hall, [ME, BOUGHT], lambda: Millis(period_end(3)), MemoryStore()).register(control)  # type: ignore[arg-type]
         monkeypatch.setattr(Home, "check", lambda _: None)
         self.home, self.told = Home(folder), list[str]()
@@ -68,6 +71,8 @@ class Shell:
 
         monkeypatch.setattr(payroll, "ask", ask)
         monkeypatch.setattr(earnings, "ask", ask)
+        monkeypatch.setattr(payroll_recompute, "ask", ask)
+        monkeypatch.setattr(statement, "ask", ask)
         monkeypatch.setattr("node.accounts.monthly_earnings.ask", ask)
 
     def run(self, *words: str, as_json: bool = False) -> tuple[int, str]:
