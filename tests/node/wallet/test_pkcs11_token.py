@@ -13,7 +13,9 @@ from pkcs11 import Attribute
 from node.cli import main
 from node.config import Home
 from node.exits import UnavailableError, UsageError
+from node.secp256k1 import signer_of_digest
 from node.tron.addresses import format_address
+from node.tron.transactions import message_digest
 from node.wallet import pkcs11_token
 from node.wallet.signers import DeviceSigner, signer
 from node.wallet.vault import Secrets, seal_vault
@@ -64,6 +66,7 @@ def test_key_is_generated_and_signs_in_the_token(home: Home) -> None:
             assert one.address == DeviceSigner(made.public, bytes).address
             for raw in range(24):  # half of the signatures come with a high s
                 check(one, b"%d" % raw)
+            assert signer_of_digest(message_digest(b"kyc"), one.sign_message(b"kyc")) == one.address
 
 
 def test_unknown_token_or_key_error_lists_the_available_ones(home: Home) -> None:
