@@ -16,6 +16,7 @@ from node.network_spec import calls as network
 from node.payouts import books_calls as books
 from node.payouts import calls as payouts
 from node.payouts import request_calls as payout_requests
+from node.payouts import stage_calls as stages
 from node.search import calls as search
 from node.sessions import calls as sessions
 from node.sessions import key_calls as keys
@@ -42,5 +43,6 @@ BY_FEATURE: Final[Mapping[str, tuple[DaemonCall[Any, Any], ...]]] = {
     "Payouts": _declared_in(payouts),
     "Payout requests": _declared_in(payout_requests),
     "Bookkeeping": _declared_in(books),
+    "Payout stages": _declared_in(stages),
 }
 CALLS: Final[Mapping[str, DaemonCall[Any, Any]]] = {call.name: call for calls in BY_FEATURE.values() for call in calls}

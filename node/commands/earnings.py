@@ -17,6 +17,8 @@ from node.config import Home
 from node.console import Console
 from node.control.client import ask
 from node.exits import DONE, CommandError
+from node.network_spec.membership import joined_network
+from node.network_spec.stage_revisions import describe_spans, ledger_spans
 from node.payouts.calls import PAYOUTS, PayoutRow
 from node.payouts.payroll import usdt
 from node.tron.amounts import format_amount
@@ -39,13 +41,14 @@ def earnings(args: argparse.Namespace, home: Home, console: Console) -> int:
     rewards = [reward for reward in rewards if reward["time"] >= (args.since or 0)]
     rows = monthly_totals(home, rewards, last["now"])
     payouts, unknown = _payouts(home, console, args.since or 0)
-    for line in (*_table(rows, last["begins"]), "", *_format_payouts(payouts, unknown)):
+    ledgers = ledger_spans(joined_network(home))
+    for line in (*_table(rows, last["begins"]), "", *describe_spans(ledgers), *_format_payouts(payouts, unknown)):
         console.say(line)
     explain_requests(home, console)
     if args.csv is not None:
         write_new_file(Path(args.csv), _csv(rewards, payouts, last["now"]).encode())
         console.say(f"Wrote {len(rewards)} rewards and {len(payouts)} payouts to {args.csv}, one per line.")
-    payout_fields = {"payouts": payouts, "payouts_unknown": unknown}
+    payout_fields = {"payouts": payouts, "payouts_unknown": unknown, "ledgers": ledgers}
     console.result({"months": rows, "begins_block": last["begins"], "csv": args.csv, **payout_fields})
     return DONE
 

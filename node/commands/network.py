@@ -14,6 +14,7 @@ from consensus.records import pack
 from node import value_parsers
 from node.commands import upgrade, voters
 from node.commands.options import CommandParser
+from node.commands.payout_stages import announce_stages
 from node.commands.traffic_text import show_expected_traffic
 from node.config import Home
 from node.console import Console, shell_word
@@ -31,9 +32,9 @@ from node.network_spec.network_file import (
     NetworkTerms,
     Timing,
     newer,
-    payouts_of,
     qr_text,
 )
+from node.network_spec.stage_revisions import check_keeps_stages, ledger_spans
 from node.output_files import output
 from node.wallet.passphrases import unlock
 from pipeline.proofs.manifest import Signed
@@ -268,16 +269,13 @@ def update(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise UsageError(
             f"{args.file} is not newer than this node's network file (sequence {held.sequence}): nothing was changed"
         )
-    elif (payouts := payouts_of(held)) is not None and payouts_of(terms) != payouts:
-        raise UsageError(
-            f"{args.file} changes the network's payout accounts, which would lose carried-over amounts and could "
-            "repeat payments: ask its author to revise the newest file; nothing was changed"
-        )
     else:
+        check_keeps_stages(held, terms, args.file)
         upgrade.check_revision(home, held, terms, args.file)
         save_network_file(home, text_of(signed, terms), first=False)
         console.say(f"{home.path} now has sequence {terms.sequence} of {terms.genesis.name}.")
         upgrade.announce_adoption(home, held, terms, console)
+        announce_stages(home, held, terms, console)
     _show(signed, terms, console, {})
     return DONE
 
@@ -303,6 +301,7 @@ def _show(signed: Signed, terms: NetworkTerms, console: Console, more: dict[str,
         "transport": genesis.carrier.name.lower(),
         "rules": genesis.rules,
         "rules_2_era": terms.rules_2_era,
+        "ledgers": ledger_spans(terms),
         "bootstrap": bootstrap,
         "bytes": len(pack(signed)),
     }

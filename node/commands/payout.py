@@ -14,6 +14,7 @@ from consensus.ids import Address
 from consensus.records import pack
 from consensus.rewards.revenue import USDT
 from node import value_parsers
+from node.commands import payout_stages
 from node.commands.confirming import add_yes, confirm_irreversible
 from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
@@ -369,6 +370,7 @@ def define_payout(parser: CommandParser) -> None:
     parser.add_command("set-fee-share", "choose how much of a payment fees may take", define_set_fee_share)
     parser.add_command("requests", "show payout addresses and fee shares", define_requests)
     parser.add_command("pause", "stop all payouts immediately", _define_pause)
+    payout_stages.add_commands(parser)
 
 
 def _define_prepare(parser: CommandParser) -> None:

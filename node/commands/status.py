@@ -17,6 +17,7 @@ from node.health.clock_status import describe_clock
 from node.health.finality import describe_finality
 from node.health.isolation import ISOLATED, reaches_no_member
 from node.health.status import NodeStatus, RunningStatus, StoppedStatus, StoredStatus, status_of
+from node.network_spec.stage_revisions import describe_spans
 from node.sessions.calls import IndexSummary, SessionRow
 from node.sessions.missing_keys import KEYS_MISSING
 from node.store.compaction import should_compact
@@ -49,6 +50,7 @@ def _running_lines(facts: RunningStatus, when: EpochFormatter, *, is_isolated: b
     yield f"node       {facts['node']}"
     yield f"network    {facts['network']} ({facts['mode']})"
     yield f"currency   {LEDGER[facts['ledger']]}"
+    yield from (f"           {line}" for line in describe_spans(facts["ledgers"]))
     yield from _address_lines(facts)
     yield (
         f"peers      {len(facts['peers'])} connected, {facts['mesh']} in the mesh, "

@@ -20,7 +20,7 @@ from node.health.finality import ID_DIGITS
 from node.network_spec.calls import RELOAD_NETWORK
 from node.network_spec.description import text_of
 from node.network_spec.membership import joined_network, save_network_file
-from node.network_spec.network_file import NetworkTerms, newer, seal_terms
+from node.network_spec.network_file import NetworkTerms, newer, seal_terms, stages_of
 from node.network_spec.timeline import calendar_of, era_start
 from node.output_files import output
 from node.wallet.passphrases import unlock
@@ -110,12 +110,14 @@ def check_revision(home: Home, held: NetworkTerms, terms: NetworkTerms, name: st
 
 
 def check_revisable(home: Home, terms: NetworkTerms, name: str) -> None:
-    """Raise UsageError if a revision of this file would lose the upgrade that the author's own node has."""
+    """Raise UsageError if a revision of this file would lose an upgrade or a payout stage that this node has."""
     held = joined_network(home)
     if held is None or held.network != terms.network or newer(terms, held):
         return
     if held.adoption_era != terms.adoption_era:
         raise UsageError(f"{name} predates the upgrade to rules 2: revise {shell_word(home.network)} instead")
+    if len(stages_of(held)) > max(1, len(stages_of(terms))):
+        raise UsageError(f"{name} predates a change of the payouts: revise {shell_word(home.network)} instead")
 
 
 def _is_fixed(home: Home, held: NetworkTerms, era: int) -> bool:

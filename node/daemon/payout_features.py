@@ -1,16 +1,23 @@
 """The wiring of the TRON client and of payouts."""
 
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection
 from functools import partial
-from typing import Final
+from typing import Any, Final
+
+import trio
 
 from consensus.ids import Address, NodeId
 from node.chain.governance import signers_of
+from node.control.client import ask
+from node.control.declaration import DaemonCall
 from node.daemon.context import DaemonContext, SupervisedTasks
-from node.network_spec.network_file import Carrier, payouts_of
+from node.network_spec.calls import RELOAD_NETWORK
+from node.network_spec.network_file import Carrier, NetworkTerms, payouts_of
 from node.network_spec.payout_config import Payouts
 from node.payouts.batch_api import BatchApi, PayoutPauseApi, PayoutSetupApi
+from node.payouts.calls import PAUSE_PAYOUTS
 from node.payouts.disburse import PayoutSender
+from node.payouts.handover import StageHandover
 from node.payouts.inbox import BatchInbox
 from node.payouts.month_close import PayrollCalculator
 from node.payouts.preflight import BatchChecker
@@ -19,9 +26,12 @@ from node.payouts.request_rules import RequestRules
 from node.payouts.requests import RequestBook
 from node.payouts.signature_exchange import SignatureExchange
 from node.payouts.signing_api import SigningApi
+from node.payouts.stage_api import StageApi
+from node.payouts.stage_plans import StageTools
 from node.payouts.treasury_api import TreasuryApi
 from node.payouts.tron_account_api import TronAccountApi
 from node.payouts.tron_check_api import register_tron_check
+from node.transport_setup import tron_of
 from node.tron.outbox import POLL_S as TRON_LOOK_S
 from node.tron.outbox import TronOutbox
 from node.tron.worker_client import Tron
@@ -36,6 +46,7 @@ class TronFeature:
     def __init__(self, context: DaemonContext, client: Tron) -> None:
         interval_s = SANDBOX_POLL_S if context.terms.genesis.carrier is Carrier.LOOPBACK else TRON_LOOK_S
         self.client = client
+        self.interval_s = interval_s
         payouts = payouts_of(context.terms)
         books = 0 if payouts is None else payouts.books
         self.outbox = TronOutbox(context.opened.store, client, context.log, interval_s, books=books)
@@ -65,19 +76,23 @@ class PayoutFeature:
         keys = context.opened.secrets.accounts
         signers = partial(_signers, context)
         rules = RequestRules(requests, payouts, tron.client, context.host.clock.now)
-        builder = BatchBuilder(context.network, payouts, payrolls, tron.client, context.host.clock.now, rules)
+        payable = StageHandover(payrolls, payouts, tron.client, context.opened.home.payrolls, context.host.clock.now)
+        builder = BatchBuilder(context.network, payouts, payable, tron.client, context.host.clock.now, rules)
         checker = BatchChecker(payouts, tron.client, context.host.clock.now)
         self._sender = PayoutSender(payouts, tron.outbox, context.opened.home.payrolls, signers, context.log, checker)
         self._exchange = _signature_exchange(context, payouts)
         BatchApi(context.network, builder, self._sender, signers).register(control)
         PayoutPauseApi(payouts, tron.client, tron.outbox, keys).register(control)
         self._exchange.register(control)
+        self._stages = _stage_api(context, payrolls, tron)
+        self._stages.register(control)
         SigningApi(payouts, builder, self._exchange, signers, keys).register(control)
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Start sending batches and exchanging signatures."""
         tasks.keep("payouts", self._sender.run)
         tasks.keep("payouts to sign", self._exchange.run)
+        tasks.keep("payout stages", self._stages.run)
 
 
 def register_tron_calls(context: DaemonContext, outbox: TronOutbox | None) -> None:
@@ -93,6 +108,38 @@ async def _signers(context: DaemonContext) -> Collection[Address]:
     voted = [] if context.chain is None else await signers_of(context.chain.executor, context.chain.head)
     payouts = payouts_of(context.terms)
     return voted or (() if payouts is None else payouts.signers)
+
+
+def _stage_api(context: DaemonContext, payrolls: PayrollCalculator, tron: TronFeature) -> StageApi:
+    """Create the calls with which the network's author changes the payouts."""
+    opened = context.opened
+    terms = context.terms
+
+    def any_chain() -> Tron:
+        client = tron_of(opened.home, opened.config, NetworkTerms(terms.genesis, terms.sequence, terms.issued, ()))
+        assert client is not None, "payouts require TRON nodes"
+        return client
+
+    def outbox_for(client: Tron, name: bytes) -> TronOutbox:
+        return TronOutbox(opened.store, client, context.log, tron.interval_s, books=name)
+
+    def own_call(call: DaemonCall[Any, Any]) -> Callable[[], Awaitable[object]]:
+        return partial(trio.to_thread.run_sync, ask, opened.home.path, call, abandon_on_cancel=True)
+
+    secrets = opened.secrets
+    signers = partial(_signers, context)
+    tools = StageTools(
+        tron.client,
+        tron.outbox,
+        payrolls,
+        secrets.account_key,
+        secrets.accounts,
+        signers,
+        any_chain,
+        outbox_for,
+        own_call(PAUSE_PAYOUTS),
+    )
+    return StageApi(opened.home, secrets.identity, tools, context.host.clock.now, own_call(RELOAD_NETWORK))
 
 
 def _signature_exchange(context: DaemonContext, payouts: Payouts) -> SignatureExchange:

@@ -11,6 +11,7 @@ from node.config import Home
 from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, ask
 from node.health.calls import STATUS, DaemonStatus, DiskSpace, ReplicaCounts
 from node.network_spec.membership import joined_network, ledger_mode_of
+from node.network_spec.stage_revisions import LedgerSpan, ledger_spans
 from node.overlay.replicas import custody_index
 from node.payouts.send_problems import read_problems
 from node.sessions.calls import ReplicationSummary, SessionRow
@@ -65,6 +66,7 @@ class StoredStatus(_StoreStatus, _WaitingPayouts):
 
     ledger: str
     payout_problems: list[PayoutProblem]
+    ledgers: list[LedgerSpan]
     backup: BackupSummary | None
     alerts: list[str]
 
@@ -195,6 +197,7 @@ def stored_status(home: Home) -> StoredStatus:
     return {
         **_store_status(home),
         "ledger": ledger_mode_of(home),
+        "ledgers": ledger_spans(joined_network(home)),
         **_payouts(home),
         "payout_problems": [{"month": month, "problem": why} for month, why in read_problems(home.payrolls).items()],
         "backup": _backup(home),

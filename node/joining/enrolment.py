@@ -13,6 +13,7 @@ from node.exits import CommandError, UnavailableError, UsageError, reason
 from node.net.contacts import MemberContact, read_contacts, with_invited, write_contacts
 from node.network_spec.membership import carrier_of, joined_network, save_network_file
 from node.network_spec.network_file import NetworkTerms, newer
+from node.network_spec.stage_revisions import check_keeps_stages
 from node.sessions import records
 from node.store.reading import has_store, read_only
 from node.wallet.passphrases import vault_bytes
@@ -44,6 +45,8 @@ def enrol(home: Home, terms: NetworkTerms, text: str, *, provisional: bool = Fal
     """Store a network file after `check_can_join` has passed. Raises UsageError or UnavailableError."""
     held = joined_network(home) if home.provisional.exists() else None
     if held is None or not newer(held, terms):
+        if held is not None and held.network == terms.network:
+            check_keeps_stages(held, terms, "this file")
         save_network_file(home, text, first=held is None)
     if provisional:
         home.provisional.touch()

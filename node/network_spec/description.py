@@ -2,7 +2,8 @@
 
 from consensus.params import RULES_1
 from node.console import format_time
-from node.network_spec.network_file import NetworkTerms, payouts_of, write_file
+from node.network_spec.network_file import NetworkTerms, PayingTerms, write_file
+from node.network_spec.stage_revisions import describe_stages
 from node.tron.addresses import format_address
 from pipeline.proofs.manifest import Signed
 
@@ -41,11 +42,13 @@ def describe_network(terms: NetworkTerms) -> list[str]:
         f"rules      {genesis.rules}" + (f", and 2 from era {terms.adoption_era}" if terms.adoption_era else ""),
         f"admission  2^{genesis.admission_bits} hashes",
     ]
-    if (payouts := payouts_of(terms)) is not None:
+    if isinstance(terms, PayingTerms):
+        payouts = terms.payouts
         lines += [
             f"treasury   {format_address(payouts.treasury)} on TRON, USDT contract {format_address(payouts.usdt)}",
             f"routers    {format_address(payouts.router)}, and {format_address(payouts.kyc_router)} with KYC",
             f"signers    {', '.join(map(format_address, payouts.signers))}, until a vote replaces them",
+            *(f"then       {line}" for line in describe_stages(terms)),
         ]
     first = "fallback" if genesis.rules == RULES_1 else "founder"
     lines += [f"{'founder' if at else first:<11}{node.hex()}" for at, node in enumerate(genesis.founders)]

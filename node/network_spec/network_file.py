@@ -28,7 +28,7 @@ from consensus.params import RANK_MS_MIN, RULES_1, RULES_2, LeaderRule
 from consensus.records import Added, Between, Most, Size, from_value, pack, unpack
 from consensus.signing import KeyPair, digest, verify
 from node.network_spec.payout_config import Payouts
-from node.network_spec.stages import STAGES_MAX, PayoutStage, check_first, check_successor
+from node.network_spec.stages import STAGES_MAX, PayoutStage, check_first, check_successor, without_postponed
 from pipeline.proofs.manifest import Signed
 
 HEADER: Final = "lucid-network 1"
@@ -215,7 +215,7 @@ def stages_of(terms: NetworkTerms) -> tuple[PayoutStage, ...]:
 
 def stage_of(terms: NetworkTerms, period: int) -> PayoutStage:
     """Return the stage under which a period's payroll is calculated. The network must have payouts."""
-    stages = stages_of(terms)
+    stages = without_postponed(stages_of(terms))
     return next((stage for stage in reversed(stages) if stage.period <= period), stages[0])
 
 

@@ -68,13 +68,13 @@ class LedgerMode(StrEnum):
 
 _MAINNET: Final = "00000000000000001ebf88508a03865c71d452e25f4d51194196a1d22b6653dc"
 """The ID of the genesis block of TRON's mainnet."""
-_TETHER: Final = "a614f803b6fd780986a42c78ec9c7f77e6ded13c"
+TETHER: Final = Address(bytes.fromhex("a614f803b6fd780986a42c78ec9c7f77e6ded13c"))
 """Tether's mainnet contract, TR7NHqjeKQxGTCi8q8ZY4pL8otSzgjLj6t. Anyone can create another token called USDT."""
 
 
 def is_real_usdt(genesis: Digest, token: Address) -> bool:
     """Return whether a token is Tether's USDT on TRON's mainnet."""
-    return (genesis.hex(), token.hex()) == (_MAINNET, _TETHER)
+    return (genesis.hex(), token) == (_MAINNET, TETHER)
 
 
 def ledger_mode(payouts: Payouts | None) -> LedgerMode:

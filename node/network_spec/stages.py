@@ -15,7 +15,7 @@ from typing import Annotated, ClassVar, Final
 
 from consensus.encoding import MalformedError
 from consensus.ids import Millis
-from consensus.records import Between
+from consensus.records import Added, Between
 from consensus.rewards.revenue import USDT
 from node.network_spec.payout_config import LedgerMode, Payouts, check_payouts, ledger_mode
 
@@ -37,11 +37,34 @@ class PayoutStage:
     payouts: Payouts
     reference_fee: Annotated[int, Between(0, REFERENCE_FEE_MAX)]
     """The fee per payment, in µUSDT, that payroll version 2 assumes; 0 under version 1."""
+    postpones: Annotated[bool, Added()] = False
+    """Whether the previous change of the reference fee is void, because the signers paid without knowing of it."""
 
     @property
     def payroll_version(self) -> int:
         """The version of the stage's payrolls."""
         return 2 if self.reference_fee else 1
+
+
+def last_fee_change(stages: Sequence[PayoutStage]) -> int:
+    """Return the position of the last stage that set the reference fee, or 0 if none did."""
+    changes = (
+        at
+        for at in range(1, len(stages))
+        if stages[at].postpones or stages[at].reference_fee != stages[at - 1].reference_fee
+    )
+    return max(changes, default=0)
+
+
+def without_postponed(stages: Sequence[PayoutStage]) -> list[PayoutStage]:
+    """Return the stages with the reference fees that apply, which are the earlier ones where a change was postponed."""
+    applied = list(stages)
+    for at, stage in enumerate(stages):
+        if stage.postpones:
+            void = last_fee_change(stages[:at])
+            fee = applied[void - 1].reference_fee
+            applied[void:at] = [replace(earlier, reference_fee=fee) for earlier in applied[void:at]]
+    return applied
 
 
 def check_first(payouts: Payouts) -> None:
@@ -61,11 +84,13 @@ def check_successor(earlier: Sequence[PayoutStage], stage: PayoutStage) -> None:
         raise MalformedError("a payout stage cannot return to an earlier payroll version")
     if 0 < stage.reference_fee < REFERENCE_FEE_MIN:
         raise MalformedError(f"the reference fee must be at least {REFERENCE_FEE_MIN // USDT} USDT")
+    if stage.postpones and not before.reference_fee:
+        raise MalformedError("a payout stage postpones a reference fee that was never set")
     if stage.payouts.books != before.payouts.books:
         _check_new_books(earlier, stage)
     elif stage.payouts != before.payouts:
         _check_new_routers(before.payouts, stage.payouts)
-    elif stage.reference_fee == before.reference_fee:
+    elif stage.reference_fee == before.reference_fee and not stage.postpones:
         raise MalformedError("a payout stage changes nothing")
 
 

@@ -196,6 +196,8 @@ class PayrollCalculator:
     def check_closed(self, month: int) -> None:
         """Raise UsageError or UnavailableError unless a period has payouts and its end is final."""
         first = self.payouts.first_month
+        if month < first and self.payouts.books:
+            raise UsageError(f"payout period {month} had test money, which has lapsed: choose one from {first}")
         if month < first:
             raise UsageError(f"payout period {month} has no payouts: they start with period {first}")
         if month > self.last:

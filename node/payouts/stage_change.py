@@ -16,8 +16,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis
 from consensus.records import pack, unpack
 from node.exits import UnavailableError, reason
-from node.network_spec.network_file import NetworkTerms, first_stages, in_force, period_at, stages_of
-from node.network_spec.stages import PayoutStage
+from node.network_spec.network_file import NetworkTerms, first_stages, in_force, period_at, stage_of, stages_of
 from pipeline import durable
 
 APPLIED: Final = "stages"
@@ -49,17 +48,19 @@ def apply_stages(folder: Path, terms: NetworkTerms, now: Millis) -> NetworkTerms
 
     Blocks. Raises UnavailableError.
     """
-    if len(stages_of(terms)) < 2:
+    if not stages_of(terms):
         return terms
     try:
         applied = read_applied(folder)
         # A clock that is set back must not reopen closed books.
         followed = first_stages(terms, max(applied.count, len(stages_of(in_force(terms, now)))))
         stages = stages_of(followed)
-        if len(stages) > applied.count:
+        if len(stages) < applied.count:  # an older file was restored by hand: the stages must be applied again later
+            durable.replace(folder / APPLIED, pack(AppliedStages(len(stages), applied.routers_since)))
+        elif len(stages) > applied.count:
             before = stages[applied.count - 1]
             folder.mkdir(mode=0o700, exist_ok=True)
-            _move_aside(folder, list(_outdated(folder, followed, before, stages[applied.count :])), now)
+            _move_aside(folder, list(_outdated(folder, followed, applied.count)), now)
             has_new_routers = stages[-1].payouts.former_routers != before.payouts.former_routers
             since = now if has_new_routers else applied.routers_since
             durable.replace(folder / APPLIED, pack(AppliedStages(len(stages), since)))
@@ -68,20 +69,32 @@ def apply_stages(folder: Path, terms: NetworkTerms, now: Millis) -> NetworkTerms
     return followed
 
 
-def _outdated(folder: Path, terms: NetworkTerms, before: PayoutStage, new: tuple[PayoutStage, ...]) -> Iterator[Path]:
-    """Yield the entries of the directory that are wrong under the new stages."""
+def has_outdated_payroll(folder: Path, month: int) -> bool:
+    """Return whether this node had calculated a period's payroll before it learnt of a stage that affects it."""
+    return any(folder.glob(f"{OUTDATED}/*/{month}.payroll"))
+
+
+def _outdated(folder: Path, terms: NetworkTerms, known: int) -> Iterator[Path]:
+    """Yield the entries of the directory that are wrong if it reflects only the first `known` stages."""
+    stages = stages_of(terms)
+    before = stages[known - 1].payouts
     entries = [entry for entry in sorted(folder.iterdir()) if entry.name not in {APPLIED, OUTDATED}]
-    if new[-1].payouts.books != before.payouts.books:
+    if stages[-1].payouts.books != before.books:
         yield from entries
         return
-    first = new[0].period
-    migration = next((stage for stage in new if stage.payouts != before.payouts), None)
+    earlier = first_stages(terms, known)
+    changed = [
+        stage.period
+        for stage in stages
+        if stage_of(earlier, stage.period).reference_fee != stage_of(terms, stage.period).reference_fee
+    ]
+    migration = next((stage for stage in stages[known:] if stage.payouts != before), None)
     if migration is not None:  # the routers may have returned funds since then, which would have counted as income
-        first = min(first, period_at(terms, migration.signed))
         entries += sorted(folder.glob("cashbook/*/*.page"))
+        changed.append(period_at(terms, migration.signed))
     for entry in entries:
         numbered = _PERIOD.match(entry.name)
-        is_later = numbered is not None and int(numbered[1]) >= first
+        is_later = numbered is not None and any(int(numbered[1]) >= period for period in changed)
         depends_on_routers = entry.name in {"received", "inbox"} or entry.suffix == ".batch"
         if is_later or (migration is not None and depends_on_routers):
             yield entry

@@ -35,7 +35,7 @@ from node.tron.transactions import RAW_BYTES_MAX, SignedTransaction, read, signe
 TRON: Final = "tron"
 """The name of the store's table."""
 BOOKS: Final = "books"
-"""The prefix of the stored keys of a network's later treasuries. Their number and the transaction's key follow."""
+"""The prefix of the stored keys of a network's later treasuries. Their number or name follows, then the key."""
 EARLIER_MAX: Final = 64
 REASON_MAX: Final = 500
 POLL_S: Final = 3.0
@@ -105,7 +105,9 @@ class AlreadySentError(LucidError):
 class TronOutbox:
     """The durable queue of the TRON transactions that this node has sent or is about to send."""
 
-    def __init__(self, store: Store, tron: TronPort, log: EventLog, look_s: float = POLL_S, books: int = 0) -> None:
+    def __init__(
+        self, store: Store, tron: TronPort, log: EventLog, look_s: float = POLL_S, books: int | bytes = 0
+    ) -> None:
         self._store = store
         self._scope: Key = (BOOKS, books) if books else ()
         """Keeps test transactions from being resent on another chain, and from counting as real payments."""

@@ -89,7 +89,8 @@ class Tron(WorkerClient):
             if (found := await self._request("genesis")) != expected:
                 raise UsageError(
                     "the nodes in tron.nodes belong to another TRON network, "
-                    f"whose genesis block is {found.hex()[:24]}…"
+                    f"whose genesis block is {found.hex()[:24]}…, but the payouts now use {expected.hex()[:24]}…: "
+                    "set tron.nodes in config.toml to nodes of that network, and restart the node"
                 )
             self._genesis = None
         return await self._request(verb, *arguments)

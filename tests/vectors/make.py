@@ -12,6 +12,7 @@ import json
 import sys
 import tempfile
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -31,9 +32,12 @@ from node.network_spec.network_file import (
     Genesis,
     Mode,
     NetworkTerms,
+    StagedTerms,
     seal_terms,
     write_file,
 )
+from node.network_spec.payout_config import Payouts
+from node.network_spec.stages import PayoutStage
 from pipeline.proofs.manifest import (
     Chunk,
     Closer,
@@ -329,6 +333,29 @@ def network_v1() -> dict[str, Any]:
     return {"origin": origin, "author": KEY.public.hex(), "files": files}
 
 
+def network_v3() -> dict[str, Any]:
+    """Return a network file that replaces its routers, sets a reference fee, postpones it and opens new books."""
+    author = NodeId(KEY.public)
+    created = Millis(1_700_000_000_000)
+    timing = TIMINGS[Mode.MAINNET]
+    genesis = Genesis(
+        "lucid-1", Mode.MAINNET, author, created, timing, LeaderRule.SORTITION, (author,), 10, Carrier.TOR
+    )
+    at = [Address(run(start, 20)) for start in range(1, 15)]
+    first = Payouts(Digest(run(0x10, 32)), at[0], at[1], at[2], at[3], at[4], (at[5], at[6], at[7]), 3)
+    migrated = replace(first, router=at[8], kyc_router=at[9], former_routers=first.all_routers)
+    later = Payouts(Digest(run(0x20, 32)), at[10], at[11], at[12], at[13], at[4], first.signers, 9, books=1)
+    stages = (
+        PayoutStage(5, created, migrated, 0),
+        PayoutStage(7, created, migrated, 6_000_000),
+        PayoutStage(8, created, migrated, 6_000_000, postpones=True),
+        PayoutStage(9, created, later, 6_000_000),
+    )
+    signed = seal_terms(StagedTerms(genesis, 6, created, (), first, stages), KEY)
+    origin = "A network file with payout stages, made by make.py; signed by the key of seed 60…7f."
+    return {"origin": origin, "body": signed.body.hex(), "text": write_file(signed, [])}
+
+
 def policy_v1() -> dict[str, Any]:
     """Return a policy that uses every setting."""
     hours, zones = (Hours(31, 480, 1080), Hours(1, 1320, 360)), (Zone(0, 10, 300, 40),)
@@ -376,6 +403,7 @@ MAKERS: Final[dict[str, Callable[[], dict[str, Any]]]] = {
     "merkle": merkle,
     "onion_v1": lambda: onion_v1(NETWORK),
     "network_v1": network_v1,
+    "network_v3": network_v3,
     "handover_v1": handover_v1,
     "pairing_v1": pairing_v1,
     "policy_v1": policy_v1,

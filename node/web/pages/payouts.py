@@ -18,6 +18,7 @@ from node.exits import CheckFailedError, CommandError, UsageError
 from node.network_spec.calls import EXPLAIN
 from node.network_spec.membership import current_payouts, joined_network
 from node.network_spec.payout_config import ledger_mode
+from node.network_spec.stage_revisions import ledger_spans
 from node.payouts.batch import NEEDED, BatchFile, is_ready, net
 from node.payouts.calls import (
     ATTEST_BATCH,
@@ -61,6 +62,7 @@ def payouts(home: Home) -> dict[str, Any]:
     paying = current_payouts(terms)
     facts: dict[str, Any] = {
         "ledger": ledger_mode(paying),
+        "ledgers": ledger_spans(terms),
         "wallet": None,
         "unknown": "",
         "duties": None,

@@ -33,6 +33,7 @@ from node.web.pages.names import router as naming
 from node.web.pages.network import router as joining
 from node.web.pages.overview import router as dashboard
 from node.web.pages.payout_requests import router as payout_requests
+from node.web.pages.payout_stages import router as payout_stages
 from node.web.pages.payouts import payouts
 from node.web.pages.payouts import router as paying
 from node.web.pages.policies import policies
@@ -52,6 +53,7 @@ router: Final = APIRouter(dependencies=[Depends(find_pending_settings)])
 for _part in (dashboard, remote, jobs, deleting, exporting, naming, keeping, copying, paying, allowing, joining):
     router.include_router(_part)
 router.include_router(payout_requests)
+router.include_router(payout_stages)
 router.include_router(admin_log)
 router.include_router(searching)
 router.include_router(settings)

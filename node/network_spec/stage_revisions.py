@@ -1,0 +1,129 @@
+"""Revisions of a network file that concern payout stages: making one, accepting one, and describing its stages."""
+
+from collections.abc import Iterator, Sequence
+from typing import Annotated, Final, TypedDict
+
+from consensus.ids import Millis
+from node.console import format_time
+from node.control.declaration import Hex, Time
+from node.exits import UsageError
+from node.network_spec.network_file import NetworkTerms, PayingTerms, StagedTerms, period_at, period_start, stages_of
+from node.network_spec.payout_config import LedgerMode, ledger_mode
+from node.network_spec.stages import PayoutStage
+from node.tron.addresses import format_address
+from node.tron.amounts import format_amount
+
+NOTICE_PERIODS_MAX: Final = 24
+"""The latest start of a stage, in periods from now. A later one is a typing error, and would hold up all others."""
+_MONEY: Final = {LedgerMode.SANDBOX: "test money", LedgerMode.MAINNET: "real USDT"}
+
+
+class LedgerSpan(TypedDict):
+    """The payout periods that use one kind of money."""
+
+    first: Annotated[int, "The first payout period."]
+    last: Annotated[int | None, "The last payout period; null if no change is announced."]
+    begins: Time
+    ledger: Annotated[str, "`sandbox` for test money, or `mainnet` for real USDT."]
+    tron: Annotated[Hex, "The ID of the TRON chain's genesis block."]
+
+
+def choose_period(terms: NetworkTerms, wanted: int | None, now: Millis) -> int:
+    """Return the first period of a new stage. By default, members get a quarter of a period or more to install it.
+
+    Raises UsageError.
+    """
+    current = period_at(terms, now)
+    earliest = max(current + 1, stages_of(terms)[-1].period)
+    if wanted is None:
+        notice = (period_start(terms, 1) - period_start(terms, 0)) // 4
+        return max(earliest, period_at(terms, Millis(now + notice)) + 1)
+    latest = max(earliest, current + NOTICE_PERIODS_MAX)
+    if not earliest <= wanted <= latest:
+        raise UsageError(
+            f"payout period {wanted} is too {'early' if wanted < earliest else 'far away'}: choose one from "
+            f"{earliest}, which begins at {format_time(period_start(terms, earliest))}, to {latest}"
+        )
+    return wanted
+
+
+def with_stage(terms: PayingTerms, stage: PayoutStage) -> StagedTerms:
+    """Return the next revision of a network specification, with one more stage."""
+    stages = (*stages_of(terms)[1:], stage)
+    return StagedTerms(
+        terms.genesis,
+        terms.sequence + 1,
+        stage.signed,
+        terms.bootstrap,
+        terms.payouts,
+        stages,
+        adoption_era=terms.adoption_era,
+    )
+
+
+def check_keeps_stages(held: NetworkTerms, terms: NetworkTerms, name: str) -> None:
+    """Raise UsageError unless a revision keeps every payout stage that this node knows."""
+    known = stages_of(held)
+    if stages_of(terms)[: len(known)] != known:
+        raise UsageError(
+            f"{name} changes the network's payout accounts or omits a payout stage, which would lose carried-over "
+            "amounts and could repeat payments: ask its author to revise the newest file; nothing was changed"
+        )
+
+
+def ledger_spans(terms: NetworkTerms | None) -> list[LedgerSpan]:
+    """Return the kind of money of all payout periods, past and announced, with one span for each treasury."""
+    spans = list[LedgerSpan]()
+    if terms is None:
+        return spans
+    for payouts in {stage.payouts.books: stage.payouts for stage in stages_of(terms)}.values():
+        first = payouts.first_month
+        if spans:
+            spans[-1]["last"] = first - 1
+        begins = period_start(terms, first)
+        spans.append(
+            {"first": first, "last": None, "begins": begins, "ledger": ledger_mode(payouts), "tron": payouts.tron.hex()}
+        )
+    return [span for span in spans if span["last"] is None or span["last"] >= span["first"]]
+
+
+def describe_spans(spans: Sequence[LedgerSpan]) -> Iterator[str]:
+    """Yield which money each payout period uses, if that changes."""
+    for span in spans if len(spans) > 1 else ():
+        money = _MONEY[LedgerMode(span["ledger"])]
+        if span["last"] is not None:
+            yield f"periods {span['first']} to {span['last']}: {money}, which does not carry over"
+            continue
+        nodes = "" if span["tron"] == spans[-2]["tron"] else ", on another TRON chain: tron.nodes must name its nodes"
+        yield f"from period {span['first']} ({format_time(span['begins'])}): {money}{nodes}"
+
+
+def describe_stages(terms: NetworkTerms, first: int = 1) -> Iterator[str]:
+    """Yield what each stage changes, starting with the one at position `first`."""
+    stages = stages_of(terms)
+    for before, stage in zip(stages[first - 1 :], stages[first:], strict=False):
+        payouts = stage.payouts
+        start = f"from period {stage.period} ({format_time(period_start(terms, stage.period))})"
+        routers = f"{format_address(payouts.router)} and {format_address(payouts.kyc_router)}"
+        if payouts.books != before.payouts.books:
+            yield (
+                f"{start}: {_MONEY[ledger_mode(payouts)]} with empty books, treasury "
+                f"{format_address(payouts.treasury)}, token {format_address(payouts.usdt)}, routers {routers}"
+            )
+        elif payouts != before.payouts:
+            yield f"new routers for all unpaid periods: {routers}"
+        if stage.postpones:
+            yield "the previous change of the reference fee is void, because the signers paid without it"
+        if stage.postpones or stage.reference_fee != before.reference_fee:
+            yield f"{start}: payroll version 2, with a reference fee of {format_amount(stage.reference_fee)} USDT"
+
+
+def advise_on_nodes(terms: NetworkTerms, first: int) -> Iterator[str]:
+    """Yield when `tron.nodes` must change, for the stages from position `first` on."""
+    stages = stages_of(terms)
+    for before, stage in zip(stages[first - 1 :], stages[first:], strict=False):
+        if stage.payouts.tron != before.payouts.tron:
+            is_real = ledger_mode(stage.payouts) is LedgerMode.MAINNET
+            chain = "TRON's mainnet" if is_real else f"the chain with the genesis block {stage.payouts.tron.hex()}"
+            when = format_time(period_start(terms, stage.period))
+            yield f"From {when}, tron.nodes in config.toml must name nodes of {chain}."

@@ -1,0 +1,135 @@
+"""A change of stage pays nothing twice: from the released routers to new ones, and after a missed reference fee."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from consensus.ids import Address, Digest, Millis
+from consensus.records import pack
+from consensus.rewards.revenue import USDT
+from node.exits import CheckFailedError, UnavailableError
+from node.log import EventLog
+from node.network_spec.payout_config import Payouts
+from node.payouts.batch import BatchFile
+from node.payouts.handover import StageHandover
+from node.payouts.payroll import MonthSpan, Snapshot, calculate_payroll
+from node.payouts.prepare import BatchBuilder
+from node.payouts.setup import PayoutSetup
+from node.payouts.stage_change import APPLIED, OUTDATED, AppliedStages
+from node.secp256k1 import address_of, sign_digest
+from node.store.memory import MemoryStore
+from node.testbed.payout_demo import TRX
+from node.tron import routers
+from node.tron.outbox import TronOutbox
+from node.tron.transactions import EXPIRES_MS_MAX, SignedTransaction, TrxTransfer, draft, txid
+from tests.node.payouts.payer import AUTHOR, NETWORK, PEOPLE, SIGNERS, FixedPayroll, PayingNetwork, paying, sending
+
+pytestmark = pytest.mark.component
+NEW_KEY = b"\x21" * 32
+"""The key that replaces the lost compliance and pause keys."""
+HOLDERS, WORKERS = PEOPLE[:2], PEOPLE[2:4]
+SINCE = Millis(1_000)
+
+
+async def _ignore(_step: str) -> None:
+    """Discard progress messages."""
+
+
+async def new_routers(net: PayingNetwork, known: Payouts) -> Payouts:
+    """Deploy the successors of the routers in `known` without the old keys, and return them as a migration."""
+    key = address_of(NEW_KEY)
+    await net.faucet.execute(TrxTransfer(net.faucet.address, key, 2_000 * TRX))
+    setup = PayoutSetup(net.tron, net.faucet.outbox, NETWORK, NEW_KEY, _ignore)
+    router, kyc_router = await setup.replace_routers(known, key, key, routers.Caps(10_000 * USDT, 10_000 * USDT))
+    old = net.payouts
+    return replace(old, router=router, kyc_router=kyc_router, compliance=key, former_routers=old.all_routers)
+
+
+def handover(net: PayingNetwork, lists: FixedPayroll, folder: Path, now: int) -> StageHandover:
+    (folder / APPLIED).write_bytes(pack(AppliedStages(2, SINCE)))
+    return StageHandover(lists, net.payouts, net.tron, folder, lambda: Millis(now))
+
+
+async def send(net: PayingNetwork, file: BatchFile, folder: Path) -> None:
+    async with sending(net.tron, MemoryStore(), net.payouts, folder, checks=False) as sender:
+        await sender.send(file)
+
+
+async def balances(net: PayingNetwork, accounts: Sequence[Address]) -> list[int]:
+    return [await net.has(account) for account in accounts]
+
+
+async def test_new_routers_pay_what_lost_keys_held_up_and_nothing_twice(tmp_path: Path) -> None:
+    lists = FixedPayroll(people=[*HOLDERS, *WORKERS], workers=WORKERS)
+    async with paying(tmp_path / "tron", router_version=1) as net:
+        whole = await net.prepare(lists)
+        stale = net.signed(whole, *SIGNERS[:2])  # without the compliance key, only the holders are paid
+        await send(net, stale, tmp_path)
+        paid = await balances(net, HOLDERS)
+        assert (all(paid), await balances(net, WORKERS)) == (True, [0, 0])
+
+        net.payouts = await new_routers(net, net.payouts)
+        with pytest.raises(UnavailableError, match="could still pay period 0"):
+            await handover(net, lists, tmp_path, SINCE + EXPIRES_MS_MAX - 1).closed(0)
+        payable = handover(net, lists, tmp_path, SINCE + EXPIRES_MS_MAX)
+        builder = BatchBuilder(NETWORK, net.payouts, payable, net.tron, lambda: Millis(1))
+        with pytest.raises(CheckFailedError, match="other routers"):
+            await builder.review(stale)
+        rest = (await builder.prepare(0, 300_000, {})).batch
+        assert [payment.account for payment in rest.payments] == WORKERS
+
+        # Even if the signers approve the whole period again, the new routers pay only the rest.
+        again = replace(rest, payments=whole.payments, to_router=whole.to_router)
+        await send(net, net.signed(net.attested(again, NEW_KEY), *SIGNERS[:2]), tmp_path)
+        assert await balances(net, HOLDERS) == paid
+        assert all(await balances(net, WORKERS))
+
+
+async def test_paused_routers_need_no_wait_and_false_successors_are_refused(tmp_path: Path) -> None:
+    lists = FixedPayroll(people=HOLDERS)
+    async with paying(tmp_path / "tron", router_version=1) as net:
+        old = net.payouts
+        await net.pause(AUTHOR, pause=True)
+        true = await new_routers(net, old)
+        net.payouts = await new_routers(net, replace(old, kyc_router=old.router))
+        with pytest.raises(CheckFailedError, match="could repeat their payments"):
+            await handover(net, lists, tmp_path, SINCE).closed(0)
+        net.payouts = true
+        assert await handover(net, lists, tmp_path, SINCE).closed(0) == lists.made
+
+
+async def test_signer_that_paid_without_a_late_reference_fee_signs_no_more(tmp_path: Path) -> None:
+    income = 100 * USDT
+    outdated = FixedPayroll(income, HOLDERS)
+    current = FixedPayroll(income, HOLDERS)
+    found = Snapshot(9, Digest(b"\x09" * 32), dict.fromkeys(HOLDERS, 10**18), ())
+    current.made = calculate_payroll(NETWORK, MonthSpan(0, Millis(0), Millis(1)), found, income, None, 6 * USDT)
+    (tmp_path / OUTDATED / "1").mkdir(parents=True)
+    (tmp_path / OUTDATED / "1" / "0.payroll").write_bytes(pack(outdated.made))
+    async with paying(tmp_path / "tron") as net:
+        assert not (await handover(net, current, tmp_path, SINCE).closed(0)).entitlements()
+        await send(net, net.signed(await net.prepare(outdated), *SIGNERS[:2]), tmp_path)
+        with pytest.raises(CheckFailedError, match="would pay 2 of its amounts again"):
+            await handover(net, current, tmp_path, SINCE).closed(0)
+        assert await handover(net, outdated, tmp_path, SINCE).closed(0) == outdated.made  # once it is postponed
+
+
+async def test_outbox_of_new_books_knows_no_test_transaction(tmp_path: Path) -> None:
+    store = MemoryStore()
+    async with paying(tmp_path / "tron") as net:
+        newest = await net.tron.newest()
+
+        async def opened(books: int) -> TronOutbox:
+            outbox = TronOutbox(store, net.tron, EventLog("error"), books=books)
+            await outbox.load()
+            return outbox
+
+        raws = []
+        for books in range(3):
+            raw = draft(TrxTransfer(address_of(AUTHOR), PEOPLE[0], 1 + books), newest.ref, newest.time, newest.time + 9)
+            await (await opened(books)).put({("payout", 7): SignedTransaction(raw, (sign_digest(AUTHOR, txid(raw)),))})
+            raws.append(raw)
+        for books, raw in enumerate(raws):
+            assert {key: row.raw for key, row in (await opened(books)).with_prefix(()).items()} == {("payout", 7): raw}
