@@ -48,6 +48,7 @@ from node.payouts.calls import (
     SEND_BATCH,
     PausePayoutsArguments,
     PrepareBatchArguments,
+    SendBatchArguments,
     StoredBatch,
 )
 from node.payouts.inbox import list_batches
@@ -201,7 +202,8 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
         whole = merge_batches([_read_batch_file(one, home)[0] for one in args.file or [_next(None, home)]])
     except MalformedError as error:
         raise UsageError(str(error)) from error
-    if not confirm_irreversible(console, _format_sending(whole), "Send them?", "nothing was sent", yes=args.yes):
+    lines = _describe_sending(whole, home, with_cost=console.is_interactive and not args.yes)
+    if not confirm_irreversible(console, lines, "Send them?", "nothing was sent", yes=args.yes):
         return NO
     progress = console.progress("Sending", "")
     with memory_file(pack(whole)) as fd:
@@ -327,16 +329,17 @@ def _format_orders(payouts: Payouts, file: BatchFile, orders: Sequence[PayrollOr
     )
 
 
-def _format_sending(file: BatchFile) -> Iterator[str]:
-    """Describe a batch that is about to be sent, and the most that its energy can cost."""
-    batch = file.batch
-    amounts = [net(batch, payment) for payment in batch.payments if is_ready(payment)]
-    most = batch.fee_limit * (len(amounts) + bool(batch.to_router) + bool(batch.to_kyc_router))
+def _describe_sending(file: BatchFile, home: Home, *, with_cost: bool) -> Iterator[str]:
+    """Describe a batch that is about to be sent. Finding its cost repeats all of the checks on TRON."""
+    amounts = [net(file.batch, payment) for payment in file.batch.payments if is_ready(payment)]
     yield (
-        f"Payout period {batch.month}: {len(amounts)} payments totalling {format_amount(sum(amounts))} USDT. "
+        f"Payout period {file.batch.month}: {len(amounts)} payments totalling {format_amount(sum(amounts))} USDT. "
         "They cannot be undone."
     )
-    yield f"  The treasury pays TRON's fees, of which energy can cost at most {format_amount(most)} TRX."
+    if with_cost:
+        with memory_file(pack(file)) as fd:
+            sun = ask(home.path, SEND_BATCH, SendBatchArguments(look=True), fd=fd)["sun"]
+        yield f"  Sending them burns up to {format_amount(sun)} of the treasury's TRX."
 
 
 def _tron(account: str) -> str:

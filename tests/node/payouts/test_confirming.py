@@ -1,5 +1,6 @@
 """`payout setup`, `attest` and `send` as they are typed: what they show, and that a refusal changes nothing."""
 
+import os
 import sys
 from dataclasses import replace
 from io import StringIO
@@ -12,12 +13,13 @@ from consensus.records import pack
 from node.cli import parser
 from node.config import Home
 from node.console import Console
-from node.control.server import ControlServer
+from node.control.server import ControlServer, Request
 from node.exits import UsageError
 from node.network_spec.membership import current_payouts, joined_network, network_of
 from node.network_spec.network_file import TIMINGS, Carrier, Mode
 from node.payouts.batch import BatchFile, read_batch
 from node.payouts.batch_api import PayoutSetupApi
+from node.payouts.calls import SEND_BATCH, SendBatchArguments, SendBatchResult
 from node.testbed.devnet import create_nodes
 from node.tron.addresses import format_address
 from node.tron.transactions import TrxTransfer
@@ -68,8 +70,21 @@ async def test_person_is_asked_and_a_script_is_not(tmp_path: Path, monkeypatch: 
     assert [payment.attestation for payment in read_batch(batch.read_bytes()).batch.payments] == [None] * 3
     people.write_text(f"{format_address(BOB)},passport 7")
     assert "Attested 1 payments" in (await run("payout", "attest", batch, "--approved", people))[1]
-    code, said = await run("payout", "send", batch, answer="\n")
-    assert (code, "3 payments totalling 114 USDT" in said, "Nothing was sent" in said) == (1, True, True)
+
+    async def quote(request: Request[SendBatchArguments]) -> SendBatchResult:
+        os.close(request.take_fd())
+        assert request.args.get("look"), "the batch was sent without a yes"
+        return {"month": 3, "transactions": [], "sun": 42 * TRX}
+
+    async with trio.open_nursery() as nursery:
+        control = ControlServer(home.path)
+        control.register(SEND_BATCH, quote)
+        await nursery.start(control.serve)
+        code, said = await run("payout", "send", batch, answer="\n")
+        nursery.cancel_scope.cancel()
+    assert code == 1
+    for part in ("3 payments totalling 114 USDT", "burns up to 42 of", "Nothing was sent"):
+        assert part in said
 
 
 def write_batch(home: Home, folder: Path) -> Path:
