@@ -21,7 +21,7 @@ import trio
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, Millis
 from consensus.records import pack
-from node.chain.contract_calls import Order, pay
+from node.chain.contract_calls import Order, approve, pay
 from node.chain.execution.genesis import PLACES
 from node.chain.execution.transactions import FEE_WEI, TIP_WEI, Transaction, hash_of, read, sign
 from node.chain.executor import TransactionAt
@@ -378,7 +378,8 @@ class Outbox:
 
 
 def _is_transfer(call: WantedCall) -> bool:
-    return call.value > 0 or call.to == PLACES["LucidToken"]
+    """Return whether repeating a call would move funds again. Setting an allowance twice is harmless."""
+    return call.value > 0 or (call.to == PLACES["LucidToken"] and call.data[:4] != approve(call.to, 0).data[:4])
 
 
 def _unsigned(call: WantedCall) -> WantedCall:

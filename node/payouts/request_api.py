@@ -34,9 +34,11 @@ from node.secp256k1 import address_of
 from node.tron.addresses import format_address
 
 KEY: Final = "payout request"
-"""The first element of the keys of these calls in the outbox."""
+RENEWAL: Final = "fee share renewal"
+"""The first elements of the keys in the outbox: of the owner's changes, and of calls that only repeat a fee share."""
 PATIENCE_SLOTS: Final = 10
-"""How long a call waits for a block. The change stays queued after that."""
+PATIENCE_S: Final = 120
+"""A call waits for a block for the longer of the two. The change stays queued after that."""
 
 
 class RequestApi:
@@ -61,7 +63,6 @@ class RequestApi:
         self._tron = tron
         self._now = now
         self._one = trio.Lock()
-        self._published: PayoutAddress | None = None
         self._renewed = dict[Address, int]()
         """The last payout period in which each account's fee share was recorded."""
 
@@ -132,7 +133,8 @@ class RequestApi:
             raise UsageError(f"{percent} is not a fee share: give a whole percentage from 1 to 100")
         async with self._one:
             for account in self._outboxes:  # a former account may still have an amount that is carried over
-                await self._send_fee_share(account, percent or 0)
+                self._renewed[account] = self._period()
+                await self._send_fee_share(account, percent or 0, KEY)
         return await self._outcome(request)
 
     async def _outcome(self, request: Request[Any]) -> OwnRequests:
@@ -140,7 +142,7 @@ class RequestApi:
         if request.args.get("wait") is not False:
             await request.progress({"doing": "waiting for a block"})
             slot_s = self._chain.executor.law.slot_s
-            with trio.move_on_after(PATIENCE_SLOTS * slot_s):
+            with trio.move_on_after(max(PATIENCE_SLOTS * slot_s, PATIENCE_S)):
                 while (states := self._unfinished(self._account)) and CallState.WAITING not in states:
                     await self._chain.moved()
                     await self._outboxes[self._account].settle()
@@ -169,8 +171,9 @@ class RequestApi:
         """Return the payout period of the chain's head, which is the earliest in which a new call can be included."""
         return self._payrolls.period_of(self._chain.participant.head().slot)
 
-    def _unfinished(self, account: Address) -> set[CallState]:
-        return {status.state for status in self._outboxes[account].statuses_with_prefix((KEY,))} - {*IN_BLOCK}
+    def _unfinished(self, account: Address, kind: str = KEY) -> set[CallState]:
+        """Return the states of an account's calls that are not in a block yet."""
+        return {status.state for status in self._outboxes[account].statuses_with_prefix((kind,))} - {*IN_BLOCK}
 
     async def _own_addresses(self) -> tuple[PayoutAddress | None, PayoutAddress | None]:
         """Return this node's request in its own file, and the one on the chain."""
@@ -179,12 +182,11 @@ class RequestApi:
 
     async def _publish_address(self) -> None:
         stored = (await self._book.stored([self._account])).get(self._account)
-        if stored is None or stored == self._published:
-            return
-        if _is_newer(stored, (await self._book.on_chain([self._account])).get(self._account)):
+        if stored is not None and _is_newer(stored, (await self._book.on_chain([self._account])).get(self._account)):
+            outbox = self._outboxes[self._account]
+            await outbox.delete_finished((KEY,))  # final calls may have been overwritten by a delayed older one
             for at, order in enumerate(address_orders(self._book.network, stored)):
-                await self._outboxes[self._account].want((KEY, stored.signature, at), order, self._now())
-        self._published = stored
+                await outbox.want((KEY, stored.signature, at), order, self._now())
 
     async def _renew_fee_shares(self) -> None:
         """Record each chosen share again, because a payroll inherits only those of its predecessor's accounts.
@@ -193,16 +195,17 @@ class RequestApi:
         """
         period = self._period()
         for account in self._outboxes:
-            if self._renewed.get(account) != period and not self._unfinished(account):
+            is_busy = self._unfinished(account) or self._unfinished(account, RENEWAL)
+            if self._renewed.get(account) != period and not is_busy:
                 if share := (await self._book.fee_shares([account])).get(account):
-                    await self._send_fee_share(account, share)
+                    await self._send_fee_share(account, share, RENEWAL)
                 self._renewed[account] = period
 
-    async def _send_fee_share(self, account: Address, percent: int) -> None:
+    async def _send_fee_share(self, account: Address, percent: int, kind: str) -> None:
         outbox = self._outboxes[account]
-        await outbox.delete_finished((KEY,))
+        await outbox.delete_finished((kind,))
         number = 0
-        while outbox.wants(key := (KEY, account, number)):
+        while outbox.wants(key := (kind, account, number)):
             number += 1
         await outbox.want(key, approve(fee_share_spender(self._book.network), percent), self._now())
 

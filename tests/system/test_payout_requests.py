@@ -21,8 +21,8 @@ from tests.node.web.test_accounts import new_code
 from tests.node.web.test_app import csrf_of
 from tests.system.homes import poll_until, typed
 
-pytestmark = pytest.mark.system
-TIMING = Timing(slot_s=2, hour_slots=3, era_hours=3, month_hours=3, rank_ms=200, vote_ms=1_300, window_days=30)
+pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
+TIMING = Timing(slot_s=3, hour_slots=3, era_hours=3, month_hours=3, rank_ms=300, vote_ms=1_900, window_days=30)
 EXCHANGE, WALLET = map(format_address, PEOPLE[:2])
 PAGE = "/payouts/requests"
 
@@ -30,21 +30,23 @@ PAGE = "/payouts/requests"
 async def test_requests_are_set_shown_and_withdrawn(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     with tempfile.TemporaryDirectory(prefix="dn-") as folder:
-        ((home, author),) = create_nodes(Path(folder), 1, Carrier.LOOPBACK, TIMING)
+        # A block that mints a reward has no room for its proposer's other calls, so a second node is needed.
+        (home, author), (other, _) = create_nodes(Path(folder), 2, Carrier.LOOPBACK, TIMING, founders=2)
         first = load(home.network)[1]
         terms = PayingTerms(first.genesis, 2, first.issued, first.bootstrap, PAYOUTS)
-        home.network.write_text(write_file(seal_terms(terms, author), []))
+        for each in (home, other):
+            each.network.write_text(write_file(seal_terms(terms, author), []))
 
         async def recorded(to: str | None, share: int) -> None:
             wanted = (to, share, False)
             await poll_until(
-                home.path, lambda own: (own["to"], own["fee_share"], own["pending"]) == wanted, "payout_requests", 90
+                home.path, lambda own: (own["to"], own["fee_share"], own["pending"]) == wanted, "payout_requests"
             )
 
         await typed(home.path, "payout", "set-address", format_address(PAYOUTS.usdt), expected=2)
         assert not (await typed(home.path, "payout", "elsewhere", EXCHANGE))["recorded"]
         assert read_address(terms.network, Path("elsewhere.wish").read_bytes()).to == PEOPLE[0]
-        async with run_daemon(home):
+        async with run_daemon(home), run_daemon(other):
             await recorded(EXCHANGE, 5)
             await typed(home.path, "payout", "set-address", WALLET, "--out", str(home.network), expected=2)
             assert (await typed(home.path, "payout", "requests"))["to"] == EXCHANGE
@@ -54,7 +56,7 @@ async def test_requests_are_set_shown_and_withdrawn(tmp_path: Path, monkeypatch:
 
             secret = Accounts(home.web).add("ann", "operator", b"correct horse")
             app = make_app(home)
-            app.state.attempts = RequestRateLimiter(1_000, 1_000)
+            app.app.state.attempts = RequestRateLimiter(1_000, 1_000)
             transport = httpx.ASGITransport(app)
             async with httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1:8080") as client:
                 login = {"name": "ann", "passphrase": "correct horse", "code": new_code(home, secret)}

@@ -287,3 +287,15 @@ async def test_payment_waits_while_the_real_fee_exceeds_the_share(tmp_path: Path
         with pytest.raises(CheckFailedError, match="over its share of 5 %"):
             await two.review(rest)
         await two.builder.review(stage.signed(rest, *SIGNERS[:2]), is_approved=True)
+
+
+async def test_later_request_wins_when_the_node_s_own_blocks_take_its_nonces(tmp_path: Path) -> None:
+    me = Recipient(Hall(), tmp_path)
+    for to in (EXCHANGE, WALLET):
+        await me.call("set_payout_address", to=format_address(to), wait=False)
+    for _ in range(4):
+        me.hall.mint()
+        await me.outbox.settle()
+    await me.mine()
+    assert (await me.book.on_chain([ME]))[ME].to == WALLET
+    assert not (await me.call("payout_requests"))["pending"]
