@@ -298,7 +298,8 @@ def settings(text: str) -> dict[str, Any]:
         elif row and row[0] not in "#;":
             assigned = _ASSIGNED.fullmatch(row)
             if assigned is None:
-                raise ArgumentTypeError(f"line {number} is {row!r}: write NAME = VALUE, or start a comment with #")
+                shown = "invalid" if "://" in row or "key" in row else repr(row)  # it may contain an API key
+                raise ArgumentTypeError(f"line {number} is {shown}: write NAME = VALUE, or start a comment with #")
             if assigned[1] in inside:
                 raise ArgumentTypeError(f"line {number} sets {assigned[1]} again: remove one of the two")
             quoted = _QUOTED.fullmatch(assigned[2])

@@ -8,6 +8,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from node.config import Home
 from node.exits import UnavailableError, UsageError
 from node.net.nursery import run_concurrently
 from node.settings_file import parse_setting
@@ -190,4 +191,12 @@ def test_ports_and_urls_of_an_entry() -> None:
 def test_invalid_entry_is_refused_without_its_key(entry: str, says: str) -> None:
     with pytest.raises(UsageError, match=says) as raised:
         parse_node(parse_setting("tron_nodes", entry))
+    assert KEY[:8] not in str(raised.value)
+
+
+def test_syntax_error_in_the_settings_does_not_show_a_key(tmp_path: Path) -> None:
+    home = Home(tmp_path)
+    home.settings.write_text(f'[tron]\nnodes = [\n  "https://a.example/{KEY}"\n  "https://b.example"\n]\n')
+    with pytest.raises(UsageError, match="line 3 is invalid") as raised:
+        home.config()
     assert KEY[:8] not in str(raised.value)

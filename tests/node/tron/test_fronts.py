@@ -1,6 +1,7 @@
 """The worker process and `doctor` against the sandbox as a stock lite node and as a provider with an API key."""
 
 import json
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -11,13 +12,16 @@ from node.config import Home
 from node.exits import UnavailableError, UsageError
 from node.health.check_tron import tron_nodes
 from node.net.nursery import run_concurrently
-from node.network_spec.network_file import Carrier
+from node.network_spec.membership import joined_network
+from node.network_spec.network_file import Carrier, Mode
 from node.sandbox.blocks import MAINNET_HEIGHT
 from node.sandbox.process import RunningFront, sandbox
 from node.secp256k1 import address_of, sign_digest
 from node.testbed.devnet import create_nodes, run_daemon
 from node.testbed.payout_demo import TIMING
+from node.transport_setup import tron_of
 from node.tron import routers
+from node.tron.client import open_node
 from node.tron.responses import OutcomeState
 from node.tron.transactions import ContractCall, Deploy, Operation, SignedTransaction, deployed_at, draft, txid
 from node.tron.worker_client import create_client
@@ -67,6 +71,30 @@ async def test_transfer_is_sent_and_found_through_a_lite_node_and_a_provider(tmp
         sent, lost = await tron.outcomes([(txid(raw), expires_ms), (Digest(bytes(32)), expires_ms)])
         assert (sent.state, lost.state) == (OutcomeState.SOLID, OutcomeState.EXPIRED)
         nursery.cancel_scope.cancel()
+
+
+async def test_only_loopback_is_reached_without_tor(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.tron.connection.PAUSES_S", ())
+    async with sandbox(tmp_path / "tron") as box:
+        entry = f"{box.url},solidity=http://{'a' * 56}.onion"
+        with pytest.raises(UsageError, match="this node has no tor"):
+            create_client([entry], None, may_be_plain=True)
+        async with open_node(entry, tmp_path / "no-socks") as node:
+            assert (await node.chain.block(0)).ref.id == box.genesis
+            with pytest.raises(UnavailableError, match="is tor running"):
+                await node.chain.solid()
+
+
+def test_network_with_real_money_accepts_a_node_on_this_machine(tmp_path: Path) -> None:
+    ((home, _),) = create_nodes(tmp_path, 1, Carrier.TOR, TIMING)
+    terms = joined_network(home)
+    assert terms is not None
+    terms = replace(terms, genesis=replace(terms.genesis, mode=Mode.MAINNET))
+    configure(home, "http://127.0.0.1:8090,solidity=8091,jsonrpc=8545")
+    assert tron_of(home, home.config(), terms) is not None
+    configure(home, "http://192.168.1.5:8090")
+    with pytest.raises(UsageError, match="onion service"):
+        tron_of(home, home.config(), terms)
 
 
 def configure(home: Home, *entries: str) -> None:
