@@ -169,7 +169,8 @@ class TronNodes:
             return found
 
         name = name_scan([[list(node.settings.urls) for node in self._nodes], contract, list(topics), since, first])
-        following, logs = await trio.to_thread.run_sync(self._progress.load, name) or (first, [])
+        saved = await trio.to_thread.run_sync(self._progress.load, name)
+        following, logs = saved or (first, [])
         for start in range(following, end, STEP_BLOCKS):
             blocks = range(start, min(end, start + STEP_BLOCKS))
             logs = logs + await self._require_agreement("events", partial(step, blocks=blocks), tries=1)

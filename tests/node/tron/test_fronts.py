@@ -23,9 +23,11 @@ from node.transport_setup import tron_of
 from node.tron import routers
 from node.tron.client import open_node
 from node.tron.responses import OutcomeState
+from node.tron.tor_forwarder import relay
 from node.tron.transactions import ContractCall, Deploy, Operation, SignedTransaction, deployed_at, draft, txid
 from node.tron.worker_client import create_client
 from node.web.settings.editing import prepare_edit
+from tests.node.tor.test_socks import socks_port
 from tests.system.homes import poll_until, typed
 
 pytestmark = pytest.mark.component
@@ -73,16 +75,26 @@ async def test_transfer_is_sent_and_found_through_a_lite_node_and_a_provider(tmp
         nursery.cancel_scope.cancel()
 
 
-async def test_only_loopback_is_reached_without_tor(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.tron.connection.PAUSES_S", ())
-    async with sandbox(tmp_path / "tron") as box:
+async def test_only_loopback_is_reached_without_tor(tmp_path: Path) -> None:
+    dialled = []
+
+    async def serve(stream: trio.SocketStream) -> None:
+        await stream.receive_some(3)
+        await stream.send_all(b"\x05\x02")
+        dialled.append(await stream.receive_some(1000))
+        await stream.send_all(b"\x01\x00\x05\x00\x00\x01" + bytes(6))
+        async with await trio.open_tcp_stream("127.0.0.1", int(box.url.rpartition(":")[2])) as target:
+            await relay(stream, target)
+
+    async with sandbox(tmp_path / "tron") as box, socks_port(serve) as socks:
         entry = f"{box.url},solidity=http://{'a' * 56}.onion"
         with pytest.raises(UsageError, match="this node has no tor"):
             create_client([entry], None, may_be_plain=True)
-        async with open_node(entry, tmp_path / "no-socks") as node:
+        async with open_node(entry, socks) as node:
             assert (await node.chain.block(0)).ref.id == box.genesis
-            with pytest.raises(UnavailableError, match="is tor running"):
-                await node.chain.solid()
+            assert not dialled
+            await node.chain.solid()
+            assert b"aaa.onion" in dialled[0]
 
 
 def test_network_with_real_money_accepts_a_node_on_this_machine(tmp_path: Path) -> None:
