@@ -12,6 +12,7 @@ TronJsonRpcImpl.java).
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -80,9 +81,9 @@ class ReceiptReader:
                 self._is_closed = True
         try:
             return await self._receipt_by_jsonrpc(name)
-        except ApiClosedError as error:
+        except UnavailableError as error:
             self._is_closed = False  # the operator may open either API
-            raise ApiClosedError(
+            raise UnavailableError(
                 f"the TRON node {self._connection.name} cannot report the outcome of a transaction, because it refuses "
                 f"gettransactioninfobyid (see node.openHistoryQueryWhenLiteFN in java-tron) and {error}"
             ) from error
@@ -132,7 +133,8 @@ class ReceiptReader:
             def read(response: Any) -> Outcome | None:
                 return responses.transaction_in(response, name).outcome() if as_object(response) else None
 
-            return await self._connection.ask("walletsolidity/gettransactionbyid", {"value": name.hex()}, read)
+            with suppress(ApiClosedError):
+                return await self._connection.ask("walletsolidity/gettransactionbyid", {"value": name.hex()}, read)
         number = await self._connection.call(
             "eth_getTransactionByHash",
             ["0x" + name.hex()],

@@ -124,6 +124,22 @@ async def test_lite_node_reports_outcomes_once_they_are_final(autojump_clock: Mo
         assert (await nodes.outcome(name, FUTURE)).state is OutcomeState.FAILED
 
 
+async def test_lite_node_without_jsonrpc_names_both_fixes_and_recovers(autojump_clock: MockClock) -> None:
+    lite = JavaTron(is_lite=True)
+
+    async def serve(request: httpx.Request) -> httpx.Response:
+        if request.url.path == "/jsonrpc":
+            raise httpx.ConnectError("All connection attempts failed")
+        return await lite(request)
+
+    async with quorum_of(serve) as nodes:
+        await nodes.head()
+        with pytest.raises(UnavailableError, match=r"openHistoryQueryWhenLiteFN.*httpFullNodeEnable"):
+            await nodes.outcome(transfer_in(SOLID), PAST)
+        lite.is_lite = False
+        assert (await nodes.outcome(transfer_in(SOLID), PAST)).state is OutcomeState.SOLID
+
+
 async def test_final_outcome_costs_one_request_and_has_the_fee_that_either_node_knows(
     autojump_clock: MockClock,
 ) -> None:
