@@ -141,7 +141,8 @@ async def test_author_changes_the_payouts_and_a_member_follows(tmp_path: Path) -
 
         (folder / "wrong").write_text(write_file(seal_terms(replace(first, sequence=9), secrets.identity), []))
         assert "omits" in (await typed(member, "network", "update", f"{folder}/wrong", expected=USAGE))["error"]
-        assert "predates" in (await typed(founder, "network", "revise", f"{folder}/3", expected=USAGE))["error"]
+        revise = ("network", "revise", f"{folder}/3", "--out", f"{folder}/no")
+        assert "predates" in (await typed(founder, *revise, expected=USAGE))["error"]
 
 
 @pytest.mark.long
