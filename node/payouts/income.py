@@ -37,6 +37,7 @@ READINGS: Final = 6
 """How often the balances are read while transfers keep arriving at the same moment."""
 WAITS: Final = 20
 BLOCK_S: Final = 3.0
+PROBE_MS: Final = 12_000
 BEFORE_CREATION_MS: Final = 30 * 86_400_000
 """How far to look for USDT that reached the treasury's address before TRON created the account."""
 CloseProgress = Callable[[str], Awaitable[None]]
@@ -65,7 +66,7 @@ class TronBalances(TronLogs, Protocol):
         """Return TRON's newest solid (final) block."""
 
     async def account(self, address: Address) -> TronAccount:
-        """Return a TRON account, with the time of its creation."""
+        """Return a TRON account, with the times of its creation and last use."""
 
     async def view(self, contract: Address | None, data: bytes, caller: Address) -> SimulationResult:
         """Simulate a contract call."""
@@ -157,7 +158,19 @@ class TransferReader:
             await self._check_token()
             raise
         self._scans.clear()
+        await self._probe_last_use(page.until, until)
         return pages
+
+    async def _probe_last_use(self, since: Millis, until: Millis) -> None:
+        """Have the client test the index at the treasury's newest transaction, as it does at the start of any query.
+
+        The balances cannot reveal a gap in which as much left as arrived. The client's own samples find such a gap on
+        mainnet, where every block has transfers, but may miss it on a quiet test network.
+        """
+        used = (await self._tron.account(self._payouts.treasury)).last_used
+        if since <= used < until:
+            topics = [TRANSFER, self._payouts.treasury.rjust(32, b"\0")]
+            await self._tron.logs(self._payouts.usdt, topics, used, min(until, used + PROBE_MS))
 
     async def _check_token(self) -> None:
         found = await self._tron.view(self._payouts.usdt, routers.call("deprecated()"), self._payouts.treasury)
@@ -251,7 +264,9 @@ class TransferReader:
         filters = list[list[bytes | None]]()
         for account in own if is_thorough else own[:1]:
             word = account.rjust(32, b"\0")
-            filters += [[TRANSFER, None, word], [TRANSFER, word], *([[DESTROYED_FUNDS, word]] if is_thorough else [])]
+            filters += [[TRANSFER, None, word], [TRANSFER, word]]
+            if is_thorough:
+                filters.append([DESTROYED_FUNDS, word])
         queries = [*((self._payouts.usdt, topics) for topics in filters), *((router, []) for router in own[1:])]
         # The queries advance together, because the client resumes only those that have not finished.
         answers = await run_concurrently(*(partial(self._tron.logs, *query, since, until) for query in queries))

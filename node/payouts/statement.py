@@ -167,7 +167,7 @@ class Bookkeeper:
         elif transfer.to == DESTROYED:
             remark = "the token's issuer destroyed the balance of a frozen account"
         else:
-            remark = "a transfer that was not made with `lucid-node treasury`"
+            remark = "a transfer that bypassed the routers, so its purpose is unknown"
         return BookEntry(month, EntryKind.UNEXPLAINED, {Fund.UNEXPLAINED: -transfer.amount}, remark, transfer)
 
     def _split(self, page: CashbookPage, payroll: Payroll) -> None:

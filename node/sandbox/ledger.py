@@ -62,6 +62,8 @@ class SandboxAccount(NamedTuple):
     owner: Any = None
     """The owner permission, if it was ever changed."""
     actives: tuple[Any, ...] = ()
+    operated_ms: int = 0
+    """The time of its newest transaction."""
 
 
 class BlockMoment(NamedTuple):
@@ -267,6 +269,7 @@ class _Execution:
         self._change(used=_with(self._holding.used, kind, (now, self._at.ms)))
 
     def _pay_bandwidth(self) -> None:
+        self._change(operated_ms=self._at.ms)
         makes = getattr(self._does, "to_address", self._does.owner_address)[1:] not in self.world.accounts
         for kind in (BANDWIDTH,) if makes else (BANDWIDTH, FREE):
             if self.world.left(self._owner, kind, self._at.ms) >= self._bytes:

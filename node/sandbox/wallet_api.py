@@ -151,6 +151,7 @@ class WalletApi:
             "address": self._address(asked, address),
             "balance": self._world.evm(self._sandbox.moment()).get_balance(address),
             "create_time": holding.created_ms,
+            "latest_opration_time": holding.operated_ms,
             "owner_permission": to_json(self._world.permission(address, 0), visible=visible),
             "active_permission": [to_json(permission, visible=visible) for permission in holding.actives or [active]],
             "frozenV2": [

@@ -58,6 +58,8 @@ class TronAccount(NamedTuple):
     actives: tuple[TronPermission, ...]
     created: int = 0
     """The Unix time in ms at which the account was activated; 0 if the node does not say."""
+    last_used: int = 0
+    """The time of the block before its newest transaction (java-tron 4.8.0, BandwidthProcessor.java), or 0."""
 
     @property
     def energy_a_trx(self) -> float:
@@ -274,6 +276,7 @@ def account_in(response: Any, resources: Any) -> TronAccount:
         _permission_in(owner) if owner else None,
         tuple(map(_permission_in, rows(response, "active_permission"))),
         number(response, "create_time"),
+        number(response, "latest_opration_time"),
     )
 
 

@@ -129,7 +129,7 @@ class Tron(WorkerClient):
 
     async def account(self, address: Address) -> TronAccount:
         """Return a TRON account's balance, resources and permissions."""
-        *plain, unfreezing, total, staked, owner, actives, created = await self._ask("account", address)
+        *plain, unfreezing, total, staked, owner, actives, created, last_used = await self._ask("account", address)
         exists, sun, energy, bandwidth, free, own, lent = plain
         return TronAccount(
             exists,
@@ -145,6 +145,7 @@ class Tron(WorkerClient):
             permission_from(owner),
             tuple([permission for permission in map(permission_from, actives) if permission is not None]),
             created,
+            last_used,
         )
 
     async def view(self, contract: Address | None, data: bytes, caller: Address, value: int = 0) -> SimulationResult:

@@ -90,7 +90,7 @@ class Paid:
         return BlockAt(BlockRef(number, PAYOUTS.tron), Millis(number))
 
     async def account(self, _address: Address) -> Any:
-        return SimpleNamespace(created=GENESIS.created)
+        return SimpleNamespace(created=GENESIS.created, last_used=0)
 
     async def view(self, contract: Address | None, data: bytes, _caller: Address) -> Any:
         """Answer `deprecated()` of the token, and the chain reader's `paid(id)` of the routers."""

@@ -8,18 +8,22 @@ import pytest
 from consensus.ids import Address, Digest, Millis
 from consensus.rewards.revenue import USDT
 from node.exits import UnavailableError
+from node.payouts.batch import SIGNING
+from node.payouts.cashbook import Cashbook
 from node.payouts.cashbook_page import DESTROYED
-from node.payouts.income import TransferReader, income
+from node.payouts.income import TransferReader, ignore_progress, income
 from node.payouts.payroll import MonthSpan, payment_id
 from node.payouts.received import SeenPayment, find_payments
+from node.payouts.statement import Bookkeeper, Fund, funds_after
 from node.sandbox.blocks import FAUCET_ADDRESS
 from node.sandbox.process import RunningSandbox, sandbox
+from node.secp256k1 import sign_digest
 from node.tron import routers
 from node.tron.routers import Caps, Disbursement
-from node.tron.transactions import ContractCall, Deploy, SignedTransaction, deployed_at, txid
+from node.tron.transactions import ContractCall, Deploy, SignedTransaction, deployed_at, draft, txid
 from node.tron.worker_client import tron
 from tests.node.network_spec.test_network_file import PAYOUTS
-from tests.node.payouts.payer import INCOME, paying
+from tests.node.payouts.payer import INCOME, SIGNERS, FixedPayroll, paying, sending
 from tests.node.sandbox.stage import PEOPLE, TRX
 from tests.node.sandbox.test_process import _send
 
@@ -90,3 +94,51 @@ async def test_balances_reveal_a_missing_index_and_destroyed_funds(tmp_path: Pat
         (page,) = await reader.since_creation(await reader.solid_until())
         assert (page.income, [*page.closing().values()]) == (INCOME, [0, 3, 0])
         assert [(transfer.to, transfer.amount) for transfer in page.transfers] == [(DESTROYED, INCOME)]
+
+
+async def test_gap_in_which_all_income_left_again_is_refused(tmp_path: Path) -> None:
+    async with paying(tmp_path / "tron") as stage:
+        box, payouts, newest = stage.box, stage.payouts, await stage.tron.newest()
+        sweep = ContractCall(payouts.treasury, payouts.usdt, routers.call("transfer(address,uint256)", SHOP, INCOME))
+        await box.skip(10)
+        raw = draft(sweep, newest.ref, newest.time, newest.time + 600_000, LIMIT, SIGNING)
+        await stage.tron.send(SignedTransaction(raw, tuple(sign_digest(key, txid(raw)) for key in SIGNERS[:2])))
+        await box.skip(20)
+        newest = await stage.tron.newest()
+        span = MonthSpan(0, Millis(0), newest.time)
+        assert (await income(stage.tron, payouts, span), await stage.has(payouts.treasury)) == (INCOME, 0)
+        front = await box.front("full", logs_from=newest.ref.number)
+        async with tron([front.url], None, may_be_plain=True) as unindexed:
+            with pytest.raises(UnavailableError, match="no log index"):
+                await income(unindexed, payouts, span)
+
+
+async def test_books_of_a_payday_continue_on_nodes_that_have_pruned_it(tmp_path: Path) -> None:
+    async with paying(tmp_path / "tron", router_version=1) as stage:
+        box, payouts, lists = stage.box, stage.payouts, FixedPayroll(people=PEOPLE[3:5])
+        ends = (await stage.tron.newest()).time + 1
+
+        def span_of(month: int) -> MonthSpan:
+            return MonthSpan(month, Millis(month * ends), Millis((month + 1) * ends))
+
+        batch = await stage.prepare(lists)
+        async with sending(stage.tron, stage.store, payouts, tmp_path / "sent") as post:
+            await post.send(stage.signed(batch, *SIGNERS[:2]))
+        await box.skip(100)
+        await Cashbook(tmp_path / "books", stage.tron, payouts, span_of, ignore_progress, {}).complete(0)
+        first = (await stage.tron.newest()).ref.number - 10
+        await box.skip(30_000)
+        await stage.faucet.pay(payouts.usdt, payouts.treasury, 7)
+        lite, provider = await box.front("lite", first_block=first), await box.front("provider", rate=0)
+        urls = [f"{lite.url},solidity={lite.solidity_url},jsonrpc={lite.jsonrpc_url}", provider.url]
+        async with tron(urls, None, may_be_plain=True) as pruned:
+            with pytest.raises(UnavailableError):
+                await Cashbook(tmp_path / "new", pruned, payouts, span_of, ignore_progress, {}).complete(0)
+            closed, current = await Cashbook(tmp_path / "books", pruned, payouts, span_of, ignore_progress, {}).since(0)
+        keeper = Bookkeeper()
+        keeper.add(closed, lists.made)
+        keeper.add(current, None)
+        funds = funds_after(keeper.entries)
+        assert [funds[fund] for fund in (Fund.UNPAID, Fund.UNEXPLAINED, Fund.UNDIVIDED)] == [0, 0, 7]
+        assert funds[Fund.FEES] == 2 * batch.fee
+        assert sum(funds.values()) == await stage.has(payouts.treasury)
