@@ -457,9 +457,6 @@ def coins(text: str, digits: int = 18) -> int:
         raise ArgumentTypeError(f"{plain} could be {whole}{part} or {small}: write one of these")
     if grouped := _GROUPED.fullmatch(plain):
         whole, by, part = grouped.groups("")
-        if by == "." and whole.count(by) == 1 and part.startswith(","):  # elsewhere, this point is a decimal point
-            whole = whole.replace(by, "")
-            raise ArgumentTypeError(f"{plain} is easily misread: write {whole}.{part[1:]} or {whole}{part}")
         if by in " '’" or ((whole.count(by) > 1 or part) and not part.startswith(by)):  # `by` separates thousands
             plain = whole.replace(by, "") + part
     if not re.fullmatch(rf"\d{{1,12}}([.,]\d{{1,{digits}}})?", plain):

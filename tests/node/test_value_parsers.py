@@ -339,6 +339,7 @@ def test_amounts_are_exact() -> None:
         ("trx", 20_000_000),
         ("trx", None),
     ]
+    assert dollars("1.000,50") == dollars("1,000.50") == 1_000_500_000
     for text in ("1,000", "0", "0.0000001", "-5", "all", "500 trx", "1,23,456", "1,234.567,8"):
         with pytest.raises(ArgumentTypeError):
             dollars(text)
@@ -355,7 +356,6 @@ def test_amounts_are_exact() -> None:
         ("2.500", "2500 or 2.5"),
         ("12.345", "12345 or 12.3450"),
         ("1000.000", "1000000 or 1000"),
-        ("1.000,50", "1000.50 or 1000,50"),
     ],
 )
 def test_ambiguous_amount_is_refused_with_spellings_that_are_accepted(text: str, spellings: str) -> None:
