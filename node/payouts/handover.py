@@ -58,16 +58,21 @@ class StageHandover:
     async def closed(self, month: int) -> Payroll:
         """Return a period's payroll. Raises CommandError."""
         payroll = await self._lists.closed(month)
-        payouts = self._payouts
-        if payouts.former_routers:
-            if not self._is_verified:  # the author could have named routers that ignore their predecessors
-                pair = (payouts.router, payouts.kyc_router)
-                await check_pair(self._tron, pair, payouts.usdt, payouts.treasury, payouts.former_routers)
-                self._is_verified = True
-            await self._check_expired(payroll)
-        for period in range(payouts.first_month, month + 1):
+        await self.check_routers(payroll.ends)
+        for period in range(self._payouts.first_month, month + 1):
             await self._check_carried_over(period)
         return payroll
+
+    async def check_routers(self, due_since: int = 0) -> None:
+        """Raise CommandError while former routers could repeat a payment that has been due since the given time."""
+        payouts = self._payouts
+        if not payouts.former_routers:
+            return
+        if not self._is_verified:  # the author could have named routers that ignore their predecessors
+            pair = (payouts.router, payouts.kyc_router)
+            await check_pair(self._tron, pair, payouts.usdt, payouts.treasury, payouts.former_routers)
+            self._is_verified = True
+        await self._check_expired(due_since)
 
     async def _check_carried_over(self, month: int) -> None:
         if not await trio.to_thread.run_sync(has_outdated_payroll, self._folder, month):
@@ -80,18 +85,18 @@ class StageHandover:
                 "`lucid-node payout upgrade`"
             )
 
-    async def _check_expired(self, payroll: Payroll) -> None:
+    async def _check_expired(self, due_since: int) -> None:
         try:
             since = (await trio.to_thread.run_sync(read_applied, self._folder)).routers_since
         except OSError as error:
             raise UnavailableError(f"cannot read {self._folder}: {reason(error)}") from error
         safe = since + EXPIRES_MS_MAX
-        if payroll.ends > since or self._now() >= safe:
+        if due_since > since or self._now() >= safe:
             return
         for router in self._payouts.former_routers[-2:]:
             paused = await self._tron.view(router, routers.call("paused()"), self._payouts.treasury)
             if paused.refusal is not None or not any(paused.output):
                 raise UnavailableError(
-                    f"the former routers are not paused, so a batch that was signed for them could still pay period "
-                    f"{payroll.month}: try again after {format_time(safe)}, when any such batch has expired"
+                    "the former routers are not paused, so a payment that was signed for them could still be sent: "
+                    f"try again after {format_time(safe)}, when any such payment has expired"
                 )

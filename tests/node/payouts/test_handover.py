@@ -71,7 +71,7 @@ async def test_new_routers_pay_what_lost_keys_held_up_and_nothing_twice(tmp_path
         assert (all(paid), await balances(net, WORKERS)) == (True, [0, 0])
 
         net.payouts = await new_routers(net, net.payouts)
-        with pytest.raises(UnavailableError, match="could still pay period 0"):
+        with pytest.raises(UnavailableError, match="could still be sent"):
             await handover(net, lists, tmp_path, SINCE + EXPIRES_MS_MAX - 1).closed(0)
         payable = handover(net, lists, tmp_path, SINCE + EXPIRES_MS_MAX)
         builder = BatchBuilder(NETWORK, net.payouts, payable, net.tron, lambda: Millis(1))
