@@ -161,9 +161,8 @@ def _confirm_and_send(
         done = ask(home.path, TRON_ORDER, agreed, progress=show_progress)
     finally:
         progress.end()
-    console.say(
-        f"Confirmed in block {done['block']}, for a fee of {format_amount(done['sun'])} TRX. Transaction {done['txid']}"
-    )
+    fee = f", for a fee of {format_amount(done['sun'])} TRX" if done["sun"] else ""  # a lite node does not report it
+    console.say(f"Confirmed in block {done['block']}{fee}. Transaction {done['txid']}")
     console.result(done)
     return DONE
 

@@ -94,7 +94,8 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
         home.path, SEND_SIGNED, asked, progress=lambda _: progress.show("Accepted by TRON; final in about a minute")
     )
     progress.end()
-    console.say(f"The transaction is final in block {found['block']}, for a fee of {found['fee'] / 10**6:g} TRX.")
+    fee = f", for a fee of {found['fee'] / 10**6:g} TRX" if found["fee"] else ""  # a lite node does not report it
+    console.say(f"The transaction is final in block {found['block']}{fee}.")
     console.result(found)
     return DONE
 

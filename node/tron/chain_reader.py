@@ -7,6 +7,8 @@ answers `{}` for a block that the node does not have.
 from datetime import UTC, datetime
 from typing import Any, Final
 
+import trio
+
 from consensus.ids import Millis
 from node.exits import UnavailableError
 from node.tron import responses
@@ -36,6 +38,7 @@ class ChainReader:
     def __init__(self, connection: TronConnection) -> None:
         self._connection = connection
         self._found: dict[Millis, int] = {}
+        self._searching = trio.Lock()
         self.solid_number = -1
         """The number of the solid block that the node last reported."""
 
@@ -86,11 +89,12 @@ class ChainReader:
             )
         if time > solid.time:
             return solid.ref.number + 1
-        if time not in self._found:
-            if len(self._found) >= FOUND_MAX:
-                self._found.clear()
-            self._found[time] = await self._search(time, solid)
-        return self._found[time]
+        async with self._searching:  # concurrent scans ask for the same times
+            if time not in self._found:
+                if len(self._found) >= FOUND_MAX:
+                    self._found.clear()
+                self._found[time] = await self._search(time, solid)
+            return self._found[time]
 
     async def oldest_since(self, time: Millis, solid: BlockAt) -> tuple[int, bool]:
         """Return the node's first block since a time, and whether no block since then is pruned."""

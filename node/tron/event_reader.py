@@ -11,6 +11,8 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any, Final
 
+import trio
+
 from consensus.ids import Address
 from node.exits import UnavailableError
 from node.tron import responses
@@ -81,6 +83,9 @@ class EventReader:
         self._empty: set[int] = set()
         """The sampled blocks that have no transfers."""
         self._quiet_since: int | None = None
+        self._sampling = trio.Lock()
+        self._confirmed = (0, -1)
+        """The number of samples that have confirmed the index, and the block of the last one."""
 
     async def logs(self, contract: Address, topics: Sequence[bytes | None], first: int, last: int) -> list[TronLog]:
         """Return the events that the node's index lists for a range of solid blocks."""
@@ -141,7 +146,21 @@ class EventReader:
             self._quiet_since = None if await self._sample(number) else number
 
     async def _sample(self, number: int) -> bool:
-        """Return True if the index covers a block, or False if the block cannot show that. Raises if it does not."""
+        """Return True if the index covers a block, or False if the block cannot show that. Raises if it does not.
+
+        Concurrent scans share a sample. Later ones take their own, because a provider may have changed its server.
+        """
+        before, _ = self._confirmed
+        async with self._sampling:
+            count, block = self._confirmed
+            if count > before and block == number:
+                return True
+            is_covered = await self._compare(number)
+            if is_covered:
+                self._confirmed = count + 1, number
+            return is_covered
+
+    async def _compare(self, number: int) -> bool:
         if number in self._empty:
             return False
         if self._token is not None and await self._query(self._token, [], number, number):

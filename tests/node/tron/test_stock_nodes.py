@@ -1,5 +1,6 @@
 """Scans and outcomes on nodes that are pruned, unindexed, limited or configured as java-tron is by default."""
 
+from functools import partial
 from pathlib import Path
 
 import httpx
@@ -8,6 +9,7 @@ from trio.testing import MockClock
 
 from consensus.ids import Digest, Millis
 from node.exits import UnavailableError
+from node.net.nursery import run_concurrently
 from node.tron.quorum import BroadcastRefusedError, TronNodes
 from node.tron.responses import Outcome, OutcomeState
 from node.tron.transactions import SignedTransaction
@@ -35,6 +37,15 @@ async def test_month_is_scanned_on_a_lite_node_without_asking_for_pruned_blocks(
     assert min(lite.blocks_asked) >= lite.first_block
     assert len(lite.ranges) == 173
     assert lite.asked.total() < 370
+
+
+async def test_concurrent_scans_share_searches_and_samples(autojump_clock: MockClock) -> None:
+    node = JavaTron()
+    async with quorum_of(node) as nodes:
+        queries = [(USDT, [bytes([topic]) * 32], time_of(FIRST), time_of(FIRST + 100_000)) for topic in range(4)]
+        await run_concurrently(*[partial(nodes.logs, *query) for query in queries])
+    assert len(node.ranges) == 4 * 20
+    assert node.asked.total() < 4 * 20 + 60
 
 
 async def test_scan_may_end_just_after_the_solid_block(autojump_clock: MockClock) -> None:
