@@ -15,6 +15,7 @@ from node.jobs import calls as jobs
 from node.network_spec import calls as network
 from node.payouts import books_calls as books
 from node.payouts import calls as payouts
+from node.payouts import order_calls as treasury_orders
 from node.payouts import request_calls as payout_requests
 from node.payouts import stage_calls as stages
 from node.search import calls as search
@@ -44,5 +45,6 @@ BY_FEATURE: Final[Mapping[str, tuple[DaemonCall[Any, Any], ...]]] = {
     "Payout requests": _declared_in(payout_requests),
     "Bookkeeping": _declared_in(books),
     "Payout stages": _declared_in(stages),
+    "Treasury orders": _declared_in(treasury_orders),
 }
 CALLS: Final[Mapping[str, DaemonCall[Any, Any]]] = {call.name: call for calls in BY_FEATURE.values() for call in calls}

@@ -30,6 +30,7 @@ READ_ONLY: Final = frozenset(
         *("policy check", "keys show", "keys client-auth", "pair devices", "store status", "service status"),
         *("network show", "network members", "checkpoint show", "onion", "alerts", "alerts rules", "update status"),
         *("web account list", "web token list", "earnings", "explain", "pool show", "pool list", "governance list"),
+        *("treasury routers", "treasury read"),
         *("wallet", "wallet keys", "wallet read", "payroll show", "payroll check", "backup list", "backup check"),
         "payout requests",
         "treasury statement",

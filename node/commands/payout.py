@@ -43,6 +43,7 @@ from node.payouts.batch import (
 from node.payouts.calls import (
     PASS_BATCH,
     PAUSE_PAYOUTS,
+    PAYOUT_DUTIES,
     PREPARE_BATCH,
     REVIEW_BATCH,
     SEND_BATCH,
@@ -94,7 +95,8 @@ def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
         )
     for account in made["too_large"]:
         console.say(
-            f"  {_tron(account)} is due more than a router's limit for one payment: two signers must pay it manually."
+            f"  {_tron(account)} is due more than a router's limit for one payment: "
+            f"pay it with `lucid-node treasury pay {args.month} {_tron(account)}`"
         )
     if workers:
         console.say(
@@ -116,10 +118,11 @@ def attest(args: argparse.Namespace, home: Home, console: Console) -> int:
     check_not_withdrawn(file, found)
     seen = found.approved
     expires_s = int(time.time()) + args.days * 86_400
-    with signer(home, args.by, args.passphrase_file, [payouts.compliance]) as key:
-        if key.address != payouts.compliance:
+    compliance = _compliance_key(home, payouts, console)
+    with signer(home, args.by, args.passphrase_file, [compliance]) as key:
+        if key.address != compliance:
             raise CheckFailedError(
-                f"this node does not have the compliance key {format_address(payouts.compliance)}: "
+                f"this node does not have the compliance key {format_address(compliance)}: "
                 f"its account is {format_address(key.address)}; name a token or a Ledger with --by"
             )
         made = attest_payments(file, payouts, seen, key, expires_s)
@@ -135,6 +138,15 @@ def attest(args: argparse.Namespace, home: Home, console: Console) -> int:
     withheld = {account.hex(): why for account, why in found.withheld.items()}
     console.result({"file": name, "attested": count, "waiting": lacking, "withheld": withheld})
     return DONE
+
+
+def _compliance_key(home: Home, payouts: Payouts, console: Console) -> Address:
+    """Return the key that the routers require. The treasury can replace it, which only a running node sees."""
+    try:
+        return Address(bytes.fromhex(ask(home.path, PAYOUT_DUTIES)["compliance"]))
+    except CommandError as error:
+        console.warn(f"Warning: assuming that the network file's compliance key was not replaced ({error}).")
+        return payouts.compliance
 
 
 def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -461,7 +473,7 @@ def _define_send(parser: CommandParser) -> None:
 def _define_pause(parser: CommandParser) -> None:
     parser.describe(
         pause,
-        "Only the network's author can do this.",
+        "Only the routers' pauser can do this: the network's author, unless the treasury has named another.",
         examples=["lucid-node payout pause", "lucid-node payout pause --resume"],
     )
     parser.add_argument("--resume", "--end", dest="end", action="store_true", help="resume payouts")

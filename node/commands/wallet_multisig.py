@@ -40,7 +40,7 @@ from pipeline import durable
 def explain(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Describe a transaction from its raw bytes, ignoring any description that came with it."""
     _, signed = _read_transaction(args.file)
-    _print_transaction(home, signed, console)
+    print_transaction(home, signed, console)
     found = describe_transaction(signed.raw, _names(home))
     signers = [signer_of(signed.raw, signature) for signature in signed.signatures]
     if (problem := transaction_problem(_payouts(home), signed.raw)) is not None:
@@ -53,7 +53,7 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Show a transaction, and add a signature to its file after confirmation."""
     home.check()
     document, signed = _read_transaction(args.file)
-    _print_transaction(home, signed, console)
+    print_transaction(home, signed, console)
     if (until := read(signed.raw).expires_ms) < time.time() * 1000:
         raise UsageError(f"the transaction expired at {format_time(until)}: ask for a new one")
     _check_addresses(home, signed.raw, console)
@@ -84,7 +84,7 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Broadcast a transaction, and wait until it is final or can no longer succeed."""
     home.check()
     _, signed = _read_transaction(args.file)
-    _print_transaction(home, signed, console)
+    print_transaction(home, signed, console)
     _check_addresses(home, signed.raw, console)
     if not confirm_irreversible(console, (), "Send it?", "nothing was sent", yes=args.yes):
         return NO
@@ -125,7 +125,7 @@ def signers(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE if found["raw"] is None else NO
 
 
-def _print_transaction(home: Home, signed: SignedTransaction, console: Console) -> None:
+def print_transaction(home: Home, signed: SignedTransaction, console: Console) -> None:
     """Print a transaction's effect, its risks and its signers."""
     found = describe_transaction(signed.raw, _names(home))
     console.say(f"{found.does}.")
@@ -159,7 +159,11 @@ def _names(home: Home) -> dict[Address, str]:
     if (payouts := _payouts(home)) is None:
         return {}
     names = {payouts.usdt: USDT, payouts.treasury: "the treasury", payouts.router: "the payout router"}
-    return names | {payouts.kyc_router: "the KYC payout router", payouts.compliance: "the compliance key"}
+    names |= dict.fromkeys(payouts.former_routers, "a former payout router")
+    return names | {
+        payouts.kyc_router: "the KYC payout router",
+        payouts.compliance: "the network file's compliance key",
+    }
 
 
 def _read_transaction(name: str) -> tuple[dict[str, Any], SignedTransaction]:

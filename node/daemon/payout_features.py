@@ -20,14 +20,18 @@ from node.payouts.disburse import PayoutSender
 from node.payouts.handover import StageHandover
 from node.payouts.inbox import BatchInbox
 from node.payouts.month_close import PayrollCalculator
+from node.payouts.order_api import TreasuryOrderApi
+from node.payouts.order_plans import OrderPlanner
 from node.payouts.preflight import BatchChecker
 from node.payouts.prepare import BatchBuilder
 from node.payouts.request_rules import RequestRules
 from node.payouts.requests import RequestBook
+from node.payouts.router_keys import RouterKeyTracker
 from node.payouts.signature_exchange import SignatureExchange
 from node.payouts.signing_api import SigningApi
 from node.payouts.stage_api import StageApi
 from node.payouts.stage_plans import StageTools
+from node.payouts.statement_api import TreasuryBooks
 from node.payouts.treasury_api import TreasuryApi
 from node.payouts.tron_account_api import TronAccountApi
 from node.payouts.tron_check_api import register_tron_check
@@ -80,13 +84,25 @@ class PayoutFeature:
         builder = BatchBuilder(context.network, payouts, payable, tron.client, context.host.clock.now, rules)
         checker = BatchChecker(payouts, tron.client, context.host.clock.now)
         self._sender = PayoutSender(payouts, tron.outbox, context.opened.home.payrolls, signers, context.log, checker)
-        self._exchange = _signature_exchange(context, payouts)
+        tracker = RouterKeyTracker(payouts, tron.client)
+        self._exchange = _signature_exchange(context, payouts, tracker)
         BatchApi(context.network, builder, self._sender, signers).register(control)
         PayoutPauseApi(payouts, tron.client, tron.outbox, keys).register(control)
         self._exchange.register(control)
         self._stages = _stage_api(context, payrolls, tron)
         self._stages.register(control)
-        SigningApi(payouts, builder, self._exchange, signers, keys).register(control)
+        SigningApi(payouts, builder, self._exchange, signers, keys, tracker).register(control)
+        planner = OrderPlanner(
+            context.network,
+            payouts,
+            tron.client,
+            books=TreasuryBooks(payrolls).final,
+            payroll=payable.closed,
+            address_of=partial(_payout_address, requests),
+            check_routers=payable.check_routers,
+            keys=keys,
+        )
+        TreasuryOrderApi(payouts, planner, tron.client, tron.outbox, signers).register(control)
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Start sending batches and exchanging signatures."""
@@ -108,6 +124,11 @@ async def _signers(context: DaemonContext) -> Collection[Address]:
     voted = [] if context.chain is None else await signers_of(context.chain.executor, context.chain.head)
     payouts = payouts_of(context.terms)
     return voted or (() if payouts is None else payouts.signers)
+
+
+async def _payout_address(requests: RequestBook, account: Address) -> Address:
+    found = (await requests.addresses([account])).get(account)
+    return account if found is None else found.to
 
 
 def _stage_api(context: DaemonContext, payrolls: PayrollCalculator, tron: TronFeature) -> StageApi:
@@ -142,7 +163,7 @@ def _stage_api(context: DaemonContext, payrolls: PayrollCalculator, tron: TronFe
     return StageApi(opened.home, secrets.identity, tools, context.host.clock.now, own_call(RELOAD_NETWORK))
 
 
-def _signature_exchange(context: DaemonContext, payouts: Payouts) -> SignatureExchange:
+def _signature_exchange(context: DaemonContext, payouts: Payouts, tracker: RouterKeyTracker) -> SignatureExchange:
     """Create the exchange with the nodes of the signers and of the compliance key."""
     opened = context.opened
     signers = partial(_signers, context)
@@ -154,7 +175,7 @@ def _signature_exchange(context: DaemonContext, payouts: Payouts) -> SignatureEx
         return [(member.node, member.address) for member in sorted(members, key=lambda member: member.since)]
 
     async def participants() -> Collection[Address]:
-        return {*await signers(), payouts.compliance}
+        return {*await signers(), (await tracker.recent()).compliance}
 
     inbox = BatchInbox(opened.home.inbox, context.network, payouts, signers, context.host.clock.now)
     partners = [NodeId(bytes.fromhex(node)) for node in opened.config.payouts_partners.split()]

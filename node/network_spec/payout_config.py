@@ -25,11 +25,11 @@ class Payouts:
     treasury: Annotated[Address, Size(20)]
     """The 2-of-3 multisig account that receives the income."""
     router: Annotated[Address, Size(20)]
-    """PayoutRouterV0, which pays all recipients other than node operators."""
+    """The plain router, which pays all recipients other than node operators."""
     kyc_router: Annotated[Address, Size(20)]
-    """PayoutRouterKYC, which pays node operators."""
+    """The KYC router, which pays node operators."""
     compliance: Annotated[Address, Size(20)]
-    """The compliance key. PayoutRouterKYC pays only recipients that it has attested."""
+    """The KYC router's first compliance key. The treasury can replace it (node/payouts/router_keys.py)."""
     signers: Annotated[tuple[Annotated[Address, Size(20)], ...], Most(3)]
     """The three initial signers, until a vote replaces them in the chain's SignerRegistry."""
     first_month: int

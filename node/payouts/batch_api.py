@@ -95,7 +95,7 @@ async def _ignore_progress(_step: str) -> None:
 
 
 class PayoutPauseApi:
-    """The daemon call that pauses and resumes the payout routers. Only the network's author may do so."""
+    """The daemon call that pauses and resumes the payout routers. Only their pauser may do so."""
 
     def __init__(self, payouts: Payouts, tron: Tron, outbox: TronOutbox, keys: Mapping[Address, bytes]) -> None:
         self._payouts = payouts

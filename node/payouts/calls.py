@@ -377,6 +377,8 @@ class PayoutDuties(TypedDict):
     account: Hex
     signs: Annotated[bool, "Whether the account is a signer."]
     attests: Annotated[bool, "Whether this node holds the compliance key."]
+    compliance: Annotated[Hex, "The compliance key that the routers require."]
+    pauses: Annotated[bool | None, "Whether this node holds the pauser's key; null if TRON has not answered."]
     signers: list[Hex]
 
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from consensus.ids import Address
+from consensus.ids import Address, Digest, Network
 from consensus.signing import digest
 from node.exits import CheckFailedError, UsageError
 from node.network_spec.payout_config import Payouts
@@ -27,6 +27,11 @@ def check_not_withdrawn(file: BatchFile, found: KycList) -> None:
             )
 
 
+def kyc_hash(network: Network, account: Address, reference: str) -> Digest:
+    """Return the hash that stands for an account's identity documents on the chain."""
+    return digest("kyc", network, account + reference.encode())
+
+
 def attest_payments(
     file: BatchFile, payouts: Payouts, seen: Mapping[Address, str], key: TronSigner | bytes, expires_s: int
 ) -> BatchFile:
@@ -40,7 +45,7 @@ def attest_payments(
     words = {}
     for payment in file.batch.payments:
         if payment.is_worker and payment.account in seen:
-            kyc = digest("kyc", file.network, payment.account + seen[payment.account].encode())
+            kyc = kyc_hash(file.network, payment.account, seen[payment.account])
             message = message_to_attest(file.network, payouts, file.batch, payment, kyc, expires_s)
             words[payment.account] = KycAttestation(kyc, expires_s, signer.sign_message(message))
     return BatchFile(file.network, with_attestations(file.batch, words), ())

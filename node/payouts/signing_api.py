@@ -23,6 +23,7 @@ from node.payouts.calls import AttestBatchArguments, PayoutDuties, StoredBatch
 from node.payouts.kyc import attest_payments, check_not_withdrawn
 from node.payouts.kyc_list import read_kyc_list
 from node.payouts.prepare import BatchBuilder
+from node.payouts.router_keys import RouterKeys, RouterKeyTracker
 from node.payouts.signature_exchange import SignatureExchange
 from node.tron.addresses import format_address
 from node.wallet.signers import VaultSigner, select_account, sign_all
@@ -34,7 +35,8 @@ LASTS_S: Final = 30 * 86_400
 class SigningApi:
     """The daemon calls that attest and sign payout batches.
 
-    `keys` has the node's current account first; `signers` returns the treasury's current signers.
+    `keys` has the node's current account first; `signers` returns the treasury's current signers. Without `tracker`,
+    the compliance key is the one in the network file.
     """
 
     def __init__(
@@ -44,12 +46,14 @@ class SigningApi:
         passing: SignatureExchange,
         signers: Callable[[], Awaitable[Collection[Address]]],
         keys: Mapping[Address, bytes],
+        tracker: RouterKeyTracker | None = None,
     ) -> None:
         self._payouts = payouts
         self._preparing = preparing
         self._passing = passing
         self._signers = signers
         self._keys = keys
+        self._tracker = tracker
 
     def register(self, control: ControlServer) -> None:
         """Register the handlers."""
@@ -57,15 +61,20 @@ class SigningApi:
         control.register(calls.ATTEST_BATCH, self._attest)
         control.register(calls.SIGN_BATCH, self._sign)
 
+    async def _router_keys(self) -> RouterKeys:
+        return RouterKeys(self._payouts.compliance) if self._tracker is None else await self._tracker.current()
+
     async def _duties(self, _request: Request[NoFields]) -> PayoutDuties:
-        """Return whether this node's account is a signer or the compliance key."""
+        """Return whether this node's account is a signer, the compliance key or the pauser."""
         signers = await self._signers()
-        attests = self._payouts.compliance in self._keys
+        compliance, pauser = await self._router_keys()
         me = select_account(self._keys, signers)
         return {
             "account": me.hex(),
             "signs": me in signers,
-            "attests": attests,
+            "attests": compliance in self._keys,
+            "compliance": compliance.hex(),
+            "pauses": None if pauser is None else pauser in self._keys,
             "signers": [signer.hex() for signer in signers],
         }
 
@@ -77,11 +86,10 @@ class SigningApi:
                 f"the list approves nobody ({next(iter(found.withheld.values()), 'it has no account')}): "
                 "write each account, then your reference for the identity documents"
             )
-        secret = self._keys.get(self._payouts.compliance)
+        compliance = (await self._router_keys()).compliance
+        secret = self._keys.get(compliance)
         if secret is None:
-            raise CheckFailedError(
-                f"none of this node's accounts is the compliance key, {format_address(self._payouts.compliance)}"
-            )
+            raise CheckFailedError(f"none of this node's accounts is the compliance key, {format_address(compliance)}")
         file = await trio.to_thread.run_sync(read_batch_fd, request.take_fd())
         check_not_withdrawn(file, found)
         return await self._passing.submit(

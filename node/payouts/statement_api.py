@@ -2,9 +2,11 @@
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from typing import NamedTuple
 
 import trio
 
+from consensus.ids import Digest
 from node.control.server import ControlServer, Request
 from node.exits import UsageError
 from node.payouts.books_calls import TREASURY_STATEMENT, StatementArguments, StatementEntry, StatementResult
@@ -15,6 +17,15 @@ from node.payouts.payroll_api import progress_reporter
 from node.payouts.purposes import Purpose
 from node.payouts.statement import BookEntry, Bookkeeper, EntryKind, Fund, available_amounts, funds_after
 from node.tron.amounts import format_amount
+from node.tron.routers import Disbursement
+
+
+class FinalBooks(NamedTuple):
+    """The treasury's books as of one solid block."""
+
+    available: Mapping[Purpose, int]
+    payments: Mapping[Digest, Disbursement]
+    """The moves and manual payments, by ID."""
 
 
 class TreasuryBooks:
@@ -27,10 +38,16 @@ class TreasuryBooks:
         """Register the handler."""
         control.register(TREASURY_STATEMENT, self._statement)
 
-    async def available(self) -> Mapping[Purpose, int]:
-        """Return the µUSDT that may be moved for each purpose. Raises CommandError."""
+    async def final(self) -> FinalBooks:
+        """Return what may be moved for each purpose, and the payments that this reflects. Raises CommandError."""
         keeper, _ = await self._read(ignore_progress)
-        return available_amounts(funds_after(keeper.entries), keeper.books)
+        kinds = (EntryKind.MOVE, EntryKind.MANUAL_PAYMENT)
+        payments = {
+            made.payment: Disbursement(made.payment, made.to, made.amount, made.reason)
+            for entry in keeper.entries
+            if entry.kind in kinds and (made := entry.transfer) is not None and made.payment is not None
+        }
+        return FinalBooks(available_amounts(funds_after(keeper.entries), keeper.books), payments)
 
     async def _read(self, progress: CloseProgress) -> tuple[Bookkeeper, list[CashbookPage]]:
         payrolls = self._payrolls

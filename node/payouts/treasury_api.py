@@ -14,8 +14,9 @@ from node.payouts.calls import SendSignedArguments, SendSignedResult, TreasurySi
 from node.payouts.transaction_review import transaction_problem_on_tron
 from node.payouts.treasury import missing_signers, succession
 from node.payouts.tron_account_api import require_tron
+from node.store import Key
 from node.tron.addresses import format_address
-from node.tron.outbox import TronOutbox
+from node.tron.outbox import TronOutbox, TronOutboxEntry
 from node.tron.quorum import BroadcastRefusedError
 from node.tron.responses import OutcomeState
 from node.tron.transactions import SignedTransaction, txid
@@ -78,12 +79,18 @@ class TreasuryApi:
             raise CheckFailedError(f"{problem}: nothing was sent")
         await outbox.put({key: signed})
         await request.progress({"txid": key[1]})
-        try:
-            found = await outbox.wait_settled(key)
-        except BroadcastRefusedError as error:
-            raise UnavailableError(f"TRON rejected the transaction: {error}") from error
-        if found.state is not OutcomeState.SOLID:
-            raise UnavailableError(
-                f"TRON did not execute the transaction: {found.reason or 'it expired, so create a new one'}"
-            )
+        found = await wait_final(outbox, key)
         return {"txid": found.txid.hex(), "block": found.block, "fee": found.fee}
+
+
+async def wait_final(outbox: TronOutbox, key: Key) -> TronOutboxEntry:
+    """Wait until a transaction in the outbox has succeeded. Raises UnavailableError if it is rejected or fails."""
+    try:
+        found = await outbox.wait_settled(key)
+    except BroadcastRefusedError as error:
+        raise UnavailableError(f"TRON rejected the transaction: {error}") from error
+    if found.state is not OutcomeState.SOLID:
+        raise UnavailableError(
+            f"TRON did not execute the transaction: {found.reason or 'it expired, so create a new one'}"
+        )
+    return found

@@ -9,6 +9,7 @@ from eth_abi.exceptions import DecodingError
 from consensus.ids import Address, keccak256
 from node.console import format_time
 from node.tron.addresses import format_address
+from node.tron.routers import APPLY_CHANGE, PROPOSE_CHANGE, UNLIMITED, PayoutReason
 from node.tron.transactions import (
     CancelUnfreezes,
     ContractCall,
@@ -29,6 +30,8 @@ from node.tron.transactions import (
 USDT: Final = "USDT"
 """The name that identifies the token's contract in the `names` mapping."""
 _PAID: Final = "a payment cannot be reversed: confirm the address directly with its owner"
+
+_NEW_KEYS: Final = "these keys decide who is paid, and can stop payouts: confirm them directly with their owners"
 
 
 class TransactionDescription(NamedTuple):
@@ -187,15 +190,31 @@ def _pays(words: _Formatter, call: ContractCall, to: str, amount: int) -> str:
     return f"{words.who(call.owner)} pays {words.token(call.contract, amount)} to {words.who(_address(to))}"
 
 
+_REASONS: Final[Mapping[int, str]] = {
+    reason: f", reason: {reason.name.lower()}" for reason in PayoutReason if reason is not PayoutReason.PAYROLL
+}
+
+
 def _routes(words: _Formatter, call: ContractCall, decoded: Sequence[Any]) -> tuple[str, str]:
-    name, to, amount = decoded[:3]
+    name, to, amount, reason = decoded[:4]
+    purpose = _REASONS.get(reason, "")
     does = (
         f"{words.who(call.owner)} instructs the router {words.who(call.contract)} to pay {_millions(amount)} USDT to "
         f"{words.who(_address(to))}"
     )
     return (
-        f"{does} (payment {name.hex()[:12]})",
+        f"{does} (payment {name.hex()[:12]}{purpose})",
         "a router never makes the same payment twice, and a payment cannot be reversed",
+    )
+
+
+def _changes(words: _Formatter, call: ContractCall, verb: str, decoded: Sequence[Any]) -> str:
+    compliance, pauser, payment, day, recipient = decoded
+    each = "" if recipient == UNLIMITED else f", {_millions(recipient)} USDT per recipient and day"
+    return (
+        f"{words.who(call.owner)} {verb} these settings for the router {words.who(call.contract)} and its KYC router: "
+        f"compliance key {format_address(_address(compliance))}, pauser {format_address(_address(pauser))}, "
+        f"at most {_millions(payment)} USDT per payment, {_millions(day)} USDT per day{each}"
     )
 
 
@@ -212,6 +231,12 @@ _CALLS: Final[Mapping[str, Callable[[_Formatter, ContractCall, Sequence[Any]], t
     "disburseKYC(bytes32,address,uint256,uint16,bytes32,uint64,uint8,bytes32,bytes32)": _routes,
     "reclaim(uint256)": lambda words, call, decoded: (
         f"{words.who(call.owner)} takes {_millions(decoded[0])} USDT back from the router {words.who(call.contract)}",
+        "",
+    ),
+    PROPOSE_CHANGE: lambda words, call, decoded: (_changes(words, call, "proposes", decoded), _NEW_KEYS),
+    APPLY_CHANGE: lambda words, call, decoded: (_changes(words, call, "applies", decoded), _NEW_KEYS),
+    "cancelChange()": lambda words, call, _: (
+        f"{words.who(call.owner)} cancels the pending change of the router {words.who(call.contract)}",
         "",
     ),
     "pause()": lambda words, call, _: (

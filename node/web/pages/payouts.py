@@ -74,6 +74,8 @@ def payouts(home: Home) -> dict[str, Any]:
         facts["wallet"] = ask(home.path, TRON_ACCOUNT)
         facts["duties"] = ask(home.path, PAYOUT_DUTIES)
         facts["is_author"] = ask(home.path, EXPLAIN)["node"] == terms.genesis.author.hex()
+        pauses = facts["duties"]["pauses"]
+        facts["is_pauser"] = facts["is_author"] if pauses is None else pauses
     except CommandError as error:  # usually because no TRON node is configured
         return facts | {"unknown": str(error)}
     with suppress(CommandError):  # no payout period is closed yet

@@ -127,6 +127,7 @@ async def paying(
     block_ms: int = 0,
     lag: int = 0,
     day_cap: int = 10_000 * USDT,
+    payment_cap: int = 10_000 * USDT,
 ) -> AsyncIterator[PayingNetwork]:
     """Yield a network whose treasury holds the income and `sun`, by default enough."""
     async with (
@@ -144,7 +145,7 @@ async def paying(
             """Ignore progress messages."""
 
         first, second, third = map(address_of, SIGNERS)
-        caps = routers.Caps(10_000 * USDT, day_cap)
+        caps = routers.Caps(payment_cap, day_cap)
         wanted = PayoutsWanted(
             usdt, (first, second, third), address_of(COMPLIANCE), caps, 0, router_version=router_version
         )

@@ -1,0 +1,359 @@
+"""The `treasury` commands that create, sign and send orders. An order is a JSON file that the signers pass around."""
+
+import argparse
+import json
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from consensus.ids import Address
+from node import value_parsers
+from node.commands.confirming import add_yes
+from node.commands.keys import write_new_file
+from node.commands.options import CommandParser
+from node.commands.wallet_multisig import print_transaction
+from node.config import Home
+from node.console import Console, format_count, format_time, shell_word
+from node.control.client import ask
+from node.exits import DONE, NO, CheckFailedError, CommandError, UnavailableError, UsageError, reason
+from node.input_files import read_input
+from node.network_spec.membership import current_payouts, joined_network, network_of
+from node.payouts.batch import NEEDED
+from node.payouts.kyc import kyc_hash
+from node.payouts.order_api import read_transactions, write_transactions
+from node.payouts.order_calls import (
+    PREPARE_TREASURY_ORDER,
+    REVIEW_TREASURY_ORDER,
+    SEND_TREASURY_ORDER,
+    TREASURY_ROUTERS,
+    OrderReview,
+    RouterKeysAndCaps,
+    TreasuryOrder,
+    TreasuryRequest,
+)
+from node.payouts.purposes import Purpose
+from node.tron.addresses import format_address, parse
+from node.tron.amounts import format_amount
+from node.tron.transactions import SignedTransaction, signer_of
+from node.value_parsers import decode_text
+from node.wallet.signers import device_notice, sign_all, signer
+from pipeline import durable
+
+ORDER_BYTES_MAX: Final = 256 << 10
+_NEXT: Final = "This writes an order to a file. Nothing happens until two signers have signed it and someone sends it."
+
+
+def move(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Write an order that pays money which does not belong to the holders."""
+    request = TreasuryRequest(action="move", purpose=args.purpose, amount=args.amount, to=args.to, again=args.again)
+    return _create(request, args, home, console)
+
+
+def pay(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Write an order that pays what one holder is due for a period."""
+    request = TreasuryRequest(action="pay", month=args.month, account=args.account)
+    if args.kyc is not None:
+        _check_network(home)
+        if not args.kyc.strip():
+            raise UsageError("--kyc is empty: give your reference for the person's identity documents")
+        request["kyc"] = kyc_hash(network_of(home), parse(args.account), args.kyc.strip()).hex()
+    return _create(request, args, home, console)
+
+
+def reclaim(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Write an order that returns a router's USDT to the treasury."""
+    return _create(TreasuryRequest(action="reclaim", router=args.router, amount=args.amount), args, home, console)
+
+
+def propose(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Write an order that proposes new keys or caps for the routers."""
+    request = TreasuryRequest(
+        action="propose",
+        compliance=args.compliance,
+        pauser=args.pauser,
+        payment_cap=args.max_payment,
+        daily_cap=args.max_daily,
+    )
+    return _create(request, args, home, console)
+
+
+def apply(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Write an order that applies the routers' pending change."""
+    return _create(TreasuryRequest(action="apply"), args, home, console)
+
+
+def cancel(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Write an order that cancels the routers' pending change."""
+    return _create(TreasuryRequest(action="cancel"), args, home, console)
+
+
+def _create(request: TreasuryRequest, args: argparse.Namespace, home: Home, console: Console) -> int:
+    _check_network(home)
+    found = ask(home.path, PREPARE_TREASURY_ORDER, request)
+    out = args.out or f"{request['action']}.order"
+    write_new_file(Path(out), _encode(found["order"]))
+    _print_review(found, console)
+    console.say(f"Wrote {out}. Two of the three signers must run `lucid-node treasury sign {shell_word(out)}`")
+    console.result({**found, "file": out})
+    return DONE
+
+
+def read(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Check an order on this node, and show what it does."""
+    console.result(_review(args.file, home, console)[0])
+    return DONE
+
+
+def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Check an order on this node, show what it does, and add a signature to its file after confirmation."""
+    found, transactions = _review(args.file, home, console)
+    raws = [signed.raw for signed in transactions]
+    if (notice := device_notice(args.by, raws)) is not None:
+        console.say(notice)
+    if not console.confirm("Sign it?", "nothing was signed", yes=args.yes):
+        return NO
+    allowed = [Address(bytes.fromhex(one)) for one in found["signers"]]
+    with signer(home, args.by, args.passphrase_file, allowed) as key:
+        name = format_address(key.address)
+        if key.address not in allowed:
+            raise CheckFailedError(
+                f"{name} is not one of the three signers of the treasury: {', '.join(map(format_address, allowed))}"
+            )
+        if key.address in _signers(transactions):
+            raise CheckFailedError(f"{name} has already signed this order: pass it to the next signer")
+        progress = console.progress("Signing", "", len(raws))
+        signatures = sign_all(key, raws, progress.update)
+        progress.end()
+    added = [SignedTransaction(raw, (signature,)) for raw, signature in zip(raws, signatures, strict=True)]
+    whole = _merge([transactions, added])
+    with suppress(CommandError):  # another signer may have signed the same file in the meantime
+        whole = _merge([whole, read_transactions(_read_order(args.file))])
+    order = TreasuryOrder(request=found["order"]["request"], transactions=write_transactions(whole))
+    try:
+        durable.replace(Path(args.file), _encode(order))
+    except OSError as error:
+        raise UnavailableError(f"{args.file} cannot be written: {reason(error)}") from error
+    signed = len(_signers(whole) & set(allowed))
+    ready = f"To carry it out, run `lucid-node treasury send {shell_word(args.file)}`"
+    console.say(f"Signed by {name}. {ready if signed >= NEEDED else 'One more signer is needed.'}")
+    console.result({"file": args.file, "signer": parse(name), "signatures": signed})
+    return DONE
+
+
+def send(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Broadcast an order that has two signatures, and wait until it is final."""
+    _check_network(home)
+    copies = [_read_order(name) for name in args.file]
+    whole = _merge([read_transactions(copy) for copy in copies])
+    order = TreasuryOrder(request=copies[0]["request"], transactions=write_transactions(whole))
+    progress = console.progress("Sending", "", len(whole))
+    found = ask(home.path, SEND_TREASURY_ORDER, order, progress=lambda update: progress.update(update["done"]))
+    progress.end()
+    done = f"The order is final on TRON, in {format_count(len(whole), 'transaction')}:"
+    console.say(done if found["sent"] else "This order was carried out before, and nothing was sent now:")
+    for name in found["txids"]:
+        console.say(f"  {name}")
+    if found["sent"] and order["request"].get("action") == "propose":
+        console.say("`lucid-node treasury routers` shows when you can apply the change.")
+    console.result(found)
+    return DONE
+
+
+def routers(_args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Show the routers with their balances, keys and caps, and any pending change."""
+    _check_network(home)
+    found = ask(home.path, TREASURY_ROUTERS)
+    for router in found["routers"]:
+        states = ["KYC" if router["kyc"] else "plain", f"version {router['version']}"]
+        states += ["paused"] * router["paused"] + ["replaced"] * (not router["current"])
+        console.say(f"{router['address']}{format_amount(router['usdt']):>16} USDT  {', '.join(states)}")
+    settings = _format_settings(found["settings"])
+    for label, value in settings.items():
+        console.say(f"{label:<17}{value}")
+    if (pending := found["pending"]) is None:
+        console.say("No change is pending.")
+    else:
+        when = "now" if pending["is_due"] else f"from {format_time(pending['due'])}"
+        console.say(f"A change is pending, which `lucid-node treasury apply` can apply {when}:")
+        for label, value in _format_settings(pending).items():
+            if value != settings[label]:
+                console.say(f"  {label:<17}{value}")
+    console.result(found)
+    return DONE
+
+
+def _format_settings(settings: RouterKeysAndCaps) -> dict[str, str]:
+    return {
+        "compliance key": settings["compliance"],
+        "pauser": settings["pauser"],
+        "cap per payment": f"{format_amount(settings['payment_cap'])} USDT",
+        "daily cap": f"{format_amount(settings['daily_cap'])} USDT",
+    }
+
+
+# Order files
+
+
+def _check_network(home: Home) -> None:
+    home.check()
+    if current_payouts(joined_network(home)) is None:
+        raise UsageError(f"the network of {home.path} has no treasury: see `lucid-node payout setup --help`")
+
+
+def _review(name: str, home: Home, console: Console) -> tuple[OrderReview, list[SignedTransaction]]:
+    """Have the node check an order, and print its findings and the decoded bytes that are signed."""
+    _check_network(home)
+    order = _read_order(name)
+    transactions = read_transactions(order)
+    found = ask(home.path, REVIEW_TREASURY_ORDER, order)
+    console.say(f"This node builds the same {format_count(len(transactions), 'transaction')}:")
+    for signed in transactions:
+        print_transaction(home, signed, console)
+    console.say("")
+    _print_review(found, console)
+    return found, transactions
+
+
+def _print_review(found: OrderReview, console: Console) -> None:
+    for sentence in found["summary"]:
+        console.say(sentence)
+    for warning in found["warnings"]:
+        console.say(f"Warning: {warning}.")
+    console.say(
+        f"It burns up to {format_amount(found['sun'])} of the treasury's TRX, "
+        f"and must be sent by {format_time(found['expires'])}."
+    )
+
+
+def _read_order(name: str) -> TreasuryOrder:
+    """Read an order's file. The daemon checks the fields of its request."""
+    data = read_input(name, ORDER_BYTES_MAX, "treasury order")
+    with suppress(ValueError, KeyError, TypeError, RecursionError):
+        document = json.loads(decode_text(data))
+        if isinstance(document["request"], dict):
+            return TreasuryOrder(request=document["request"], transactions=document["transactions"])
+    raise UsageError(f"{name} is not a treasury order: `lucid-node treasury --help` lists the commands that write one")
+
+
+def _encode(order: TreasuryOrder) -> bytes:
+    return json.dumps(order, indent=1).encode() + b"\n"
+
+
+def _signers(transactions: Sequence[SignedTransaction]) -> set[Address]:
+    """Return the accounts that have signed every transaction."""
+    return set.intersection(*({signer_of(raw, one) for one in signatures} for raw, signatures in transactions))
+
+
+def _merge(copies: Sequence[Sequence[SignedTransaction]]) -> list[SignedTransaction]:
+    """Join the signatures of several copies of one order. Raises UsageError for different orders."""
+    if len({tuple(signed.raw for signed in copy) for copy in copies}) > 1:
+        raise UsageError("these files contain different orders: send one order at a time")
+    return [
+        SignedTransaction(same[0].raw, tuple(dict.fromkeys(one for signed in same for one in signed.signatures)))
+        for same in zip(*copies, strict=True)
+    ]
+
+
+def add_commands(parser: CommandParser) -> None:
+    """Add the commands for orders to the subcommands of `treasury`."""
+    parser.add_command("routers", "show the routers, their keys and caps, and any pending change", _define_routers)
+    parser.add_command("move", "pay out taxes, management or vault money, or pay a bill from it", _define_move)
+    parser.add_command("pay", "manually pay what a holder is due, such as an amount above the cap", _define_pay)
+    parser.add_command("reclaim", "return a router's USDT to the treasury", _define_reclaim)
+    parser.add_command("propose", "propose a new compliance key, pauser or caps for the routers", _define_propose)
+    parser.add_command("apply", "apply the routers' pending change after its delay", _define_apply)
+    parser.add_command("cancel", "cancel the routers' pending change", _define_cancel)
+    parser.add_command("read", "check an order on this node and show what it does", _define_read)
+    parser.add_command("sign", "check an order on this node, review it and sign it", _define_sign)
+    parser.add_command("send", "broadcast an order with two signatures and wait until it is final", _define_send)
+
+
+def _add_out(parser: CommandParser) -> None:
+    parser.add_argument("--out", metavar="FILE", help=f"the file to write (default: {parser.name}.order)")
+
+
+def _define_routers(parser: CommandParser) -> None:
+    parser.describe(routers, examples=["lucid-node treasury routers"])
+
+
+def _define_move(parser: CommandParser) -> None:
+    parser.describe(
+        move, _NEXT, examples=["lucid-node treasury move taxes 900 --to TJRabPrwbZy45sbavfcjinPJC18kjpRTv8"]
+    )
+    purposes = [purpose.value for purpose in Purpose]
+    parser.add_argument("purpose", metavar="PURPOSE", choices=purposes, help=f"one of {', '.join(purposes)}")
+    parser.add_argument(
+        "amount", metavar="USDT", type=value_parsers.dollars_or_all, help="the amount, or `all` that the books allow"
+    )
+    parser.add_argument("--to", metavar="TRON-ACCOUNT", required=True, help="the address to pay (T…)")
+    parser.add_argument(
+        "--again", action="store_true", help="pay although this address has received this amount for this purpose"
+    )
+    _add_out(parser)
+
+
+def _define_pay(parser: CommandParser) -> None:
+    parser.describe(pay, _NEXT, examples=["lucid-node treasury pay 3 TJRabPrwbZy45sbavfcjinPJC18kjpRTv8"])
+    parser.add_argument(
+        "month", metavar="PERIOD", type=value_parsers.payout_period, help="the number of the payout period"
+    )
+    parser.add_argument("account", metavar="ACCOUNT", help="the holder's account, as in the payroll")
+    parser.add_argument(
+        "--kyc",
+        metavar="REFERENCE",
+        help="for a node operator: your reference for the identity documents; requires the compliance key",
+    )
+    _add_out(parser)
+
+
+def _define_reclaim(parser: CommandParser) -> None:
+    parser.describe(reclaim, _NEXT, examples=["lucid-node treasury reclaim TJRabPrwbZy45sbavfcjinPJC18kjpRTv8"])
+    parser.add_argument("router", metavar="ROUTER", help="a current or former router, as `treasury routers` lists it")
+    parser.add_argument(
+        "amount", metavar="USDT", nargs="?", type=value_parsers.dollars_or_all, help="the amount (default: all)"
+    )
+    _add_out(parser)
+
+
+def _define_propose(parser: CommandParser) -> None:
+    parser.describe(propose, _NEXT, examples=["lucid-node treasury propose --max-payment 250000"])
+    parser.add_argument("--compliance", metavar="TRON-ACCOUNT", help="the node account that attests KYC checks")
+    parser.add_argument("--pauser", metavar="TRON-ACCOUNT", help="the node account that can pause payouts")
+    for option, what in (("--max-payment", "one payment"), ("--max-daily", "one day")):
+        parser.add_argument(option, metavar="USDT", type=value_parsers.dollars, help=f"a router's limit for {what}")
+    _add_out(parser)
+
+
+def _define_apply(parser: CommandParser) -> None:
+    parser.describe(apply, _NEXT, examples=["lucid-node treasury apply"])
+    _add_out(parser)
+
+
+def _define_cancel(parser: CommandParser) -> None:
+    parser.describe(cancel, _NEXT, examples=["lucid-node treasury cancel"])
+    _add_out(parser)
+
+
+def _define_read(parser: CommandParser) -> None:
+    parser.describe(read, examples=["lucid-node treasury read move.order"])
+    parser.add_argument("file", metavar="FILE", help="the order")
+
+
+def _define_sign(parser: CommandParser) -> None:
+    parser.describe(sign, examples=["lucid-node treasury sign move.order --by ledger"])
+    parser.add_argument("file", metavar="FILE", help="the order")
+    parser.add_argument(
+        "--by",
+        metavar="SIGNER",
+        default="vault",
+        help="the key to sign with, as `wallet keys` lists it (default: vault)",
+    )
+    add_yes(parser)
+
+
+def _define_send(parser: CommandParser) -> None:
+    parser.describe(
+        send, "Repeat it to continue an interrupted order.", examples=["lucid-node treasury send move.order"]
+    )
+    parser.add_argument("file", metavar="FILE", nargs="+", help="the order; copies with one signature each are merged")

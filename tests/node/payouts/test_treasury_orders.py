@@ -1,0 +1,317 @@
+"""The `treasury` commands against the TRON sandbox, with three nodes that each keep their own books."""
+
+import json
+from collections.abc import AsyncIterator, Collection
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from consensus.ids import Address, Digest, Millis
+from consensus.rewards.revenue import USDT
+from node.cli import main
+from node.config import Home
+from node.control.server import ControlServer
+from node.exits import CheckFailedError
+from node.log import EventLog
+from node.network_spec.payout_config import Payouts
+from node.payouts.month_close import PayrollCalculator
+from node.payouts.order_api import TreasuryOrderApi, read_transactions
+from node.payouts.order_plans import PARTS_MAX, OrderPlanner
+from node.payouts.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll, payment_id
+from node.payouts.router_keys import RouterKeyTracker
+from node.payouts.setup import PayoutSetup
+from node.payouts.statement_api import TreasuryBooks
+from node.secp256k1 import address_of
+from node.store.memory import MemoryStore
+from node.testbed.payout_demo import TRX
+from node.tron import routers
+from node.tron.addresses import format_address
+from node.tron.outbox import TronOutbox
+from node.tron.router_state import check_pair, direct_predecessors, read_router
+from node.tron.transactions import BlockRef, TrxTransfer, draft, read
+from node.tron.worker_client import Tron
+from node.wallet.vault import Secrets, seal_vault
+from tests.node.payouts.payer import AUTHOR, COMPLIANCE, INCOME, NETWORK, PEOPLE, SIGNERS, PayingNetwork, paying
+from tests.node.web.test_payouts_page import home_with_payouts
+
+pytestmark = pytest.mark.component
+
+HOLDER, WORKER, EXCHANGE, OFFICE = PEOPLE[:4]
+TO = ("--to", format_address(OFFICE))
+CAPS = routers.Caps(400 * USDT, 1_200 * USDT)
+
+
+class OnePeriod(PayrollCalculator):
+    """A node's payrolls without a chain: period 0 has the whole income and two equal holders, and period 1 is open."""
+
+    def __init__(self, payouts: Payouts, tron: Tron, folder: Path, first: MonthSpan) -> None:
+        super().__init__(None, None, None, folder, tron)  # type: ignore[arg-type]
+        self._given = payouts
+        self._first = first
+        holders = Snapshot(9, Digest(bytes(32)), dict.fromkeys((HOLDER, WORKER), 1), [WORKER])
+        self._payroll = calculate_payroll(NETWORK, first, holders, INCOME, None)
+
+    @property
+    def payouts(self) -> Payouts:
+        return self._given
+
+    def span(self, month: int) -> MonthSpan:
+        return MonthSpan(month, self._first.ends, Millis(1 << 50)) if month else self._first
+
+    async def stored(self, month: int) -> Payroll | None:
+        return None if month else self._payroll
+
+    async def closed(self, month: int, progress: Any = None) -> Payroll:
+        return self._payroll
+
+    async def catch_up(self, progress: Any = None) -> None:
+        """Do nothing: the only payroll is given."""
+
+
+class Signers:
+    """Runs commands on the three signers' nodes, the last of which also has the compliance key."""
+
+    def __init__(self, homes: list[Home], capfd: pytest.CaptureFixture[str]) -> None:
+        self._homes = homes
+        self._capfd = capfd
+
+    async def text(self, node: int, *words: str) -> tuple[int, str]:
+        code = await trio.to_thread.run_sync(main, ["treasury", *words, "--home", str(self._homes[node].path)])
+        out, err = self._capfd.readouterr()
+        assert "internal error" not in err, err
+        return code, out
+
+    async def run(self, node: int, *words: str) -> dict[str, Any]:
+        code, out = await self.text(node, *words, "--json")
+        assert code == 0, out
+        return json.loads(out)
+
+    async def refusal(self, node: int, *words: str) -> str:
+        code, out = await self.text(node, *words, "--json")
+        assert code != 0, out
+        return json.loads(out)["error"]
+
+    async def signed(self, *words: str, node: int = 0) -> str:
+        """Create an order, have two signers sign it, and return its file."""
+        file = f"{len([*Path().glob('*.order')])}.order"
+        await self.run(node, *words, "--out", file)
+        for signer in (0, 1):
+            await self.run(signer, "sign", file, "--yes")
+        return file
+
+    async def execute(self, *words: str, node: int = 0) -> None:
+        await self.run(2, "send", await self.signed(*words, node=node))
+
+
+@asynccontextmanager
+async def signers_of(
+    stage: PayingNetwork, payouts: Payouts, first: MonthSpan, capfd: pytest.CaptureFixture[str]
+) -> AsyncIterator[Signers]:
+    async def signers() -> Collection[Address]:
+        return payouts.signers
+
+    async def address_of_holder(account: Address) -> Address:
+        return EXCHANGE if account == HOLDER else account
+
+    async def ready() -> None:
+        """Do nothing: no order for the former routers is open."""
+
+    homes = [
+        home_with_payouts(Path(f"{payouts.router.hex()[:4]}-{number}").absolute(), stage.payouts) for number in range(3)
+    ]
+    async with trio.open_nursery() as nursery:
+        for home, key in zip(homes, SIGNERS, strict=True):
+            home.vault.write_bytes(seal_vault(replace(Secrets.generate(), account_key=key), None))
+            payrolls = OnePeriod(payouts, stage.tron, home.payrolls, first)
+            books = TreasuryBooks(payrolls)
+            planner = OrderPlanner(
+                NETWORK,
+                payouts,
+                stage.tron,
+                books=books.final,
+                payroll=payrolls.closed,
+                address_of=address_of_holder,
+                check_routers=ready,
+                keys={address_of(COMPLIANCE): COMPLIANCE} if key == SIGNERS[2] else {},
+            )
+            outbox = TronOutbox(MemoryStore(), stage.tron, EventLog("error"), 0.05)
+            control = ControlServer(home.path, EventLog("error"))
+            books.register(control)
+            TreasuryOrderApi(payouts, planner, stage.tron, outbox, signers).register(control)
+            nursery.start_soon(outbox.run)
+            await nursery.start(control.serve)
+        yield Signers(homes, capfd)
+        nursery.cancel_scope.cancel()
+
+
+async def close_period(stage: PayingNetwork) -> MonthSpan:
+    await stage.box.mine()
+    span = MonthSpan(0, (await stage.tron.block(1)).time, (await stage.tron.newest()).time)
+    await stage.box.mine()
+    return span
+
+
+@pytest.fixture(autouse=True)
+def in_tmp(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+async def test_money_moves_once_and_within_the_books(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    async with (
+        paying(tmp_path / "tron", payment_cap=CAPS.payment, day_cap=CAPS.day) as stage,
+        signers_of(stage, stage.payouts, await close_period(stage), capfd) as nodes,
+    ):
+        for words, said in (
+            (("taxes", "900.01", *TO), "the books allow 900 USDT for taxes"),
+            (("other", "all", *TO), "the books allow 0 USDT"),
+            (("vault", "all", *TO), "caps allow one order of 1200 USDT today"),
+            (("taxes", "1", "--to", format_address(stage.payouts.usdt)), "the USDT contract itself"),
+            (("taxes", "1", "--to", f"0x{OFFICE.hex()}"), "is an Ethereum address"),
+        ):
+            assert said in await nodes.refusal(0, "move", *words)
+
+        await nodes.run(0, "move", "taxes", "500", *TO)
+        code, shown = await nodes.text(1, "read", "move.order")
+        assert (code, shown.count("reason: taxes"), "400 remain" in shown) == (0, 2, True)
+        assert "confirm with `--yes`" in await nodes.refusal(0, "sign", "move.order")
+        Path("copy").write_bytes(Path("move.order").read_bytes())
+        await nodes.run(0, "sign", "move.order", "--yes")
+        assert "has already signed" in await nodes.refusal(0, "sign", "move.order", "--yes")
+        assert "1 of the 2 signatures" in await nodes.refusal(0, "send", "move.order")
+        await nodes.run(1, "sign", "copy", "--yes")
+        rival = await nodes.signed("move", "taxes", "all", *TO)
+
+        assert (await nodes.run(2, "send", "move.order", "copy"))["sent"] == 3
+        for node in (2, 0):
+            assert (await nodes.run(node, "send", "move.order", "copy"))["sent"] == 0
+        assert "add --again" in await nodes.refusal(1, "move", "taxes", "500", *TO, "--out", "second")
+        assert "has already received" in await nodes.refusal(1, "send", rival)
+        payment = read(read_transactions(json.loads(Path(rival).read_text()))[1].raw).operation
+        tried = await stage.tron.view(payment.contract, payment.data, payment.owner)
+        assert "already made" in routers.refusal(tried.output), "the router would refuse the rival order too"
+
+        await nodes.execute("move", "taxes", "400", *TO, "--again")
+        assert await stage.has(OFFICE) == 900 * USDT
+        statement = await nodes.run(0, "statement")
+        assert (statement["available"]["taxes"], statement["problems"]) == (0, [])
+
+
+async def test_altered_or_expired_order_is_not_signed(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    async with (
+        paying(tmp_path / "tron", payment_cap=USDT) as stage,
+        signers_of(stage, stage.payouts, await close_period(stage), capfd) as nodes,
+    ):
+        assert f"one order of {PARTS_MAX} USDT" in await nodes.refusal(0, "move", "management", "20.01", *TO)
+        order = (await nodes.run(0, "move", "management", "1", *TO))["order"]
+        funding, payment = order["transactions"]
+        decoded = read(bytes.fromhex(payment["raw_data_hex"]))
+        dear = draft(decoded.operation, BlockRef(0, Digest(bytes(32))), 1, decoded.expires_ms, 15_000 * TRX, 2)
+        redirected = payment["raw_data_hex"].replace(OFFICE.hex(), HOLDER.hex())
+        for changed, said in (
+            ({"transactions": [funding, payment | {"raw_data_hex": redirected}]}, "not the ones that this node builds"),
+            ({"transactions": [funding, payment, funding]}, "not the ones that this node builds"),
+            ({"request": order["request"] | {"purpose": "taxes"}}, "not the ones that this node builds"),
+            ({"transactions": [funding, payment | {"raw_data_hex": dear.hex()}]}, "fee limit does not fit"),
+            ({"transactions": [payment] * (PARTS_MAX + 2)}, "must have 1 to 21 transactions"),
+            ({"transactions": [payment | {"signature": ["00"]}]}, "not a valid treasury order"),
+            ({"request": {"action": "move"}}, "lacks a valid argument"),
+            ({"request": 7}, "is not a treasury order"),
+        ):
+            Path("changed").write_text(json.dumps(order | changed))
+            assert said in await nodes.refusal(1, "sign", "changed", "--yes")
+        await stage.box.warp(23 * 3_600_000)
+        await stage.box.mine()
+        assert "has expired" in await nodes.refusal(1, "sign", "move.order", "--yes")
+
+
+async def test_holders_above_the_cap_are_paid_in_parts(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    async with (
+        paying(tmp_path / "tron", payment_cap=600 * USDT, day_cap=700 * USDT) as stage,
+        signers_of(stage, stage.payouts, await close_period(stage), capfd) as nodes,
+    ):
+        holder, worker = (("pay", "0", format_address(account)) for account in (HOLDER, WORKER))
+        assert "is due no payment" in await nodes.refusal(0, "pay", "0", format_address(OFFICE))
+        await nodes.execute(*holder)
+        assert await stage.has(EXCHANGE) == 700 * USDT
+        name = payment_id(NETWORK, 0, HOLDER)
+        assert await read_router(stage.tron, stage.payouts.kyc_router, "paid(bytes32)", ["bool"], name) == (True,)
+
+        assert "needs a KYC attestation" in await nodes.refusal(2, *worker)
+        assert "needs a KYC attestation" in await nodes.refusal(0, *worker, "--kyc", "file 7")
+        await nodes.execute(*worker, "--kyc", "file 7", node=2)
+        assert await stage.has(WORKER) == 700 * USDT
+
+        await stage.box.warp(86_400_000)
+        await stage.box.mine()
+        await nodes.execute(*holder)
+        assert (await stage.has(EXCHANGE), await stage.has(HOLDER)) == (1_000 * USDT, 0)
+        assert "has been paid for period 0" in await nodes.refusal(0, *holder)
+        statement = await nodes.run(1, "statement")
+        assert (statement["closing"]["unpaid"], statement["closing"]["fees"]) == (300 * USDT, 0)
+
+
+async def test_keys_are_replaced_while_paused_and_nodes_follow(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    async with (
+        paying(tmp_path / "tron") as stage,
+        signers_of(stage, stage.payouts, await close_period(stage), capfd) as nodes,
+    ):
+        new_key = b"\x21" * 32
+        new = format_address(address_of(new_key))
+        await stage.pause(AUTHOR, pause=True)
+        assert "the router is paused" in await nodes.refusal(0, "move", "taxes", "1", *TO)
+        assert "would change nothing" in await nodes.refusal(0, "propose")
+        assert "cannot sign" in await nodes.refusal(0, "propose", "--pauser", format_address(stage.payouts.router))
+        await nodes.execute("propose", "--max-daily", "5")
+        assert "already pending" in await nodes.refusal(0, "propose", "--pauser", new)
+        await nodes.execute("cancel")
+        await nodes.execute("propose", "--compliance", new, "--pauser", new, "--max-payment", "250000")
+        assert "not due yet" in await nodes.refusal(0, "apply")
+        assert "  cap per payment  250000 USDT" in (await nodes.text(1, "routers"))[1]
+
+        await stage.box.warp(routers.CHANGE_DELAY_S * 1000)
+        await stage.faucet.execute(TrxTransfer(stage.faucet.address, address_of(new_key), 50 * TRX))
+        await nodes.execute("apply")
+        found = await nodes.run(1, "routers")
+        wanted = {"compliance": new, "pauser": new, "payment_cap": 250_000 * USDT, "daily_cap": 10_000 * USDT}
+        assert (found["settings"], found["pending"]) == (wanted, None)
+        assert await RouterKeyTracker(stage.payouts, stage.tron).current() == (address_of(new_key),) * 2
+        assert len(await stage.pause(new_key, pause=False)) == 2
+
+
+async def test_released_routers_move_money_and_are_replaced_and_emptied(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    async def ignore_progress(_said: str) -> None:
+        """Ignore progress messages."""
+
+    async with paying(tmp_path / "tron", router_version=1) as stage:
+        old, first = stage.payouts, await close_period(stage)
+        async with signers_of(stage, old, first, capfd) as nodes:
+            assert "are of version 1" in await nodes.refusal(0, "propose", "--max-daily", "5")
+            await nodes.execute("move", "management", "60", *TO)
+        await stage.faucet.pay(old.usdt, old.kyc_router, 7 * USDT)
+
+        setup = PayoutSetup(stage.tron, stage.faucet.outbox, NETWORK, AUTHOR, ignore_progress)
+        pair = await setup.replace_routers(old, old.compliance, setup.author, CAPS)
+        assert await setup.replace_routers(old, old.compliance, setup.author, CAPS) == pair
+        await check_pair(stage.tron, pair, old.usdt, old.treasury, old.all_routers)
+        with pytest.raises(CheckFailedError, match="could repeat their payments"):
+            await check_pair(stage.tron, pair, old.usdt, old.treasury, [OFFICE])
+        assert await direct_predecessors(stage.tron, [(old.router, old.kyc_router), pair]) == [pair[0]]
+
+        new = replace(old, router=pair[0], kyc_router=pair[1], former_routers=old.all_routers)
+        async with signers_of(stage, new, first, capfd) as nodes:
+            assert "not a router of this treasury" in await nodes.refusal(0, "reclaim", format_address(OFFICE))
+            await nodes.execute("reclaim", format_address(old.kyc_router))
+            await nodes.execute("move", "management", "all", *TO)
+        assert [await stage.has(one) for one in (OFFICE, old.kyc_router, old.treasury)] == [
+            100 * USDT,
+            0,
+            INCOME - 93 * USDT,
+        ]
