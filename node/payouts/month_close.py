@@ -159,14 +159,14 @@ class PayrollCalculator:
         async with self.lock:
             return await self._known(month, progress)
 
-    async def catch_up(self, progress: CloseProgress = ignore_progress) -> None:
+    async def catch_up(self) -> None:
         """Calculate the payroll of every finished payout period, if this node takes part in payouts.
 
         Raises UsageError or UnavailableError.
         """
         payouts = payouts_of(self._terms)
         if payouts is not None and self._tron is not None and self.last >= payouts.first_month:
-            await self.known(self.last, progress)
+            await self.known(self.last)
 
     async def received(self, accounts: Collection[Address]) -> PaymentsSeen:
         """Return the payments to the given accounts that TRON shows for all closed periods. Raises UnavailableError."""

@@ -53,7 +53,8 @@ class TreasuryBooks:
         payrolls = self._payrolls
         keeper = Bookkeeper()
         with suppress(WrongPayrollError):  # the statement shows it
-            await payrolls.catch_up(progress)
+            for month in range(payrolls.payouts.first_month, payrolls.last + 1):
+                await payrolls.known(month, progress)
         async with payrolls.lock:
             pages = await payrolls.cashbook(progress).since(payrolls.payouts.first_month)
             for page in pages:
