@@ -141,8 +141,16 @@ async def review_network_file(request: Request, ask: DaemonClientDep, sent: Form
     """Show what an uploaded revision of the network file changes, and ask for confirmation."""
     held, signed, terms = await ask.run_in_thread(_read_revision, sent["network"])
     first = max(1, len(stages_of(held)))
-    facts = {"stages": list(describe_stages(terms, first)), "advice": list(advise_on_nodes(terms, first))}
-    return page(request, "payout_stage_install.html", text=qr_text(signed), sequence=terms.sequence, **facts)
+    stages = list(describe_stages(terms, first))
+    advice = list(advise_on_nodes(terms, first))
+    return page(
+        request,
+        "payout_stage_install.html",
+        text=qr_text(signed),
+        sequence=terms.sequence,
+        stages=stages,
+        advice=advice,
+    )
 
 
 @router.post("/install", dependencies=[needs(Scope.OPERATE), requires_totp])
