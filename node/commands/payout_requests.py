@@ -34,6 +34,7 @@ from node.payouts.request_calls import (
 )
 from node.payouts.request_files import load_request, next_date, store_request
 from node.payouts.request_slots import sign_address
+from node.secp256k1 import address_of
 from node.tron.addresses import format_address
 from node.tron.amounts import format_amount
 from node.wallet.passphrases import unlock
@@ -65,25 +66,33 @@ def set_address(args: argparse.Namespace, home: Home, console: Console) -> int:
                 home.path, SET_PAYOUT_ADDRESS, SetPayoutAddressArguments(to=format_address(to)), progress=progress
             )
     if found is None:
-        network, books = network_of(home), 0 if payouts is None else payouts.books
-        earlier = load_request(home.payout_requests, network, books, secrets.address)
-        since = next_date(Millis(time.time_ns() // 1_000_000), earlier)
-        request = sign_address(secrets.account_key, network, books, to, since)
-        store_request(home.payout_requests, request)
-    data = pack(request) if found is None else bytes.fromhex(found["request"])
+        data = _sign_offline(home, secrets.account_key, 0 if payouts is None else payouts.books, to)
+    else:
+        data = bytes.fromhex(found["request"])
     if replaces:
         durable.replace(Path(args.out), data, 0o600)
     else:
         write_new_file(Path(args.out), data)
     is_recorded = found is not None and not found["pending"]
-    console.say(f"This node's USDT will go to {'its own account, ' * (to == secrets.address)}{format_address(to)}.")
+    own = "its own account, " if to == secrets.address else ""
+    console.say(f"This node's USDT will go to {own}{format_address(to)}.")
     if is_recorded:
         console.say(f"The request is on the chain, where every signer sees it. {args.out} is a copy.")
     else:
-        console.say("The daemon records the request on the chain when it runs." if found is None else _pending(found))
+        later = "The daemon records the request on the chain when it runs in a network with payouts."
+        console.say(later if found is None else _pending(found))
         console.say(f"Wrote {args.out}. If payouts are prepared before then, give it to the person who does that.")
     console.result({"file": args.out, "account": secrets.address, "to": to, "recorded": is_recorded})
     return DONE
+
+
+def _sign_offline(home: Home, secret: bytes, books: int, to: Address) -> bytes:
+    """Sign a request, store it for the daemon to record, and return its encoding."""
+    network = network_of(home)
+    earlier = load_request(home.payout_requests, network, books, address_of(secret))
+    request = sign_address(secret, network, books, to, next_date(Millis(time.time_ns() // 1_000_000), earlier))
+    store_request(home.payout_requests, request)
+    return pack(request)
 
 
 def _is_own_request(home: Home, account: Address) -> bool:
@@ -135,7 +144,8 @@ def format_requests(found: OwnRequests) -> Iterator[str]:
     else:
         yield (
             f"{minimum}, so that a fee of {format_amount(found['reference_fee'])} USDT takes at most "
-            f"{found['fee_share']} %. To change that: `lucid-node payout set-fee-share PERCENT`"
+            f"{found['fee_share']} %. A payment that is due also waits while the real fee would take more. "
+            "To change the share, run for example `lucid-node payout set-fee-share 20`."
         )
     if found["pending"]:
         yield _pending(found)

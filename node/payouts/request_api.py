@@ -81,12 +81,13 @@ class RequestApi:
 
     async def record(self) -> None:
         """Queue an address that was set while the daemon was stopped, and the fee shares once per period."""
+        if self._book.payouts is None:
+            return
         if self._book.is_behind:
             return  # an old state would be taken for the present one, and overwrite it
         async with self._one:
             await self._publish_address()
-            if self._book.payouts is not None:
-                await self._renew_fee_shares()
+            await self._renew_fee_shares()
 
     # ------------------------------------------------------------------ handlers
 
