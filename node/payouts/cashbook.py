@@ -15,7 +15,7 @@ from consensus.records import pack, unpack
 from node.exits import UnavailableError, reason
 from node.network_spec.payout_config import Payouts
 from node.payouts.cashbook_page import CashbookPage
-from node.payouts.income import CloseProgress, FinishedScans, TransferReader, TronBalances, UnreconciledError
+from node.payouts.income import NEVER, CloseProgress, FinishedScans, TransferReader, TronBalances, UnreconciledError
 from node.payouts.payroll import MonthSpan
 from node.tron.amounts import format_amount
 from pipeline import durable
@@ -32,12 +32,22 @@ class Cashbook:
         span_of: Callable[[int], MonthSpan],
         progress: CloseProgress,
         scans: FinishedScans,
+        horizon: int = 1 << 32,
     ) -> None:
+        """All periods after `horizon` share one page, which is not stored.
+
+        A sandbox's clock can be days ahead of a test network whose periods last seconds.
+        """
         books = payouts.tron + payouts.usdt + payouts.treasury + payouts.first_month.to_bytes(8, "big")
         self._folder = folder / "cashbook" / keccak256(books)[:8].hex()
         self._first = payouts.first_month
-        self._span_of = span_of
-        self._reader = TransferReader(tron, payouts, span_of, progress, scans)
+        self._calendar = span_of
+        self._horizon = horizon
+        self._reader = TransferReader(tron, payouts, self._span_of, progress, scans)
+
+    def _span_of(self, month: int) -> MonthSpan:
+        span = self._calendar(month)
+        return span if month <= self._horizon else span._replace(ends=NEVER)
 
     async def complete(self, month: int) -> CashbookPage:
         """Return the page of a period that has ended."""
@@ -105,7 +115,8 @@ class Cashbook:
             for folder in (self._folder.parent.parent, self._folder.parent, self._folder):
                 folder.mkdir(mode=0o700, exist_ok=True)
             for page in pages:
-                durable.replace(self._folder / f"{page.month}.page", pack(page))
+                if page.month <= self._horizon:
+                    durable.replace(self._folder / f"{page.month}.page", pack(page))
 
         try:
             await trio.to_thread.run_sync(write)

@@ -37,6 +37,7 @@ READINGS: Final = 6
 """How often the balances are read while transfers keep arriving at the same moment."""
 WAITS: Final = 20
 BLOCK_S: Final = 3.0
+NEVER: Final = Millis(1 << 63)
 PROBE_MS: Final = 12_000
 BEFORE_CREATION_MS: Final = 30 * 86_400_000
 """How far to look for USDT that reached the treasury's address before TRON created the account."""
@@ -97,7 +98,7 @@ async def income(tron: TronBalances, payouts: Payouts, span: MonthSpan) -> int:
     """
 
     def span_of(month: int) -> MonthSpan:
-        return span if month == span.month else MonthSpan(month, span.ends, Millis(1 << 63))
+        return span if month == span.month else MonthSpan(month, span.ends, NEVER)
 
     reader = TransferReader(tron, replace(payouts, first_month=span.month), span_of)
     return (await reader.since_creation(await reader.solid_until(span)))[0].income

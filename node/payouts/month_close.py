@@ -139,7 +139,8 @@ class PayrollCalculator:
 
     def cashbook(self, progress: CloseProgress) -> Cashbook:
         """Return the treasury's cashbook. Raises UnavailableError."""
-        return Cashbook(self.folder, self.tron, self.payouts, self.span, progress, self._scans)
+        horizon = max(self.last, self.payouts.first_month) + 2
+        return Cashbook(self.folder, self.tron, self.payouts, self.span, progress, self._scans, horizon)
 
     async def stored(self, month: int) -> Payroll | None:
         """Return a period's stored payroll; None if it is missing or damaged."""

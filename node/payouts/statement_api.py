@@ -83,7 +83,7 @@ class TreasuryBooks:
         return {
             "first": first.month,
             "last": last.month,
-            "until": min(last.until, self._payrolls.span(last.month).ends),
+            "until": last.until if last is pages[-1] else self._payrolls.span(last.month).ends,
             "accounts": [
                 {"address": address.hex(), "opening": opening.get(address, 0), "closing": balance}
                 for address, balance in last.closing().items()

@@ -24,7 +24,7 @@ from node.web.accounts import Accounts
 from node.web.app import make_app
 from tests.node.network_spec.test_network_file import AUTHOR
 from tests.node.network_spec.test_stages import WHOLE
-from tests.node.payouts.payer import paying
+from tests.node.payouts.payer import INCOME, paying
 from tests.node.web.test_accounts import new_code
 from tests.node.web.test_app import csrf_of
 from tests.released.archives import unpack_program
@@ -113,6 +113,9 @@ async def test_author_changes_the_payouts_and_a_member_follows(tmp_path: Path) -
                 assert (await settings_of(old.tron, migrated.kyc_router))[:2] == (secrets.address, secrets.address)
                 assert "version 2 already" in (await typed(founder, *migrate, expected=NO))["error"]
                 assert "mainnet nodes" in (await typed(founder, "payout", "go-live", expected=USAGE))["error"]
+                await old.box.skip(1_000)  # TRON must be final beyond every period that ends in the meantime
+                books = await typed(founder, "treasury", "statement")
+                assert (len(books["accounts"]), sum(books["closing"].values())) == (5, INCOME)
                 await typed(founder, "payout", "upgrade", "--reference-fee", "4", "--yes", "--out", f"{folder}/4")
 
             Home(founder).write_settings({"tron_nodes": new.box.url})

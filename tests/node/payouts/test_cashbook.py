@@ -89,6 +89,15 @@ async def test_only_the_time_since_the_anchor_is_searched(tmp_path: Path) -> Non
     assert (await cashbook_of(tron, tmp_path).complete(40)).income == 5
 
 
+async def test_tron_clock_far_ahead_adds_no_work(tmp_path: Path) -> None:
+    hall, tron = history(), Paid(*TRON.paid, (period_end(900), OTHER, 5), now=period_end(1_000))
+    calculator_of(hall, tmp_path)
+    closing = PayrollCalculator(hall, TERMS, CALENDAR, tmp_path, tron)  # type: ignore[arg-type]
+    assert (await closing.closed(2)).income == 100 * USDT
+    assert sorted(page.stem for page in tmp_path.glob("cashbook/*/*")) == ["1", "2", "3", "4"]
+    assert [page.income for page in await closing.cashbook(ignore_progress).since(3)] == [0, 0, 5]
+
+
 class Racing(Paid):
     """Receives 50 µUSDT in the next block right after each of the first readings of the treasury's balance."""
 
