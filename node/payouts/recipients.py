@@ -125,7 +125,10 @@ async def contract_problem(tron: ContractViews, caller: Address, to: Address) ->
     if not (code := await code_at(tron, to, caller)):
         return None
     for function, kind in _KINDS.items():
-        found = await tron.view(to, routers.call(function), caller)
+        try:
+            found = await tron.view(to, routers.call(function), caller)
+        except UnavailableError:  # the nodes have just answered, and the code may loop or answer each differently
+            return "it is a contract that cannot be checked"
         if found.refusal is None and len(found.output) == 32:
             return f"it is {kind}, not a wallet"
     return None if _makes_calls(code) else "it is a contract that cannot pass money on"

@@ -22,7 +22,7 @@ from node.log import EventLog
 from node.network_spec.network_file import StagedTerms
 from node.network_spec.payout_config import Payouts
 from node.network_spec.stages import PayoutStage
-from node.payouts.batch import BatchFile, PayoutAddress, PayrollBatch, read_batch
+from node.payouts.batch import BatchFile, PayoutAddress, PayrollBatch, PayrollPayment, read_batch
 from node.payouts.month_close import ListVerdict, PayrollCalculator
 from node.payouts.payroll import MonthSpan, Snapshot, calculate_payroll
 from node.payouts.prepare import BatchBuilder
@@ -299,3 +299,18 @@ async def test_later_request_wins_when_the_node_s_own_blocks_take_its_nonces(tmp
     await me.mine()
     assert (await me.book.on_chain([ME]))[ME].to == WALLET
     assert not (await me.call("payout_requests"))["pending"]
+
+
+async def test_contract_that_breaks_the_check_holds_back_only_its_own_payment(tmp_path: Path) -> None:
+    async def view(contract: Address | None, _data: bytes, _caller: Address) -> Any:
+        if contract == EXCHANGE:
+            raise UnavailableError("the TRON nodes disagree")
+        return SimpleNamespace(refusal=None, output=b"\xf1" if contract is None else bytes(32))
+
+    me = Recipient(Hall(), tmp_path)
+    await me.request(EXCHANGE)
+    rules = RequestRules(me.book, TERMS.payouts, SimpleNamespace(view=view), lambda: NOW)
+    due = [PayrollPayment(account, 50 * USDT, False) for account in (ME, FRIEND)]
+    payments, (held,) = await rules.address(due, (), ())
+    assert (payments, held.account) == (due[1:], ME)
+    assert "cannot be checked" in held.reason

@@ -72,6 +72,7 @@ def test_earnings_page_shows_the_status_of_each_payout() -> None:
         months=[],
         begins=5,
         ledger="sandbox",
+        ledgers=[],
         payouts=[due, due | {"rolls_on": True}, paid],
         payroll=payroll,
         unknown="",
