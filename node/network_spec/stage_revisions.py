@@ -111,7 +111,7 @@ def describe_stages(terms: NetworkTerms, first: int = 1) -> Iterator[str]:
                 f"{format_address(payouts.treasury)}, token {format_address(payouts.usdt)}, routers {routers}"
             )
         elif payouts != before.payouts:
-            yield f"new routers for all unpaid periods: {routers}"
+            yield f"new routers for all unpaid periods: {routers}, compliance key {format_address(payouts.compliance)}"
         if stage.postpones:
             yield "the previous change of the reference fee is void, because the signers paid without it"
         if stage.postpones or stage.reference_fee != before.reference_fee:

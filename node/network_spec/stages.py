@@ -108,6 +108,8 @@ def _check_new_books(earlier: Sequence[PayoutStage], stage: PayoutStage) -> None
 
 
 def _check_new_routers(old: Payouts, new: Payouts) -> None:
+    if old.former_routers:
+        raise MalformedError("a treasury replaces its routers only once: its signers can change the new ones' keys")
     expected = replace(
         old, router=new.router, kyc_router=new.kyc_router, compliance=new.compliance, former_routers=old.all_routers
     )

@@ -4,49 +4,61 @@ New routers refuse what the former ones have paid, but routers of version 1 know
 who has changed routers therefore never signs for the former ones again (batch.py), and waits until whatever it did sign
 for them has expired.
 
-Signers who learn late of a new reference fee may have paid amounts that the payroll now carries over. They then sign
-nothing until the author has postponed the fee.
+Signers who learn late of a new reference fee may have paid amounts that now fall due in another period. They then
+sign nothing until the author has postponed the fee.
 
 Source: docs/protocol.md §8.
 """
 
 from collections.abc import Callable
 from pathlib import Path
+from typing import Protocol
 
 import trio
 
 from consensus.ids import Millis
-from consensus.rewards.revenue import PAYABLE_MIN
 from node.console import format_time
 from node.exits import CheckFailedError, UnavailableError, reason
 from node.network_spec.payout_config import Payouts
-from node.payouts.payroll import Payroll, payment_id
+from node.payouts.cashbook_page import CashbookPage
+from node.payouts.payroll import Payroll
+from node.payouts.payroll_payments import contradicts, payments_for
 from node.payouts.prepare import MonthLists
-from node.payouts.stage_change import has_outdated_payroll, read_applied
+from node.payouts.stage_change import outdated_periods, read_applied
 from node.tron import routers
-from node.tron.reader import ContractRead, read_numbers
-from node.tron.router_state import check_pair
+from node.tron.router_state import check_pair, version_of
 from node.tron.transactions import EXPIRES_MS_MAX
 from node.tron.worker_client import Tron
 
 
-async def paid_but_carried_over(tron: Tron, payouts: Payouts, payroll: Payroll) -> int:
-    """Count the accounts that were paid for a period although its payroll carries their amounts over."""
-    carried = [account for account, due in payroll.close().books.rolled.items() if due >= PAYABLE_MIN]
-    reads = [
-        ContractRead(router, "paid(bytes32)", payment_id(payroll.network, payroll.month, account))
-        for account in carried
-        for router in (payouts.router, payouts.kyc_router)
-    ]
-    paid = await read_numbers(tron, reads, payouts.treasury)
-    return sum(bool(plain or kyc) for plain, kyc in zip(paid[::2], paid[1::2], strict=True))
+class PaidPayrolls(MonthLists, Protocol):
+    """The part of the payroll calculator (month_close.py) that this module uses."""
+
+    async def known(self, month: int) -> Payroll:
+        """Return a period's payroll, even if this node could not verify all of it."""
+
+    def reference_fee(self, month: int) -> int:
+        """Return a period's reference fee, or 0 under payroll version 1."""
+
+    async def pages_since(self, month: int) -> list[CashbookPage]:
+        """Return the treasury's transfers from a period on."""
+
+
+async def first_paid_otherwise(lists: PaidPayrolls, periods: range) -> int | None:
+    """Return the first of these periods in which TRON shows a payment that its payroll does not explain."""
+    if not periods:
+        return None
+    payrolls = [await lists.known(period) for period in periods]
+    pages = await lists.pages_since(periods.start)
+    payments = await trio.to_thread.run_sync(payments_for, periods, payrolls, pages)
+    return next((payroll.month for payroll in payrolls if contradicts(payments, payroll)), None)
 
 
 class StageHandover:
     """A source of payrolls that withholds those which are not safe to pay after a change of stage."""
 
     def __init__(
-        self, lists: MonthLists, payouts: Payouts, tron: Tron, folder: Path, now: Callable[[], Millis]
+        self, lists: PaidPayrolls, payouts: Payouts, tron: Tron, folder: Path, now: Callable[[], Millis]
     ) -> None:
         self._lists = lists
         self._payouts = payouts
@@ -59,8 +71,7 @@ class StageHandover:
         """Return a period's payroll. Raises CommandError."""
         payroll = await self._lists.closed(month)
         await self.check_routers(payroll.ends)
-        for period in range(self._payouts.first_month, month + 1):
-            await self._check_carried_over(period)
+        await self._check_fee_followed()
         return payroll
 
     async def check_routers(self, due_since: int = 0) -> None:
@@ -69,19 +80,24 @@ class StageHandover:
         if not payouts.former_routers:
             return
         if not self._is_verified:  # the author could have named routers that ignore their predecessors
+            if await version_of(self._tron, payouts.former_routers[-2]) > 1:
+                raise CheckFailedError(
+                    "the network file replaces routers of version 2, whose keys only the signers may change: "
+                    "sign nothing, and ask the network's author why"
+                )
             pair = (payouts.router, payouts.kyc_router)
             await check_pair(self._tron, pair, payouts.usdt, payouts.treasury, payouts.former_routers)
             self._is_verified = True
         await self._check_expired(due_since)
 
-    async def _check_carried_over(self, month: int) -> None:
-        if not await trio.to_thread.run_sync(has_outdated_payroll, self._folder, month):
-            return
-        payroll = await self._lists.closed(month)
-        if count := await paid_but_carried_over(self._tron, self._payouts, payroll):
+    async def _check_fee_followed(self) -> None:
+        """Check the periods that this node once calculated with another fee, also those after the one to be paid."""
+        outdated = await trio.to_thread.run_sync(outdated_periods, self._folder)
+        late = [month for month in outdated if month >= self._payouts.first_month and self._lists.reference_fee(month)]
+        if late and (month := await first_paid_otherwise(self._lists, range(min(late), max(late) + 1))) is not None:
             raise CheckFailedError(
-                f"period {month} was paid before the signers had installed the new reference fee, which would pay "
-                f"{count} of its amounts again: ask the network's author to postpone the fee with "
+                f"period {month} was paid before the signers had installed the new reference fee, under which some "
+                "amounts would be paid again: ask the network's author to postpone the fee with "
                 "`lucid-node payout upgrade`"
             )
 

@@ -29,6 +29,7 @@ from node.exits import CheckFailedError, UnavailableError, UsageError, reason
 from node.network_spec.network_file import NetworkTerms, payouts_of, stage_of
 from node.network_spec.payout_config import Payouts
 from node.payouts.cashbook import Cashbook
+from node.payouts.cashbook_page import CashbookPage
 from node.payouts.income import CloseProgress, FinishedScans, TronBalances, ignore_progress
 from node.payouts.payroll import (
     MonthSpan,
@@ -141,6 +142,11 @@ class PayrollCalculator:
         """Return the treasury's cashbook. Raises UnavailableError."""
         horizon = max(self.last, self.payouts.first_month) + 2
         return Cashbook(self.folder, self.tron, self.payouts, self.span, progress, self._scans, horizon)
+
+    async def pages_since(self, month: int) -> list[CashbookPage]:
+        """Return the cashbook's pages from a period on, up to TRON's newest solid block. Raises UnavailableError."""
+        async with self.lock:
+            return await self.cashbook(ignore_progress).since(month)
 
     async def stored(self, month: int) -> Payroll | None:
         """Return a period's stored payroll; None if it is missing or damaged."""

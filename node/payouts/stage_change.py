@@ -69,9 +69,9 @@ def apply_stages(folder: Path, terms: NetworkTerms, now: Millis) -> NetworkTerms
     return followed
 
 
-def has_outdated_payroll(folder: Path, month: int) -> bool:
-    """Return whether this node had calculated a period's payroll before it learnt of a stage that affects it."""
-    return any(folder.glob(f"{OUTDATED}/*/{month}.payroll"))
+def outdated_periods(folder: Path) -> set[int]:
+    """Return the periods whose payrolls this node had calculated before it learnt of a stage that affects them."""
+    return {int(file.stem) for file in folder.glob(f"{OUTDATED}/*/*.payroll") if file.stem.isdecimal()}
 
 
 def _outdated(folder: Path, terms: NetworkTerms, known: int) -> Iterator[Path]:

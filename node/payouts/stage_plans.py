@@ -17,7 +17,7 @@ from node.network_spec.network_file import NetworkTerms, period_start, stages_of
 from node.network_spec.payout_config import TETHER, LedgerMode, Payouts, is_real_usdt, ledger_mode
 from node.network_spec.stages import REFERENCE_FEE_MAX, REFERENCE_FEE_MIN, PayoutStage, check_successor, last_fee_change
 from node.payouts.calls import FoundPayoutsArguments
-from node.payouts.handover import paid_but_carried_over
+from node.payouts.handover import first_paid_otherwise
 from node.payouts.month_close import PayrollCalculator
 from node.payouts.setup import PayoutSetup, PayoutsWanted
 from node.payouts.setup_review import check_key, check_wanted, read_wanted
@@ -218,10 +218,8 @@ class StagePlanner:
         payrolls = self._tools.payrolls
         if not stages[-1].reference_fee or payouts != payrolls.payouts:
             return False
-        for period in range(max(stages[last_fee_change(stages)].period, payouts.first_month), payrolls.last + 1):
-            if await paid_but_carried_over(self._tools.tron, payouts, await payrolls.known(period)):
-                return True
-        return False
+        first = max(stages[last_fee_change(stages)].period, payouts.first_month)
+        return await first_paid_otherwise(payrolls, range(first, payrolls.last + 1)) is not None
 
     # ------------------------------------------------------------------ the review
 

@@ -86,6 +86,7 @@ def test_stored_file_with_stages_is_read_and_encoded_alike() -> None:
         ([stage(5, replace(MIGRATED, treasury=B[9]))], "keep the treasury"),
         ([stage(5, replace(MIGRATED, first_month=5))], "keep the treasury"),
         ([stage(5, replace(MIGRATED, router=PAYOUTS.router))], "same account"),
+        ([stage(5, MIGRATED), stage(6, replace(MIGRATED, router=B[8], kyc_router=B[9]))], "only once"),
         ([stage(9, replace(REAL, books=0))], "keep the treasury"),
         ([stage(9, replace(REAL, first_month=3))], "start empty"),
         ([stage(9, replace(REAL, treasury=PAYOUTS.treasury))], "own treasury"),

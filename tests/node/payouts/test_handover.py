@@ -13,8 +13,9 @@ from node.exits import CheckFailedError, UnavailableError
 from node.log import EventLog
 from node.network_spec.payout_config import Payouts
 from node.payouts.batch import BatchFile
+from node.payouts.cashbook_page import CashbookPage, CashbookTransfer
 from node.payouts.handover import StageHandover
-from node.payouts.payroll import MonthSpan, Snapshot, calculate_payroll
+from node.payouts.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll, payment_id
 from node.payouts.prepare import BatchBuilder
 from node.payouts.setup import PayoutSetup
 from node.payouts.stage_change import APPLIED, OUTDATED, AppliedStages
@@ -24,6 +25,7 @@ from node.testbed.payout_demo import TRX
 from node.tron import routers
 from node.tron.outbox import TronOutbox
 from node.tron.transactions import EXPIRES_MS_MAX, SignedTransaction, TrxTransfer, draft, txid
+from tests.node.network_spec.test_network_file import PAYOUTS
 from tests.node.payouts.payer import AUTHOR, NETWORK, PEOPLE, SIGNERS, FixedPayroll, PayingNetwork, paying, sending
 
 pytestmark = pytest.mark.component
@@ -49,7 +51,7 @@ async def new_routers(net: PayingNetwork, known: Payouts) -> Payouts:
 
 def handover(net: PayingNetwork, lists: FixedPayroll, folder: Path, now: int) -> StageHandover:
     (folder / APPLIED).write_bytes(pack(AppliedStages(2, SINCE)))
-    return StageHandover(lists, net.payouts, net.tron, folder, lambda: Millis(now))
+    return StageHandover(lists, net.payouts, net.tron, folder, lambda: Millis(now))  # type: ignore[arg-type]
 
 
 async def send(net: PayingNetwork, file: BatchFile, folder: Path) -> None:
@@ -100,20 +102,61 @@ async def test_paused_routers_need_no_wait_and_false_successors_are_refused(tmp_
         assert await handover(net, lists, tmp_path, SINCE).closed(0) == lists.made
 
 
-async def test_signer_that_paid_without_a_late_reference_fee_signs_no_more(tmp_path: Path) -> None:
-    income = 100 * USDT
-    outdated = FixedPayroll(income, HOLDERS)
-    current = FixedPayroll(income, HOLDERS)
-    found = Snapshot(9, Digest(b"\x09" * 32), dict.fromkeys(HOLDERS, 10**18), ())
-    current.made = calculate_payroll(NETWORK, MonthSpan(0, Millis(0), Millis(1)), found, income, None, 6 * USDT)
-    (tmp_path / OUTDATED / "1").mkdir(parents=True)
-    (tmp_path / OUTDATED / "1" / "0.payroll").write_bytes(pack(outdated.made))
+async def test_routers_of_version_2_are_not_replaced_by_the_author_alone(tmp_path: Path) -> None:
     async with paying(tmp_path / "tron") as net:
-        assert not (await handover(net, current, tmp_path, SINCE).closed(0)).entitlements()
-        await send(net, net.signed(await net.prepare(outdated), *SIGNERS[:2]), tmp_path)
-        with pytest.raises(CheckFailedError, match="would pay 2 of its amounts again"):
-            await handover(net, current, tmp_path, SINCE).closed(0)
-        assert await handover(net, outdated, tmp_path, SINCE).closed(0) == outdated.made  # once it is postponed
+        net.payouts = await new_routers(net, net.payouts)
+        with pytest.raises(CheckFailedError, match="only the signers may change"):
+            await handover(net, FixedPayroll(), tmp_path, SINCE + EXPIRES_MS_MAX).check_routers()
+
+
+class TwoPayrolls:
+    """Two periods in each of which one holder earns 70 USDT under a reference fee, and the payments made so far."""
+
+    def __init__(self, fee: int) -> None:
+        self._fee = fee * USDT
+        self.made = list[Payroll]()
+        self.paid = list[CashbookTransfer]()
+        found = Snapshot(9, Digest(b"\x09" * 32), {PEOPLE[0]: 10**18}, ())
+        for month in range(2):
+            span, before = MonthSpan(month, Millis(0), Millis(1)), self.made[-1] if month else None
+            self.made.append(calculate_payroll(NETWORK, span, found, 175 * USDT, before, self._fee))
+
+    async def closed(self, month: int) -> Payroll:
+        return self.made[month]
+
+    known = closed
+
+    def reference_fee(self, _month: int) -> int:
+        return self._fee
+
+    async def pages_since(self, month: int) -> list[CashbookPage]:
+        return [CashbookPage(month, Millis(1), (), tuple(self.paid))]
+
+    def payments(self) -> list[CashbookTransfer]:
+        """Return the transfers that pay both payrolls."""
+        return [
+            CashbookTransfer(
+                PAYOUTS.router, account, gross - USDT, PAYOUTS.tron, 1, payment_id(NETWORK, month, account)
+            )
+            for month, payroll in enumerate(self.made)
+            for account, gross, _ in payroll.entitlements()
+        ]
+
+
+@pytest.mark.parametrize(("old", "new", "noticed"), [(0, 6, 0), (1, 6, 0), (6, 1, 1)])
+async def test_signer_that_paid_without_a_late_reference_fee_signs_no_more(
+    old: int, new: int, noticed: int, tmp_path: Path
+) -> None:
+    (tmp_path / OUTDATED / "1").mkdir(parents=True)
+    for month in range(2):
+        (tmp_path / OUTDATED / "1" / f"{month}.payroll").touch()
+    lists = TwoPayrolls(new)
+    payable = StageHandover(lists, replace(PAYOUTS, first_month=0), None, tmp_path, lambda: SINCE)  # type: ignore[arg-type]
+    lists.paid = lists.payments()  # the other two signers were in time
+    assert await payable.closed(0) == lists.made[0]
+    lists.paid = TwoPayrolls(old).payments()
+    with pytest.raises(CheckFailedError, match=f"period {noticed} was paid before"):
+        await payable.closed(0)
 
 
 async def test_outbox_of_new_books_knows_no_test_transaction(tmp_path: Path) -> None:
