@@ -15,7 +15,7 @@ from tests.system.manual import PAGES, ROOT, VARIES, Command, commands, matches,
 
 TRON_ADDRESS: Final = "TR7NHqjeKQxGTCi8q8ZY4pL8otSzgjLj6t"
 EXAMPLES: Final = {
-    **dict.fromkeys(["USDT", "SIGNER_1", "SIGNER_2", "SIGNER_3", "COMPLIANCE", "ADDRESS"], TRON_ADDRESS),
+    **dict.fromkeys(["USDT", "SIGNER_1", "SIGNER_2", "SIGNER_3", "COMPLIANCE", "ADDRESS", "ROUTER"], TRON_ADDRESS),
     **dict.fromkeys(["ACCOUNT_1", "ACCOUNT_2", "ACCOUNT_3"], "0x" + "ab" * 20),
     "LINK": "link.txt",
     "OWNER_KEY": "ab" * 32,

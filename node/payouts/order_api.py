@@ -215,6 +215,8 @@ class TreasuryOrderApi:
                     "the treasury on TRON does not accept these signers yet: see `lucid-node wallet signers`"
                 )
             await self._outbox.put({key: signed})
+        else:
+            self._outbox.retry([key])
         await wait_final(self._outbox, key)
 
     async def _is_final(self, signed: SignedTransaction) -> bool:

@@ -113,7 +113,7 @@ class OrderPlanner:
                 return await self._propose(request)
             case {"action": "apply" | "cancel"}:
                 return await self._conclude(request)
-        raise UsageError("this request lacks a valid argument for its action: create it with `lucid-node treasury`")
+        raise UsageError("this request lacks a valid argument for its action: see `lucid-node treasury --help`")
 
     def _call(self, contract: Address, data: bytes) -> ContractCall:
         return ContractCall(self._payouts.treasury, contract, data)
@@ -196,7 +196,7 @@ class OrderPlanner:
         summary = [f"The treasury pays {format_amount(amount)} USDT that {who} is due for payout period {month}."]
         if to != account:
             summary.append(f"That account has asked to be paid at {format_address(to)}.")
-        later = f"{format_amount(rest - amount)} USDT remain due, and only `lucid-node treasury pay` can pay them"
+        later = f"{format_amount(rest - amount)} USDT remain due, which no batch will pay: create another order later"
         calls = [await self._funding(router, amount), *(self._call(router, one) for one in data)]
         return OrderPlan(request, calls, summary, [later] if amount < rest else [], to)
 

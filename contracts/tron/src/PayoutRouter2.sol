@@ -154,7 +154,7 @@ contract PayoutRouter2 is PayoutRouterBase2 {
     }
 
     /// @notice Ends this pair's payments. A successor calls it during its first payment, which the disburser signed,
-    /// so this pair cannot pay an ID after its successor has. The origin's authority can stop payments but move nothing.
+    /// so this pair cannot pay an ID after its successor has. The origin's authority stops payments but moves nothing.
     function retire() external {
         if (tx.origin != disburser) revert NotDisburser();
         _retirePredecessors();

@@ -13,17 +13,22 @@ import trio
 from consensus.ids import Address, Digest, Millis
 from consensus.rewards.revenue import USDT
 from node.cli import main
+from node.commands.payout import _compliance_key
 from node.config import Home
+from node.console import Console
+from node.control.client import ask
 from node.control.server import ControlServer
 from node.exits import CheckFailedError
 from node.log import EventLog
 from node.network_spec.payout_config import Payouts
+from node.payouts.calls import PAYOUT_DUTIES
 from node.payouts.month_close import PayrollCalculator
 from node.payouts.order_api import TreasuryOrderApi, read_transactions
 from node.payouts.order_plans import PARTS_MAX, OrderPlanner
 from node.payouts.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll, payment_id
 from node.payouts.router_keys import RouterKeyTracker
 from node.payouts.setup import PayoutSetup
+from node.payouts.signing_api import SigningApi
 from node.payouts.statement_api import TreasuryBooks
 from node.secp256k1 import address_of
 from node.store.memory import MemoryStore
@@ -76,11 +81,11 @@ class Signers:
     """Runs commands on the three signers' nodes, the last of which also has the compliance key."""
 
     def __init__(self, homes: list[Home], capfd: pytest.CaptureFixture[str]) -> None:
-        self._homes = homes
+        self.homes = homes
         self._capfd = capfd
 
     async def text(self, node: int, *words: str) -> tuple[int, str]:
-        code = await trio.to_thread.run_sync(main, ["treasury", *words, "--home", str(self._homes[node].path)])
+        code = await trio.to_thread.run_sync(main, ["treasury", *words, "--home", str(self.homes[node].path)])
         out, err = self._capfd.readouterr()
         assert "internal error" not in err, err
         return code, out
@@ -141,6 +146,8 @@ async def signers_of(
             outbox = TronOutbox(MemoryStore(), stage.tron, EventLog("error"), 0.05)
             control = ControlServer(home.path, EventLog("error"))
             books.register(control)
+            tracker = RouterKeyTracker(payouts, stage.tron)
+            SigningApi(payouts, None, None, signers, {address_of(key): key}, tracker).register(control)  # type: ignore[arg-type]
             TreasuryOrderApi(payouts, planner, stage.tron, outbox, signers).register(control)
             nursery.start_soon(outbox.run)
             await nursery.start(control.serve)
@@ -261,7 +268,7 @@ async def test_keys_are_replaced_while_paused_and_nodes_follow(
         paying(tmp_path / "tron") as stage,
         signers_of(stage, stage.payouts, await close_period(stage), capfd) as nodes,
     ):
-        new_key = b"\x21" * 32
+        new_key = SIGNERS[1]
         new = format_address(address_of(new_key))
         await stage.pause(AUTHOR, pause=True)
         assert "the router is paused" in await nodes.refusal(0, "move", "taxes", "1", *TO)
@@ -280,7 +287,11 @@ async def test_keys_are_replaced_while_paused_and_nodes_follow(
         found = await nodes.run(1, "routers")
         wanted = {"compliance": new, "pauser": new, "payment_cap": 250_000 * USDT, "daily_cap": 10_000 * USDT}
         assert (found["settings"], found["pending"]) == (wanted, None)
-        assert await RouterKeyTracker(stage.payouts, stage.tron).current() == (address_of(new_key),) * 2
+        for home, has_keys in zip(nodes.homes[:2], (False, True), strict=True):
+            duties = await trio.to_thread.run_sync(ask, home.path, PAYOUT_DUTIES)
+            assert (duties["attests"], duties["pauses"]) == (has_keys, has_keys)
+        attesting = await trio.to_thread.run_sync(_compliance_key, nodes.homes[1], stage.payouts, Console())
+        assert attesting == address_of(new_key)
         assert len(await stage.pause(new_key, pause=False)) == 2
 
 
