@@ -64,6 +64,10 @@ class OnePeriod(PayrollCalculator):
     def payouts(self) -> Payouts:
         return self._given
 
+    @property
+    def last(self) -> int:
+        return 0
+
     def span(self, month: int) -> MonthSpan:
         return MonthSpan(month, self._first.ends, Millis(1 << 50)) if month else self._first
 
@@ -73,8 +77,7 @@ class OnePeriod(PayrollCalculator):
     async def closed(self, month: int, progress: Any = None) -> Payroll:
         return self._payroll
 
-    async def catch_up(self, progress: Any = None) -> None:
-        """Do nothing: the only payroll is given."""
+    known = closed
 
 
 class Signers:
