@@ -12,7 +12,7 @@ from tests.limits import ROOT, limits_in, source_limits
 
 PAGE: Final = (ROOT / "docs/limits.md").read_text()
 TABLE: Final = (ROOT / "tests/limits.txt").read_text()
-SIZES: Final = {"kB": 10**3, "MB": 10**6, "GB": 10**9, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
+SIZES: Final = {"kB": 10**3, "MB": 10**6, "GB": 10**9, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "USDT": 10**6}
 SECONDS: Final = {"second": 1, "minute": 60, "hour": 3_600, "day": 86_400}
 PER_SECOND: Final = {"MS": 1_000, "S": 1}
 """By a word of a constant's name. A time in a constant with neither word is compared in the page's own unit."""

@@ -7,8 +7,8 @@ A transaction's key states its purpose. While one transaction can still take eff
 so nothing is paid twice after a crash or a fork.
 
 Public TRON nodes allow only a few requests per second, so a transaction normally costs one broadcast and one query.
-Transactions become final in the order in which they were sent: queries start with the oldest and stop at the first that
-is still pending. A transaction is broadcast again only when it is overdue.
+Transactions become final in the order in which they were sent: queries start with the oldest and stop at one that is
+still pending. A transaction is broadcast again only when it is overdue.
 
 Source: docs/formats.md, "Store".
 """
@@ -218,7 +218,7 @@ class TronOutbox:
         sent = sorted((key for key in waiting if key in self._broadcasts), key=self._broadcasts.__getitem__)
         # Many stuck transactions are resent less often each, so that they do not use up a node's rate limit.
         limits = {False: overdue_s, True: overdue_s * (1 + len(waiting) // OVERDUE_POLLS)}
-        overdue = [key for key in sent if now - (last := self._broadcasts[key]).at >= limits[last.is_stuck]]
+        overdue = [key for key in sent if now - self._broadcasts[key].at >= limits[self._broadcasts[key].is_stuck]]
         recent = sorted(set(sent) - set(overdue), key=self._broadcasts.__getitem__)
         self._due = deque(dict.fromkeys([*self._due, *(key for key in waiting if key not in self._broadcasts)]))
         await self._broadcast_due()
@@ -228,9 +228,12 @@ class TronOutbox:
             await self._broadcast_due()
             if self._due:  # the nodes do not answer
                 break
-        count = 1
-        while recent and not self._wake.is_set() and not await self._query(recent[:count]):
-            recent, count = recent[count:], min(2 * count, AT_ONCE)
+        while recent and not self._wake.is_set():
+            count = min(max(1, len(recent) // 4), QUERIED_TOGETHER)
+            *earlier, last = recent[:count]  # if the last of a group is finished, the earlier ones should be too
+            if await self._query([last]) or await self._query(earlier):
+                break
+            recent = recent[count:]
         return sum(row.state is OutcomeState.WAITING for row in self._rows.values())
 
     async def _broadcast_due(self) -> None:
