@@ -32,6 +32,7 @@ from node.control.client import ask
 from node.exits import DONE, NO, CheckFailedError, CommandError, UnavailableError
 from node.health.calls import STATUS
 from node.log import EventLog
+from node.net.nursery import run_concurrently
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import Carrier, Timing, payouts_of
 from node.payouts.calls import PAYOUTS, PAYROLL, PayrollArguments
@@ -211,8 +212,8 @@ class Payday:
         await net.refresh()
         month = int(net.said[0]["hour"]) // TIMING.month_hours
         progress = self._console.progress(f"payout period {month}")
-        for home in self._homes:
-            await self._retry_call(partial(ask, home.path, PAYROLL, PayrollArguments(month=month)), progress)
+        closing = [partial(ask, home.path, PAYROLL, PayrollArguments(month=month)) for home in self._homes]
+        await run_concurrently(*[partial(self._retry_call, call, progress) for call in closing])
         progress.end()
         return month
 
@@ -251,15 +252,23 @@ class Payday:
         # here.
         paid_ms = time.time_ns() // 1_000_000
         until = trio.current_time() + TIMEOUT_S
-        for home in self._homes:
+
+        async def payouts_of_node(at: int) -> Any:
+            home = self._homes[at]
             while (await ask_in_thread(home.path, PAYOUTS))["until"] < paid_ms:
                 if trio.current_time() > until:
                     raise UnavailableError(f"a node is not scanning for its payments: see {home.log}")
                 await trio.sleep(POLL_S)
-        earnings = [(await self._run_command(at, "earnings"))["payouts"] for at in range(NODES)]
+            return (await self._run_command(at, "earnings"))["payouts"]
+
+        earnings = await run_concurrently(*[partial(payouts_of_node, at) for at in range(NODES)])
         return {
             row["account"]: row["paid"] for rows in earnings for row in rows if row["month"] == month and row["txid"]
         }
+
+    async def check_statement(self) -> None:
+        """Check that the treasury's statement reconciles; the command fails otherwise."""
+        await self._run_command(0, "treasury", "statement")
 
     async def payroll_roots(self, month: int) -> set[str]:
         """Return the Merkle roots of the payrolls that the nodes calculated independently."""
@@ -282,6 +291,7 @@ async def _payday(root: Path, reader: Sequence[str], console: Console) -> int:
             paid = {payment["account"]: payment["amount"] for payment in payments if payment["done"]}
             if (reported := await day.reported_payments(month)) != paid:
                 raise CheckFailedError(f"the volunteers' nodes report different payments than were made: {reported}")
+            await day.check_statement()
         await day.report_load()
         accounts = [format_address(account) for account in day.accounts]
         found = await _read(reader, box.url, format_address(usdt), accounts)

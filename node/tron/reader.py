@@ -3,7 +3,7 @@
 A node simulates the deployment of a contract whose constructor makes the calls and returns their results. This needs
 no contract on the chain and no history.
 
-Source: contracts/tron/src/ChainReader.sol; java-tron 4.8.0, `Wallet.triggerConstantContract` and `VMActuator.execute`.
+Source: contracts/tron/src/MultiReader.sol; java-tron 4.8.0, `Wallet.triggerConstantContract` and `VMActuator.execute`.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -52,7 +52,7 @@ async def read_numbers(tron: TronSimulator, reads: Sequence[ContractRead], calle
     async def read_some(first: int) -> list[int]:
         some = reads[first : first + READS_PER_REQUEST]
         packed = [read.contract + routers.selector(read.function) + read.argument.rjust(32, b"\0") for read in some]
-        found = await tron.view(None, routers.chain_reader(b"".join(packed)), caller)
+        found = await tron.view(None, routers.multi_reader(b"".join(packed)), caller)
         if found.refusal is not None or len(found.output) != len(some) * _RESULT_BYTES:
             raise UnavailableError(
                 f"the TRON nodes do not simulate deployments ({found.refusal or 'the result has the wrong size'}): "

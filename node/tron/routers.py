@@ -120,9 +120,9 @@ def worthless_usdt(supply: int) -> bytes:
     return _creation("TestUSDT") + encode(["uint256"], [supply])
 
 
-def chain_reader(reads: bytes) -> bytes:
+def multi_reader(reads: bytes) -> bytes:
     """Return the creation code whose simulation makes many read-only calls (reader.py)."""
-    return _creation("ChainReader") + encode(["bytes"], [reads])
+    return _creation("MultiReader") + encode(["bytes"], [reads])
 
 
 @cache

@@ -3,7 +3,7 @@ pragma solidity 0.8.37;
 
 /// @notice Makes many read-only calls in one request. It is never deployed: a node only simulates its deployment, and
 /// reports the results in place of the code.
-contract ChainReader {
+contract MultiReader {
     /// @param reads 56 bytes per call: the contract, the selector and one argument.
     /// The result has 33 bytes per call: 1 and the first word of its output, or zeros if it has none. It therefore
     /// never starts with 0xEF, which TRON rejects as code.
