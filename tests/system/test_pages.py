@@ -51,6 +51,7 @@ PAGES = (
     "/policies",
     "/earnings",
     "/payouts",
+    "/payouts/stages",
     "/network",
     "/governance",
     "/keys",
