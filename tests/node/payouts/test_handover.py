@@ -76,7 +76,7 @@ async def test_new_routers_pay_what_lost_keys_held_up_and_nothing_twice(tmp_path
         with pytest.raises(UnavailableError, match="could still be sent"):
             await handover(net, lists, tmp_path, SINCE + EXPIRES_MS_MAX - 1).closed(0)
         payable = handover(net, lists, tmp_path, SINCE + EXPIRES_MS_MAX)
-        builder = BatchBuilder(NETWORK, net.payouts, payable, net.tron, lambda: Millis(1))
+        builder = BatchBuilder(NETWORK, net.payouts, payable, net.tron, lambda: whole.made)
         with pytest.raises(CheckFailedError, match="other routers"):
             await builder.review(stale)
         rest = (await builder.prepare(0, 300_000, {})).batch
