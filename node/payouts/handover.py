@@ -24,9 +24,10 @@ from node.payouts.cashbook_page import CashbookPage
 from node.payouts.payroll import Payroll
 from node.payouts.payroll_payments import contradicts, payments_for
 from node.payouts.prepare import MonthLists
+from node.payouts.router_check import check_pair
 from node.payouts.stage_change import outdated_periods, read_applied
 from node.tron import routers
-from node.tron.router_state import check_pair, version_of
+from node.tron.router_state import version_of
 from node.tron.transactions import EXPIRES_MS_MAX
 from node.tron.worker_client import Tron
 

@@ -38,7 +38,7 @@ from node.tron.fees import MARGIN_PERCENT, fee_of
 from node.tron.outbox import TronOutbox
 from node.tron.responses import OutcomeState
 from node.tron.router_state import pending_change, read_router, settings_of, version_of
-from node.tron.transactions import ContractCall, SignedTransaction, draft, read, signer_of, txid
+from node.tron.transactions import EXPIRES_MS_MAX, ContractCall, SignedTransaction, draft, read, signer_of, txid
 from node.tron.worker_client import Tron
 
 ROUTER_ENERGY: Final = 70_000
@@ -126,8 +126,12 @@ class TreasuryOrderApi:
 
     async def _check(self, request: TreasuryRequest, transactions: Sequence[SignedTransaction]) -> OrderReview:
         drafts = [read(signed.raw) for signed in transactions]
-        if min(one.expires_ms for one in drafts) <= (await self._tron.newest()).time:
+        now = (await self._tron.newest()).time
+        if min(one.expires_ms for one in drafts) <= now:
             raise CheckFailedError("this order has expired: create a new one")
+        # A change of routers waits one day for whatever was signed for the former ones (handover.py).
+        if max(one.expires_ms for one in drafts) > now + EXPIRES_MS_MAX:
+            raise CheckFailedError("this order is valid for more than a day: do not sign it, and ask for a new one")
         plan = await self._planner.plan(request)
         if [(one.operation, one.permission, one.memo) for one in drafts] != [(one, SIGNING, b"") for one in plan.calls]:
             raise CheckFailedError(

@@ -16,7 +16,7 @@ from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
 from node.payouts.chain_state import read_holders
 from node.payouts.order_calls import TreasuryRequest
-from node.payouts.payroll import Payroll, payment_id
+from node.payouts.payroll import Payroll, part_id, payment_id
 from node.payouts.purposes import Purpose
 from node.payouts.recipients import check_on_tron
 from node.payouts.setup_review import check_key
@@ -52,11 +52,6 @@ class OrderPlan(NamedTuple):
 def move_id(network: Network, purpose: Purpose, number: int) -> Digest:
     """Return the ID of a purpose's payment with the given number, counted from 0."""
     return digest("treasury move", network, number.to_bytes(8, "big") + purpose.encode())
-
-
-def part_id(network: Network, entitlement: Digest, number: int) -> Digest:
-    """Return the ID of a part of a manual payment. The first has the entitlement's own, so no batch can pay it too."""
-    return digest("payment part", network, entitlement + number.to_bytes(8, "big")) if number else entitlement
 
 
 def describe_change(old: RouterSettings, new: RouterSettings) -> list[str]:
@@ -166,9 +161,9 @@ class OrderPlanner:
             raise CheckFailedError(f"{who} is due no payment for period {month}: see `lucid-node payroll show {month}`")
         name = payment_id(self._network, month, account)
         made = (await self._books()).payments
-        first = next(number for number in count() if part_id(self._network, name, number) not in made)
-        rest = due.gross - sum(made[part_id(self._network, name, number)].amount for number in range(first))
-        if rest <= 0 or await self._is_paid(part_id(self._network, name, first)):
+        first = next(number for number in count() if part_id(name, number) not in made)
+        rest = due.gross - sum(made[part_id(name, number)].amount for number in range(first))
+        if rest <= 0 or await self._is_paid(part_id(name, first)):
             raise CheckFailedError(
                 f"{who} has been paid for period {month}, or a payment is under way: "
                 "see `lucid-node treasury statement`"
@@ -185,7 +180,7 @@ class OrderPlanner:
                 f"the router's caps allow {format_amount(room)} USDT today: create the order again after midnight UTC"
             )
         payments = [
-            Disbursement(part_id(self._network, name, number), to, part, PayoutReason.MANUAL)
+            Disbursement(part_id(name, number), to, part, PayoutReason.MANUAL)
             for number, part in enumerate(_parts(amount, cap), first)
         ]
         request = request | {"amount": amount}

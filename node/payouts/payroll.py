@@ -18,7 +18,7 @@ from typing import Annotated, ClassVar, Final, NamedTuple
 from blake3 import blake3
 
 from consensus.encoding import MalformedError
-from consensus.ids import Address, Digest, Millis, Network
+from consensus.ids import Address, Digest, Millis, Network, keccak256
 from consensus.merkle import leaf, root
 from consensus.records import Added, Most, Size, pack, unpack
 from consensus.rewards.revenue import USDT, Books, FeeRule, MonthClose, close_month, split
@@ -192,6 +192,11 @@ def calculate_payroll(
 def payment_id(network: Network, month: int, account: Address) -> Digest:
     """Return the ID of an account's payment for a period. The routers pay no ID twice."""
     return digest("payment", network, month.to_bytes(8, "big") + account)
+
+
+def part_id(payment: Digest, number: int) -> Digest:
+    """Return the ID of a part of a manual payment. The first has the payment's own, so no batch can pay it too."""
+    return Digest(keccak256(payment + number.to_bytes(8, "big"))) if number else payment
 
 
 def root_of(entitlements: Collection[Entitlement]) -> Digest:

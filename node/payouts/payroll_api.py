@@ -103,9 +103,11 @@ class PayrollApi:
             ]
         await progress("payments on TRON")
         seen = await closing.received(self._accounts)
-        paid = {payment.id.hex(): payment for payment in seen.payments}
+        paid = dict[str, list[SeenPayment]]()
+        for payment in seen.payments:
+            paid.setdefault(payment.id.hex(), []).append(payment)
         return {
-            "payouts": [{**payout, **_receipt(payout["due"], paid.get(payout["id"]))} for payout in due],
+            "payouts": [{**payout, **_receipt(payout["due"], paid.get(payout["id"], []))} for payout in due],
             "until": seen.until,
         }
 
@@ -126,11 +128,13 @@ def _difference(old: Payroll | None, new: Payroll) -> PayrollDifference:
     }
 
 
-def _receipt(due: int, found: SeenPayment | None) -> PayoutReceipt:
+def _receipt(due: int, parts: list[SeenPayment]) -> PayoutReceipt:
     """Return the fields that describe a payment. They are None if TRON shows no payment."""
-    if found is None:
+    if not parts:
         return {"paid": None, "fee": None, "txid": None, "time": None}
-    return {"paid": found.amount, "fee": due - found.amount, "txid": found.txid.hex(), "time": found.at}
+    last = parts[-1]
+    paid = sum(part.amount for part in parts) if last.is_part else last.amount
+    return {"paid": paid, "fee": 0 if last.is_part else due - paid, "txid": last.txid.hex(), "time": last.at}
 
 
 def progress_reporter(request: Request[Any]) -> CloseProgress:

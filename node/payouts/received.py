@@ -1,6 +1,7 @@
 """Finds the payments to this node's accounts in the routers' events, and caches them in HOME/payrolls/received."""
 
-from collections.abc import Collection
+from collections import Counter
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, ClassVar, Final, Protocol
@@ -9,12 +10,13 @@ import trio
 
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis
-from consensus.records import Most, Size, pack, unpack
+from consensus.records import Added, Most, Size, pack, unpack
 from node.exits import UnavailableError, reason
 from node.network_spec.payout_config import Payouts
 from node.payouts.income import TronLogs
+from node.payouts.payroll import part_id
 from node.tron.responses import BlockAt
-from node.tron.routers import parse_paid_event
+from node.tron.routers import PayoutReason, parse_paid_event
 from pipeline import durable
 
 STEP_MS: Final = 30 * 86_400_000
@@ -33,6 +35,8 @@ class SeenPayment:
     """The µUSDT received."""
     txid: Annotated[Digest, Size(32)]
     at: Millis
+    is_part: Annotated[bool, Added()] = False
+    """Whether it is one part of a manual payment. All parts are listed under the payment's ID."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,18 +68,28 @@ async def find_payments(
     known = await trio.to_thread.run_sync(_read, file) or PaymentsSeen(since, ())
     while known.until < until:
         end = Millis(min(until, known.until + STEP_MS))
-        payments = [
-            SeenPayment(event.id, event.amount, log.txid, (await tron.block(log.block)).time)
-            for router in payouts.all_routers
-            for log in await tron.logs(router, [], known.until, end)
-            if (event := parse_paid_event(log.topics, log.data)) is not None and event.id in ours
-        ]
-        known = PaymentsSeen(end, (*known.payments, *payments))
+        payments = list(known.payments)
+        for router in payouts.all_routers:
+            for log in await tron.logs(router, [], known.until, end):
+                if (event := parse_paid_event(log.topics, log.data)) is None:
+                    continue
+                is_part = event.reason == PayoutReason.MANUAL
+                name = _whole_of(event.id, payments) if is_part else event.id
+                if name in ours:
+                    at = (await tron.block(log.block)).time
+                    payments.append(SeenPayment(name, event.amount, log.txid, at, is_part))
+        known = PaymentsSeen(end, tuple(payments))
         try:
             await trio.to_thread.run_sync(_write, file, known)
         except OSError as error:
             raise UnavailableError(f"cannot write {file}: {reason(error)}") from error
     return known
+
+
+def _whole_of(part: Digest, earlier: Sequence[SeenPayment]) -> Digest:
+    """Return the ID of the manual payment that a part continues, or else the part's own."""
+    counts = Counter(payment.id for payment in earlier if payment.is_part)
+    return next((name for name, count in counts.items() if part_id(name, count) == part), part)
 
 
 def _read(file: Path) -> PaymentsSeen | None:

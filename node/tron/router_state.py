@@ -7,7 +7,7 @@ from eth_abi.abi import decode
 from eth_abi.exceptions import DecodingError
 
 from consensus.ids import Address
-from node.exits import CheckFailedError, UnavailableError
+from node.exits import UnavailableError
 from node.tron.addresses import format_address
 from node.tron.responses import SimulationResult
 from node.tron.routers import SETTINGS_TYPES, Caps, RouterSettings, call
@@ -72,11 +72,16 @@ async def pending_change(tron: RouterViews, router: Address) -> PendingChange | 
     return PendingChange(_settings(wanted), due_s) if due_s else None
 
 
+async def predecessors_of(tron: RouterViews, router: Address) -> list[Address]:
+    """Return the routers that a plain router of version 2 asks before each payment."""
+    (earlier,) = await read_router(tron, router, "predecessors()", ["address[]"])
+    return [*map(_address, earlier)]
+
+
 async def covered_by(tron: RouterViews, router: Address) -> set[Address]:
     """Return the routers whose payments a plain router of version 2 refuses to repeat, including itself."""
     found = {router, await address_at(tron, router, "twin()")}
-    (earlier,) = await read_router(tron, router, "predecessors()", ["address[]"])
-    for predecessor in map(_address, earlier):
+    for predecessor in await predecessors_of(tron, router):
         found |= {predecessor} if await version_of(tron, predecessor) == 1 else await covered_by(tron, predecessor)
     return found
 
@@ -96,22 +101,6 @@ async def direct_predecessors(tron: RouterViews, pairs: Sequence[tuple[Address, 
             direct.append(router)
             known |= await covered_by(tron, router)
     return direct
-
-
-async def check_pair(
-    tron: RouterViews, pair: tuple[Address, Address], usdt: Address, treasury: Address, earlier: Sequence[Address]
-) -> None:
-    """Raise CheckFailedError unless two routers of version 2 serve the treasury and know all its earlier routers."""
-    router, kyc_router = pair
-    expected = {"usdt()": usdt, "disburser()": treasury, "twin()": kyc_router}
-    is_ours = await version_of(tron, router) > 1 and expected == {
-        function: await address_at(tron, router, function) for function in expected
-    }
-    if not is_ours or not set(earlier) <= await covered_by(tron, router):
-        raise CheckFailedError(
-            f"the router {format_address(router)} was not deployed as the successor of this treasury's routers, "
-            "so it could repeat their payments: do not use it"
-        )
 
 
 def _settings(words: Sequence[Any]) -> RouterSettings:

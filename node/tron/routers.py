@@ -126,6 +126,12 @@ def multi_reader(reads: bytes) -> bytes:
 
 
 @cache
+def runtime_template(contract: str) -> bytes:
+    """Return the code that a contract's constructor deploys, with zeros in place of its immutables."""
+    creation = _creation(contract)
+    return creation[creation.index(bytes.fromhex("f3fe6080604052")) + 2 :]  # RETURN, INVALID, then solc's prologue
+
+
 def _creation(contract: str) -> bytes:
     found = json.loads(files("contracts").joinpath("tron", "built", f"{contract}.json").read_text())
     return bytes.fromhex(found["creation"])

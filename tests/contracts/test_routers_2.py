@@ -47,8 +47,13 @@ def execute(tron: Tron, data: bytes) -> None:
     assert tron.send(DISBURSER, PLAIN_2, data).result == "SUCCESS"
 
 
-def test_released_routers_keep_their_bytecode() -> None:
-    for name, digest in (("V0", "8dac06ef6a89abaca73c3a0d6574ce24"), ("KYC", "e5280d2169b4fd3a093f01432bb9c3e7")):
+def test_routers_keep_their_bytecode() -> None:
+    for name, digest in (
+        ("2", "0617f59be3fa28a4eba48d22e3a05b76"),
+        ("KYC2", "1fe51c6fc3ce28fb820fdbff2ca2ba16"),
+        ("V0", "8dac06ef6a89abaca73c3a0d6574ce24"),
+        ("KYC", "e5280d2169b4fd3a093f01432bb9c3e7"),
+    ):
         code = json.loads((TRON.built / f"PayoutRouter{name}.json").read_text())["creation"]
         assert sha256(code.encode()).hexdigest()[:32] == digest
 

@@ -26,6 +26,9 @@ from node.payouts.month_close import PayrollCalculator
 from node.payouts.order_api import TreasuryOrderApi, read_transactions
 from node.payouts.order_plans import PARTS_MAX, OrderPlanner
 from node.payouts.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll, payment_id
+from node.payouts.payroll_api import _receipt
+from node.payouts.received import find_payments
+from node.payouts.router_check import check_pair
 from node.payouts.router_keys import RouterKeyTracker
 from node.payouts.setup import PayoutSetup
 from node.payouts.signing_api import SigningApi
@@ -36,7 +39,7 @@ from node.testbed.payout_demo import TRX
 from node.tron import routers
 from node.tron.addresses import format_address
 from node.tron.outbox import TronOutbox
-from node.tron.router_state import check_pair, direct_predecessors, read_router
+from node.tron.router_state import direct_predecessors, read_router
 from node.tron.transactions import BlockRef, TrxTransfer, draft, read
 from node.tron.worker_client import Tron
 from node.wallet.vault import Secrets, seal_vault
@@ -220,12 +223,14 @@ async def test_altered_or_expired_order_is_not_signed(tmp_path: Path, capfd: pyt
         funding, payment = order["transactions"]
         decoded = read(bytes.fromhex(payment["raw_data_hex"]))
         dear = draft(decoded.operation, BlockRef(0, Digest(bytes(32))), 1, decoded.expires_ms, 15_000 * TRX, 2)
+        late = draft(decoded.operation, BlockRef(0, Digest(bytes(32))), 1, decoded.expires_ms + 7_200_000, TRX, 2)
         redirected = payment["raw_data_hex"].replace(OFFICE.hex(), HOLDER.hex())
         for changed, said in (
             ({"transactions": [funding, payment | {"raw_data_hex": redirected}]}, "not the ones that this node builds"),
             ({"transactions": [funding, payment, funding]}, "not the ones that this node builds"),
             ({"request": order["request"] | {"purpose": "taxes"}}, "not the ones that this node builds"),
             ({"transactions": [funding, payment | {"raw_data_hex": dear.hex()}]}, "fee limit does not fit"),
+            ({"transactions": [funding, payment | {"raw_data_hex": late.hex()}]}, "valid for more than a day"),
             ({"transactions": [payment] * (PARTS_MAX + 2)}, "must have 1 to 21 transactions"),
             ({"transactions": [payment | {"signature": ["00"]}]}, "not a valid treasury order"),
             ({"request": {"action": "move"}}, "lacks a valid argument"),
@@ -260,6 +265,11 @@ async def test_holders_above_the_cap_are_paid_in_parts(tmp_path: Path, capfd: py
         await nodes.execute(*holder)
         assert (await stage.has(EXCHANGE), await stage.has(HOLDER)) == (1_000 * USDT, 0)
         assert "has been paid for period 0" in await nodes.refusal(0, *holder)
+        await stage.box.mine()
+        times = (await stage.tron.block(1)).time, (await stage.tron.newest()).time
+        seen = await find_payments(stage.tron, stage.payouts, tmp_path / "received", [name], *times)
+        receipt = _receipt(1_000 * USDT, list(seen.payments))
+        assert (len(seen.payments), receipt["paid"], receipt["fee"]) == (3, 1_000 * USDT, 0)
         statement = await nodes.run(1, "statement")
         assert (statement["closing"]["unpaid"], statement["closing"]["fees"]) == (300 * USDT, 0)
 
@@ -317,6 +327,14 @@ async def test_released_routers_move_money_and_are_replaced_and_emptied(
         await check_pair(stage.tron, pair, old.usdt, old.treasury, old.all_routers)
         with pytest.raises(CheckFailedError, match="could repeat their payments"):
             await check_pair(stage.tron, pair, old.usdt, old.treasury, [OFFICE])
+        for named, usdt, treasury in (
+            (pair, old.usdt, OFFICE),
+            (pair, OFFICE, old.treasury),
+            ((pair[0], old.kyc_router), old.usdt, old.treasury),
+            ((OFFICE, pair[1]), old.usdt, old.treasury),
+        ):
+            with pytest.raises(CheckFailedError, match="its code is not that of a router"):
+                await check_pair(stage.tron, named, usdt, treasury, old.all_routers)
         assert await direct_predecessors(stage.tron, [(old.router, old.kyc_router), pair]) == [pair[0]]
 
         new = replace(old, router=pair[0], kyc_router=pair[1], former_routers=old.all_routers)
