@@ -31,6 +31,7 @@ from node.tron import routers
 from node.tron.amounts import format_amount
 from node.tron.fees import TRX
 from node.tron.reader import TronSimulator
+from node.tron.transactions import EXPIRES_MS_MAX
 
 LASTS_MS: Final = 23 * 3_600_000
 """How long a payout batch is valid. Signers may be in different time zones; TRON allows at most 24 hours."""
@@ -182,6 +183,9 @@ class BatchBuilder:
         for payment in batch.payments:
             if due.get(payment.account) != (payment.gross, payment.is_worker):
                 raise CheckFailedError(f"0x{payment.account.hex()} is not due the amount that this batch pays it")
+            # An attestation selects the KYC router, which in version 1 does not know what the other has paid.
+            if payment.attestation is not None and not payment.is_worker:
+                raise CheckFailedError(f"this batch attests 0x{payment.account.hex()}, which is not a node operator")
         if not 0 <= batch.fee <= FEE_MAX:
             raise CheckFailedError(
                 f"this batch deducts a fee of {batch.fee / USDT:.2f} USDT from each payment, "
@@ -197,6 +201,12 @@ class BatchBuilder:
         if batch.expires <= self._now():
             raise CheckFailedError("this batch has expired: prepare another one; nobody will be paid twice")
         orders = transactions(self._network, self._payouts, batch)
+        # A migration waits only this long for the signatures that the former routers would accept.
+        if batch.expires > self._now() + EXPIRES_MS_MAX:
+            raise CheckFailedError(
+                "this batch is valid for more than 24 hours from now: check this machine's clock, "
+                "or prepare another one"
+            )
         if self._requests is not None and not is_approved:
             await self._requests.check(batch, payroll)
         return BatchReview(orders, [payment for payment in batch.payments if not is_ready(payment)])

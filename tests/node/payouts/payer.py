@@ -5,6 +5,7 @@ prints the number of confirmed transactions.
 """
 
 import sys
+import time
 from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -44,6 +45,10 @@ PEOPLE = [Address(bytes([0x80, at]) * 10) for at in range(20)]
 INCOME = 5_000 * USDT
 
 
+def wall_clock() -> Millis:
+    return Millis(time.time_ns() // 1_000_000)
+
+
 class FixedPayroll:
     """The payroll of one payout period, in which all accounts have the same balance."""
 
@@ -70,7 +75,7 @@ class PayingNetwork:
         self.box, self.tron, self.store, self.payouts, self.faucet = box, asked, store, payouts, faucet
 
     def preparing(self, lists: FixedPayroll | None = None) -> BatchBuilder:
-        return BatchBuilder(NETWORK, self.payouts, lists or FixedPayroll(), self.tron, lambda: Millis(1))
+        return BatchBuilder(NETWORK, self.payouts, lists or FixedPayroll(), self.tron, wall_clock)
 
     async def prepare(self, lists: FixedPayroll | None = None) -> PayrollBatch:
         return (await self.preparing(lists).prepare(lists.month if lists else 0, 300_000, {})).batch

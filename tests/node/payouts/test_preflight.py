@@ -124,3 +124,15 @@ async def test_refusal_by_tron_ends_the_command_and_sending_again_finishes(tmp_p
         await stage.faucet.execute(TrxTransfer(stage.faucet.address, treasury, 1_000 * TRX))
         assert {one.sent.state for one in await post.send(file)} == {OutcomeState.SOLID}
         assert not read_problems(tmp_path)
+
+
+async def test_signer_refuses_a_batch_that_could_repeat_a_payment(tmp_path: Path) -> None:
+    async with paying(tmp_path / "tron") as stage:
+        batch = stage.attested(await stage.prepare(PAYROLL))
+        review = stage.preparing(PAYROLL).review
+        await review(stage.signed(batch))
+        with pytest.raises(CheckFailedError, match="valid for more than 24 hours"):
+            await review(stage.signed(replace(batch, made=batch.made + 7_200_000, expires=batch.expires + 7_200_000)))
+        rerouted = replace(batch.payments[-1], attestation=batch.payments[0].attestation)
+        with pytest.raises(CheckFailedError, match="is not a node operator"):
+            await review(stage.signed(replace(batch, payments=(*batch.payments[:-1], rerouted))))

@@ -36,7 +36,7 @@ from node.tron.addresses import format_address
 from tests.node.chain.test_governance_api import OTHER, Hall
 from tests.node.chain.test_outbox import LAW, ME, SECRET
 from tests.node.control.declared import checked_call, control_of
-from tests.node.payouts.payer import NETWORK, PEOPLE, SIGNERS, FixedPayroll, PayingNetwork, paying, sending
+from tests.node.payouts.payer import NETWORK, PEOPLE, SIGNERS, FixedPayroll, PayingNetwork, paying, sending, wall_clock
 from tests.node.payouts.test_month_close import CALENDAR, GENESIS, SLOTS, TERMS, TRON, node_from_checkpoint
 
 pytestmark = pytest.mark.component
@@ -213,7 +213,7 @@ class Signer:
             NETWORK, MonthSpan(0, Millis(0), Millis(1)), found, 4_545 * USDT, None, reference_fee
         )
         rules = RequestRules(book_of(hall, folder, stage.payouts), stage.payouts, stage.tron, lambda: NOW)
-        self.builder = BatchBuilder(NETWORK, stage.payouts, lists, stage.tron, lambda: Millis(1), rules)
+        self.builder = BatchBuilder(NETWORK, stage.payouts, lists, stage.tron, wall_clock, rules)
 
     async def prepare(self, *files: PayoutAddress) -> PayrollBatch:
         return (await self.builder.prepare(0, 300_000, {file.account: file for file in files})).batch
