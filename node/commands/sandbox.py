@@ -10,6 +10,7 @@ import trio
 
 from node import value_parsers
 from node.commands.options import CommandParser
+from node.commands.sandbox_faucet import define_fund, define_token
 from node.config import Home
 from node.console import Console
 from node.exits import DONE, UnavailableError, UsageError, reason
@@ -114,3 +115,5 @@ def define_sandbox(parser: CommandParser) -> None:
         type=lambda text: value_parsers.integer(text, 1, 10_000, "a number of requests"),
         help="the requests per second that the provider allows (default: 3)",
     )
+    parser.add_command("token", "create a test token on a running sandbox", define_token)
+    parser.add_command("fund", "send TRX or test tokens from a running sandbox's faucet", define_fund)

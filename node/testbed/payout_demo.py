@@ -15,8 +15,8 @@ import shlex
 import shutil
 import sys
 import time
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import Callable, Sequence
+from contextlib import AbstractAsyncContextManager
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -31,34 +31,20 @@ from node.console import Console, Progress, clock
 from node.control.client import ask
 from node.exits import DONE, NO, CheckFailedError, CommandError, UnavailableError
 from node.health.calls import STATUS
-from node.log import EventLog
 from node.net.nursery import run_concurrently
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import Carrier, Timing, payouts_of
 from node.payouts.calls import PAYOUTS, PAYROLL, PayrollArguments
 from node.sandbox.blocks import MAINNET_HEIGHT
 from node.sandbox.process import RunningFront, RunningSandbox, sandbox
-from node.secp256k1 import address_of, sign_digest
-from node.store import Key
-from node.store.memory import MemoryStore
 from node.testbed.cli_runner import ask_in_thread, run_command
 from node.testbed.demo import RUN
 from node.testbed.devnet import POLL_S, Devnet, create_nodes, devnet, run_daemon
-from node.tron import routers
+from node.testbed.faucet import Faucet, open_faucet
 from node.tron.addresses import format_address
-from node.tron.outbox import TronOutbox
-from node.tron.responses import OutcomeState
 from node.tron.transactions import (
-    ContractCall,
-    Deploy,
-    Operation,
-    SignedTransaction,
     TrxTransfer,
-    deployed_at,
-    draft,
-    txid,
 )
-from node.tron.worker_client import Tron, tron
 from node.wallet.vault import open_vault
 from pipeline import durable
 from pipeline.session import cause
@@ -81,46 +67,8 @@ KEY_FILE: Final = "provider.key"
 TIMEOUT_S: Final = 300.0
 
 
-class Faucet:
-    """The sandbox account that holds all TRX and issues the test token."""
-
-    def __init__(self, asked: Tron, outbox: TronOutbox, secret: bytes) -> None:
-        self._tron = asked
-        self.outbox = outbox
-        self._secret = secret
-        self.address = address_of(secret)
-        self._count = 0
-
-    async def execute(self, operation: Operation, fee_limit: int = 1_000 * TRX) -> bytes:
-        """Send a TRON operation from the faucet account, wait until it is final, and return the raw transaction."""
-        self._count += 1
-        key: Key = ("faucet", self._count)
-        newest = await self._tron.newest()
-        raw = draft(operation, newest.ref, newest.time, newest.time + 600_000, fee_limit)
-        await self.outbox.put({key: SignedTransaction(raw, (sign_digest(self._secret, txid(raw)),))})
-        (row,) = await self.outbox.wait_all([key])
-        if row.state is not OutcomeState.SOLID:
-            raise UnavailableError(f"the sandbox rejected {operation}: {row.reason}")
-        return raw
-
-    async def usdt(self) -> Address:
-        """Deploy a test token, whose whole supply belongs to the faucet."""
-        return deployed_at(
-            await self.execute(Deploy(self.address, routers.worthless_usdt(10**15), "USDT")), self.address
-        )
-
-    async def pay(self, usdt: Address, to: Address, amount: int) -> None:
-        """Transfer test tokens to an account."""
-        await self.execute(ContractCall(self.address, usdt, routers.call("transfer(address,uint256)", to, amount)))
-
-
-@asynccontextmanager
-async def _faucet(box: RunningSandbox) -> AsyncIterator[Faucet]:
-    async with tron([box.url], None, may_be_plain=True) as asked, trio.open_nursery() as nursery:
-        outbox = TronOutbox(MemoryStore(), asked, EventLog("warning"), POLL_S)
-        nursery.start_soon(outbox.run)
-        yield Faucet(asked, outbox, box.faucet)
-        nursery.cancel_scope.cancel()
+def _faucet(box: RunningSandbox) -> AbstractAsyncContextManager[Faucet]:
+    return open_faucet(box.url, box.faucet)
 
 
 class Payday:

@@ -9,12 +9,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import trio
 
 from consensus.ids import Digest
 from node.exits import UnavailableError
 from node.sandbox.blocks import FAUCET_ADDRESS
 from node.sandbox.process import RunningSandbox, sandbox
 from node.secp256k1 import sign_digest
+from node.tron import routers
+from node.tron.addresses import format_address, parse
 from node.tron.transactions import (
     BlockRef,
     SignedTransaction,
@@ -22,6 +25,7 @@ from node.tron.transactions import (
     draft,
     txid,
 )
+from node.tron.worker_client import tron
 from tests.node.sandbox.stage import PEOPLE, TRX
 
 pytestmark = pytest.mark.component
@@ -119,3 +123,20 @@ async def test_injected_faults_apply_only_as_requested(tmp_path: Path) -> None:
         assert "balance" not in await box.ask("wallet/getaccount", address=PEOPLE[0].hex())
         with pytest.raises(UnavailableError, match="unexpected keyword"):
             await box.fault(sooner=True)
+
+
+async def test_faucet_commands_create_a_token_and_fund_an_account(tmp_path: Path) -> None:
+    async with sandbox(tmp_path / "tron", block_ms=100, lag=1) as box:
+
+        async def run(*words: str) -> tuple[int, dict]:
+            command = [sys.executable, "-P", "-m", "node", "--json", "sandbox", *words]
+            port = box.url.rpartition(":")[2]
+            done = await trio.run_process([*command, "--port", port], capture_stdout=True, check=False)
+            return done.returncode, json.loads(done.stdout)
+
+        token, to = (await run("token"))[1]["token"], format_address(PEOPLE[0])
+        assert (await run("fund", to, "--usdt", "5"))[0] == 2
+        assert (await run("fund", to, "--trx", "7", "--usdt", "5", "--token", token))[0] == 0
+        async with tron([box.url], None, may_be_plain=True) as client:
+            held = await client.view(parse(token), routers.call("balanceOf(address)", PEOPLE[0]), PEOPLE[0])
+            assert ((await client.account(PEOPLE[0])).sun, int.from_bytes(held.output)) == (7 * TRX, 5 * TRX)

@@ -1,0 +1,73 @@
+"""The source of test money on a TRON sandbox."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Final
+
+import trio
+
+from consensus.ids import Address
+from node.exits import UnavailableError
+from node.log import EventLog
+from node.secp256k1 import address_of, sign_digest
+from node.store import Key
+from node.store.memory import MemoryStore
+from node.tron import routers
+from node.tron.outbox import TronOutbox
+from node.tron.responses import OutcomeState
+from node.tron.transactions import (
+    ContractCall,
+    Deploy,
+    Operation,
+    SignedTransaction,
+    deployed_at,
+    draft,
+    txid,
+)
+from node.tron.worker_client import Tron, tron
+
+TRX: Final = 1_000_000
+POLL_S: Final = 0.2
+
+
+class Faucet:
+    """The sandbox account that holds all TRX and issues the test token."""
+
+    def __init__(self, asked: Tron, outbox: TronOutbox, secret: bytes) -> None:
+        self._tron = asked
+        self.outbox = outbox
+        self._secret = secret
+        self.address = address_of(secret)
+        self._count = 0
+
+    async def execute(self, operation: Operation, fee_limit: int = 1_000 * TRX) -> bytes:
+        """Send a TRON operation from the faucet account, wait until it is final, and return the raw transaction."""
+        self._count += 1
+        key: Key = ("faucet", self._count)
+        newest = await self._tron.newest()
+        raw = draft(operation, newest.ref, newest.time, newest.time + 600_000, fee_limit)
+        await self.outbox.put({key: SignedTransaction(raw, (sign_digest(self._secret, txid(raw)),))})
+        (row,) = await self.outbox.wait_all([key])
+        if row.state is not OutcomeState.SOLID:
+            raise UnavailableError(f"the sandbox rejected {operation}: {row.reason}")
+        return raw
+
+    async def usdt(self) -> Address:
+        """Deploy a test token, whose whole supply belongs to the faucet."""
+        return deployed_at(
+            await self.execute(Deploy(self.address, routers.worthless_usdt(10**15), "USDT")), self.address
+        )
+
+    async def pay(self, usdt: Address, to: Address, amount: int) -> None:
+        """Transfer test tokens to an account."""
+        await self.execute(ContractCall(self.address, usdt, routers.call("transfer(address,uint256)", to, amount)))
+
+
+@asynccontextmanager
+async def open_faucet(url: str, secret: bytes) -> AsyncIterator[Faucet]:
+    """Connect to the faucet of the sandbox at a loopback URL."""
+    async with tron([url], None, may_be_plain=True) as asked, trio.open_nursery() as nursery:
+        outbox = TronOutbox(MemoryStore(), asked, EventLog("warning"), POLL_S)
+        nursery.start_soon(outbox.run)
+        yield Faucet(asked, outbox, secret)
+        nursery.cancel_scope.cancel()
