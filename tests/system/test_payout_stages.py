@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from node.config import Home
-from node.exits import NO, USAGE
+from node.exits import NO, UNAVAILABLE, USAGE
 from node.network_spec.membership import load
 from node.network_spec.network_file import PayingTerms, seal_terms, stages_of, write_file
 from node.testbed.payout_demo import TRX
@@ -116,6 +116,10 @@ async def test_author_changes_the_payouts_and_a_member_follows(tmp_path: Path) -
                 await old.box.skip(1_000)  # TRON must be final beyond every period that ends in the meantime
                 books = await typed(founder, "treasury", "statement")
                 assert (len(books["accounts"]), sum(books["closing"].values())) == (5, INCOME)
+                listed = (await typed(founder, "treasury", "routers"))["routers"]
+                assert [router["version"] for router in listed] == [1, 1, 2, 2]
+                move = ("treasury", "move", "other", "1", "--to", own, "--out", f"{folder}/order")
+                assert "former routers are not paused" in (await typed(founder, *move, expected=UNAVAILABLE))["error"]
                 await typed(founder, "payout", "upgrade", "--reference-fee", "4", "--yes", "--out", f"{folder}/4")
 
             Home(founder).write_settings({"tron_nodes": new.box.url})
