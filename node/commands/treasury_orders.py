@@ -231,8 +231,9 @@ def _read_order(name: str) -> TreasuryOrder:
     data = read_input(name, ORDER_BYTES_MAX, "treasury order")
     with suppress(ValueError, KeyError, TypeError, RecursionError):
         document = json.loads(decode_text(data))
+        order = TreasuryOrder(request=document["request"], transactions=document["transactions"])
         if isinstance(document["request"], dict):
-            return TreasuryOrder(request=document["request"], transactions=document["transactions"])
+            return order
     raise UsageError(f"{name} is not a treasury order: `lucid-node treasury --help` lists the commands that write one")
 
 

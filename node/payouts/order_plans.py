@@ -58,11 +58,12 @@ def describe_change(old: RouterSettings, new: RouterSettings) -> list[str]:
     """Return one sentence for each key or cap that differs."""
     names = ("compliance key", "pauser", "cap per payment", "daily cap", "daily cap per recipient")
 
-    def shown(value: Address | int) -> str:
-        return f"{format_amount(value)} USDT" if isinstance(value, int) else format_address(value)
+    def shown(settings: RouterSettings) -> list[str]:
+        keys = map(format_address, (settings.compliance, settings.pauser))
+        return [*keys, *(f"{format_amount(cap)} USDT" for cap in settings.caps)]
 
-    pairs = zip(names, old.words, new.words, strict=True)
-    return [f"The {name} changes from {shown(was)} to {shown(now)}." for name, was, now in pairs if was != now]
+    pairs = zip(names, shown(old), shown(new), strict=True)
+    return [f"The {name} changes from {was} to {now}." for name, was, now in pairs if was != now]
 
 
 class OrderPlanner:
@@ -108,7 +109,8 @@ class OrderPlanner:
                 return await self._propose(request)
             case {"action": "apply" | "cancel"}:
                 return await self._conclude(request)
-        raise UsageError("this request lacks a valid argument for its action: see `lucid-node treasury --help`")
+            case _:
+                raise UsageError("this request lacks a valid argument for its action: see `lucid-node treasury --help`")
 
     def _call(self, contract: Address, data: bytes) -> ContractCall:
         return ContractCall(self._payouts.treasury, contract, data)
