@@ -38,9 +38,6 @@ class PaidPayrolls(MonthLists, Protocol):
     async def known(self, month: int) -> Payroll:
         """Return a period's payroll, even if this node could not verify all of it."""
 
-    def reference_fee(self, month: int) -> int:
-        """Return a period's reference fee, or 0 under payroll version 1."""
-
     async def pages_since(self, month: int) -> list[CashbookPage]:
         """Return the treasury's transfers from a period on."""
 
@@ -76,12 +73,12 @@ class StageHandover:
         return payroll
 
     async def check_routers(self, due_since: int = 0) -> None:
-        """Raise CommandError while former routers could repeat a payment that has been due since the given time."""
+        """Raise CommandError if a stage's routers are false, or former ones could repeat a payment due since then."""
         payouts = self._payouts
-        if not payouts.former_routers:
+        if not payouts.former_routers and not payouts.books:
             return
-        if not self._is_verified:  # the author could have named routers that ignore their predecessors
-            if await version_of(self._tron, payouts.former_routers[-2]) > 1:
+        if not self._is_verified:  # the author alone signed the revision that names these routers
+            if payouts.former_routers and await version_of(self._tron, payouts.former_routers[-2]) > 1:
                 raise CheckFailedError(
                     "the network file replaces routers of version 2, whose keys only the signers may change: "
                     "sign nothing, and ask the network's author why"
@@ -89,12 +86,13 @@ class StageHandover:
             pair = (payouts.router, payouts.kyc_router)
             await check_pair(self._tron, pair, payouts.usdt, payouts.treasury, payouts.former_routers)
             self._is_verified = True
-        await self._check_expired(due_since)
+        if payouts.former_routers:
+            await self._check_expired(due_since)
 
     async def _check_fee_followed(self) -> None:
         """Check the periods that this node once calculated with another fee, also those after the one to be paid."""
         outdated = await trio.to_thread.run_sync(outdated_periods, self._folder)
-        late = [month for month in outdated if month >= self._payouts.first_month and self._lists.reference_fee(month)]
+        late = [month for month in outdated if month >= self._payouts.first_month]
         if late and (month := await first_paid_otherwise(self._lists, range(min(late), max(late) + 1))) is not None:
             raise CheckFailedError(
                 f"period {month} was paid before the signers had installed the new reference fee, under which some "

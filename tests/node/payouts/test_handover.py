@@ -102,9 +102,16 @@ async def test_paused_routers_need_no_wait_and_false_successors_are_refused(tmp_
         assert await handover(net, lists, tmp_path, SINCE).closed(0) == lists.made
 
 
-async def test_routers_of_version_2_are_not_replaced_by_the_author_alone(tmp_path: Path) -> None:
+async def test_author_alone_neither_names_false_routers_nor_replaces_version_2(tmp_path: Path) -> None:
     async with paying(tmp_path / "tron") as net:
-        net.payouts = await new_routers(net, net.payouts)
+        first = net.payouts
+        net.payouts = replace(first, books=1)
+        await handover(net, FixedPayroll(), tmp_path, SINCE).check_routers()
+        net.payouts = replace(first, books=1, kyc_router=PEOPLE[0])
+        with pytest.raises(CheckFailedError, match="not that of a router"):
+            await handover(net, FixedPayroll(), tmp_path, SINCE).check_routers()
+        net.payouts = first
+        net.payouts = await new_routers(net, first)
         with pytest.raises(CheckFailedError, match="only the signers may change"):
             await handover(net, FixedPayroll(), tmp_path, SINCE + EXPIRES_MS_MAX).check_routers()
 
@@ -126,9 +133,6 @@ class TwoPayrolls:
 
     known = closed
 
-    def reference_fee(self, _month: int) -> int:
-        return self._fee
-
     async def pages_since(self, month: int) -> list[CashbookPage]:
         return [CashbookPage(month, Millis(1), (), tuple(self.paid))]
 
@@ -143,7 +147,7 @@ class TwoPayrolls:
         ]
 
 
-@pytest.mark.parametrize(("old", "new", "noticed"), [(0, 6, 0), (1, 6, 0), (6, 1, 1)])
+@pytest.mark.parametrize(("old", "new", "noticed"), [(0, 6, 0), (1, 6, 0), (6, 1, 1), (6, 0, 1)])
 async def test_signer_that_paid_without_a_late_reference_fee_signs_no_more(
     old: int, new: int, noticed: int, tmp_path: Path
 ) -> None:
