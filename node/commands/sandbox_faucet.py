@@ -24,7 +24,7 @@ _Result = TypeVar("_Result")
 def create_token(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """Deploy a test token that behaves like USDT."""
     token = format_address(_with_faucet(args, console, Faucet.usdt))
-    console.say(f"The test token is {token}. Give it as --usdt to `lucid-node payout setup`.")
+    console.say(f"The test token is {token}. Give it as --usdt when you set up the treasury.")
     console.result({"token": token})
     return DONE
 
