@@ -121,9 +121,12 @@ def register_tron_calls(context: DaemonContext, outbox: TronOutbox | None) -> No
 
 async def _signers(context: DaemonContext) -> Collection[Address]:
     """Return the payout signers: those elected by vote, or else those in the network file."""
-    voted = [] if context.chain is None else await signers_of(context.chain.executor, context.chain.head)
     payouts = payouts_of(context.terms)
-    return voted or (() if payouts is None else payouts.signers)
+    return await _elected(context) or (() if payouts is None else payouts.signers)
+
+
+async def _elected(context: DaemonContext) -> Collection[Address]:
+    return [] if context.chain is None else await signers_of(context.chain.executor, context.chain.head)
 
 
 async def _payout_address(requests: RequestBook, account: Address) -> Address:
@@ -156,6 +159,7 @@ def _stage_api(context: DaemonContext, payrolls: PayrollCalculator, tron: TronFe
         secrets.account_key,
         secrets.accounts,
         signers,
+        partial(_elected, context),
         any_chain,
         outbox_for,
         own_call(PAUSE_PAYOUTS),

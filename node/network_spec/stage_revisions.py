@@ -108,7 +108,9 @@ def describe_stages(terms: NetworkTerms, first: int = 1) -> Iterator[str]:
         if payouts.books != before.payouts.books:
             yield (
                 f"{start}: {_MONEY[ledger_mode(payouts)]} with empty books, treasury "
-                f"{format_address(payouts.treasury)}, token {format_address(payouts.usdt)}, routers {routers}"
+                f"{format_address(payouts.treasury)}, token {format_address(payouts.usdt)}, routers {routers}, "
+                f"signers {', '.join(map(format_address, payouts.signers))}, "
+                f"compliance key {format_address(payouts.compliance)}"
             )
         elif payouts != before.payouts:
             yield f"new routers for all unpaid periods: {routers}, compliance key {format_address(payouts.compliance)}"

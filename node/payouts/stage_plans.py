@@ -49,6 +49,8 @@ class StageTools:
     accounts: Collection[Address]
     """This node's current and former accounts."""
     signers: Callable[[], Awaitable[Collection[Address]]]
+    elected: Callable[[], Awaitable[Collection[Address]]]
+    """Returns the signers that a vote has chosen, if any."""
     any_chain: Callable[[], Tron]
     """Creates a client of `tron.nodes`, not yet running, that accepts any genesis block."""
     outbox_for: Callable[[Tron, bytes], TronOutbox]
@@ -63,6 +65,15 @@ class StagePlan(NamedTuple):
     review: StageReview
     make: Callable[[], Awaitable[PayoutStage]]
     """Creates what the stage needs on TRON. Repeating it creates nothing more."""
+
+
+def check_elected(signers: Collection[Address], elected: Collection[Address]) -> None:
+    """Refuse a new treasury that nobody could sign for: nodes follow a vote, whatever the network file says."""
+    if elected and {*signers} != {*elected}:
+        raise CheckFailedError(
+            f"a vote has made {', '.join(map(format_address, elected))} the signers, also of a new treasury: "
+            "name no others, or vote on new signers first"
+        )
 
 
 class StagePlanner:
@@ -138,6 +149,7 @@ class StagePlanner:
                 first_month=self._stage.period,
             )
         )
+        check_elected(wanted.signers, await self._tools.elected())
         if wanted.usdt == TETHER and not is_real_usdt(genesis, wanted.usdt):
             raise UsageError(
                 "real USDT is on TRON's mainnet, but tron.nodes names nodes of another chain: set it to mainnet nodes "

@@ -88,10 +88,11 @@ def available_amounts(funds: Mapping[Fund, int], books: Books) -> dict[Purpose, 
     target = goal(books.goal)
     release = min(max(0, books.vault - target + target // STIMULUS), target // STIMULUS)
     free = sum(funds.values()) - sum(funds[fund] for fund in OWED) - max(0, funds[Fund.UNEXPLAINED]) - release
-    return {
-        purpose: max(0, min(free, funds[Fund(purpose)] - (release if purpose is Purpose.VAULT else 0)))
-        for purpose in Purpose
-    }
+    available = dict[Purpose, int]()
+    for purpose in Purpose:  # orders for different purposes can be open at once, so they share what is free
+        available[purpose] = max(0, min(free, funds[Fund(purpose)] - (release if purpose is Purpose.VAULT else 0)))
+        free -= available[purpose]
+    return available
 
 
 class Bookkeeper:

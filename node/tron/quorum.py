@@ -52,6 +52,18 @@ class TronNodes:
     def __init__(self, nodes: "Sequence[TronNode]", progress: ScanProgress | None = None) -> None:
         self._nodes = nodes
         self._progress = progress or ScanProgress(None)
+        self._expected: Digest | None = None
+        self._chains = dict["TronNode", Digest]()
+        """The genesis block of each node that has been asked for it."""
+
+    async def _check_chain(self, node: "TronNode") -> None:
+        """Refuse a node of another chain. Of more than two, the check at the start may not have included it."""
+        if self._expected is None or len(self._nodes) <= COMPARED:
+            return
+        if node not in self._chains:
+            self._chains[node] = (await node.chain.block(0)).ref.id
+        if self._chains[node] != self._expected:
+            raise UnavailableError(f"{node.name} belongs to another TRON network: remove it from tron.nodes")
 
     async def _collect(self, ask: "Callable[[TronNode], Awaitable[Found]]") -> "list[tuple[TronNode, Found]]":
         """Return the first responses, as many as are compared. Raises UnavailableError with the other nodes' errors."""
@@ -62,6 +74,7 @@ class TronNodes:
 
             async def one(node: "TronNode") -> None:
                 try:
+                    await self._check_chain(node)
                     found.append((node, await ask(node)))
                 except UnavailableError as error:
                     failed.append(str(error))
@@ -112,8 +125,12 @@ class TronNodes:
         """Return the TRON block at the given height, once two nodes agree on it."""
         return await self._require_agreement(f"block {number}", lambda node: node.chain.block(number), tries=1)
 
-    async def genesis(self) -> Digest:
-        """Return the ID of the first block, which identifies the TRON network."""
+    async def genesis(self, expected: Digest | None = None) -> Digest:
+        """Return the ID of the first block, which identifies the TRON network.
+
+        From then on, only the nodes whose first block is `expected` are trusted.
+        """
+        self._expected = expected or self._expected
         return (await self.block(0)).ref.id
 
     async def account(self, address: Address) -> TronAccount:

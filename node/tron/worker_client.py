@@ -63,6 +63,7 @@ class Tron(WorkerClient):
         super().__init__("node.tron.worker", words, "talks to TRON", "see the log")
         self.greeting = [list(endpoints), os.fsencode(directory or ""), os.fsencode(scans or "")]
         self.endpoints = tuple(endpoints)
+        self._expected = genesis
         self._genesis = genesis
         """The expected genesis block ID, until the nodes have confirmed it."""
         self._wanted = trio.Event()
@@ -82,11 +83,13 @@ class Tron(WorkerClient):
             for number in tuple(self._waiting):
                 self._handle_response([number, VerbFault.UNAVAILABLE, str(error)])
             raise
+        finally:
+            self._genesis = self._expected  # the next worker has to learn it again
 
     async def _ask(self, verb: str, *arguments: Any) -> Any:
         self._wanted.set()
         if (expected := self._genesis) is not None:  # a concurrent call may clear it during the request
-            if (found := await self._request("genesis")) != expected:
+            if (found := await self._request("genesis", expected)) != expected:
                 raise UsageError(
                     "the nodes in tron.nodes belong to another TRON network, "
                     f"whose genesis block is {found.hex()[:24]}…, but the payouts now use {expected.hex()[:24]}…: "

@@ -19,6 +19,7 @@ from node.payouts.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll
 from node.payouts.prepare import BatchBuilder
 from node.payouts.setup import PayoutSetup
 from node.payouts.stage_change import APPLIED, OUTDATED, AppliedStages
+from node.payouts.stage_plans import check_elected
 from node.secp256k1 import address_of, sign_digest
 from node.store.memory import MemoryStore
 from node.testbed.payout_demo import TRX
@@ -180,3 +181,11 @@ async def test_outbox_of_new_books_knows_no_test_transaction(tmp_path: Path) -> 
             raws.append(raw)
         for books, raw in enumerate(raws):
             assert {key: row.raw for key, row in (await opened(books)).with_prefix(()).items()} == {("payout", 7): raw}
+
+
+def test_new_treasury_must_have_the_elected_signers() -> None:
+    first, second, third, other = (bytes([number]) * 20 for number in range(1, 5))
+    check_elected([first, second, other], [])
+    check_elected([third, second, first], [first, second, third])
+    with pytest.raises(CheckFailedError, match="vote on new signers first"):
+        check_elected([first, second, other], [first, second, third])

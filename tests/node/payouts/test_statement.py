@@ -104,3 +104,8 @@ def test_vault_keeps_its_next_release(percent: int, movable: int) -> None:
     vault = GOAL_FIRST * percent // 100
     funds = dict.fromkeys(Fund, 0) | {Fund.VAULT: vault}
     assert available_amounts(funds, Books(vault))[Purpose.VAULT] == GOAL_FIRST * movable // 100
+
+
+def test_all_purposes_together_cannot_reach_the_holders_money_after_a_loss() -> None:
+    funds = dict.fromkeys(Fund, 0) | {Fund.TAXES: 60, Fund.MANAGEMENT: 60, Fund.UNPAID: 500, Fund.UNEXPLAINED: -50}
+    assert sum(available_amounts(funds, Books()).values()) == 70

@@ -103,3 +103,17 @@ async def test_wrong_tron_network_is_rejected(tmp_path: Path) -> None:
             with pytest.raises(UsageError, match="another TRON network"):
                 await asked.prices()
         nursery.cancel_scope.cancel()
+
+
+async def test_leftover_nodes_of_another_chain_are_never_believed(tmp_path: Path) -> None:
+    async with sandbox(tmp_path / "ours") as ours, sandbox(tmp_path / "other", height=1_000) as other:
+        assert ours.genesis != other.genesis
+        urls = [box.url for box in (ours, other)] + [(await box.front("full")).url for box in (ours, other)]
+        asked = create_client(urls, None, may_be_plain=True, genesis=ours.genesis)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(asked.run)
+            assert (await asked.newest()).ref.number < 100
+            await ours.fault(status=503, times=1_000)
+            with pytest.raises(UnavailableError, match="belongs to another TRON network"):
+                await asked.newest()
+            nursery.cancel_scope.cancel()
