@@ -1,7 +1,7 @@
 """Counts the requests of a whole payday to a lite node and to a provider that allows three a second.
 
 The sandbox has TRON's block time and finality, and the provider bans for 25 seconds. The client is not told the limit.
-Every recipient is new, and every other one is a node operator. The run takes about 25 minutes.
+Every recipient is new, and every other one is a node operator. The run can take 45 minutes.
 """
 
 from functools import partial
