@@ -8,6 +8,7 @@ import math
 from collections import deque
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import dataclass
 from typing import Final
 
 import trio
@@ -24,12 +25,20 @@ MARGIN: Final = 1.1
 """Stretches the interval, because requests that leave evenly do not arrive evenly."""
 SLOWEST: Final = 0.5
 """The rate, in requests per second, below which bans do not push the pace."""
+ARRIVAL_S: Final = 2.0
+"""The time after which a request that is still unanswered is taken to have reached the node."""
 RECOVERY_S: Final = 300.0
 """The time without a ban after which the rate rises by a quarter."""
 
 
 class StillBannedError(LucidError):
     """A node refuses requests for longer than a caller can wait. The message is the node's."""
+
+
+@dataclass(slots=True)
+class _PacedRequest:
+    started: float
+    arrived_by: float
 
 
 class RequestPacer:
@@ -40,8 +49,7 @@ class RequestPacer:
         self._ceiling = rate
         self._places = {is_urgent: trio.Semaphore(IN_FLIGHT_MAX) for is_urgent in (False, True)}
         self._gate = trio.Lock()
-        self._started = deque[float](maxlen=64)
-        """The start times of the latest requests."""
+        self._latest = deque[_PacedRequest](maxlen=64)
         self._changed = -math.inf
         """When the rate last changed."""
         self._banned_until = -math.inf
@@ -57,15 +65,23 @@ class RequestPacer:
                     start = self._next_start()  # again after each sleep, during which a ban may begin
                     if start <= trio.current_time():
                         break
-                    await trio.sleep_until(start)
-                self._started.append(trio.current_time())
-            yield self._started[-1]
+                    await trio.sleep_until(min(start, trio.current_time() + 1))  # an answer may advance it
+                request = _PacedRequest(trio.current_time(), trio.current_time() + ARRIVAL_S)
+                self._latest.append(request)
+            try:
+                yield request.started
+            finally:
+                request.arrived_by = min(request.arrived_by, trio.current_time())
 
     def _next_start(self) -> float:
         since = self._refusing_since
         if since is not None and self._banned_until > max(trio.current_time(), since + BAN_S_MAX):
             raise StillBannedError(self._said)
-        return max(self._banned_until, self._started[-1] + MARGIN / self.rate if self._started else -math.inf)
+        start = max(self._banned_until, self._latest[-1].started + MARGIN / self.rate if self._latest else -math.inf)
+        # Tor delays requests unevenly. Only an answer shows that a request has left the node's current second.
+        if 1 <= self.rate < len(self._latest) + 1:
+            start = max(start, self._latest[-int(self.rate)].arrived_by + 1)
+        return start
 
     def note_answer(self, started: float) -> None:
         """Record that the node has served the request that began at `started`."""
@@ -94,5 +110,5 @@ class RequestPacer:
             self._ceiling = min(self._ceiling, allowed)
             slower = allowed if allowed < self.rate else 0.8 * self.rate
         else:
-            slower = min(self.rate, max(2, sum(started - 1 < one <= started for one in self._started))) * 0.7
+            slower = min(self.rate, max(2, sum(started - 1 < one.started <= started for one in self._latest))) * 0.7
         self.rate = min(self.rate, max(SLOWEST, slower))

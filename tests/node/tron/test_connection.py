@@ -1,5 +1,6 @@
 """Rate limits, bans, API keys and error messages of TRON nodes, in simulated time."""
 
+import random
 from collections.abc import Callable
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from node.exits import UnavailableError, UsageError
 from node.net.nursery import run_concurrently
 from node.settings_file import parse_setting
 from node.tron.node_settings import parse_node
+from node.tron.pacing import RequestPacer
 from node.tron.transactions import SignedTransaction
 from tests.node.tron.java_tron import USDT, JavaTron, quorum_of
 
@@ -200,3 +202,19 @@ def test_syntax_error_in_the_settings_does_not_show_a_key(tmp_path: Path) -> Non
     with pytest.raises(UsageError, match="line 3 is invalid") as raised:
         home.config()
     assert KEY[:8] not in str(raised.value)
+
+
+async def test_uneven_delays_never_put_too_many_requests_into_one_second(autojump_clock) -> None:
+    pacer, draw, arrivals = RequestPacer(3), random.Random(38), []
+
+    async def request() -> None:
+        async with pacer.turn():
+            await trio.sleep(draw.uniform(0, 0.6))
+            arrivals.append(trio.current_time())
+            await trio.sleep(draw.uniform(0, 0.2))
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(600):
+            nursery.start_soon(request)
+    assert min(fourth - first for first, fourth in zip(arrivals, arrivals[3:], strict=False)) >= 1
+    assert len(arrivals) / trio.current_time() > 1.8
