@@ -81,6 +81,8 @@ def describe_setup(asked: FoundPayoutsArguments, review: SetupReview) -> Iterato
     yield f"It costs up to {format_amount(review['most'])} TRX; this node has {format_amount(review['sun'])}."
     yield "Only two of the signers together can move the treasury's money. Have each of them, and the holder of the"
     yield "compliance key, find their address in `lucid-node wallet keys`. An address at an exchange cannot sign."
+    if review["sun"] < review["most"]:
+        yield f"Warning: this node has too little TRX. Send the rest to {review['author']} first."
     if payment < _USUAL_CAP:
         yield f"Warning: the routers will refuse every payment above {format_amount(payment)} USDT."
     if day < payment:

@@ -102,6 +102,8 @@ def _say_stages(terms: NetworkTerms, first: int, console: Console) -> None:
 
 def announce_stages(home: Home, held: NetworkTerms, terms: NetworkTerms, console: Console) -> None:
     """If an installed revision adds payout stages, print them and make a running daemon follow them."""
+    if stages_of(terms) and not stages_of(held):
+        console.say("This revision adds payouts. If the node is running, restart it to use them.")
     known = max(1, len(stages_of(held)))
     if len(stages_of(terms)) <= known:
         return

@@ -2,8 +2,8 @@
 
 import argparse
 import json
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -90,13 +90,24 @@ def cancel(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def _create(request: TreasuryRequest, args: argparse.Namespace, home: Home, console: Console) -> int:
     _check_network(home)
-    found = ask(home.path, PREPARE_TREASURY_ORDER, request)
+    with _reading_books(console):
+        found = ask(home.path, PREPARE_TREASURY_ORDER, request)
     out = args.out or f"{request['action']}.order"
     write_new_file(Path(out), _encode(found["order"]))
     _print_review(found, console)
     console.say(f"Wrote {out}. Two of the three signers must run `lucid-node treasury sign {shell_word(out)}`")
     console.result({**found, "file": out})
     return DONE
+
+
+@contextmanager
+def _reading_books(console: Console) -> Iterator[None]:
+    progress = console.progress("Books")
+    progress.show("Checking the books on TRON, which can take minutes")
+    try:
+        yield
+    finally:
+        progress.end()
 
 
 def read(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -206,7 +217,8 @@ def _review(name: str, home: Home, console: Console) -> tuple[OrderReview, list[
     _check_network(home)
     order = _read_order(name)
     transactions = read_transactions(order)
-    found = ask(home.path, REVIEW_TREASURY_ORDER, order)
+    with _reading_books(console):
+        found = ask(home.path, REVIEW_TREASURY_ORDER, order)
     console.say(f"This node builds the same {format_count(len(transactions), 'transaction')}:")
     for signed in transactions:
         print_transaction(home, signed, console)

@@ -41,7 +41,7 @@ _TOO_FAST: Final = re.compile(
     r"(?i)allowed_rps|frequency|rate.?limit|request rate|too many requests|too quickly|lack of computing resources"
 )
 _BAN_S: Final = re.compile(r"(?i)suspended for (\d{1,6}) ?s")
-_ALLOWED: Final = re.compile(r"(?i)(?:allowed_rps\(|frequency is )([1-9]\d{0,5})")
+_ALLOWED: Final = re.compile(r"(?i)(?:allowed_rps\(|frequency limit\(|frequency is )([1-9]\d{0,5})")
 _CLOSED: Final = {
     "because this node is a lite fullnode": "set node.openHistoryQueryWhenLiteFN = true in java-tron",
     "unavailable due to config": "remove it from node.disabledApi in java-tron, or use another node",

@@ -29,6 +29,8 @@ ARRIVAL_S: Final = 2.0
 """The time after which a request that is still unanswered is taken to have reached the node."""
 RECOVERY_S: Final = 300.0
 """The time without a ban after which the rate rises by a quarter."""
+STATED_RECOVERY_S: Final = 30.0
+"""The same if the node has stated its limit. Returning to that risks no ban, unless others use the same key."""
 
 
 class StillBannedError(LucidError):
@@ -47,6 +49,7 @@ class RequestPacer:
     def __init__(self, rate: float) -> None:
         self.rate = rate
         self._ceiling = rate
+        self._recovery_s = RECOVERY_S
         self._places = {is_urgent: trio.Semaphore(IN_FLIGHT_MAX) for is_urgent in (False, True)}
         self._gate = trio.Lock()
         self._latest = deque[_PacedRequest](maxlen=64)
@@ -87,7 +90,7 @@ class RequestPacer:
         """Record that the node has served the request that began at `started`."""
         if started >= self._banned_until:
             self._refusing_since = None
-            if self.rate < self._ceiling and started > max(self._changed, self._banned_until) + RECOVERY_S:
+            if self.rate < self._ceiling and started > max(self._changed, self._banned_until) + self._recovery_s:
                 self.rate = min(self._ceiling, 1.25 * self.rate)
                 self._changed = started
 
@@ -108,6 +111,7 @@ class RequestPacer:
     def _slow_down(self, started: float, allowed: float | None) -> None:
         if allowed is not None:
             self._ceiling = min(self._ceiling, allowed)
+            self._recovery_s = STATED_RECOVERY_S
             slower = allowed if allowed < self.rate else 0.8 * self.rate
         else:
             slower = min(self.rate, max(2, sum(started - 1 < one.started <= started for one in self._latest))) * 0.7

@@ -1,5 +1,6 @@
 """Rate limits, bans, API keys and error messages of TRON nodes, in simulated time."""
 
+import math
 import random
 from collections.abc import Callable
 from pathlib import Path
@@ -13,6 +14,7 @@ from node.config import Home
 from node.exits import UnavailableError, UsageError
 from node.net.nursery import run_concurrently
 from node.settings_file import parse_setting
+from node.tron.connection import _ALLOWED
 from node.tron.node_settings import parse_node
 from node.tron.pacing import RequestPacer
 from node.tron.transactions import SignedTransaction
@@ -218,3 +220,19 @@ async def test_uneven_delays_never_put_too_many_requests_into_one_second(autojum
             nursery.start_soon(request)
     assert min(fourth - first for first, fourth in zip(arrivals, arrivals[3:], strict=False)) >= 1
     assert len(arrivals) / trio.current_time() > 1.8
+
+
+async def test_rate_returns_to_the_stated_limit_after_bans_that_others_caused(autojump_clock) -> None:
+    said = "The key exceeds the frequency limit(15), and the query server is suspended for 25s"
+    pacer = RequestPacer(math.inf)
+    for _ in range(5):
+        async with pacer.turn() as started:
+            pacer.note_ban(started, said, 25, float(_ALLOWED.search(said)[1]))
+        async with pacer.turn() as started:
+            pacer.note_answer(started)
+    assert pacer.rate < 7
+    until = trio.current_time() + 180
+    while trio.current_time() < until:
+        async with pacer.turn() as started:
+            pacer.note_answer(started)
+    assert pacer.rate == 15
