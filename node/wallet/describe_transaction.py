@@ -49,7 +49,7 @@ def describe_transaction(raw: bytes, names: Mapping[Address, str]) -> Transactio
     decoded = read(raw)
     words = _Formatter(names)
     does, danger = _operation(decoded.operation, words)
-    terms = [f"valid until {format_time(decoded.expires_ms)}"]
+    terms = [f"is valid until {format_time(decoded.expires_ms)}"]
     if decoded.permission:
         terms.append(f"requires the signatures of the account's permission {decoded.permission}")
     if decoded.memo:
@@ -74,6 +74,9 @@ class _Formatter:
     def who(self, address: Address) -> str:
         name = self._names.get(address)
         return format_address(address) if name is None else f"{name} ({format_address(address)})"
+
+    def router(self, address: Address) -> str:
+        return self.who(address) if address in self._names else f"the router {format_address(address)}"
 
     def trx(self, sun: int) -> str:
         return f"{_millions(sun)} TRX"
@@ -199,7 +202,7 @@ def _routes(words: _Formatter, call: ContractCall, decoded: Sequence[Any]) -> tu
     name, to, amount, reason = decoded[:4]
     purpose = _REASONS.get(reason, "")
     does = (
-        f"{words.who(call.owner)} instructs the router {words.who(call.contract)} to pay {_millions(amount)} USDT to "
+        f"{words.who(call.owner)} instructs {words.router(call.contract)} to pay {_millions(amount)} USDT to "
         f"{words.who(_address(to))}"
     )
     return (
@@ -212,7 +215,7 @@ def _changes(words: _Formatter, call: ContractCall, verb: str, decoded: Sequence
     compliance, pauser, payment, day, recipient = decoded
     each = "" if recipient == UNLIMITED else f", {_millions(recipient)} USDT per recipient and day"
     return (
-        f"{words.who(call.owner)} {verb} these settings for the router {words.who(call.contract)} and its KYC router: "
+        f"{words.who(call.owner)} {verb} these settings for {words.router(call.contract)} and its KYC router: "
         f"compliance key {format_address(_address(compliance))}, pauser {format_address(_address(pauser))}, "
         f"at most {_millions(payment)} USDT per payment, {_millions(day)} USDT per day{each}"
     )
@@ -230,21 +233,21 @@ _CALLS: Final[Mapping[str, Callable[[_Formatter, ContractCall, Sequence[Any]], t
     "disburse(bytes32,address,uint256,uint16)": _routes,
     "disburseKYC(bytes32,address,uint256,uint16,bytes32,uint64,uint8,bytes32,bytes32)": _routes,
     "reclaim(uint256)": lambda words, call, decoded: (
-        f"{words.who(call.owner)} takes {_millions(decoded[0])} USDT back from the router {words.who(call.contract)}",
+        f"{words.who(call.owner)} takes {_millions(decoded[0])} USDT back from {words.router(call.contract)}",
         "",
     ),
     PROPOSE_CHANGE: lambda words, call, decoded: (_changes(words, call, "proposes", decoded), _NEW_KEYS),
     APPLY_CHANGE: lambda words, call, decoded: (_changes(words, call, "applies", decoded), _NEW_KEYS),
     "cancelChange()": lambda words, call, _: (
-        f"{words.who(call.owner)} cancels the pending change of the router {words.who(call.contract)}",
+        f"{words.who(call.owner)} cancels the pending change of {words.router(call.contract)}",
         "",
     ),
     "pause()": lambda words, call, _: (
-        f"{words.who(call.owner)} pauses the router {words.who(call.contract)}",
+        f"{words.who(call.owner)} pauses {words.router(call.contract)}",
         "no one is paid until it is unpaused",
     ),
     "unpause()": lambda words, call, _: (
-        f"{words.who(call.owner)} unpauses the router {words.who(call.contract)}",
+        f"{words.who(call.owner)} unpauses {words.router(call.contract)}",
         "",
     ),
 }

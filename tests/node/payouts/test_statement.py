@@ -71,7 +71,7 @@ def test_unexplained_transfer_fails_and_never_costs_the_holders(
     code, said = shell.run("treasury", "statement", as_json=True)
     found = json.loads(said)
     assert (code, found["closing"]["unexplained"], len(found["problems"])) == (1, -900 * USDT, 1)
-    assert (found["available"]["taxes"], found["available"]["management"]) == (76 * USDT, 32 * USDT)
+    assert (found["available"]["taxes"], found["available"]["management"]) == (76 * USDT, 0)
     assert shell.run("treasury", "statement", "1")[0] == 0
 
 

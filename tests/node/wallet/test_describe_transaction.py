@@ -61,11 +61,11 @@ def test_payout_description_names_payer_recipient_amount_and_contract() -> None:
     treasury, router, person = map(format_address, (TREASURY, ROUTER, PERSON))
     found = describe_transaction(call(ROUTER, "disburse(bytes32,address,uint256,uint16)", *payment), NAMES)
     assert found.does == (
-        f"the treasury ({treasury}) instructs the router the payout router ({router}) to pay 12.345678 USDT to "
+        f"the treasury ({treasury}) instructs the payout router ({router}) to pay 12.345678 USDT to "
         f"{person} (payment abababababab)"
     )
     assert found.terms == (
-        "valid until 2027-01-15 08:01:00 UTC",
+        "is valid until 2027-01-15 08:01:00 UTC",
         "requires the signatures of the account's permission 2",
         "costs at most 30 TRX for energy",
     )
