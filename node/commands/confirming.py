@@ -1,9 +1,11 @@
 """The last question before a command does something that cannot be undone."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 
 from node.commands.options import CommandParser
 from node.console import Console
+from node.exits import UnavailableError
 
 
 def confirm_irreversible(console: Console, lines: Iterable[str], question: str, undone: str, *, yes: bool) -> bool:
@@ -15,6 +17,15 @@ def confirm_irreversible(console: Console, lines: Iterable[str], question: str, 
     for line in lines:
         console.say(line)
     return console.confirm(question, undone, yes=yes or not console.is_interactive)
+
+
+@contextmanager
+def explain_interruption(advice: str) -> Iterator[None]:
+    """Say what to do if the command is interrupted in this block, in which transactions are broadcast."""
+    try:
+        yield
+    except KeyboardInterrupt:
+        raise UnavailableError(f"interrupted, but transactions may have been sent: {advice}") from None
 
 
 def add_yes(parser: CommandParser) -> None:

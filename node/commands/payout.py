@@ -15,14 +15,14 @@ from consensus.records import pack
 from consensus.rewards.revenue import USDT
 from node import value_parsers
 from node.commands import payout_stages
-from node.commands.confirming import add_yes, confirm_irreversible
+from node.commands.confirming import add_yes, confirm_irreversible, explain_interruption
 from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
 from node.commands.payout_progress import SendingDisplay
 from node.commands.payout_requests import define_requests, define_set_address, define_set_fee_share
 from node.commands.payout_setup import define_setup
 from node.config import Home
-from node.console import Console, format_time, shell_word
+from node.console import Console, format_count, format_time, shell_word
 from node.control.client import ask, memory_file
 from node.exits import DONE, NO, CheckFailedError, CommandError, UsageError
 from node.input_files import read_input
@@ -79,7 +79,7 @@ def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
     write_new_file(Path(out), pack(file))
     workers = sum(not is_ready(payment) for payment in batch.payments)
     console.say(
-        f"Wrote {out}: {len(batch.payments)} payments for payout period {args.month}, "
+        f"Wrote {out}: {format_count(len(batch.payments), 'payment')} for payout period {args.month}, "
         f"to be sent by {format_time(batch.expires)}."
     )
     console.say(f"  Sending them burns up to {format_amount(made['sun'])} of the treasury's TRX at today's prices.")
@@ -129,7 +129,7 @@ def attest(args: argparse.Namespace, home: Home, console: Console) -> int:
     name = _save_batch(args.file, made, home, console)
     lacking = [payment.account for payment in made.batch.payments if not is_ready(payment)]
     count = sum(payment.is_worker and payment.account in seen for payment in made.batch.payments)
-    console.say(f"Attested {count} payments in {name}.")
+    console.say(f"Attested {format_count(count, 'payment')} in {name}.")
     for account in lacking[:SHOWN]:
         why = f"not approved ({found.withheld[account]})" if account in found.withheld else f"not in {args.approved}"
         console.say(f"  {format_address(account)} is {why}, and is not paid by this batch. The amount remains due.")
@@ -218,7 +218,8 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     if not confirm_irreversible(console, lines, "Send them?", "nothing was sent", yes=args.yes):
         return NO
     progress = console.progress("Sending", "")
-    with memory_file(pack(whole)) as fd:
+    advice = "the node sends the rest; repeat the command to see the result"
+    with memory_file(pack(whole)) as fd, explain_interruption(advice):
         found = ask(home.path, SEND_BATCH, fd=fd, progress=SendingDisplay(console, progress).update)
     progress.end()
     payments = [transaction for transaction in found["transactions"] if transaction["account"] is not None]
@@ -336,7 +337,7 @@ def _format_orders(payouts: Payouts, file: BatchFile, orders: Sequence[PayrollOr
         yield f"and {len(payments) - SHOWN} more"
     total = sum(net(batch, payment.payment) for payment in payments if payment.payment is not None)
     yield (
-        f"{len(payments)} payments totalling {total / USDT:,.6f} USDT; "
+        f"{format_count(len(payments), 'payment')} totalling {total / USDT:,.6f} USDT; "
         f"{batch.fee / USDT:.2f} USDT was deducted from each for the TRON fee"
     )
 
@@ -345,8 +346,8 @@ def _describe_sending(file: BatchFile, home: Home, *, with_cost: bool) -> Iterat
     """Describe a batch that is about to be sent. Finding its cost repeats all of the checks on TRON."""
     amounts = [net(file.batch, payment) for payment in file.batch.payments if is_ready(payment)]
     yield (
-        f"Payout period {file.batch.month}: {len(amounts)} payments totalling {format_amount(sum(amounts))} USDT. "
-        "They cannot be undone."
+        f"Payout period {file.batch.month}: {format_count(len(amounts), 'payment')} "
+        f"totalling {format_amount(sum(amounts))} USDT. They cannot be undone."
     )
     if with_cost:
         with memory_file(pack(file)) as fd:

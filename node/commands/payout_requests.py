@@ -57,6 +57,8 @@ def set_address(args: argparse.Namespace, home: Home, console: Console) -> int:
     to = secrets.address if args.withdraw else read_recipient(args.account, known_accounts(payouts))
     replaces = args.out == DEFAULT_FILE and _is_own_request(home, secrets.address)
     if not replaces:
+        if Path(args.out).exists():
+            raise UsageError(f"{args.out} already exists: name another file with --out; nothing was changed")
         write_new_file(Path(args.out), b"")  # fail on an unusable name before anything is requested
         Path(args.out).unlink()
     found = None

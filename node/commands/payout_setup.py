@@ -9,7 +9,7 @@ from consensus.ids import Millis
 from consensus.records import unpack
 from consensus.rewards.revenue import USDT
 from node import value_parsers
-from node.commands.confirming import add_yes, confirm_irreversible
+from node.commands.confirming import add_yes, confirm_irreversible, explain_interruption
 from node.commands.network import write_terms
 from node.commands.options import CommandParser
 from node.config import Home
@@ -54,7 +54,8 @@ def setup(args: argparse.Namespace, home: Home, console: Console) -> int:
     if not confirm_irreversible(console, lines, "Create them?", "nothing was created", yes=args.yes):
         return NO
     progress = console.progress("Setting up")
-    made = ask(home.path, FOUND_PAYOUTS, asked, progress=lambda update: progress.show(update["doing"]))
+    with explain_interruption("repeat the command with the same options to continue"):
+        made = ask(home.path, FOUND_PAYOUTS, asked, progress=lambda update: progress.show(update["doing"]))
     progress.end()
     payouts = unpack(Payouts, bytes.fromhex(made["payouts"]))
     now = Millis(time.time_ns() // 1_000_000)

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final, cast
 
 from node import value_parsers
-from node.commands.confirming import add_yes
+from node.commands.confirming import add_yes, explain_interruption
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, format_time, shell_word
@@ -43,7 +43,8 @@ def add_stage(args: argparse.Namespace, home: Home, console: Console) -> int:
     out = Path(args.out or f"{load(home.network)[1].genesis.name}-{understood['sequence'] + 1}.network")
     with output(out, mode=0o644) as file:  # opened first, so that a wrong name costs nothing
         progress = console.progress("Changing the payouts")
-        ask(home.path, ADD_STAGE, understood, progress=lambda update: progress.show(update["doing"]))
+        with explain_interruption("repeat the command with the same options to continue"):
+            ask(home.path, ADD_STAGE, understood, progress=lambda update: progress.show(update["doing"]))
         progress.end()
         with home.network.open("rb") as installed:
             shutil.copyfileobj(installed, file)

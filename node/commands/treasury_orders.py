@@ -9,7 +9,7 @@ from typing import Final
 
 from consensus.ids import Address
 from node import value_parsers
-from node.commands.confirming import add_yes
+from node.commands.confirming import add_yes, explain_interruption
 from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
 from node.commands.wallet_multisig import print_transaction
@@ -159,7 +159,8 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     whole = _merge([read_transactions(copy) for copy in copies])
     order = TreasuryOrder(request=copies[0]["request"], transactions=write_transactions(whole))
     progress = console.progress("Sending", "", len(whole))
-    found = ask(home.path, SEND_TREASURY_ORDER, order, progress=lambda update: progress.update(update["done"]))
+    with explain_interruption("repeat the command to continue; nothing is sent twice"):
+        found = ask(home.path, SEND_TREASURY_ORDER, order, progress=lambda update: progress.update(update["done"]))
     progress.end()
     done = f"The order is final on TRON, in {format_count(len(whole), 'transaction')}:"
     console.say(done if found["sent"] else "This order was carried out before, and nothing was sent now:")

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from node import value_parsers
 from node.commands import wallet_keys, wallet_multisig
-from node.commands.confirming import add_yes
+from node.commands.confirming import add_yes, explain_interruption
 from node.commands.options import CommandParser
 from node.commands.payout_requests import explain_requests
 from node.config import Home
@@ -158,7 +158,8 @@ def _confirm_and_send(
         "most": quote["sun"] + quote["sun"] // 10,
     }
     try:
-        done = ask(home.path, TRON_ORDER, agreed, progress=show_progress)
+        with explain_interruption("wait ten minutes and check `lucid-node wallet` before you repeat it"):
+            done = ask(home.path, TRON_ORDER, agreed, progress=show_progress)
     finally:
         progress.end()
     fee = f", for a fee of {format_amount(done['sun'])} TRX" if done["sun"] else ""  # a lite node does not report it

@@ -11,10 +11,11 @@ import trio
 
 from consensus.records import pack
 from node.cli import parser
+from node.commands.confirming import explain_interruption
 from node.config import Home
 from node.console import Console
 from node.control.server import ControlServer, Request
-from node.exits import UsageError
+from node.exits import UnavailableError, UsageError
 from node.network_spec.membership import current_payouts, joined_network, network_of
 from node.network_spec.network_file import TIMINGS, Carrier, Mode
 from node.payouts.batch import BatchFile, read_batch
@@ -69,7 +70,7 @@ async def test_person_is_asked_and_a_script_is_not(tmp_path: Path, monkeypatch: 
     assert "is not approved (line 1 says 'REJECTED')" in (await run("payout", "attest", batch, "--approved", people))[1]
     assert [payment.attestation for payment in read_batch(batch.read_bytes()).batch.payments] == [None] * 3
     people.write_text(f"{format_address(BOB)},passport 7")
-    assert "Attested 1 payments" in (await run("payout", "attest", batch, "--approved", people))[1]
+    assert "Attested 1 payment in" in (await run("payout", "attest", batch, "--approved", people))[1]
 
     async def quote(request: Request[SendBatchArguments]) -> SendBatchResult:
         os.close(request.take_fd())
@@ -93,3 +94,8 @@ def write_batch(home: Home, folder: Path) -> Path:
     file = folder / "3.batch"
     file.write_bytes(pack(BatchFile(network_of(home), replace(BATCH, routers=payouts.batch_tag), ())))
     return file
+
+
+def test_interruption_while_sending_says_that_money_may_have_moved() -> None:
+    with pytest.raises(UnavailableError, match="may have been sent: repeat it"), explain_interruption("repeat it"):
+        raise KeyboardInterrupt
