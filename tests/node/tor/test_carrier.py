@@ -3,6 +3,7 @@
 import secrets
 import tempfile
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -54,7 +55,8 @@ def home_of(folder: Path, name: str, settings: str, torrc: str = "") -> Home:
 
 async def greet(stream: trio.abc.Stream) -> None:
     async with stream:
-        await stream.send_all(b"here")
+        with suppress(trio.BrokenResourceError):  # a dial that timed out has left, and is repeated
+            await stream.send_all(b"here")
 
 
 async def dial_and_read(carried: OpenTransport, address: bytes) -> bytes:
