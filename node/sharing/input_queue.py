@@ -1,7 +1,7 @@
 """The interface for input injection: it delivers a guest's input in order, and only while it is allowed.
 
-Input is normally delivered at once. Keys wait while the owner uses the desktop, and while a busy program has not read
-the spare keys that it was sent. A thread then delivers them, so that the caller is not held up.
+Input is normally delivered at once. Keys wait while the owner uses the desktop, and while a change of the keymap
+waits for a program to read earlier keys. A thread then delivers them, so that the caller is not held up.
 `node.sharing.devices` chooses the implementation.
 """
 

@@ -1,7 +1,8 @@
 """Find out whether X programs have processed the keys that were sent to them.
 
 A program looks up what a key means when it processes the event, which may be long after the key was pressed. A spare
-key must keep its meaning until then. Source: EWMH (_NET_WM_PING); the X-Resource extension 1.2; proc(5).
+key must keep its meaning until then. Any key can also make a program fetch the keymap, and Xlib never notices a change
+that is made during a fetch. Source: EWMH (_NET_WM_PING); the X-Resource extension 1.2; proc(5); libX11's XKBBind.c.
 """
 
 import re
@@ -19,6 +20,8 @@ IDLE_SAMPLES: Final = 5
 """A program that answers no pings has caught up when it is found waiting for input this many times in a row."""
 UNKNOWN_S: Final = 1.0
 """The time allowed to a program that answers no pings and whose process is not visible."""
+FETCH_S: Final = 1.0
+"""How long a keymap change waits for a busy program. One that takes longer is hanging, not fetching the keymap."""
 _WAITS_FOR_INPUT: Final = re.compile(r"poll|select|unix_stream|^0$")
 """Kernel functions in which a thread waits for its connection. Kernels that hide the function report 0."""
 
@@ -45,6 +48,7 @@ class KeyReaders:
         self._protocols, self._ping = (connection.intern_atom(name) for name in ("WM_PROTOCOLS", "_NET_WM_PING"))
         self._readers = dict[int, _Reader]()
         self._stamp = 0
+        self._change_waits_since: float | None = None
 
     def focus(self) -> int:
         """Return the ID of the window that receives keys, or 0."""
@@ -77,6 +81,17 @@ class KeyReaders:
             self._root.change_attributes(event_mask=X.NoEventMask)
         self._display.flush()
         return not self._readers
+
+    def allow_keymap_change(self) -> bool:
+        """Return whether the keymap can change without the focused program missing the change. Does not block."""
+        if self._change_waits_since is None:
+            self._change_waits_since = time.monotonic()
+            self.note()
+        return self.caught_up() or time.monotonic() - self._change_waits_since >= FETCH_S
+
+    def key_sent(self) -> None:
+        """Record that a key was sent, so that the next keymap change waits for the focused program again."""
+        self._change_waits_since = None
 
     def forget_unfocused(self) -> None:
         """Stop waiting for programs that no longer receive keys."""

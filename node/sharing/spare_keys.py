@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
 LEARN_S: Final = 0.1
-"""The pause after a change of the keymap. Xlib misses a change that arrives while it fetches the previous one."""
+"""The pause after a change of the keymap, in which the programs fetch it."""
 
 
 class Slot(NamedTuple):

@@ -246,9 +246,14 @@ class WaylandInputInjector(InputInjector):
             self._input.key(slot.code, _bits(modifiers) | LEVELS[slot.level])
         else:
             return False
+        if self._x_readers:
+            self._x_readers.key_sent()
         return True
 
     def _borrow(self, keysym: int, modifiers: str, coming: Iterable[int]) -> bool:
+        with suppress(error.ConnectionClosedError):
+            if self._x_readers and not self._x_readers.allow_keymap_change():
+                return False
         missing = (later for later in coming if later not in PLACES)
         if not self._spare.assign(chain([keysym], missing), level=_level(modifiers)):
             return False

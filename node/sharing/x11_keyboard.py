@@ -57,6 +57,7 @@ class XKeyboard:
         keymap, state, held = self._read()
         if (place := _find(keymap, state, keysym, modifiers)) is None:
             return False
+        self._readers.key_sent()
         if place.code in self._written:
             self._readers.note()
             for level in (0, 1):
@@ -114,9 +115,13 @@ class XKeyboard:
         self.spare.meanings = {Slot(code, level): 0 for level in (0, 1) for code in keymap.unused} | kept
 
     def borrow(self, keysym: int, modifiers: str, coming: Iterable[int]) -> bool:
-        """Map a keysym, and as many queued ones as fit, to unused keys. Return False if no key is free yet."""
+        """Map a keysym, and as many queued ones as fit, to unused keys. Return False to retry later."""
         keymap, state, _ = self._read()
-        missing = (later for later in coming if self.spare.find(later) or _find(keymap, state, later, "") is None)
+        if not self._readers.allow_keymap_change():
+            return False
+        # A keysym on a spare key counts as missing, because an earlier one may be about to take its place.
+        borrowed = set(self.spare.meanings.values())
+        missing = (later for later in coming if later in borrowed or _find(keymap, state, later, "") is None)
         level = int("s" in modifiers) if modifiers or keysym in FUNCTION_KEYS else None
         if not (changed := self.spare.assign(chain([keysym], missing), level=level)):
             return False

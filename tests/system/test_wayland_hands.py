@@ -10,6 +10,7 @@ import pytest
 import trio
 from Xlib.display import Display
 
+from node.sharing import key_readers
 from node.sharing.clipboard import PICTURE
 from node.sharing.devices import open_devices, session_of
 from pipeline.sources.desktop import virtual_display
@@ -84,6 +85,7 @@ async def test_suspended_wayland_or_x_program_receives_every_character(
 ) -> None:
     script = TERMINAL.replace("exec foot", f"echo $$ >process; LC_ALL=C.UTF-8 exec {terminal}")
     monkeypatch.setattr(test_wayland, "SESSION", script)
+    monkeypatch.setattr(key_readers, "FETCH_S", 0)  # the stopped program is sent its first spare keys at once
     received = folder / "received"
     async with test_wayland.session(folder) as display, AsyncExitStack() as stack:
         monkeypatch.setenv("WAYLAND_DISPLAY", next(folder.glob("wayland-?")).name)

@@ -8,13 +8,15 @@ from dataclasses import dataclass, field
 from itertools import count
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 import trio
 from Xlib import X
 
-from node.sharing import input_queue, owner_activity
+from node.sharing import input_queue, key_readers, keysyms, owner_activity
 from node.sharing.input_queue import NOT_ALLOWED, NOT_RESPONDING, OWNER_MOVED_ON, LostKeys
+from node.sharing.spare_keys import SpareKeys
 from node.sharing.x11_input import X11InputInjector
 from node.sharing.xkb import LockState
 from pipeline.sources.desktop import virtual_display
@@ -139,6 +141,44 @@ async def test_owners_held_or_latched_modifiers_are_ignored_and_restored(
         assert owner.keyboard.xkb.state() == sticky
 
 
+@pytest.fixture
+def no_wait_for_keymap_fetch(monkeypatch):
+    """Send a stopped program its first spare keys at once."""
+    monkeypatch.setattr(key_readers, "FETCH_S", 0)
+
+
+async def test_keymap_is_unchanged_until_program_has_read_earlier_keys(tmp_path, monkeypatch):
+    """Xlib fetches the keymap when it reads a key, and never notices a change that is made during the fetch."""
+    monkeypatch.setattr(key_readers, "FETCH_S", 600)
+    async with desktop(tmp_path) as owner:
+        for rare in "ζλ":
+            with stopped(owner.program.process.pid):
+                await owner.play(["t", "a" + rare])
+                await trio.sleep(0.3)  # long enough for the keymap to be changed too early
+                assert owner.keyboard.xkb.keymap().codes(keysyms.of_character(rare)) == []
+            assert text_of(await owner.received()) == "a" + rare
+
+
+async def test_each_keymap_change_provides_for_as_many_characters_as_fit(tmp_path, monkeypatch):
+    monkeypatch.setattr(key_readers, "FETCH_S", 600)
+    async with desktop(tmp_path) as owner:
+        slots = 2 * len(owner.keyboard.xkb.keymap().unused)
+        assert text_of(await owner.received(["t", RARE[:slots]])) == RARE[:slots]
+        text = RARE[slots] + RARE[: slots - 1]  # each character evicts the next one
+        with mock.patch.object(SpareKeys, "assign", autospec=True, side_effect=SpareKeys.assign) as assign:
+            assert text_of(await owner.received(["t", text])) == text
+        assert assign.call_count == 1
+
+
+async def test_hanging_program_delays_keymap_change_only_briefly(tmp_path):
+    async with desktop(tmp_path) as owner:
+        with stopped(owner.program.process.pid):
+            await owner.play(["t", "aζ"], *CLICK)
+            await awaited("delivery", lambda: not owner.hands.keys_are_waiting)
+        assert names_of(await owner.received()) == ["a", "U03B6", "1"]
+
+
+@pytest.mark.usefixtures("no_wait_for_keymap_fetch")
 async def test_stopped_program_gets_all_characters_and_spare_keys_are_freed(tmp_path: Path) -> None:
     async with virtual_display(640, 360) as display, receiver(display, tmp_path) as program:
         owner = Desktop(display, X11InputInjector(display), Keyboard(display), program)
@@ -154,6 +194,7 @@ async def test_stopped_program_gets_all_characters_and_spare_keys_are_freed(tmp_
         owner.keyboard.connection.close()
 
 
+@pytest.mark.usefixtures("no_wait_for_keymap_fetch")
 @pytest.mark.parametrize("kind", BROWSERS)
 async def test_busy_browser_receives_every_character(kind: str, tmp_path: Path) -> None:
     (page := tmp_path / "page.html").write_text("<textarea rows=20 cols=60></textarea>")
@@ -177,6 +218,7 @@ async def test_busy_browser_receives_every_character(kind: str, tmp_path: Path) 
         keyboard.connection.close()
 
 
+@pytest.mark.usefixtures("no_wait_for_keymap_fetch")
 async def test_keys_for_unresponsive_program_are_reported_as_lost(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
