@@ -1,15 +1,16 @@
-"""An entry of the administrative log: its fields, its encoding as one line of JSON, its hash and its signature."""
+"""An entry of the administrative log: its fields, its encoding as one line of JSON, its hash and its signature.
+
+Hashes and signatures use NO_NETWORK, because a log starts before its node joins one.
+"""
 
 import json
 from collections.abc import Mapping
 from typing import Annotated, Any, Final, NamedTuple, NotRequired, TypedDict
 
-from consensus.ids import Network
+from consensus.ids import NO_NETWORK
 from consensus.signing import KeyPair, digest, verify
 
 FORMAT: Final = 1
-NO_NETWORK: Final = Network(bytes(32))
-"""The network of all hashes and signatures, because a log starts before its node joins one."""
 START_HASH: Final = "00" * 32
 
 STARTED: Final = "started"

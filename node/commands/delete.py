@@ -3,6 +3,7 @@
 import argparse
 from collections.abc import Iterator
 
+from node.commands.confirming import add_yes
 from node.commands.options import SESSION_HELP, CommandParser
 from node.config import Home
 from node.console import Console, format_count, format_time, size
@@ -110,7 +111,7 @@ def define_delete(parser: CommandParser) -> None:
         default="",
         help="the reason, which is signed with the deletion (default: ask, unless --yes is given)",
     )
-    parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+    add_yes(parser)
     parser.add_argument(
         "--unknown",
         action="store_true",

@@ -3,6 +3,7 @@
 import argparse
 
 from node.appliance import tor_package
+from node.commands.confirming import add_yes
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
@@ -43,4 +44,4 @@ def define_install_tor(parser: CommandParser) -> None:
         examples=["lucid-node install-tor"],
     )
     parser.set_defaults(keeps_root=True)
-    parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+    add_yes(parser)

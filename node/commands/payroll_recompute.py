@@ -3,6 +3,7 @@
 import argparse
 from collections.abc import Iterator
 
+from node.commands.confirming import add_yes
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
@@ -73,4 +74,4 @@ def define_recompute(parser: CommandParser) -> None:
     parser.add_argument(
         "--dry-run", action="store_true", help="only show the differences; exit with 1 if there are any"
     )
-    parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+    add_yes(parser)

@@ -16,6 +16,7 @@ from node.chain.pool_calls import (
     JoinPoolArguments,
     PoolOverview,
 )
+from node.commands.confirming import add_yes
 from node.commands.member_ids import PREFIX_DIGITS, find_member, id_prefix
 from node.commands.options import CommandParser
 from node.config import Home
@@ -220,7 +221,7 @@ def _define_create(parser: CommandParser) -> None:
 def _define_join(parser: CommandParser) -> None:
     parser.describe(join, _CONSEQUENCES, examples=["lucid-node pool join lucid-pool:u5qxmalemvzgc…"])
     parser.add_argument("code", metavar="CODE", help="the code that `pool create` or `pool show` printed")
-    parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+    add_yes(parser)
 
 
 def _define_leave(parser: CommandParser) -> None:

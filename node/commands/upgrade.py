@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 from consensus.ids import Millis
 from consensus.params import RULES_1
 from node import value_parsers
+from node.commands.confirming import add_yes
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, format_time, shell_word
@@ -175,4 +176,4 @@ def define_upgrade(parser: CommandParser) -> None:
         help="the first era under rules 2 (default: the era after the next, in 7 to 14 days on mainnet)",
     )
     parser.add_argument("--out", metavar="FILE", help="the file to write (default: NAME-SEQUENCE.network)")
-    parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+    add_yes(parser)

@@ -5,6 +5,7 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
+from node.commands.confirming import add_yes
 from node.commands.member_ids import PREFIX_DIGITS, find_member, id_prefix
 from node.commands.options import CommandParser
 from node.config import Home
@@ -230,4 +231,4 @@ def _define_resume(parser: CommandParser) -> None:
         "finalise, voting can finalise a second history and get the node expelled.",
         examples=["lucid-node network resume-voting"],
     )
-    parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+    add_yes(parser)

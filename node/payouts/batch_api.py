@@ -32,6 +32,8 @@ from node.payouts.calls import (
     SetupReview,
 )
 from node.payouts.disburse import PayoutSender
+from node.payouts.income import ignore_progress
+from node.payouts.payroll_api import progress_reporter
 from node.payouts.prepare import BatchBuilder
 from node.payouts.setup import PayoutSetup
 from node.payouts.setup_review import check_wanted, read_wanted
@@ -65,7 +67,7 @@ class PayoutSetupApi:
     async def _review(self, request: Request[FoundPayoutsArguments]) -> SetupReview:
         """Check a set-up without sending anything, and return how it is understood and what it costs."""
         wanted = read_wanted(request.args)
-        founding = PayoutSetup(self._tron, self._outbox, self._network, self._secret, _ignore_progress)
+        founding = PayoutSetup(self._tron, self._outbox, self._network, self._secret, ignore_progress)
         await check_wanted(self._tron, wanted, founding.treasury, founding.author)
         return {
             "usdt": format_address(wanted.usdt),
@@ -81,17 +83,9 @@ class PayoutSetupApi:
     async def _set_up(self, request: Request[FoundPayoutsArguments]) -> FoundPayoutsResult:
         """Perform the remaining set-up steps, and return the payout record for the network file."""
         wanted = read_wanted(request.args)
-
-        async def progress(step: str) -> None:
-            await request.progress({"doing": step})
-
-        founding = PayoutSetup(self._tron, self._outbox, self._network, self._secret, progress)
+        founding = PayoutSetup(self._tron, self._outbox, self._network, self._secret, progress_reporter(request))
         await check_wanted(self._tron, wanted, founding.treasury, founding.author)
         return {"payouts": pack(await founding.run(await self._tron.genesis(), wanted)).hex()}
-
-
-async def _ignore_progress(_step: str) -> None:
-    """Discard the progress of a set-up that is only reviewed."""
 
 
 class PayoutPauseApi:

@@ -7,14 +7,14 @@ The rules may grow with any release, so nothing that two nodes must calculate al
 """
 
 from collections.abc import Collection, Mapping
-from typing import Final, Protocol
+from typing import Final
 
 from consensus.ids import Address
 from node.exits import UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
 from node.tron import routers
 from node.tron.addresses import format_address, parse, parse_recipient
-from node.tron.responses import SimulationResult
+from node.tron.reader import TronSimulator
 
 ADVICE: Final = "use the TRON address (T…) that your wallet or exchange shows for receiving"
 _TOKEN: Final = "the USDT contract itself"  # noqa: S105
@@ -37,13 +37,6 @@ _CALLS: Final = {0xF1, 0xF2, 0xF4}
 """CALL, CALLCODE and DELEGATECALL. A contract without them can never call the token's `transfer`."""
 _KINDS: Final = {"totalSupply()": "a token's contract", "paymentCap()": "a payout router"}
 """Functions that identify contracts which make calls, but not on behalf of someone who sends them money."""
-
-
-class ContractViews(Protocol):
-    """The part of the TRON client that this module uses."""
-
-    async def view(self, contract: Address | None, data: bytes, caller: Address) -> SimulationResult:
-        """Simulate a contract call, or a deployment if `contract` is None."""
 
 
 def known_accounts(*configurations: Payouts | None) -> dict[Address, str]:
@@ -82,7 +75,7 @@ def read_recipient(text: str, known: Mapping[Address, str], *, allow: Collection
 
 
 async def check_on_tron(
-    tron: ContractViews, payouts: Payouts, to: Address, *, allow: Collection[Address] = (), is_usdt: bool = True
+    tron: TronSimulator, payouts: Payouts, to: Address, *, allow: Collection[Address] = (), is_usdt: bool = True
 ) -> None:
     """Apply every check to a recipient of USDT, or else of TRX. Raises UsageError or UnavailableError."""
     check_recipient(to, known_accounts(payouts), allow=allow)
@@ -92,7 +85,7 @@ async def check_on_tron(
         _refuse(to, await contract_problem(tron, payouts.usdt, to))
 
 
-async def usdt_problem(tron: ContractViews, usdt: Address, to: Address, *, contracts: bool = True) -> str | None:
+async def usdt_problem(tron: TronSimulator, usdt: Address, to: Address, *, contracts: bool = True) -> str | None:
     """Return why USDT would be stuck at an address, or None. This takes one request, or two with `contracts`.
 
     USDT accepts a transfer to a frozen account, so simulating the transfer does not reveal this.
@@ -103,7 +96,7 @@ async def usdt_problem(tron: ContractViews, usdt: Address, to: Address, *, contr
     return await contract_problem(tron, usdt, to) if contracts else None
 
 
-async def code_at(tron: ContractViews, address: Address, caller: Address) -> bytes:
+async def code_at(tron: TronSimulator, address: Address, caller: Address) -> bytes:
     """Return a contract's code, or nothing for an ordinary account. `caller` is any account.
 
     A simulated deployment returns the code, so a TRON node needs to offer no further endpoint.
@@ -120,7 +113,7 @@ async def code_at(tron: ContractViews, address: Address, caller: Address) -> byt
     return found.output
 
 
-async def contract_problem(tron: ContractViews, caller: Address, to: Address) -> str | None:
+async def contract_problem(tron: TronSimulator, caller: Address, to: Address) -> str | None:
     """Return why a contract would keep the money, or None. An exchange's forwarder or a smart wallet passes."""
     if not (code := await code_at(tron, to, caller)):
         return None

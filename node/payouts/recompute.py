@@ -17,12 +17,12 @@ from consensus.records import pack
 from node.console import format_time
 from node.exits import CheckFailedError, UnavailableError, UsageError, reason
 from node.payouts.batch import read_batch
+from node.payouts.chain_state import find_paid
 from node.payouts.income import CloseProgress
 from node.payouts.month_close import PayrollCalculator
 from node.payouts.payroll import Payroll, payment_id, payroll_hash
 from node.payouts.payroll_payments import contradicts, payments_for
 from node.payouts.payroll_replacement import replace_payrolls
-from node.tron.reader import ContractRead, read_numbers
 
 
 class PayrollChange(NamedTuple):
@@ -142,12 +142,8 @@ class PayrollRecomputer:
         payouts = self._payrolls.payouts
         for payroll in stored:
             await self._progress(f"payout period {payroll.month}: payments on TRON")
-            reads = [
-                ContractRead(router, "paid(bytes32)", payment_id(payroll.network, payroll.month, entitlement.account))
-                for entitlement in payroll.entitlements()
-                for router in payouts.all_routers
-            ]
-            if any(await read_numbers(self._payrolls.tron, reads, payouts.treasury)):
+            ids = [payment_id(payroll.network, payroll.month, entitled.account) for entitled in payroll.entitlements()]
+            if await find_paid(self._payrolls.tron, payouts, ids):
                 raise CheckFailedError(
                     f"payout period {payroll.month} has already been paid according to the routers, so it cannot be "
                     "recomputed: in a minute, `lucid-node treasury statement` shows the payments"

@@ -18,7 +18,7 @@ from node.exits import UnavailableError, UsageError
 from node.payouts import request_calls as calls
 from node.payouts.batch import PayoutAddress
 from node.payouts.month_close import PayrollCalculator
-from node.payouts.recipients import ContractViews, check_on_tron, known_accounts, read_recipient
+from node.payouts.recipients import check_on_tron, known_accounts, read_recipient
 from node.payouts.request_calls import (
     OwnRequests,
     PeriodRequests,
@@ -32,6 +32,7 @@ from node.payouts.request_slots import address_orders, fee_share_spender, sign_a
 from node.payouts.requests import RequestBook
 from node.secp256k1 import address_of
 from node.tron.addresses import format_address
+from node.tron.reader import TronSimulator
 
 KEY: Final = "payout request"
 RENEWAL: Final = "fee share renewal"
@@ -51,7 +52,7 @@ class RequestApi:
         outboxes: Mapping[Address, Outbox],
         secret: bytes,
         payrolls: PayrollCalculator,
-        tron: ContractViews | None,
+        tron: TronSimulator | None,
         now: Callable[[], Millis],
     ) -> None:
         self._book = book

@@ -13,10 +13,11 @@ from node.exits import CheckFailedError
 from node.network_spec.payout_config import Payouts
 from node.payouts.batch import PayoutAddress, PayrollBatch, PayrollPayment, net
 from node.payouts.payroll import Payroll
-from node.payouts.recipients import ContractViews, known_accounts, recipient_problem, usdt_problem
+from node.payouts.recipients import known_accounts, recipient_problem, usdt_problem
 from node.payouts.requests import RequestBook
 from node.tron.addresses import format_address
 from node.tron.amounts import format_amount
+from node.tron.reader import TronSimulator
 
 RECHECK_MS: Final = 86_400_000
 """How long an address that passed the check on TRON is not checked again. The web UI reviews a batch at every visit."""
@@ -32,7 +33,7 @@ class HeldPayment(NamedTuple):
 class RequestRules:
     """The effect of the requests in `book` on batches."""
 
-    def __init__(self, book: RequestBook, payouts: Payouts, tron: ContractViews, now: Callable[[], Millis]) -> None:
+    def __init__(self, book: RequestBook, payouts: Payouts, tron: TronSimulator, now: Callable[[], Millis]) -> None:
         self._book = book
         self._payouts = payouts
         self._tron = tron

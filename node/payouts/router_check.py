@@ -9,9 +9,10 @@ from typing import Final
 
 from consensus.ids import Address
 from node.exits import CheckFailedError
-from node.payouts.recipients import ContractViews, code_at
+from node.payouts.recipients import code_at
 from node.tron import routers
 from node.tron.addresses import format_address
+from node.tron.reader import TronSimulator
 from node.tron.router_state import address_at, covered_by, predecessors_of
 
 _PLACEHOLDER: Final = b"\x7f" + bytes(32)
@@ -28,7 +29,7 @@ _IMMUTABLES: Final = {
 
 
 async def check_pair(
-    tron: ContractViews, pair: tuple[Address, Address], usdt: Address, treasury: Address, earlier: Sequence[Address]
+    tron: TronSimulator, pair: tuple[Address, Address], usdt: Address, treasury: Address, earlier: Sequence[Address]
 ) -> None:
     """Raise CheckFailedError unless two contracts are the treasury's routers of version 2 and know its earlier ones."""
     router, kyc_router = pair

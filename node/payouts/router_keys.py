@@ -9,7 +9,8 @@ import trio
 from consensus.ids import Address
 from node.exits import CommandError
 from node.network_spec.payout_config import Payouts
-from node.tron.router_state import RouterViews, address_at
+from node.tron.reader import TronSimulator
+from node.tron.router_state import address_at
 
 PATIENCE_S: Final = 20.0
 RECENT_S: Final = 60.0
@@ -29,7 +30,7 @@ class RouterKeyTracker:
     If TRON does not answer, the last known keys apply. That cannot move money, because the routers check the keys.
     """
 
-    def __init__(self, payouts: Payouts, tron: RouterViews) -> None:
+    def __init__(self, payouts: Payouts, tron: TronSimulator) -> None:
         self._router = payouts.kyc_router
         self._tron = tron
         self._known = RouterKeys(payouts.compliance)

@@ -5,10 +5,11 @@ from typing import Final
 from consensus.ids import Address
 from node.exits import UsageError
 from node.payouts.calls import FoundPayoutsArguments
-from node.payouts.recipients import ContractViews, code_at, recipient_problem, refuse_key
+from node.payouts.recipients import code_at, recipient_problem, refuse_key
 from node.payouts.setup import PayoutsWanted
 from node.tron import routers
 from node.tron.addresses import format_address, parse
+from node.tron.reader import TronSimulator
 
 DECIMALS: Final = 6
 
@@ -36,7 +37,7 @@ def read_wanted(args: FoundPayoutsArguments) -> PayoutsWanted:
     )
 
 
-async def check_wanted(tron: ContractViews, wanted: PayoutsWanted, treasury: Address, caller: Address) -> None:
+async def check_wanted(tron: TronSimulator, wanted: PayoutsWanted, treasury: Address, caller: Address) -> None:
     """Raise UsageError unless the token counts like USDT, and the signers and the compliance key can be keys."""
     token = format_address(wanted.usdt)
     if not await code_at(tron, wanted.usdt, caller):
@@ -52,7 +53,7 @@ async def check_wanted(tron: ContractViews, wanted: PayoutsWanted, treasury: Add
         await check_key(tron, key, treasury, caller)
 
 
-async def check_key(tron: ContractViews, key: Address, treasury: Address, caller: Address) -> None:
+async def check_key(tron: TronSimulator, key: Address, treasury: Address, caller: Address) -> None:
     """Raise UsageError if nobody can sign with an address that is to be a signer, compliance key or pauser."""
     problem = recipient_problem(key, {treasury: "the network's treasury"})
     if problem is None and await code_at(tron, key, caller):

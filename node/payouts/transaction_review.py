@@ -5,15 +5,9 @@ from typing import Final
 
 from consensus.ids import Address, keccak256
 from node.network_spec.payout_config import Payouts
-from node.payouts.recipients import (
-    ContractViews,
-    code_at,
-    contract_problem,
-    known_accounts,
-    recipient_problem,
-    usdt_problem,
-)
+from node.payouts.recipients import code_at, contract_problem, known_accounts, recipient_problem, usdt_problem
 from node.tron.addresses import format_address
+from node.tron.reader import TronSimulator
 from node.tron.transactions import ContractCall, Delegate, Operation, TrxTransfer, UpdatePermissions, read
 
 _TRANSFER: Final = keccak256(b"transfer(address,uint256)")[:4]
@@ -44,7 +38,7 @@ def transaction_problem(payouts: Payouts | None, raw: bytes) -> str | None:
     return None
 
 
-async def transaction_problem_on_tron(tron: ContractViews, payouts: Payouts | None, raw: bytes) -> str | None:
+async def transaction_problem_on_tron(tron: TronSimulator, payouts: Payouts | None, raw: bytes) -> str | None:
     """Return why a transaction must not be signed or sent, or None. Raises MalformedError or UnavailableError."""
     if (problem := transaction_problem(payouts, raw)) is not None:
         return problem

@@ -1,7 +1,6 @@
 """Background indexing: the daemon's task that starts the indexer process, and the switch of the search index."""
 
 import math
-import os
 import sys
 from dataclasses import replace
 from typing import Final
@@ -9,6 +8,7 @@ from typing import Final
 import trio
 
 from node.config import Home
+from node.control.client import memory_file
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import DONE, CommandError, UnavailableError, reason
@@ -93,11 +93,9 @@ class IndexingScheduler:
         """Run the indexer process, unless the index is turned off, and return whether it has indexed everything."""
         home = self._opened.home
         home.search.path.mkdir(mode=0o700, exist_ok=True)
-        with open(os.memfd_create("keys"), "w+b", buffering=0) as keys:
-            keys.write(seal_vault(replace(self._opened.secrets, eras=None), None))
-            keys.seek(0)
-            command = [sys.executable, "-P", "-m", "node.search.indexer", str(home.path), str(keys.fileno())]
-            async with child(command, pass_fds=(keys.fileno(),), stderr=_STDERR) as running:
+        with memory_file(seal_vault(replace(self._opened.secrets, eras=None), None)) as keys:
+            command = [sys.executable, "-P", "-m", "node.search.indexer", str(home.path), str(keys)]
+            async with child(command, pass_fds=(keys,), stderr=_STDERR) as running:
                 status = None
                 while status is None:
                     with trio.move_on_after(POLL_S):

@@ -1,7 +1,10 @@
-"""Reads a pair of routers' state from TRON. Version 2 can change its keys and caps, so no file has the current ones."""
+"""Reads a pair of routers' state from TRON. Version 2 can change its keys and caps, so no file has the current ones.
+
+Every function here can raise UnavailableError.
+"""
 
 from collections.abc import Sequence
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple
 
 from eth_abi.abi import decode
 from eth_abi.exceptions import DecodingError
@@ -9,15 +12,8 @@ from eth_abi.exceptions import DecodingError
 from consensus.ids import Address
 from node.exits import UnavailableError
 from node.tron.addresses import format_address
-from node.tron.responses import SimulationResult
+from node.tron.reader import TronSimulator
 from node.tron.routers import SETTINGS_TYPES, Caps, RouterSettings, call
-
-
-class RouterViews(Protocol):
-    """The part of the TRON client that this module uses. Every function here can raise UnavailableError."""
-
-    async def view(self, contract: Address, data: bytes, caller: Address) -> SimulationResult:
-        """Simulate a contract call."""
 
 
 class PendingChange(NamedTuple):
@@ -28,7 +24,7 @@ class PendingChange(NamedTuple):
 
 
 async def read_router(
-    tron: RouterViews, router: Address, function: str, results: Sequence[str], *arguments: Any
+    tron: TronSimulator, router: Address, function: str, results: Sequence[str], *arguments: Any
 ) -> tuple[Any, ...]:
     """Call a router's read-only function, and decode its results by their ABI types."""
     found = await tron.view(router, call(function, *arguments), router)
@@ -42,13 +38,13 @@ async def read_router(
     )
 
 
-async def address_at(tron: RouterViews, router: Address, function: str) -> Address:
+async def address_at(tron: TronSimulator, router: Address, function: str) -> Address:
     """Return the result of a router's function such as `pauser()`."""
     (found,) = await read_router(tron, router, function, ["address"])
     return _address(found)
 
 
-async def version_of(tron: RouterViews, router: Address) -> int:
+async def version_of(tron: TronSimulator, router: Address) -> int:
     """Return 1 for PayoutRouterV0 and PayoutRouterKYC, and 2 for their successors."""
     if (await tron.view(router, call("version()"), router)).refusal is not None:
         await address_at(tron, router, "disburser()")  # a node that fails every call must not suggest version 1
@@ -56,7 +52,7 @@ async def version_of(tron: RouterViews, router: Address) -> int:
     return int((await read_router(tron, router, "version()", ["uint256"]))[0])
 
 
-async def settings_of(tron: RouterViews, kyc_router: Address) -> RouterSettings:
+async def settings_of(tron: TronSimulator, kyc_router: Address) -> RouterSettings:
     """Return the keys and caps in force. A KYC router of either version knows them all."""
     if await version_of(tron, kyc_router) > 1:
         return _settings(await read_router(tron, kyc_router, "settings()", SETTINGS_TYPES))
@@ -66,19 +62,19 @@ async def settings_of(tron: RouterViews, kyc_router: Address) -> RouterSettings:
     return RouterSettings(keys[0], keys[1], Caps(*caps))
 
 
-async def pending_change(tron: RouterViews, router: Address) -> PendingChange | None:
+async def pending_change(tron: TronSimulator, router: Address) -> PendingChange | None:
     """Return the proposal that a plain router of version 2 holds, if any."""
     *wanted, due_s = await read_router(tron, router, "pendingChange()", [*SETTINGS_TYPES, "uint64"])
     return PendingChange(_settings(wanted), due_s) if due_s else None
 
 
-async def predecessors_of(tron: RouterViews, router: Address) -> list[Address]:
+async def predecessors_of(tron: TronSimulator, router: Address) -> list[Address]:
     """Return the routers that a plain router of version 2 asks before each payment."""
     (earlier,) = await read_router(tron, router, "predecessors()", ["address[]"])
     return [*map(_address, earlier)]
 
 
-async def covered_by(tron: RouterViews, router: Address) -> set[Address]:
+async def covered_by(tron: TronSimulator, router: Address) -> set[Address]:
     """Return the routers whose payments a plain router of version 2 refuses to repeat, including itself."""
     found = {router, await address_at(tron, router, "twin()")}
     for predecessor in await predecessors_of(tron, router):
@@ -86,7 +82,7 @@ async def covered_by(tron: RouterViews, router: Address) -> set[Address]:
     return found
 
 
-async def direct_predecessors(tron: RouterViews, pairs: Sequence[tuple[Address, Address]]) -> list[Address]:
+async def direct_predecessors(tron: TronSimulator, pairs: Sequence[tuple[Address, Address]]) -> list[Address]:
     """Return the fewest routers that a successor must ask in order to know the payments of all pairs, oldest first.
 
     Each one that it asks makes every payment cost more energy.

@@ -132,6 +132,7 @@ def runtime_template(contract: str) -> bytes:
     return creation[creation.index(bytes.fromhex("f3fe6080604052")) + 2 :]  # RETURN, INVALID, then solc's prologue
 
 
+@cache
 def _creation(contract: str) -> bytes:
     found = json.loads(files("contracts").joinpath("tron", "built", f"{contract}.json").read_text())
     return bytes.fromhex(found["creation"])

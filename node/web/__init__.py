@@ -7,7 +7,7 @@ in `pages/templates/` that extends `layout.html`. With `{% block live %}session 
 on events of those kinds. Give an `id` to elements that should be moved, not replaced, by a refresh.
 
 Every route there requires a login, and a POST must carry the CSRF token: put `{{ csrf }}` into each form. A route that
-affects money or keys has `dependencies=[needs(Scope.PAY), requires_totp]` and a `code` field in its form. A
+affects money or keys depends on `requires_totp`, as `auth.PAYS` does, and has a `code` field in its form. A
 `CommandError`, such as an unresponsive daemon, becomes an error page with its message.
 
 The content security policy forbids inline scripts and resources from other hosts. Scripts and styles are files in

@@ -169,6 +169,8 @@ async def check_totp(request: Request, who: Authenticated, sent: Form) -> None:
 
 requires_totp: Final = Depends(check_totp)
 """The dependency of routes that affect money or keys: the form's `code` must be an unused TOTP code."""
+PAYS: Final = [needs(Scope.PAY), requires_totp]
+"""The dependencies of routes that move money."""
 
 
 async def _check_login(who: Authenticated) -> None:

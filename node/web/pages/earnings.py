@@ -6,7 +6,8 @@ from node.accounts.monthly_earnings import fetch_rewards, monthly_totals
 from node.config import Home
 from node.control.client import ask
 from node.exits import CommandError
-from node.network_spec.membership import joined_network, ledger_mode_of
+from node.network_spec.membership import current_payouts, joined_network
+from node.network_spec.payout_config import ledger_mode
 from node.network_spec.stage_revisions import ledger_spans
 from node.payouts.calls import PAYOUTS, PAYROLL
 
@@ -17,8 +18,9 @@ def earnings(home: Home) -> dict[str, Any]:
     """
     rewards, last = fetch_rewards(home)
     facts: dict[str, Any] = {"months": monthly_totals(home, rewards, last["now"])[::-1], "begins": last["begins"]}
-    facts["ledger"] = ledger_mode_of(home)
-    facts["ledgers"] = ledger_spans(joined_network(home))
+    terms = joined_network(home)
+    facts["ledger"] = ledger_mode(current_payouts(terms))
+    facts["ledgers"] = ledger_spans(terms)
     try:
         return facts | {
             "payouts": ask(home.path, PAYOUTS)["payouts"][::-1],

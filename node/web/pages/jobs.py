@@ -141,7 +141,6 @@ def _form_facts(home: Home) -> dict[str, Any]:
     return {
         "display": display(),
         "is_service": is_headless_service(),
-        "has_network": home.network.exists(),
         "usual_sound": home.config().sound,
         "policies": policy_names(home),
     }

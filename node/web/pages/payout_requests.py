@@ -19,13 +19,12 @@ from node.payouts.request_calls import (
 )
 from node.value_parsers import integer
 from node.web.accounts import Scope
-from node.web.auth import Form, needs, requires_totp
+from node.web.auth import PAYS, Form, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import page, see_other
 
 PATH: Final = "/payouts/requests"
 router: Final = APIRouter(prefix=PATH)
-_PAYS: Final = [needs(Scope.PAY), requires_totp]
 
 
 @router.get("", dependencies=[needs(Scope.READ_PROOFS)])
@@ -36,21 +35,21 @@ async def show_requests(request: Request, ask: DaemonClientDep) -> Response:
     return page(request, "payout_requests.html", ledger=ledger, own=own, default_share=FEE_SHARE)
 
 
-@router.post("/address", dependencies=_PAYS)
+@router.post("/address", dependencies=PAYS)
 async def set_address(ask: DaemonClientDep, sent: Form) -> Response:
     """Request payment at another address."""
     await ask(SET_PAYOUT_ADDRESS, SetPayoutAddressArguments(to=sent["to"], wait=False))
     return see_other(PATH)
 
 
-@router.post("/withdraw", dependencies=_PAYS)
+@router.post("/withdraw", dependencies=PAYS)
 async def withdraw_request(ask: DaemonClientDep) -> Response:
     """Withdraw the request, so that the node's own account is paid."""
     await ask(SET_PAYOUT_ADDRESS, SetPayoutAddressArguments(to=None, wait=False))
     return see_other(PATH)
 
 
-@router.post("/fee-share", dependencies=_PAYS)
+@router.post("/fee-share", dependencies=PAYS)
 async def set_fee_share(ask: DaemonClientDep, sent: Form) -> Response:
     """Choose how much of a payment fees may take."""
     try:

@@ -13,20 +13,21 @@ from node.exits import CommandError, UsageError
 from node.network_spec.calls import EXPLAIN, RELOAD_NETWORK
 from node.network_spec.description import text_of
 from node.network_spec.membership import (
+    current_payouts,
     joined_network,
-    ledger_mode_of,
     load,
     no_network_error,
     parse_network_file,
     save_network_file,
 )
 from node.network_spec.network_file import NetworkTerms, newer, qr_text, stages_of
+from node.network_spec.payout_config import ledger_mode
 from node.network_spec.stage_revisions import advise_on_nodes, check_keeps_stages, describe_stages, ledger_spans
 from node.payouts.stage_calls import ADD_STAGE, REVIEW_STAGE, STAGE_PROGRESS, UPGRADE, StageArguments
 from node.tron.amounts import format_amount
 from node.value_parsers import dollars, payout_period
 from node.web.accounts import Scope
-from node.web.auth import Form, needs, requires_totp
+from node.web.auth import PAYS, Form, needs, requires_totp
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import page, restart_page, see_other
 from pipeline.proofs.manifest import Signed
@@ -47,7 +48,7 @@ def _facts(home: Home) -> dict[str, Any]:
     """Return the stages so far, and the state of a change in progress. Blocks."""
     terms = _terms(home)
     facts: dict[str, Any] = {
-        "ledger": ledger_mode_of(home),
+        "ledger": ledger_mode(current_payouts(terms)),
         "ledgers": ledger_spans(terms),
         "stages": list(describe_stages(terms)),
         "advice": list(advise_on_nodes(terms, 1)),
@@ -124,7 +125,7 @@ async def review_payout_stage(request: Request, ask: DaemonClientDep, sent: Form
     return page(request, "payout_stage_review.html", review=review, fields=_write_change(review["understood"]))
 
 
-@router.post("/add", dependencies=[needs(Scope.PAY), requires_totp])
+@router.post("/add", dependencies=PAYS)
 async def add_payout_stage(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Start the change that the page showed. Resubmitting the form does not make it again."""
     asked = _read_change(sent)

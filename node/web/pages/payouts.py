@@ -45,7 +45,7 @@ from node.payouts.send_problems import read_problems
 from node.tron.addresses import format_address
 from node.value_parsers import dollars, dollars_or_all
 from node.web.accounts import Scope
-from node.web.auth import Form, needs, requires_totp
+from node.web.auth import PAYS, Form, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import page, see_other
 
@@ -53,7 +53,6 @@ router: Final = APIRouter(prefix="/payouts")
 _Amount = TypeVar("_Amount")
 SHOWN: Final = 500
 """The number of payments listed per batch. The total covers all of them."""
-PAYS: Final = [needs(Scope.PAY), requires_totp]
 
 
 def payouts(home: Home) -> dict[str, Any]:
@@ -83,7 +82,11 @@ def payouts(home: Home) -> dict[str, Any]:
     newest = dict[int, BatchFile]()
     for waiting in list_batches(home.inbox):
         newest.setdefault(waiting.file.batch.month, waiting.file)
-    facts["batches"] = [_describe_batch(home, file, facts["duties"]) for file in newest.values()]
+    problems = read_problems(home.payrolls)
+    facts["batches"] = [
+        _describe_batch(home, file, facts["duties"]) | {"problem": problems.get(month, "")}
+        for month, file in newest.items()
+    ]
     return facts
 
 
@@ -114,7 +117,6 @@ def _describe_batch(home: Home, file: BatchFile, duties: PayoutDuties | None) ->
         "is_mine": duties is not None and duties["account"] in signed,
         "trouble": trouble,
         "sent": sent,
-        "problem": read_problems(home.payrolls).get(batch.month, ""),
     }
 
 
