@@ -10,13 +10,13 @@ AAC is used because every player that supports H.264 in MP4 supports it, unlike 
 (ADTS), 14496-12 §8, 14496-1 §7.2.6 (esds).
 """
 
-import math
 import os
 import struct
 import sys
 import tempfile
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from functools import partial
 from os import close, pipe
 from typing import Final
 
@@ -45,10 +45,18 @@ SLEW: Final = RATE // 1000
 """Maximum correction of a fragment's time."""
 WAITED_S: Final = 0.005
 """A frame that was awaited for this long is fresh and does not come from a backlog."""
+STEADY_FRAMES: Final = 12
+STEADY_JITTER: Final = 2 * SAMPLES
+"""Frames arrive in real time once their delay is the same, within this many samples, after STEADY_FRAMES more."""
+UNSTEADY_FRAMES_MAX: Final = 6 * FRAMES
+"""How many frames wait for a steady delay after it has stopped falling (3 s)."""
+HELD_FRAMES_MAX: Final = 60 * FRAMES
+"""How many frames wait while the delay keeps falling (29 s), which is more than a sound server buffers."""
 SILENT_S: Final = 5.0
 RETRY_S: Final = (0.25, 10.0)
 START_S: Final = 10.0
 
+_SILENT: Final = f"the sound server delivered nothing for {SILENT_S:g} s"
 _HEADER: Final = 7
 _MATRIX: Final = struct.pack(">9I", 0x10000, 0, 0, 0, 0x10000, 0, 0, 0, 0x40000000)
 
@@ -104,7 +112,11 @@ def frames(pending: bytearray) -> Iterator[bytes]:
 
 
 class SoundClock:
-    """Places AAC frames on the session clock, in samples since the session's start, based on their arrival times."""
+    """Places AAC frames on the session clock, in samples since the session's start, based on their arrival times.
+
+    Late frames mean either that sound was lost or that the encoder is working through a backlog, as it does after a
+    slow start. A placed fragment cannot be moved back, so frames wait until their delay shows which it is.
+    """
 
     def __init__(self, end: int, count: int = FRAMES) -> None:
         """Start at sample `end`, with `count` frames per fragment."""
@@ -116,13 +128,33 @@ class SoundClock:
         self._soonest: int | None = None
         self._lately: deque[int] = deque(maxlen=40 * FRAMES // count)
         """For each recent fragment, the delay of its least delayed frame."""
+        self._fell_to = self._fell_at = 0
+        """The delay and the number of arrived frames when the delay last fell."""
+        self._is_steady = False
+
+    @property
+    def can_place(self) -> bool:
+        """Whether the time of the frames that have arrived is known, or they have waited for long enough."""
+        return (
+            not self._is_in_doubt()
+            or self._is_steady
+            or self._arrived - self._fell_at >= UNSTEADY_FRAMES_MAX
+            or self._arrived - self._placed >= HELD_FRAMES_MAX
+        )
+
+    def _is_in_doubt(self) -> bool:
+        return self._base is None or (self._soonest is not None and self._soonest - LATE - self._base > LEAP)
 
     def arrive(self, count: int, at: int, *, at_once: bool) -> None:
         """Record the arrival of `count` frames. `at_once` means that they were awaited and are not from a backlog."""
         self._arrived += count
-        if at_once or (self._soonest is None and self._base is None):
-            late = at - (self._arrived - 1) * SAMPLES
-            self._soonest = late if self._soonest is None else min(self._soonest, late)
+        if not at_once and not self._is_in_doubt():
+            return
+        late = at - (self._arrived - 1) * SAMPLES
+        if self._soonest is None or late < self._fell_to - STEADY_JITTER:
+            self._fell_to, self._fell_at = late, self._arrived
+        self._soonest = late if self._soonest is None else min(self._soonest, late)
+        self._is_steady = late - self._soonest <= STEADY_JITTER and self._arrived - self._fell_at >= STEADY_FRAMES
 
     def place(self, count: int) -> tuple[int, int]:
         """Return the first sample of the next fragment of `count` frames, and the number of samples missing before
@@ -234,7 +266,7 @@ async def listen(
     wait = RETRY_S[0]
     while True:
         begun = trio.current_time()
-        out.lost = await _run(command(place, source), out, stop) or out.lost
+        out.lost = await _run(command(place, source), partial(_forward_frames, out=out, stop=stop), stop) or out.lost
         if stop.is_set():
             break
         wait = RETRY_S[0] if trio.current_time() - begun > RETRY_S[1] else min(2 * wait, RETRY_S[1])
@@ -245,24 +277,21 @@ async def listen(
 
 async def check(place: str, source: str) -> str:
     """Resolve a source to its device name, and check that it delivers sound. Raises NoSoundError."""
-    send, receive = trio.open_memory_channel[Piece](math.inf)
     stop = trio.Event()
     reason = ""
 
-    async def hear() -> None:
-        await receive.receive()
-        stop.set()
+    async def hear(sound: trio.abc.ReceiveStream) -> str:
+        data = await _receive(sound, stop)
+        if data:
+            stop.set()
+        return _SILENT if data is None else ""
 
     with trio.move_on_after(START_S):
         found = await trio.run_process(_listener(place, source), capture_stdout=True, capture_stderr=True, check=False)
         device = found.stdout.decode()
         reason = found.stderr.decode(errors="replace").strip()
         if device:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(hear)
-                out = _SoundSender(send, lambda: Millis(0), Millis(0), FRAMES_LIVE)
-                reason = await _run(command(place, device), out, stop)
-                nursery.cancel_scope.cancel()
+            reason = await _run(command(place, device), hear, stop)
     if not stop.is_set():
         raise NoSoundError(
             f"the sound server delivers no sound ({reason or 'it does not respond'}): check `pactl info`"
@@ -270,13 +299,15 @@ async def check(place: str, source: str) -> str:
     return device
 
 
-async def _run(program: Sequence[str], out: _SoundSender, stop: trio.Event) -> str:
-    """Run FFmpeg once and return why it exited, or an empty string if `stop` was set."""
+async def _run(
+    program: Sequence[str], read: Callable[[trio.abc.ReceiveStream], Awaitable[str]], stop: trio.Event
+) -> str:
+    """Run FFmpeg once and `read` its output. Return why it exited, or an empty string if `stop` was set."""
     reading, writing = pipe()
     with tempfile.TemporaryFile() as complaints:
         async with trio.lowlevel.FdStream(reading) as sound, child(program, stdout=writing, stderr=complaints.fileno()):
             close(writing)
-            reason = await _forward_frames(sound, out, stop)
+            reason = await read(sound)
         complaints.seek(0)
         lines = complaints.read(4096).decode(errors="replace").split("\n")
     if stop.is_set():
@@ -284,7 +315,7 @@ async def _run(program: Sequence[str], out: _SoundSender, stop: trio.Event) -> s
     return reason or next((line.strip() for line in reversed(lines) if line.strip()), "FFmpeg ended and says nothing")
 
 
-async def _forward_frames(sound: trio.lowlevel.FdStream, out: _SoundSender, stop: trio.Event) -> str:
+async def _forward_frames(sound: trio.abc.ReceiveStream, out: _SoundSender, stop: trio.Event) -> str:
     """Send frames until the output ends. Return the reason for a failure, or an empty string to use FFmpeg's error."""
     timeline = SoundClock(out.end, out.count)
     pending = bytearray()
@@ -295,7 +326,7 @@ async def _forward_frames(sound: trio.lowlevel.FdStream, out: _SoundSender, stop
         before = trio.current_time()
         data = await _receive(sound, stop)
         if not data:
-            reason = f"the sound server delivered nothing for {SILENT_S:g} s" if data is None else ""
+            reason = _SILENT if data is None else ""
             break
         pending += data
         try:
@@ -305,22 +336,23 @@ async def _forward_frames(sound: trio.lowlevel.FdStream, out: _SoundSender, stop
             break
         timeline.arrive(len(new), out.at(), at_once=trio.current_time() - before > WAITED_S and len(new) <= 2)
         ready += new
-        while len(ready) >= out.count:
+        while len(ready) >= out.count and timeline.can_place:
             number += 1
             await out.take(timeline, number, ready[: out.count])
             del ready[: out.count]
-    if ready:
-        await out.take(timeline, number + 1, ready)
+    for first in range(0, len(ready), out.count):
+        number += 1
+        await out.take(timeline, number, ready[first : first + out.count])
     return reason
 
 
-async def _receive(sound: trio.lowlevel.FdStream, stop: trio.Event) -> bytes | None:
+async def _receive(sound: trio.abc.ReceiveStream, stop: trio.Event) -> bytes | None:
     """Return the next bytes; empty at the end or after `stop`, None after SILENT_S without any."""
     data = None
     with trio.move_on_after(SILENT_S):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_cancel_at, stop, nursery.cancel_scope)
-            data = await sound.receive_some(1 << 16)
+            data = bytes(await sound.receive_some(1 << 16))
             nursery.cancel_scope.cancel()
     return b"" if stop.is_set() else data
 

@@ -1,16 +1,19 @@
 """Audio capture: frame timestamps relative to the video, and recording from a real sound server."""
 
+import math
 import random
 import statistics
 from pathlib import Path
 
 import pytest
 import trio
+import trio.testing
 from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.ids import Millis
 from pipeline.clock import SessionClock
+from pipeline.sources import sound
 from pipeline.sources.sound import (
     FRAMES,
     FRAMES_LIVE,
@@ -79,6 +82,70 @@ def test_missing_audio_shifts_later_frames_but_backlog_does_not() -> None:
     assert placement_error(clock, 9_000 + 5 * RATE, 3, 1) == 0
     assert clock.end - end == 5 * RATE + FRAMES * SAMPLES
     assert placement_error(clock, 9_000 + 5 * RATE + LEAP // 2, 4, 1) < 0, "a little late is held up, and not missing"
+
+
+async def forward(arrivals, count):
+    """Deliver one frame at each of these times, in samples. Return each fragment's time and delay in ms, and gaps."""
+    send, receive = trio.open_memory_channel[Piece](math.inf)
+    since, (writing, reading) = trio.current_time(), trio.testing.memory_stream_one_way_pair()
+    fragments, gaps = [], []
+
+    def now():
+        return Millis(round(1000 * (trio.current_time() - since)))
+
+    async def encode():
+        async with writing:
+            for at in arrivals:
+                await trio.sleep_until(since + at / RATE)
+                await writing.send_all(adts(b"frame"))
+
+    async def collect():
+        async for piece in receive:
+            if isinstance(piece, Gap):
+                gaps.append(piece.last - piece.first)
+            else:
+                fragments.append((piece.first, now() - piece.first))
+
+    async with trio.open_nursery() as nursery, send:
+        nursery.start_soon(encode)
+        nursery.start_soon(collect)
+        await sound._forward_frames(reading, sound._SoundSender(send, now, Millis(0), count), trio.Event())
+    return [first for first, _ in fragments], [delay for _, delay in fragments], gaps
+
+
+def true_times(count, total=460):
+    return pytest.approx([1000 * frame * SAMPLES / RATE for frame in range(0, total, count)], abs=5)
+
+
+@pytest.mark.parametrize("count", [FRAMES, FRAMES_LIVE])
+@pytest.mark.parametrize("stalled_frame", [0, 100])
+@pytest.mark.parametrize("stall_s", [0.65, 4])
+@pytest.mark.parametrize("speed", [3, 50])
+async def test_encoder_that_catches_up_neither_shifts_sound_nor_causes_a_gap(
+    count, stalled_frame, stall_s, speed, autojump_clock
+):
+    arrivals, done = [], 0
+    for frame in range(460):
+        done = max(done + SAMPLES / speed, frame * SAMPLES + LATE) + stall_s * RATE * (frame == stalled_frame)
+        arrivals.append(done)
+    times, delays, gaps = await forward(arrivals, count)
+    assert (times, gaps) == (true_times(count), [])
+    assert delays[-1] < 1000 * (count * SAMPLES + LATE) / RATE, "nothing is held back once the encoder has caught up"
+
+
+async def test_sound_that_was_really_lost_becomes_a_gap(autojump_clock):
+    times, delays, gaps = await forward([n * SAMPLES + LATE + RATE * (n >= 230) for n in range(460)], FRAMES_LIVE)
+    assert [time - 1000 * (number >= 46) for number, time in enumerate(times)] == true_times(FRAMES_LIVE)
+    assert gaps == pytest.approx([1000], abs=5)
+    assert max(delays) < 400
+
+
+@pytest.mark.parametrize(("pace", "held"), [(2, sound.UNSTEADY_FRAMES_MAX), (0.5, sound.HELD_FRAMES_MAX)])
+async def test_device_that_never_keeps_time_is_still_recorded(pace, held, autojump_clock):
+    total = 2 * sound.HELD_FRAMES_MAX
+    times, delays, _ = await forward([n * SAMPLES * pace + LATE for n in range(total)], FRAMES)
+    assert len(times) == math.ceil(total / FRAMES)
+    assert times[0] + delays[0] == pytest.approx(1000 * held * pace * SAMPLES / RATE, abs=150)
 
 
 def test_new_segment_never_starts_before_previous_end() -> None:
