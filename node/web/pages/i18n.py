@@ -79,6 +79,10 @@ class Localizer:
         """Format an amount of a currency's smallest units, rounded down to the cent so as never to overstate it."""
         return self.number(Decimal(int(units) * 100 // 10**decimals) / 100, digits=2)
 
+    def exact_coins(self, units: int, decimals: int) -> str:
+        """Format an amount that is about to be signed: like `coins`, but with every digit if that would round it."""
+        return self.number(Decimal(units) / 10**decimals, digits=decimals if units * 100 % 10**decimals else 2)
+
     def time(self, ms: int) -> str:
         """Format a date and time in the node's time zone."""
         return str(format_datetime(_at(ms), "medium", locale=self.locale))

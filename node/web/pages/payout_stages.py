@@ -74,6 +74,8 @@ def _read_change(sent: Form) -> StageArguments:
     except ArgumentTypeError as error:
         raise UsageError(str(error)) from error
     if signers := [sent[name].strip() for name in _SIGNERS if sent[name].strip()]:
+        if len(signers) < len(_SIGNERS):
+            raise UsageError("name all three signers, or leave all three fields empty to keep the current ones")
         asked["signers"] = signers
     return cast(StageArguments, asked)
 

@@ -1,0 +1,78 @@
+"""The forms with which a network's author changes its payouts, in front of a fake daemon."""
+
+from collections.abc import AsyncIterator, Mapping
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import httpx
+import pytest
+import trio
+
+from node.config import Home
+from node.control.server import ControlServer, Request
+from node.network_spec.network_file import seal_terms, write_file
+from node.payouts.stage_calls import REVIEW_STAGE, STAGE_PROGRESS
+from node.tron.addresses import format_address
+from node.web.accounts import Accounts
+from node.web.app import make_app
+from tests.node.network_spec.test_network_file import AUTHOR, PAYOUTS
+from tests.node.network_spec.test_stages import stage, staged
+from tests.node.web.test_app import signed_in
+
+pytestmark = pytest.mark.component
+
+
+class Author(NamedTuple):
+    """The signed-in author, and the state that the daemon reports."""
+
+    client: httpx.AsyncClient
+    csrf: str
+    progress: dict[str, str]
+
+    async def review(self, **fields: str) -> httpx.Response:
+        return await self.client.post("/payouts/stages/review", data={"csrf": self.csrf, **fields})
+
+
+@pytest.fixture
+async def author(tmp_path: Path, nursery: trio.Nursery) -> AsyncIterator[Author]:
+    home, progress = Home(tmp_path), {"doing": "", "problem": ""}
+    home.create()
+    home.network.write_text(write_file(seal_terms(staged(stage(5, fee=6)), AUTHOR), []))
+
+    async def explain(_request: Request[Any]) -> Mapping[str, Any]:
+        return {"node": AUTHOR.public.hex()}
+
+    async def report(_request: Request[Any]) -> Mapping[str, Any]:
+        return progress
+
+    async def review(request: Request[Any]) -> Mapping[str, Any]:
+        flags = dict.fromkeys(("real", "pauses", "postpones"), False)
+        return {"understood": {**request.args, "period": 7}, "begins": 0, "treasury": "T", "most": 0, "sun": 0, **flags}
+
+    control = ControlServer(home.path)
+    for name, call in (("explain", explain), (STAGE_PROGRESS.name, report), (REVIEW_STAGE.name, review)):
+        control.add(name, call)
+    await nursery.start(control.serve)
+    async with httpx.AsyncClient(
+        transport=httpx.ASGITransport(make_app(home)), base_url="http://127.0.0.1:8080"
+    ) as client:
+        yield Author(client, await signed_in(client, Accounts(home.web)), progress)
+
+
+async def test_page_follows_a_change_and_withholds_the_file_that_it_outdates(author: Author) -> None:
+    idle = (await author.client.get("/payouts/stages")).text
+    assert ("data-poll" in idle, "Download the network file" in idle) == (False, True)
+    author.progress["doing"] = "creating the router"
+    busy = (await author.client.get("/payouts/stages")).text
+    assert ("data-poll" in busy, "Download the network file" in busy) == (True, False)
+    assert 'data-live="node"' in busy
+
+
+async def test_review_shows_the_exact_amount_that_is_signed(author: Author) -> None:
+    for given, shown in (("4.5", "4.50"), ("4.1250", "4.125000")):
+        assert f"<dd>{shown}</dd>" in (await author.review(change="upgrade", reference_fee=given)).text
+
+
+async def test_incomplete_list_of_signers_is_refused(author: Author) -> None:
+    refused = await author.review(change="go-live", signer_2=format_address(PAYOUTS.signers[0]))
+    assert (refused.status_code, "name all three signers" in refused.text) == (400, True)
