@@ -14,6 +14,7 @@ from consensus.ids import Address, Digest, Millis
 from consensus.rewards.revenue import USDT
 from node.cli import main
 from node.commands.payout import _compliance_key
+from node.commands.treasury_orders import ORDER_BYTES_MAX
 from node.config import Home
 from node.console import Console
 from node.control.client import ask
@@ -235,6 +236,7 @@ async def test_altered_or_expired_order_is_not_signed(tmp_path: Path, capfd: pyt
             ({"transactions": [payment | {"signature": ["00"]}]}, "not a valid treasury order"),
             ({"request": {"action": "move"}}, "lacks a valid argument"),
             ({"request": 7}, "is not a treasury order"),
+            ({"padding": " " * ORDER_BYTES_MAX}, f"not a valid treasury order: it is larger than {ORDER_BYTES_MAX}"),
         ):
             Path("changed").write_text(json.dumps(order | changed))
             assert said in await nodes.refusal(1, "sign", "changed", "--yes")
