@@ -89,6 +89,8 @@ def _describe(review: StageReview) -> Iterator[str]:
         yield f"  limit per payment  {format_amount(asked['payment_cap'])} USDT"
         yield f"  limit per day      {format_amount(asked['daily_cap'])} USDT"
         yield f"It costs up to {format_amount(review['most'])} TRX; this node has {format_amount(review['sun'])}."
+        if review["sun"] < review["most"]:
+            yield f"Warning: this node has too little TRX. Send the rest to {review['author']} first."
     else:
         yield "It costs nothing."
     yield "The change cannot be undone, and earlier releases of Lucid cannot read the new network file."

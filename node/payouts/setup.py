@@ -19,6 +19,7 @@ from node.payouts.treasury import multisig_permissions
 from node.secp256k1 import address_of, sign_digest
 from node.store import Key
 from node.tron import routers
+from node.tron.addresses import format_address
 from node.tron.outbox import OPEN, TronOutbox
 from node.tron.quorum import BroadcastRefusedError
 from node.tron.responses import OutcomeState
@@ -94,7 +95,7 @@ class PayoutSetup:
         if self._outbox.status((FOUNDING, "treasury")) is None and author.sun < (costs := await self.costs()):
             raise UnavailableError(
                 f"setting up payouts costs up to {costs // TRX} TRX, "
-                f"but this node's account has {author.sun / TRX:.2f}: send it the rest"
+                f"but this node's account has {author.sun / TRX:.2f}: send the rest to {format_address(self.author)}"
             )
         await self._progress("activating the treasury")
         given = TrxTransfer(self.author, self.treasury, prices.permissions + TREASURY_SPARE)
@@ -135,7 +136,7 @@ class PayoutSetup:
             if has < costs:
                 raise UnavailableError(
                     f"new routers cost up to {costs // TRX} TRX, but this node's account has {has / TRX:.2f}: "
-                    "send it the rest"
+                    f"send the rest to {format_address(self.author)}"
                 )
         router = await self._deploy("router", code, attempt)
         return router, await self._deploy("kyc_router", routers.kyc_router_2(router), attempt)

@@ -35,6 +35,7 @@ class StageReview(TypedDict):
     treasury: Annotated[str, "The TRON address of the stage's treasury."]
     most: Annotated[int, "The most that the change costs this node's account, in sun."]
     sun: Annotated[int, "That account's balance; 0 if the change costs nothing."]
+    author: Annotated[str, "That account's TRON address; empty if the change costs nothing."]
     pauses: Annotated[bool, "Whether this node will pause the old routers, which spares the signers a day's wait."]
     postpones: Annotated[bool, "Whether the previous reference fee becomes void, because the signers missed it."]
 

@@ -131,7 +131,7 @@ class StagePlanner:
         understood["usdt"] = format_address(wanted.usdt)
         understood["tron"] = genesis.hex()
         understood["signers"] = [*map(format_address, wanted.signers)]
-        review = self._review(understood, await setup.costs(), (await tron.account(setup.author)).sun)
+        review = self._review(understood, await setup.costs(), (await tron.account(setup.author)).sun, setup.author)
         review["real"] = is_real_usdt(genesis, wanted.usdt)
         review["treasury"] = format_address(setup.treasury)
         return StagePlan(review, make)
@@ -194,7 +194,7 @@ class StagePlanner:
             return replace(self._stage, payouts=new)
 
         balance = (await tools.tron.account(setup.author)).sun
-        review = self._review(self._understood(asked, settings), await setup.replacement_costs(), balance)
+        review = self._review(self._understood(asked, settings), await setup.replacement_costs(), balance, setup.author)
         review["pauses"] = pauses
         return StagePlan(review, make)
 
@@ -220,7 +220,7 @@ class StagePlanner:
 
         understood = self._understood(asked, None)
         understood["reference_fee"] = fee
-        review = self._review(understood, 0, 0)
+        review = self._review(understood, 0, 0, None)
         review["postpones"] = stage.postpones
         return StagePlan(review, make)
 
@@ -244,7 +244,7 @@ class StagePlanner:
             found["daily_cap"] = settings.caps.day
         return found
 
-    def _review(self, understood: StageArguments, most: int, sun: int) -> StageReview:
+    def _review(self, understood: StageArguments, most: int, sun: int, author: Address | None) -> StageReview:
         payouts = self._stage.payouts
         return {
             "understood": understood,
@@ -253,6 +253,7 @@ class StagePlanner:
             "treasury": format_address(payouts.treasury),
             "most": most,
             "sun": sun,
+            "author": "" if author is None else format_address(author),
             "pauses": False,
             "postpones": False,
         }

@@ -65,7 +65,7 @@ async def succession(treasury: Address, tron: Tron, voted: Collection[Address]) 
     if account.sun < takes:
         raise UnavailableError(
             f"TRON charges {takes / 10**6:.0f} TRX to change the signers, "
-            f"but the treasury has {account.sun / 10**6:.2f}: send it the rest"
+            f"but the treasury has {account.sun / 10**6:.2f}: send the rest to {format_address(treasury)}"
         )
     newest = await tron.newest()
     return TreasuryChange(present, signers, draft(wanted, newest.ref, newest.time, newest.time + _TIME_LEFT_MS))

@@ -104,7 +104,8 @@ async def test_voted_out_signer_is_replaced_with_two_signatures(
     rig.voted[:] = accounts[1:]
     file = tmp_path / "change.json"
     code, said = await run(rig.home, "signers", "--out", str(file))
-    assert (code, "send it the rest" in said["error"]) == (3, True)  # setting the first signers cost 100 TRX
+    assert code == 3  # setting the first signers cost 100 TRX
+    assert f"send the rest to {format_address(TREASURY)}" in said["error"]
     await rig.done(TrxTransfer(FAUCET_ADDRESS, TREASURY, 100 * TRX), FAUCET)
     code, said = await run(rig.home, "signers", "--out", str(file))
     assert (code, said["voted"]) == (1, [one.hex() for one in accounts[1:]])

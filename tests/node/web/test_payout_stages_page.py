@@ -47,7 +47,8 @@ async def author(tmp_path: Path, nursery: trio.Nursery) -> AsyncIterator[Author]
 
     async def review(request: Request[Any]) -> Mapping[str, Any]:
         flags = dict.fromkeys(("real", "pauses", "postpones"), False)
-        return {"understood": {**request.args, "period": 7}, "begins": 0, "treasury": "T", "most": 0, "sun": 0, **flags}
+        cost = {"most": 10**9 * (request.args["change"] == "go-live"), "sun": 0, "author": "TAuthor"}
+        return {"understood": {**request.args, "period": 7}, "begins": 0, "treasury": "T", **cost, **flags}
 
     control = ControlServer(home.path)
     for name, call in (("explain", explain), (STAGE_PROGRESS.name, report), (REVIEW_STAGE.name, review)):
@@ -71,6 +72,11 @@ async def test_page_follows_a_change_and_withholds_the_file_that_it_outdates(aut
 async def test_review_shows_the_exact_amount_that_is_signed(author: Author) -> None:
     for given, shown in (("4.5", "4.50"), ("4.1250", "4.125000")):
         assert f"<dd>{shown}</dd>" in (await author.review(change="upgrade", reference_fee=given)).text
+
+
+async def test_review_names_the_account_that_must_be_funded(author: Author) -> None:
+    assert "TAuthor" in (await author.review(change="go-live")).text
+    assert "TAuthor" not in (await author.review(change="upgrade")).text
 
 
 async def test_incomplete_list_of_signers_is_refused(author: Author) -> None:

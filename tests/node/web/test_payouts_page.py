@@ -121,9 +121,9 @@ async def test_signer_approves_and_pays_with_a_fresh_totp_code_each_time(tmp_pat
 
             await stage.faucet.execute(TrxTransfer(stage.faucet.address, PAID[0], 100 * TRX))
             await tab.show(f"{page.address}payouts")
-            await tab.send("/payouts/withdraw", to=format_address(ELSEWHERE), amount="12.5")
-            await tab.says("Withdraw 12.50 USDT?")
+            await tab.send("/payouts/withdraw", to=format_address(ELSEWHERE), amount="12.5099")
+            await tab.says("Withdraw 12.509900 USDT?")
             await tab.send("/payouts/withdraw/yes", code=new_code(home, secret))
-            await wait_for_text(tab, f"12.5 USDT to {format_address(ELSEWHERE)}", "confirmed")
-            assert (await stage.has(ELSEWHERE), await stage.has(PAID[0])) == (12_500_000, each - 12_500_000)
+            await wait_for_text(tab, f"12.5099 USDT to {format_address(ELSEWHERE)}", "confirmed")
+            assert (await stage.has(ELSEWHERE), await stage.has(PAID[0])) == (12_509_900, each - 12_509_900)
         nursery.cancel_scope.cancel()
