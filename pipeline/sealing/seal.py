@@ -43,6 +43,7 @@ from pipeline.stream import Stream
 _POSITION: Final = struct.Struct(">BQ")
 _CLOCKS: Final = struct.Struct(">QQ")
 _LENGTHS: Final = struct.Struct("<QQ")
+_TWO_ROWS: Final = struct.Struct("<8I")
 _SAMPLE_BYTES: Final = 4096
 _U32: Final = 0xFFFFFFFF
 _NONCE_BYTES: Final = 24
@@ -115,23 +116,16 @@ class SessionKeys:  # no slots: cached_property needs a dict
 
 
 def hchacha20(key: bytes, nonce: bytes) -> bytes:
-    """Derive the 32-byte HChaCha20 subkey of a 32-byte key and a 16-byte nonce (draft-irtf-cfrg-xchacha §2.2, ~70
-    µs).
+    """Derive the 32-byte HChaCha20 subkey of a 32-byte key and a 16-byte nonce (draft-irtf-cfrg-xchacha §2.2).
+
+    The subkey is the first and the last row of ChaCha20's state after its rounds. A block of the key stream is that
+    state plus the initial one, whose first and last rows are the constant and the nonce. Subtracting them lets OpenSSL
+    run the rounds, which is twenty times as fast as Python.
     """
-    state = list(struct.unpack("<16I", b"expand 32-byte k" + key + nonce))
-
-    def quarter(a: int, b: int, c: int, d: int) -> None:
-        for x, y, z, turn in ((a, b, d, 16), (c, d, b, 12), (a, b, d, 8), (c, d, b, 7)):
-            state[x] = (state[x] + state[y]) & _U32
-            mixed = state[z] ^ state[x]
-            state[z] = (mixed << turn | mixed >> (32 - turn)) & _U32
-
-    for _ in range(10):
-        for at in range(4):
-            quarter(at, 4 + at, 8 + at, 12 + at)
-        for at in range(4):
-            quarter(at, 4 + (at + 1) % 4, 8 + (at + 2) % 4, 12 + (at + 3) % 4)
-    return struct.pack("<8I", *state[:4], *state[12:])
+    block = Cipher(ChaCha20(key, nonce), mode=None).encryptor().update(bytes(64))
+    sums = _TWO_ROWS.unpack(block[:16] + block[48:])
+    initial = _TWO_ROWS.unpack(b"expand 32-byte k" + nonce)
+    return _TWO_ROWS.pack(*[(word - added) & _U32 for word, added in zip(sums, initial, strict=True)])
 
 
 def _cipher(key: bytes, nonce: bytes) -> tuple[ChaCha20Poly1305, bytes]:

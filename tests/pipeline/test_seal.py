@@ -101,6 +101,13 @@ def test_xchacha_matches_draft_vectors() -> None:
         assert decrypt(key, nonce, bytes(out), associated) == plain
 
 
+@pytest.mark.parametrize("ones", [0, 4, 8, 16])
+def test_xchacha_accepts_a_nonce_that_openssl_reads_as_its_last_block_counter(ones: int) -> None:
+    key, nonce = bytes(range(32)), (b"\xff" * ones).ljust(24, b"\0")
+    theirs = nacl.bindings.crypto_aead_xchacha20poly1305_ietf_encrypt(b"plain", b"", nonce, key)
+    assert decrypt(key, nonce, theirs, b"") == b"plain"
+
+
 @given(st.binary(min_size=32, max_size=32), st.binary(min_size=24, max_size=24), st.binary(max_size=200), st.data())
 def test_xchacha_matches_libsodium_in_both_directions(
     key: bytes, nonce: bytes, associated: bytes, data: st.DataObject
