@@ -70,7 +70,7 @@ class SearchableSessions:
     async def _read_annotations(self) -> None:
         async for key, row in self._store.scan(VIEW, ("entry",)):
             known = self._annotated.get(session := _session_in(key))
-            if (known is None or known.row != row) and (entry := await self._annotations.entry(session)) is not None:
+            if (known is None or known.row != row) and (entry := self._annotations.open_row(session, row)) is not None:
                 self._annotated[session] = _Annotated(row, entry, _texts(entry))
 
     async def _list(self) -> list[SearchableSession]:

@@ -248,4 +248,6 @@ def _remote_row(session: str, started: int, *, is_deleted: bool) -> dict[str, An
 def fold_text(text: str) -> str:
     """Normalise text for comparison: ignore case, accents and repeated whitespace."""
     plain = unicodedata.normalize("NFKD", text.casefold())
+    if plain.isascii():  # it has no accents, and looking at each letter is slow
+        return " ".join(plain.split())
     return " ".join("".join([letter for letter in plain if not unicodedata.combining(letter)]).split())

@@ -29,6 +29,11 @@ def test_words_match_anywhere_and_are_never_syntax(query: str, text: str, is_fou
     assert SearchQuery(query, {}).matches(fold_recognised(text)) is is_found
 
 
+@pytest.mark.parametrize("text", [" Office\t RUN\n", "O\ufb03ce\u00a0run", " Óffice\t RÜN\n"])
+def test_text_folds_alike_with_and_without_accents(text: str) -> None:
+    assert fold(text) == "office run"
+
+
 @given(st.text(min_size=1, max_size=60), st.integers(0, 59), st.integers(1, 20))
 def test_the_filter_never_excludes_a_match(text: str, start: int, length: int) -> None:
     query = SearchQuery(text[start : start + length], {})

@@ -14,6 +14,7 @@ from node.control.server import ControlServer
 from node.log import EventLog
 from node.search.api import SearchApi
 from node.search.calls import SearchResults
+from node.search.index_files import SearchIndexFiles
 from node.search.indexer import SearchIndexer
 from node.search.scheduler import IndexingScheduler
 from node.sessions.index.annotations import Annotations
@@ -75,6 +76,18 @@ async def test_only_watch_finds_decrypted_content(tmp_path: Path) -> None:
             (f"q={'x' * 501}", watcher, 400),
         ):
             assert (await client.get(f"/api/v1/search?{query}", headers=who)).status_code == status, query
+
+
+async def test_opening_the_page_loads_what_the_first_search_needs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with indexed(tmp_path) as (client, accounts):
+        await client.post(f"/link/{accounts.create_link('reviewer')}")
+        await client.get("/search")
+        monkeypatch.delattr(SearchIndexFiles, "summary")
+        monkeypatch.delattr(Annotations, "open_row")
+        page = await client.get("/search?q=plan")
+        assert all(text in page.text for text in ("the &lt;i&gt;<mark>plan</mark>", "&lt;b&gt;secret"))
 
 
 async def test_the_page_shows_hits_by_role_and_only_an_operator_switches_the_index(tmp_path: Path) -> None:
