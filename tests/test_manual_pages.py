@@ -11,6 +11,7 @@ import pytest
 from netsim import arguments
 from netsim.__main__ import HANDLERS
 from node.cli import parser
+from tests.system.gaps import without_busy_gaps
 from tests.system.manual import PAGES, ROOT, VARIES, Command, commands, matches, replace_output
 
 TRON_ADDRESS: Final = "TR7NHqjeKQxGTCi8q8ZY4pL8otSzgjLj6t"
@@ -104,3 +105,12 @@ def test_commands_are_read_with_their_users_markers_and_output() -> None:
 )
 def test_output_is_compared_by_its_words(shown: str, real: str, expected: bool) -> None:
     assert matches(shown, real) is expected
+
+
+def test_only_gaps_of_a_busy_machine_are_left_out_of_the_comparison() -> None:
+    busy = (
+        "Gap of 2.2 s in the video: the process that sees the screen was still starting\n"
+        "  gap of 1.4 s in the video: the machine was too busy to look at the screen\n"
+    )
+    others = "Gap of 3.0 s in the video: the encoder exited\nthe node did not answer\n"
+    assert without_busy_gaps(busy + others) == others

@@ -21,6 +21,7 @@ import trio
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.pipeline.speaker import sound_server
+from tests.system.gaps import without_busy_gaps
 from tests.system.homes import Homes, poll_until
 from tests.system.manual import OMITTED, PAGES, ROOT, VARIES, commands, matches, replace_output
 from tests.system.waiting import within
@@ -120,7 +121,7 @@ class Terminal:
             if found := re.search(pattern, output):
                 self.environment[name] = found[1]
         output = output.replace(str(home), "~").replace(f"{self._directory}/", "")
-        return output.replace(self._web_address, WEB_ADDRESS)
+        return without_busy_gaps(output.replace(self._web_address, WEB_ADDRESS))
 
     async def _finish(self, text: str, environment: dict[str, str]) -> str:
         with within(lambda: f"`{text}` has not ended"):

@@ -19,11 +19,10 @@ import trio
 from pipeline.sources.desktop import virtual_display
 from tests.system.cards import card
 from tests.system.crash import HEIGHT, WIDTH, answer, last_clock, lucid
+from tests.system.gaps import BUSY_REASON
 from tests.system.waiting import PATIENCE_S, awaited
 
 pytestmark = pytest.mark.system
-
-BUSY = re.compile("was still starting|was too busy|did not answer|did not take|answered for")
 
 
 @pytest.fixture
@@ -59,7 +58,7 @@ def _screen(recorder: "subprocess.Popen[str]") -> int | None:
 
 def _real_gaps(notes: list[dict[str, object]]) -> list[dict[str, object]]:
     """Return the gaps, except those that report frames missed because the machine was busy."""
-    return [note for note in notes if not BUSY.search(str(note["reason"]))]
+    return [note for note in notes if not BUSY_REASON.search(str(note["reason"]))]
 
 
 async def _wait_for_exit(recorder: "subprocess.Popen[str]") -> tuple[int, dict[str, Any], str]:
