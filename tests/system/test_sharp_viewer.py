@@ -85,6 +85,8 @@ async def test_text_is_legible_and_no_tile_is_stale(kind, settings, decoder, enc
         stage.devices.monitors = lambda: MONITORS
         nursery.start_soon(screen.run, host.wants_key)
         nursery.start_soon(desk.monitor_guests)
+        # The driver's pointer rests on the toolbar, and Chromium draws its tooltips where the real pointer is.
+        await window.xdotool("mousemove", 0, 0)
         await window.page.show(stage.link().text())
         await window.until("$('policy').open")
         await window.page.press("#agree")
