@@ -6,6 +6,7 @@ from contextlib import contextmanager
 from node.commands.options import CommandParser
 from node.console import Console
 from node.exits import UnavailableError
+from node.tron.amounts import format_amount
 
 
 def confirm_irreversible(console: Console, lines: Iterable[str], question: str, undone: str, *, yes: bool) -> bool:
@@ -17,6 +18,13 @@ def confirm_irreversible(console: Console, lines: Iterable[str], question: str, 
     for line in lines:
         console.say(line)
     return console.confirm(question, undone, yes=yes or not console.is_interactive)
+
+
+def describe_cost(most: int, balance: int, account: str) -> Iterator[str]:
+    """Yield the lines that state the highest cost and the paying account's balance, both given in sun."""
+    yield f"It costs up to {format_amount(most)} TRX; this node has {format_amount(balance)}."
+    if balance < most:
+        yield f"Warning: this node has too little TRX. Send {format_amount(most - balance)} TRX to {account} first."
 
 
 @contextmanager

@@ -9,7 +9,7 @@ from consensus.ids import Millis
 from consensus.records import unpack
 from consensus.rewards.revenue import USDT
 from node import value_parsers
-from node.commands.confirming import add_yes, confirm_irreversible, explain_interruption
+from node.commands.confirming import add_yes, confirm_irreversible, describe_cost, explain_interruption
 from node.commands.network import write_terms
 from node.commands.options import CommandParser
 from node.config import Home
@@ -79,11 +79,9 @@ def describe_setup(asked: FoundPayoutsArguments, review: SetupReview) -> Iterato
     yield f"  limit per payment  {format_amount(payment)} USDT"
     yield f"  limit per day      {format_amount(day)} USDT"
     yield f"  first period       {asked['first_month']}"
-    yield f"It costs up to {format_amount(review['most'])} TRX; this node has {format_amount(review['sun'])}."
     yield "Only two of the signers together can move the treasury's money. Have each of them, and the holder of the"
     yield "compliance key, find their address in `lucid-node wallet keys`. An address at an exchange cannot sign."
-    if review["sun"] < review["most"]:
-        yield f"Warning: this node has too little TRX. Send the rest to {review['author']} first."
+    yield from describe_cost(review["most"], review["sun"], review["author"])
     if payment < _USUAL_CAP:
         yield f"Warning: the routers will refuse every payment above {format_amount(payment)} USDT."
     if day < payment:

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final, cast
 
 from node import value_parsers
-from node.commands.confirming import add_yes, explain_interruption
+from node.commands.confirming import add_yes, describe_cost, explain_interruption
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, format_time, shell_word
@@ -88,9 +88,7 @@ def _describe(review: StageReview) -> Iterator[str]:
         yield f"  pause key          {asked['pauser']}"
         yield f"  limit per payment  {format_amount(asked['payment_cap'])} USDT"
         yield f"  limit per day      {format_amount(asked['daily_cap'])} USDT"
-        yield f"It costs up to {format_amount(review['most'])} TRX; this node has {format_amount(review['sun'])}."
-        if review["sun"] < review["most"]:
-            yield f"Warning: this node has too little TRX. Send the rest to {review['author']} first."
+        yield from describe_cost(review["most"], review["sun"], review["author"])
     else:
         yield "It costs nothing."
     yield "The change cannot be undone, and earlier releases of Lucid cannot read the new network file."

@@ -20,6 +20,7 @@ from node.secp256k1 import address_of, sign_digest
 from node.store import Key
 from node.tron import routers
 from node.tron.addresses import format_address
+from node.tron.amounts import format_amount
 from node.tron.outbox import OPEN, TronOutbox
 from node.tron.quorum import BroadcastRefusedError
 from node.tron.responses import OutcomeState
@@ -91,12 +92,9 @@ class PayoutSetup:
             len({*wanted.signers, Address(bytes(20))}) != 4
         ):  # TRON would reject them only in the last step, after the routers were paid for
             raise UsageError("payouts need three different signers: nothing was sent")
-        prices, author = await self._tron.prices(), await self._tron.account(self.author)
-        if self._outbox.status((FOUNDING, "treasury")) is None and author.sun < (costs := await self.costs()):
-            raise UnavailableError(
-                f"setting up payouts costs up to {costs // TRX} TRX, "
-                f"but this node's account has {author.sun / TRX:.2f}: send the rest to {format_address(self.author)}"
-            )
+        prices = await self._tron.prices()
+        if self._outbox.status((FOUNDING, "treasury")) is None:
+            await self._check_balance("setting up payouts", await self.costs())
         await self._progress("activating the treasury")
         given = TrxTransfer(self.author, self.treasury, prices.permissions + TREASURY_SPARE)
         await self._send_once("treasury", given, self._secret)
@@ -132,14 +130,18 @@ class PayoutSetup:
         code = routers.plain_router_2(payouts.usdt, payouts.treasury, settings, earlier)
         attempt = (keccak256(code),)
         if self._outbox.status((FOUNDING, "router", *attempt)) is None:
-            has, costs = (await self._tron.account(self.author)).sun, await self.replacement_costs()
-            if has < costs:
-                raise UnavailableError(
-                    f"new routers cost up to {costs // TRX} TRX, but this node's account has {has / TRX:.2f}: "
-                    f"send the rest to {format_address(self.author)}"
-                )
+            await self._check_balance("replacing the routers", await self.replacement_costs())
         router = await self._deploy("router", code, attempt)
         return router, await self._deploy("kyc_router", routers.kyc_router_2(router), attempt)
+
+    async def _check_balance(self, action: str, cost: int) -> None:
+        """Raise UnavailableError if the paying account has less than `cost` sun."""
+        balance = (await self._tron.account(self.author)).sun
+        if balance < cost:
+            raise UnavailableError(
+                f"{action} costs up to {format_amount(cost)} TRX, but this node's account has "
+                f"{format_amount(balance)}: send {format_amount(cost - balance)} TRX to {format_address(self.author)}"
+            )
 
     async def _first_routers(self, wanted: PayoutsWanted) -> tuple[Address, Address]:
         first = partial(routers.router, wanted.usdt, self.treasury, self.author, wanted.caps)

@@ -11,7 +11,7 @@ import trio
 
 from consensus.records import pack
 from node.cli import parser
-from node.commands.confirming import explain_interruption
+from node.commands.confirming import describe_cost, explain_interruption
 from node.config import Home
 from node.console import Console
 from node.control.server import ControlServer, Request
@@ -48,7 +48,7 @@ async def test_person_is_asked_and_a_script_is_not(tmp_path: Path, monkeypatch: 
         control = ControlServer(home.path)
         PayoutSetupApi(on.tron, on.outbox, network_of(home), SECRET).register(control)
         await nursery.start(control.serve)
-        await on.done(TrxTransfer(on.payouts.treasury, ME, 2_000 * TRX))
+        await on.done(TrxTransfer(on.payouts.treasury, ME, 2 * TRX))
         revision = tmp_path / "2.network"
         setup = (
             *("payout", "found", "--usdt", format_address(on.payouts.usdt), "--out", revision),
@@ -57,6 +57,10 @@ async def test_person_is_asked_and_a_script_is_not(tmp_path: Path, monkeypatch: 
         )
         with pytest.raises(UsageError, match=r"100\.000 could be 100000 or 100"):
             await run(*setup, "--most-payment", "100.000")
+        with pytest.raises(UnavailableError, match=rf"account has 2: send [\d.]+ TRX to {format_address(ME)}$"):
+            await run(*setup)
+        assert f"TRX to {format_address(ME)} first" in (await run(*setup, answer="n\n"))[1]
+        await on.done(TrxTransfer(on.payouts.treasury, ME, 1_998 * TRX))
         code, said = await run(*setup, answer="n\n")
         assert (code, revision.exists(), (await on.tron.account(ME)).sun) == (1, False, 2_000 * TRX)
         for part in ("is taken as an account of this network", "limit per payment  100000 USDT", "It costs up to"):
@@ -99,3 +103,11 @@ def write_batch(home: Home, folder: Path) -> Path:
 def test_interruption_while_sending_says_that_money_may_have_moved() -> None:
     with pytest.raises(UnavailableError, match="may have been sent: repeat it"), explain_interruption("repeat it"):
         raise KeyboardInterrupt
+
+
+def test_cost_warns_only_of_a_shortfall_and_states_it_exactly() -> None:
+    assert [*describe_cost(5 * TRX, 5 * TRX, "T1")] == ["It costs up to 5 TRX; this node has 5."]
+    assert [*describe_cost(5 * TRX, 5 * TRX - 1, "T1")] == [
+        "It costs up to 5 TRX; this node has 4.999999.",
+        "Warning: this node has too little TRX. Send 0.000001 TRX to T1 first.",
+    ]

@@ -19,10 +19,11 @@ from node.config import Home
 from node.console import Console
 from node.control.client import ask
 from node.control.server import ControlServer
-from node.exits import CheckFailedError
+from node.exits import CheckFailedError, UnavailableError
 from node.log import EventLog
 from node.network_spec.payout_config import Payouts
 from node.payouts.calls import PAYOUT_DUTIES
+from node.payouts.income import ignore_progress
 from node.payouts.month_close import PayrollCalculator
 from node.payouts.order_api import TreasuryOrderApi, read_transactions
 from node.payouts.order_plans import PARTS_MAX, OrderPlanner
@@ -313,9 +314,6 @@ async def test_keys_are_replaced_while_paused_and_nodes_follow(
 async def test_released_routers_move_money_and_are_replaced_and_emptied(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    async def ignore_progress(_said: str) -> None:
-        """Ignore progress messages."""
-
     async with paying(tmp_path / "tron", router_version=1) as stage:
         old, first = stage.payouts, await close_period(stage)
         async with signers_of(stage, old, first, capfd) as nodes:
@@ -323,6 +321,9 @@ async def test_released_routers_move_money_and_are_replaced_and_emptied(
             await nodes.execute("move", "management", "60", *TO)
         await stage.faucet.pay(old.usdt, old.kyc_router, 7 * USDT)
 
+        unfunded = PayoutSetup(stage.tron, stage.faucet.outbox, NETWORK, bytes([77]) * 32, ignore_progress)
+        with pytest.raises(UnavailableError, match=rf"has 0: send [\d.]+ TRX to {format_address(unfunded.author)}$"):
+            await unfunded.replace_routers(old, old.compliance, unfunded.author, CAPS)
         setup = PayoutSetup(stage.tron, stage.faucet.outbox, NETWORK, AUTHOR, ignore_progress)
         pair = await setup.replace_routers(old, old.compliance, setup.author, CAPS)
         assert await setup.replace_routers(old, old.compliance, setup.author, CAPS) == pair
