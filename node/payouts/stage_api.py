@@ -18,12 +18,9 @@ from node.network_spec.network_file import PayingTerms, stages_of
 from node.network_spec.stage_revisions import choose_period, with_stage
 from node.network_spec.stages import STAGES_MAX, PayoutStage
 from node.payouts import stage_calls
+from node.payouts.income import ignore_progress
 from node.payouts.stage_calls import MIGRATE, StageAdded, StageArguments, StageProgress, StageReview
 from node.payouts.stage_plans import StagePlanner, StageSteps, StageTools
-
-
-async def _ignore_step(_step: str) -> None:
-    """Discard progress messages."""
 
 
 class StageApi:
@@ -55,13 +52,13 @@ class StageApi:
         """Make the changes for which nobody waits, until cancelled."""
         async for asked in self._queued:
             with suppress(CommandError):  # `stage_progress` reports it
-                await self._change(asked, _ignore_step)
+                await self._change(asked, ignore_progress)
 
     async def _progress(self, _request: Request[NoFields]) -> StageProgress:
         return self._state
 
     async def _review(self, request: Request[StageArguments]) -> StageReview:
-        planner = self._planner(await self._own_terms(request.args), request.args, _ignore_step)
+        planner = self._planner(await self._own_terms(request.args), request.args, ignore_progress)
         async with planner.plan(request.args) as plan:
             return plan.review
 

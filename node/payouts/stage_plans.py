@@ -67,6 +67,14 @@ class StagePlan(NamedTuple):
     """Creates what the stage needs on TRON. Repeating it creates nothing more."""
 
 
+class _Cost(NamedTuple):
+    """The most that a change costs, and the balance of the account that pays, both in sun."""
+
+    most: int
+    balance: int
+    account: Address
+
+
 def check_elected(signers: Collection[Address], elected: Collection[Address]) -> None:
     """Refuse a new treasury that nobody could sign for: nodes follow a vote, whatever the network file says."""
     if elected and {*signers} != {*elected}:
@@ -131,7 +139,8 @@ class StagePlanner:
         understood["usdt"] = format_address(wanted.usdt)
         understood["tron"] = genesis.hex()
         understood["signers"] = [*map(format_address, wanted.signers)]
-        review = self._review(understood, await setup.costs(), (await tron.account(setup.author)).sun, setup.author)
+        cost = _Cost(await setup.costs(), (await tron.account(setup.author)).sun, setup.author)
+        review = self._review(understood, cost)
         review["real"] = is_real_usdt(genesis, wanted.usdt)
         review["treasury"] = format_address(setup.treasury)
         return StagePlan(review, make)
@@ -193,8 +202,8 @@ class StagePlanner:
             )
             return replace(self._stage, payouts=new)
 
-        balance = (await tools.tron.account(setup.author)).sun
-        review = self._review(self._understood(asked, settings), await setup.replacement_costs(), balance, setup.author)
+        cost = _Cost(await setup.replacement_costs(), (await tools.tron.account(setup.author)).sun, setup.author)
+        review = self._review(self._understood(asked, settings), cost)
         review["pauses"] = pauses
         return StagePlan(review, make)
 
@@ -220,7 +229,7 @@ class StagePlanner:
 
         understood = self._understood(asked, None)
         understood["reference_fee"] = fee
-        review = self._review(understood, 0, 0, None)
+        review = self._review(understood)
         review["postpones"] = stage.postpones
         return StagePlan(review, make)
 
@@ -244,16 +253,16 @@ class StagePlanner:
             found["daily_cap"] = settings.caps.day
         return found
 
-    def _review(self, understood: StageArguments, most: int, sun: int, author: Address | None) -> StageReview:
+    def _review(self, understood: StageArguments, cost: _Cost | None = None) -> StageReview:
         payouts = self._stage.payouts
         return {
             "understood": understood,
             "begins": period_start(self._terms, self._stage.period),
             "real": ledger_mode(payouts) is LedgerMode.MAINNET,
             "treasury": format_address(payouts.treasury),
-            "most": most,
-            "sun": sun,
-            "author": "" if author is None else format_address(author),
+            "most": cost.most if cost else 0,
+            "sun": cost.balance if cost else 0,
+            "author": format_address(cost.account) if cost else "",
             "pauses": False,
             "postpones": False,
         }

@@ -112,12 +112,12 @@ class Annotations:
         """Return whether a message (`body`) is an index update encrypted under a master key of this vault."""
         return body[:1] == KIND and body[1:9] in self.key_ids
 
-    def open_row(self, session: SessionId, row: bytes) -> IndexEntry | None:
+    def open_row(self, session: SessionId, row: bytes | None) -> IndexEntry | None:
         """Return the entry in a row of the view that was read after `prepare`. Raises MalformedError."""
         return self._view.open(session, row)
 
     def _read_entry(self, session: SessionId) -> IndexEntry | None:
-        return self._view.open(session, self._store.peek(VIEW, ("entry", session)))
+        return self.open_row(session, self._store.peek(VIEW, ("entry", session)))
 
     async def _pieces(self) -> list[bytes]:
         return [piece async for _, piece in self._store.scan(TABLE)]

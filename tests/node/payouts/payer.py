@@ -22,6 +22,7 @@ from node.network_spec.payout_config import Payouts
 from node.payouts.batch import Approval, BatchFile, PayrollBatch, read_batch, transactions
 from node.payouts.batch_api import PayoutPauseApi
 from node.payouts.disburse import PayoutSender
+from node.payouts.income import ignore_progress
 from node.payouts.kyc import attest_payments
 from node.payouts.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll
 from node.payouts.preflight import BatchChecker
@@ -88,12 +89,12 @@ class PayingNetwork:
     async def pause(self, secret: bytes, *, pause: bool) -> list[Address]:
         """Pause or resume payouts with this key, and return the routers that changed."""
 
-        async def ignore_progress(_facts: Mapping[str, Any]) -> None:
+        async def ignore_event(_facts: Mapping[str, Any]) -> None:
             """Ignore progress events."""
 
         control = ControlServer(Path())
         PayoutPauseApi(self.payouts, self.tron, self.faucet.outbox, {address_of(secret): secret}).register(control)
-        return list((await control.calls["pause_payouts"](Request({"pause": pause}, None, ignore_progress)))["changed"])
+        return list((await control.calls["pause_payouts"](Request({"pause": pause}, None, ignore_event)))["changed"])
 
     def signed(self, batch: PayrollBatch, *keys: bytes) -> BatchFile:
         orders = transactions(NETWORK, self.payouts, batch)
@@ -145,9 +146,6 @@ async def paying(
         faucet = Faucet(asked, outbox, box.faucet)
         usdt = await faucet.usdt()
         await faucet.execute(TrxTransfer(faucet.address, address_of(AUTHOR), 2_000 * TRX))
-
-        async def ignore_progress(_said: str) -> None:
-            """Ignore progress messages."""
 
         first, second, third = map(address_of, SIGNERS)
         caps = routers.Caps(payment_cap, day_cap)

@@ -8,6 +8,7 @@ import pytest
 from consensus.ids import Address
 from consensus.rewards.revenue import USDT
 from node.exits import UnavailableError, UsageError
+from node.payouts.income import ignore_progress
 from node.payouts.prepare import FEE_MAX
 from node.payouts.setup import PayoutSetup
 from node.secp256k1 import address_of
@@ -70,9 +71,6 @@ async def test_estimate_covers_every_mix_of_recipients_and_factors(tmp_path: Pat
             await set_factor(stage, factor)
             await stage.box.warp(86_400_000)
             await check_estimate(stage, tmp_path, month, people)
-
-        async def ignore_progress(_said: str) -> None:
-            """Ignore progress messages."""
 
         old, caps = stage.payouts, Caps(10_000 * USDT, 10_000 * USDT)
         setup = PayoutSetup(stage.tron, stage.faucet.outbox, NETWORK, AUTHOR, ignore_progress)

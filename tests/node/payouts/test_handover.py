@@ -15,6 +15,7 @@ from node.network_spec.payout_config import Payouts
 from node.payouts.batch import BatchFile
 from node.payouts.cashbook_page import CashbookPage, CashbookTransfer
 from node.payouts.handover import StageHandover
+from node.payouts.income import ignore_progress
 from node.payouts.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll, payment_id
 from node.payouts.prepare import BatchBuilder
 from node.payouts.setup import PayoutSetup
@@ -36,15 +37,11 @@ HOLDERS, WORKERS = PEOPLE[:2], PEOPLE[2:4]
 SINCE = Millis(1_000)
 
 
-async def _ignore(_step: str) -> None:
-    """Discard progress messages."""
-
-
 async def new_routers(net: PayingNetwork, known: Payouts) -> Payouts:
     """Deploy the successors of the routers in `known` without the old keys, and return them as a migration."""
     key = address_of(NEW_KEY)
     await net.faucet.execute(TrxTransfer(net.faucet.address, key, 2_000 * TRX))
-    setup = PayoutSetup(net.tron, net.faucet.outbox, NETWORK, NEW_KEY, _ignore)
+    setup = PayoutSetup(net.tron, net.faucet.outbox, NETWORK, NEW_KEY, ignore_progress)
     router, kyc_router = await setup.replace_routers(known, key, key, routers.Caps(10_000 * USDT, 10_000 * USDT))
     old = net.payouts
     return replace(old, router=router, kyc_router=kyc_router, compliance=key, former_routers=old.all_routers)

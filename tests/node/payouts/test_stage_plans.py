@@ -8,17 +8,15 @@ import pytest
 from node.exits import UsageError
 from node.network_spec.network_file import period_start
 from node.network_spec.stages import REFERENCE_FEE_MAX, REFERENCE_FEE_MIN
+from node.payouts.income import ignore_progress
 from node.payouts.stage_calls import UPGRADE, StageArguments
 from node.payouts.stage_plans import StagePlanner, StageTools
 from tests.node.network_spec.test_stages import FIRST
 
 
-async def _ignore(_step: str) -> None:
-    """Discard progress messages."""
-
-
 async def planned_fee(fee: int) -> int:
-    planner = StagePlanner(FIRST, 6, period_start(FIRST, 5), cast(StageTools, SimpleNamespace(payrolls=None)), _ignore)
+    tools = cast(StageTools, SimpleNamespace(payrolls=None))
+    planner = StagePlanner(FIRST, 6, period_start(FIRST, 5), tools, ignore_progress)
     async with planner.plan(StageArguments(change=UPGRADE, reference_fee=fee)) as plan:
         return (await plan.make()).reference_fee
 
