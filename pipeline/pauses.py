@@ -134,7 +134,7 @@ class PauseController:
             ending.set()
 
         async def run() -> None:
-            async with send:
+            with send:  # `async with` would let the cancellation that follows the closing replace the source's error
                 await capturing(send, ending)
 
         line.capturing = True

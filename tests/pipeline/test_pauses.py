@@ -1,14 +1,17 @@
 """Pauses and suspends between sources and writers, tested in virtual time with a fake kernel."""
 
+import math
 import time
 from collections.abc import Awaitable, Callable
 
+import pytest
 import trio
 import trio.testing
 
 from consensus.ids import Millis
 from pipeline.clock import ClockSet, SessionClock
 from pipeline.pauses import SUSPENDED, PauseController, RestartableSource
+from pipeline.session import SourceLostError
 from pipeline.stream import Fragment, Gap, Piece
 
 BEGUN = 1_700_000_000_000
@@ -215,3 +218,16 @@ async def test_suspend_also_reported_by_source_is_one_gap(autojump_clock: trio.t
 
     (pieces,) = await machine.play(source, act=act)
     assert gaps(pieces, machine.opened) == [(5_000, 65_250, SUSPENDED)]
+
+
+@pytest.mark.parametrize("pieces", [0, 1])
+async def test_error_of_a_source_is_never_dropped(pieces: int) -> None:
+    async def failing(send: trio.MemorySendChannel[Piece], _ending: trio.Event) -> None:
+        for _ in range(pieces):
+            await send.send(Gap(Millis(0), Millis(1), "the screen is gone"))
+        raise SourceLostError("the screen is gone")
+
+    for _ in range(50):  # trio runs the source and its receiver in a random order
+        send, _receive = trio.open_memory_channel[Piece](math.inf)
+        with pytest.RaisesGroup(SourceLostError, flatten_subgroups=True):
+            await Machine().breaks.source(failing)(send)
