@@ -301,20 +301,22 @@ class Recorder:
         encoder = BASELINE if options.baseline else await probe(names)
         codec = f"H.264 by {encoder.name} in fragmented MP4, {options.fps} fps"
 
-        resumed = False
+        # The portal has already sent a picture, so a lock before the first frame is a gap like any later one.
+        is_patient = self.portal is not None
 
         async def video(send: trio.MemorySendChannel[Piece], ending: trio.Event) -> None:
-            nonlocal resumed
+            nonlocal is_patient
             seeing = partial(
                 capture, send, display=display, encoder=encoder, now=self.now, stop=ending, steering=self.steering
             )
             try:
-                await seeing(fps=options.fps, since=self.figures.started, view=view, patient=resumed)
+                await seeing(fps=options.fps, since=self.figures.started, view=view, patient=is_patient)
             except (CaptureLostError, NoDisplayError) as error:
                 raise SourceLostError(str(error)) from error
-            if self.portal is not None and self.portal.has_failed:
+            is_empty = self.stop.is_set() and not self.seen.is_set()
+            if self.portal is not None and self.portal.interruption and (self.portal.has_failed or is_empty):
                 raise SourceLostError(self.portal.interruption)
-            resumed = True
+            is_patient = True
 
         sources: dict[Stream, Source | int] = {Stream.VIDEO: self._breaks.source(video, self._on_frame)}
         if options.audit:

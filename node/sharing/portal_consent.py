@@ -23,7 +23,7 @@ class PortalConsent:
     def __init__(
         self, portal: PortalSession, desktop: SharedDesktop, seen: trio.Event, say: Callable[[str], None]
     ) -> None:
-        """`seen` is set by the first frame, before which an interruption would end the recording."""
+        """`seen` is set by the first frame. No dialog is shown before it, so the video does not start with a gap."""
         self._seen = seen
         self._portal = portal
         self._desktop = desktop
