@@ -331,7 +331,7 @@ MOVED: Final = {
     "node.sessions.pausing": "node.sessions.pause_control",
     "node.sessions.placement": "node.sessions.replicas.placement",
     "node.sessions.pointer": "node.sessions.index.pointer",
-    "node.sessions.recording": "node.sessions.record_to_home",
+    "node.sessions.record_to_home": "node.sessions.recording.record",
     "node.sessions.replicas.holder_draw": "node.sessions.replicas.placement_seed",
     "node.sessions.replication": "node.sessions.replicas.replication",
     "node.sessions.restore": "node.sessions.replicas.restore",

@@ -13,11 +13,11 @@ import trio
 
 from consensus.records import pack
 from node.commands.options import CommandParser
-from node.commands.recover import now
 from node.config import Home
 from node.console import Console, format_time
 from node.exits import DONE, CheckFailedError, UsageError
 from node.peer_names import PeerNames
+from node.sessions.recording.recovery import now
 from node.sharing.calls import AGREE, AgreeArguments
 from node.sharing.invitation import Invitation
 from node.sharing.reconnect import ASK_ANOTHER, agree, redeem_agreement

@@ -6,13 +6,13 @@ from contextlib import suppress
 
 from node.commands.member_ids import id_prefix
 from node.commands.options import CommandParser
-from node.commands.recover import now
 from node.config import Home
 from node.console import Console
 from node.control.client import ask
 from node.exits import DONE, CommandError, UsageError
 from node.network_spec.calls import MEMBERS
 from node.peer_names import PeerNames
+from node.sessions.recording.recovery import now
 from node.sharing.calls import DESKS
 from node.sharing.reconnect_grants import Agreements
 

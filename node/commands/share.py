@@ -3,7 +3,8 @@
 import argparse
 from base64 import b64encode
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack, ExitStack, suppress
+from dataclasses import fields
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -22,15 +23,8 @@ from node.commands.logged import log_host_command
 from node.commands.options import CommandParser, SingleValue
 from node.commands.policy import policy_from_options
 from node.commands.qr import render_qr
-from node.commands.record import (
-    NEEDS_AUDIT,
-    PICK_WINDOW,
-    add_portal_options,
-    add_programs_option,
-    add_sound_option,
-    record_with,
-    status_line,
-)
+from node.commands.record import add_portal_options, add_programs_option, add_sound_option
+from node.commands.record_terminal import RecordTerminal, status_line
 from node.commands.recover import run_guarded
 from node.commands.share_link import LinkSharing
 from node.commands.timestamps import ask_once
@@ -46,6 +40,8 @@ from node.net.serving import ConnectionServer
 from node.overlay.kademlia.rendezvous import REPUBLISH_CHECK_MS
 from node.peer_names import PeerNames
 from node.sessions.recorder import Recorder
+from node.sessions.recording.record import Hosting, record
+from node.sessions.recording.request import NEEDS_AUDIT, PICK_WINDOW, RecordRequest
 from node.sharing.calls import AGREE, MEET, AgreeArguments, MeetArguments
 from node.sharing.desktop import SharedDesktop
 from node.sharing.devices import WINDOW_ONLY, Devices, open_devices
@@ -126,7 +122,10 @@ async def _share(args: argparse.Namespace, home: Home, console: Console, secrets
                 hosting = partial(_host, args, home, console, secrets.identity, tor, rdp)
                 await hosting(recorder, opening, folder, devices=devices, resizer=resizer)
 
-        return await record_with(args, home, console, secrets, tor, host)
+        request = RecordRequest(**{field.name: getattr(args, field.name) for field in fields(RecordRequest)})
+        hosting = Hosting(host, tor, args.policy, args.baseline, args.audit_files, args.trace)
+        with RecordTerminal(home, console) as terminal:
+            return terminal.finish(await record(home, secrets, request, observer=terminal, hosting=hosting))
 
 
 def _check_options(args: argparse.Namespace) -> None:
@@ -200,13 +199,6 @@ def _create_desktop(
     desktop = SharedDesktop(
         opening, recorder.steering, injector, clipboard, fps, now, report_event, recorder.participants, *under
     )
-    recorder.show_frames(desktop.show)
-    recorder.hear = desktop.sound
-    recorder.notice = desktop.process_audit
-    recorder.on_state = lambda: desktop.set_recording_state(
-        is_paused=bool(recorder.paused), missing=recorder.figures.missing
-    )
-    recorder.on_state()
 
     def crossed(kind: str, **fields: object) -> None:
         report_event(kind, **fields)
@@ -289,7 +281,17 @@ async def _host(
         if right in devices.refusals:
             console.warn(f"`{right}` cannot be allowed, because {devices.refusals[right]}")
     portal = recorder.portal
-    try:
+
+    def show_state() -> None:
+        desktop.set_recording_state(is_paused=bool(recorder.paused), missing=recorder.figures.missing)
+
+    with ExitStack() as stack:
+        stack.callback((folder / "display").unlink, missing_ok=True)
+        stack.enter_context(
+            recorder.subscribe(
+                on_frame=desktop.show, on_sound=desktop.sound, on_audit=desktop.process_audit, on_state=show_state
+            )
+        )
         async with trio.open_nursery() as nursery:
             if portal:
                 consent = PortalConsent(portal, desktop, recorder.seen, console.say)
@@ -325,9 +327,6 @@ async def _host(
             web = facts.get("web")
             web_address = None if web is None else web["address"]
             nursery.start_soon(_attend, orders, recorder, console, PeerNames(home.names), web_address or "")
-    finally:
-        recorder.show = recorder.hear = lambda _piece: None
-        (folder / "display").unlink(missing_ok=True)
 
 
 def _daemon_status(home: Home, *, is_required: bool) -> Mapping[str, Any]:

@@ -20,13 +20,13 @@ import os
 import stat
 import sys
 import uuid
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from importlib.metadata import version
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import trio
 from blake3 import blake3
@@ -37,7 +37,7 @@ from node.config import sound_server
 from node.exits import UnavailableError, UsageError
 from node.wallet.vault import Secrets
 from pipeline.clock import ClockSet, SessionClock
-from pipeline.pauses import PauseController, RestartableSource
+from pipeline.pauses import PauseController
 from pipeline.proofs.manifest import Chunk, GapNote, Incident, Manifest, Opening, Participant
 from pipeline.proofs.policy import Policy, policy_digest
 from pipeline.sealing.chunk import Bounds
@@ -58,9 +58,11 @@ from pipeline.sources.capture import (
 )
 from pipeline.sources.display import NoDisplayError
 from pipeline.sources.encoders import BASELINE
-from pipeline.sources.portal.session import PortalSession
 from pipeline.sources.redaction import RedactionRules
 from pipeline.stream import Fragment, Piece, Stream
+
+if TYPE_CHECKING:
+    from pipeline.sources.portal.session import PortalSession
 
 READ_BYTES: Final = 1 << 18
 NOTES_MAX: Final = 256
@@ -88,7 +90,7 @@ class DesktopOptions:
     """Whether to encode H.264 Constrained Baseline, which every browser can decode. This overrides `encoder`."""
     picks_window: bool = False
     """Whether to record a window that the owner picks in the desktop portal's dialog."""
-    open_portal: Callable[[], Awaitable[PortalSession]] | None = None
+    open_portal: Callable[[], Awaitable["PortalSession"]] | None = None
     """Asks for the owner's consent if the desktop needs it. The session must stay open until the recording ends."""
     watch_resources: Callable[[EventSink], Awaitable[None]] | None = None
     """Reports the programs that start and the files that they open, until cancelled."""
@@ -128,13 +130,21 @@ class RecordingStats:
     """The reason why no video is being captured at the moment."""
 
 
+@dataclass(frozen=True, slots=True, eq=False)
+class _Subscription:
+    on_frame: Callable[[Fragment], None]
+    on_sound: Callable[[Fragment], None]
+    on_audit: Callable[[bytes], None]
+    on_state: Callable[[], None]
+
+
 class Recorder:
     """The recorder of one session, from its opening to its manifest."""
 
-    def __init__(self, clock: SessionClock | None = None) -> None:
+    def __init__(self, clock: SessionClock | None = None, *, stop: trio.Event | None = None) -> None:
         self.clock = clock or SessionClock()
         self.now = self.clock.now
-        self.stop = trio.Event()
+        self.stop = trio.Event() if stop is None else stop
         self.figures = RecordingStats(self.now())
         self.seen = trio.Event()
         """An event that is set when the first frame is captured."""
@@ -143,18 +153,11 @@ class Recorder:
         """The name of the monitor that is recorded; empty unless one was chosen."""
         self.portal: PortalSession | None = None
         """The portal session through which the desktop is recorded, if it needs one."""
-        self.show: Callable[[Fragment], None] = lambda _frame: None
-        """Called with each recorded frame."""
+        self._subscriptions = list[_Subscription]()
         self._segment_start: Fragment | None = None
-        self.notice: Callable[[bytes], None] = lambda _trail: None
-        """Called with each audit trail entry about the display."""
-        self.on_state: Callable[[], None] = lambda: None
-        """Called at once when `paused` or `figures.missing` may have changed."""
         self._missing_changed = trio.Event()
         self.breached = ""
         """The policy violation that ended the session, if any."""
-        self.hear: Callable[[Fragment], None] = lambda _sound: None
-        """Called with each audio fragment."""
         self.participants = list[Participant]()
         """The participants for the manifest; more may be added until the session ends."""
         self._breaks = PauseController(self.clock, self.stop, self._clock_set)
@@ -163,6 +166,34 @@ class Recorder:
         self._append_audit_line: Callable[[bytes], None] = lambda _line: None
         """The function that appends a line to the audit trail."""
         self._guest_input = AuditBuffer(self.now, WINDOW_MS)
+
+    @contextmanager
+    def subscribe(
+        self,
+        *,
+        on_frame: Callable[[Fragment], None] = lambda _frame: None,
+        on_sound: Callable[[Fragment], None] = lambda _sound: None,
+        on_audit: Callable[[bytes], None] = lambda _entry: None,
+        on_state: Callable[[], None] = lambda: None,
+    ) -> Iterator[None]:
+        """Pass on frames, sound and the audit trail's entries about the display, until the context exits.
+
+        `on_frame` first receives the start of the current segment, whose header the other frames need. `on_state` is
+        called at once, and then whenever `paused` or `figures.missing` may have changed.
+        """
+        if self._segment_start is not None:
+            on_frame(self._segment_start)
+        on_state()
+        subscription = _Subscription(on_frame, on_sound, on_audit, on_state)
+        self._subscriptions.append(subscription)
+        try:
+            yield
+        finally:
+            self._subscriptions.remove(subscription)
+
+    def _publish_state(self) -> None:
+        for subscription in self._subscriptions:
+            subscription.on_state()
 
     # Control during the recording
 
@@ -179,7 +210,7 @@ class Recorder:
     def pause(self, reason: str = "paused by its owner") -> None:
         """Stop capturing until `resume`. Each stream records the pause as a gap."""
         self._breaks.pause(reason)
-        self.on_state()
+        self._publish_state()
 
     async def wait_settled(self) -> None:
         """Wait until a pause has taken effect or is over, or the session ends."""
@@ -201,7 +232,7 @@ class Recorder:
         if self.paused and self.seen.is_set():
             self._set_missing("the recording is starting again")
         self._breaks.resume()
-        self.on_state()
+        self._publish_state()
 
     async def record(
         self,
@@ -244,7 +275,7 @@ class Recorder:
         """Count a guest's press of a key class or button, for an audit trail that cannot observe it. Thread-safe."""
         self._guest_input.count(kind, what, held=held)
 
-    async def _follow_portal(self, portal: PortalSession) -> None:
+    async def _follow_portal(self, portal: "PortalSession") -> None:
         """Report each interruption at once, and end the session when the desktop ends the sharing for good."""
         while not portal.ended.is_set():
             changed = portal.changed
@@ -256,7 +287,7 @@ class Recorder:
             self.notes.append(Incident(self.now(), False, portal.interruption))
             self.stop.set()
 
-    async def _pause_portal(self, portal: PortalSession) -> None:
+    async def _pause_portal(self, portal: "PortalSession") -> None:
         """Tell the portal session when a pause has taken effect, and when it is over."""
         while True:
             portal.set_paused(is_paused=self.is_quiet)
@@ -354,7 +385,8 @@ class Recorder:
 
         def heard(fragment: Fragment) -> None:
             self._count_bytes(fragment)
-            self.hear(fragment)
+            for subscription in self._subscriptions:
+                subscription.on_sound(fragment)
 
         return self._breaks.source(listening, heard)
 
@@ -365,14 +397,14 @@ class Recorder:
         if changed:
             figures.changed = at
         self.seen.set()
-        self.on_state()
+        self._publish_state()
 
     def _throttled(self, fps: int, reason: str) -> None:
         self.log_event("rate", fps=fps, reason=reason)
 
     def _missing(self, reason: str) -> None:
         self._set_missing(reason)
-        self.on_state()
+        self._publish_state()
 
     def _set_missing(self, reason: str) -> None:
         if reason != self.figures.missing:
@@ -380,24 +412,17 @@ class Recorder:
             self._missing_changed.set()
             self._missing_changed = trio.Event()
 
-    def _counted(self, capturing: RestartableSource) -> Source:
-        return self._breaks.source(capturing, self._count_bytes)
-
-    def show_frames(self, show: Callable[[Fragment], None]) -> None:
-        """Pass each further frame to `show`, after the current segment's first, whose header the others need."""
-        self.show = show
-        if self._segment_start is not None:
-            show(self._segment_start)
-
     def _on_frame(self, fragment: Fragment) -> None:
         self._count_bytes(fragment)
         if fragment.data[4:8] == b"ftyp":
             self._segment_start = fragment
-        self.show(fragment)
+        for subscription in self._subscriptions:
+            subscription.on_frame(fragment)
 
     def _on_trail_entry(self, fragment: Fragment) -> None:
         self._count_bytes(fragment)
-        self.notice(fragment.data)
+        for subscription in self._subscriptions:
+            subscription.on_audit(fragment.data)
 
     def _count_bytes(self, fragment: Fragment) -> None:
         self.figures.taken += len(fragment.data)
@@ -558,9 +583,7 @@ def new_session_terms(
 
 
 def _device(identity: bytes) -> bytes:
-    """Return a fingerprint that distinguishes this machine without naming it: BLAKE3 of its ID, keyed by the
-    identity.
-    """
+    """Return a fingerprint that distinguishes this machine without naming it: a keyed hash of its ID."""
     try:
         machine = Path("/etc/machine-id").read_bytes()
     except OSError:

@@ -9,9 +9,9 @@ import pytest
 from consensus.ids import Millis, Network, NodeId, SessionId
 from consensus.signing import KeyPair
 from node.commands.grants import redeem_grant
-from node.commands.recover import now
 from node.config import Home
 from node.exits import CheckFailedError, CommandError, UsageError
+from node.sessions.recording.recovery import now
 from node.sharing.reconnect_grants import DAY_MS, Agreements, GuestAgreement, SignedAgreement
 from node.wallet.reconnect_phrase import pair
 from pipeline.proofs.manifest import Role

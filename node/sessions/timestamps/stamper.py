@@ -4,7 +4,7 @@ recorder ──→ StampingLedger ──→ the real ledger
 └─ Stamper.add ──→ one task for each authority ──→ TimestampFiles
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, NamedTuple
@@ -64,6 +64,17 @@ class AuthorityClient:
         return request_token(url, record, socks, self.roots_file, REQUEST_TIMEOUT_S)
 
 
+@dataclass(frozen=True, slots=True)
+class StampingResult:
+    """The outcome of a Stamper's requests."""
+
+    received: int
+    waiting: Sequence[str]
+    """The authorities from which a timestamp is still missing."""
+    failures: Mapping[str, str]
+    """The reason for which an authority's latest request failed, by its URL."""
+
+
 class Stamper:
     """A queue of records for each authority, and the tasks that work through them."""
 
@@ -100,6 +111,14 @@ class Stamper:
     def waiting(self) -> list[str]:
         """The authorities from which a timestamp is still missing."""
         return [url for url, queue in self._queues.items() if queue]
+
+    def result(self) -> StampingResult:
+        """Return the outcome so far."""
+        return StampingResult(self.received, self.waiting, dict(self.failures))
+
+    def wrap(self, ledger: Ledger, session: SessionId) -> Ledger:
+        """Return a record sink that writes to `ledger`, and requests timestamps for the records."""
+        return StampingLedger(ledger, session, self)
 
     async def run(self) -> None:
         """Request timestamps until `close` is called. Failures are kept in `failures`, and never raised."""

@@ -10,7 +10,6 @@ import trio
 from consensus.ids import Millis, NodeId, SessionId
 from node.cli import parser
 from node.commands.job import MESSAGES_KEPT, JobConsole
-from node.commands.record import PICK_WINDOW
 from node.config import Home
 from node.control.client import ask
 from node.control.server import ControlServer
@@ -19,6 +18,7 @@ from node.jobs.api import JOBS_MAX, JobApi
 from node.jobs.calls import START_JOB, StartJobArguments
 from node.jobs.command_line import command_line
 from node.jobs.directory import ENDED_KEPT, KILLED, current_jobs, dismiss_job, new_job, stored_jobs
+from node.sessions.recording.request import PICK_WINDOW
 from node.sharing.invitation import Invitation
 from node.sharing.link import Link
 from node.tor.onion import onion_of

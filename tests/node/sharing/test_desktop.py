@@ -178,10 +178,10 @@ async def test_desktop_that_starts_after_the_first_frame_still_has_the_header() 
     for data in (EPOCH + frame(1, 40, b"first", key=True), frame(2, 80, b"second", key=False)):
         recorder._on_frame(Fragment(data, Millis(0), Millis(0)))
     async with desktop_harness() as stage:
-        recorder.show_frames(stage.desk.show)
-        guest = stage.connect(KEYS[0])
-        await guest.join(stage.desk.invite(1_000)[0])
-        assert await guest.expect(SharingMessageKind.EPOCH) == EPOCH
+        with recorder.subscribe(on_frame=stage.desk.show):
+            guest = stage.connect(KEYS[0])
+            await guest.join(stage.desk.invite(1_000)[0])
+            assert await guest.expect(SharingMessageKind.EPOCH) == EPOCH
 
 
 async def test_guest_input_is_injected_only_while_allowed() -> None:

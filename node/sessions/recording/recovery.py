@@ -1,0 +1,94 @@
+"""The `recover` action, and the part of it that also precedes a recording."""
+
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+import trio
+
+from consensus.ids import Millis, SessionId
+from node.config import Home
+from node.sessions.deletions.deletion import SessionDeleter
+from node.sessions.deletions.retention import Retention, RetentionResult
+from node.sessions.index.annotations import Annotations
+from node.sessions.library import close_interrupted, reclaim
+from node.sessions.open_home import OpenHome, open_for_writing
+from node.sessions.orphans import OrphanFile
+from node.sessions.recording.failures import explained_failures
+from node.store.lmdb import set_damaged_aside
+from node.wallet.vault import Secrets
+from pipeline.proofs.manifest import Manifest
+
+
+@dataclass(frozen=True, slots=True)
+class Cleanup:
+    """The changes that bring a data directory up to date while no daemon runs."""
+
+    closed: Sequence[SessionId]
+    restored: Mapping[str, int]
+    """The number of rows of each table that were restored from the redo log."""
+    reclaimed: Sequence[SessionId]
+    """The sessions that were recovered from metadata archives."""
+    orphans: Sequence[OrphanFile]
+    retention: RetentionResult
+    retention_setting: str
+
+
+@dataclass(frozen=True, slots=True)
+class DamagedStore:
+    """A store file that was set aside."""
+
+    path: Path
+    can_rebuild: bool
+
+
+@dataclass(frozen=True, slots=True)
+class RecoverResult:
+    """The result of `recover`."""
+
+    cleanup: Cleanup
+    lost: Sequence[SessionId]
+    """The sessions that have chunks but no records."""
+    damaged_store: DamagedStore | None
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether no records are known to be missing."""
+        return not self.lost and (self.damaged_store is None or self.damaged_store.can_rebuild)
+
+
+def now() -> Millis:
+    """Return the wall clock time in Unix milliseconds."""
+    return Millis(time.time_ns() // 1_000_000)
+
+
+async def recover(
+    home: Home,
+    secrets: Secrets,
+    *,
+    on_damaged: Callable[[DamagedStore], None] = lambda _store: None,
+    on_closed: Callable[[Manifest], None] = lambda _manifest: None,
+) -> RecoverResult:
+    """Rebuild a damaged store, and close interrupted sessions. Raises CommandError, OSError."""
+    with explained_failures():
+        home.store.mkdir(mode=0o700, parents=True, exist_ok=True)
+        aside = await trio.to_thread.run_sync(set_damaged_aside, home.store)
+        damaged = None if aside is None else DamagedStore(aside, home.redo.exists())
+        if damaged is not None:
+            on_damaged(damaged)
+        async with open_for_writing(home, home.config(), secrets) as opened:
+            cleanup = await clean_up(opened, on_closed)
+            sessions = sorted({orphan.session for orphan in cleanup.orphans if orphan.session is not None})
+            lost = [session for session in sessions if await opened.store.get("sessions", (session,)) is None]
+    return RecoverResult(cleanup, lost, damaged)
+
+
+async def clean_up(opened: OpenHome, on_closed: Callable[[Manifest], None]) -> Cleanup:
+    """Close interrupted sessions, reclaim orphaned chunks, and apply the retention period."""
+    closed = [manifest.session for manifest in await close_interrupted(opened.library, now, on_closed)]
+    reclaimed, orphans = await reclaim(opened.library)
+    deletions = SessionDeleter(opened.library, Annotations(opened.store, opened.chunks, opened.secrets), now)
+    await deletions.finish()
+    retention = await Retention(deletions, lambda: opened.config.retention_s, now).apply()
+    return Cleanup(closed, opened.restored, reclaimed, orphans, retention, opened.config.retention)
