@@ -4,8 +4,6 @@ The command's tor keeps its state in HOME/tor-commands, so that it need not down
 guards. If another command holds that directory, or its path is too long for sockets, a temporary one is used.
 """
 
-import fcntl
-import os
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 from dataclasses import replace
@@ -17,6 +15,7 @@ import trio
 
 from node.config import Home
 from node.exits import UnavailableError
+from node.file_lock import file_lock
 from node.net.endpoints import PATH_BYTES_MAX, BadEndpointError, Endpoint
 from node.net.nursery import bare_nursery
 from node.settings import Config
@@ -114,9 +113,7 @@ def _state_directory(kept: Path) -> Iterator[Path]:
     with ExitStack() as stack:
         try:
             kept.mkdir(mode=0o700, exist_ok=True)
-            lock = os.open(kept, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-            stack.callback(os.close, lock)
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            stack.enter_context(file_lock(kept, busy=BlockingIOError()))
             is_usable = len(bytes(kept.absolute() / "control")) <= PATH_BYTES_MAX
         except OSError:
             is_usable = False

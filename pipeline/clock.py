@@ -1,6 +1,6 @@
-"""The session clock: the wall-clock time at the start of the session plus the elapsed time, including suspends.
+"""The wall clock, and the session clock: the wall time at a session's start plus the elapsed time, including suspends.
 
-It never goes backwards or jumps when the wall clock is set (by NTP after boot, a VM's host or a user).
+The latter never goes backwards or jumps when the wall clock is set (by NTP after boot, a VM's host or a user).
 
 Comparing the kernel's three clocks shows what happened: BOOTTIME advances during a suspend, MONOTONIC does not, and
 setting the wall clock moves it relative to both. The clocks cannot be read atomically, so they are sampled several
@@ -26,6 +26,11 @@ _MS: Final = 1_000_000
 _TRIES: Final = 3
 
 
+def wall_ms() -> Millis:
+    """Return the wall-clock time in Unix milliseconds. It jumps when the clock is set."""
+    return Millis(time.time_ns() // _MS)
+
+
 class Suspended(NamedTuple):
     """A period of system sleep, bounded by two readings of the session clock."""
 
@@ -44,8 +49,8 @@ class ClockSet(NamedTuple):
 class SessionClock:
     """The clock of one session. Poll it from one thread only; `now` is thread-safe."""
 
-    def __init__(self, read: Callable[[int], int] = time.clock_gettime_ns) -> None:
-        self._read = read
+    def __init__(self, read: Callable[[int], int] | None = None) -> None:
+        self._read = read = read or time.clock_gettime_ns  # Unix only, so it cannot be the default
         self._begun = read(time.CLOCK_BOOTTIME)
         self._opened = read(time.CLOCK_REALTIME) // _MS
         self._ahead = 0

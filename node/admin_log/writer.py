@@ -20,7 +20,9 @@ from node.admin_log.entries import (
     encode_entry,
 )
 from node.admin_log.files import LogFiles, LogPosition, encode_latest
+from node.file_lock import try_lock, unlock
 from pipeline import durable
+from pipeline.clock import wall_ms
 from pipeline.stores import free_bytes
 
 SEGMENT_BYTES: Final = 512 << 10
@@ -94,7 +96,7 @@ class AdminLog:
         return 0
 
     def _write(self, event: AdminEvent) -> LogPosition:
-        entry = chain(event, time.time_ns() // 1_000_000, self._files.last(), self._identity)
+        entry = chain(event, wall_ms(), self._files.last(), self._identity)
         segment = next(reversed(self._files.segments()), None)
         if segment is None or segment.stat().st_size >= SEGMENT_BYTES:
             segment = self._files.segment_for(entry["seq"])
@@ -116,26 +118,20 @@ class AdminLog:
 
     @contextmanager
     def _locked(self) -> Iterator[None]:
-        import fcntl  # Unix only
-
         if not self._files.entries_folder.is_dir():
             for folder in (self._files.folder, self._files.entries_folder):
                 folder.mkdir(mode=0o700, exist_ok=True)
                 durable.sync(folder.parent)
         with open(self._files.folder / ".lock", "ab", opener=_open_private) as lock:
             deadline = time.monotonic() + LOCK_WAIT_S
-            while True:
-                try:
-                    fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                    break
-                except BlockingIOError:
-                    if time.monotonic() > deadline:
-                        raise OSError(errno.EBUSY, "another process keeps it locked") from None
-                    time.sleep(_RETRY_S)
+            while not try_lock(lock.fileno()):
+                if time.monotonic() > deadline:
+                    raise OSError(errno.EBUSY, "another process keeps it locked")
+                time.sleep(_RETRY_S)
             try:
                 yield
             finally:
-                fcntl.flock(lock, fcntl.LOCK_UN)  # a child that was forked meanwhile shares the descriptor
+                unlock(lock.fileno())
 
 
 def _open_private(path: str, flags: int) -> int:

@@ -8,7 +8,6 @@ Source: Prometheus, "Alerting: Configuration, webhook_config" (version 4).
 import json
 import os
 import stat
-import time
 import zlib
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
@@ -17,11 +16,11 @@ from http import HTTPStatus
 from typing import Any, Final, Protocol
 from urllib.parse import urlsplit
 
-from consensus.ids import Millis
 from node.alerts import Alert, AlertState, Severity
 from node.exits import CommandError, UnavailableError, reason
 from node.net.endpoints import Endpoint
 from node.settings import Config
+from pipeline.clock import wall_ms
 
 SILENCE_S: Final = 60.0
 _ISOLATION: Final = "lucid alerts"
@@ -155,7 +154,7 @@ def channels_of(config: Config, socks: Callable[[], Endpoint]) -> dict[str, Aler
 def send_test_alert(channels: Mapping[str, AlertChannel], node: str) -> dict[str, dict[str, Any]]:
     """Send a test alert to each channel, and return by channel whether it was `taken` and what the channel `says`."""
     message = "this is a test: the node sends its alerts here"
-    alert = Alert("Test", message, Severity.INFO, since=Millis(time.time_ns() // 1_000_000))
+    alert = Alert("Test", message, Severity.INFO, since=wall_ms())
     outcomes = dict[str, dict[str, Any]]()
     for name, channel in channels.items():
         try:

@@ -18,6 +18,7 @@ from node.log import EventLog
 from node.net.endpoints import Endpoint
 from node.settings import Config
 from node.settings_file import SettingsFollower
+from pipeline.clock import wall_ms
 
 POLL_S: Final = 5.0
 AT_ONCE_MAX: Final = 100
@@ -75,7 +76,7 @@ class AlertSender:
             else:
                 self._pauses.pop(name, None)
                 self._sent |= {(stored.file, name) for stored in part}
-        now = Millis(time.time_ns() // 1_000_000)
+        now = wall_ms()
         for stored in waiting:
             taken = (*stored.taken, *[name for name in self._channels if (stored.file, name) in self._sent])
             is_delivered = self._channels.keys() <= set(taken)

@@ -13,7 +13,6 @@ affect it.
 """
 
 import errno
-import fcntl
 import os
 import shutil
 import sys
@@ -29,6 +28,7 @@ from consensus.records import Most, pack, unpack
 from node.appliance.release_info import NEVER
 from node.appliance.venv import compile_below, make_environment, reuse_bytecode
 from node.exits import UnavailableError, reason
+from node.file_lock import open_lock, try_lock
 from pipeline import durable
 
 DEFAULT_DIRECTORY: Final = Path("/opt/lucid")
@@ -204,14 +204,13 @@ class Versions:
         mask = os.umask(0o022)  # root's umask may be stricter, and the node does not run as root
         try:
             self.path.mkdir(parents=True, exist_ok=True)
-            lock = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+            lock = open_lock(self.path)
         except OSError as error:
             raise UnavailableError(f"cannot use {self.path}: {reason(error)}") from error
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            if not try_lock(lock):
+                raise UnavailableError("an update is in progress: see `lucid-node update status`")
             yield
-        except BlockingIOError as error:
-            raise UnavailableError("an update is in progress: see `lucid-node update status`") from error
         finally:
             os.close(lock)
             os.umask(mask)

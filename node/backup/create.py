@@ -4,13 +4,11 @@ That order makes an interruption harmless: a snapshot that can be listed is comp
 removed.
 """
 
-import time
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from consensus.ids import Millis
 from consensus.records import pack
 from node.backup.cache import DestinationCache
 from node.backup.contents import PieceWriter, records, write_files
@@ -38,6 +36,7 @@ from node.sessions.read_home import is_outdated, open_for_reading
 from node.store.integrity import RECOVER_HINT
 from node.store.reading import Reader, has_store
 from node.wallet.vault import Secrets
+from pipeline.clock import wall_ms
 
 DAMAGED: Final = "damaged"
 """The note that lists the objects to upload again."""
@@ -102,7 +101,7 @@ class _BackupRun:
         self._options = options
         self._place = catalog.place
         self._series = catalog.series[0]
-        self._at = Millis(time.time_ns() // 1_000_000)
+        self._at = wall_ms()
         self._faults = list[str]()
         self._warnings = list[str]()
         self._retired = set(known.read_note("retired"))
@@ -289,7 +288,7 @@ def back_up_and_record(
     source: BackupSource, secrets: Secrets, place: ObjectStore, options: BackupOptions, progress: ProgressCallback
 ) -> BackupResult:
     """Run `back_up` and record the outcome for `status` and `doctor`. Raises the same errors."""
-    account = replace(load_backup_status(source.paths.state), tried=Millis(time.time_ns() // 1_000_000))
+    account = replace(load_backup_status(source.paths.state), tried=wall_ms())
     try:
         made = back_up(source, secrets, place, options, progress)
     except BackupRunningError:

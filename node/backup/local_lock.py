@@ -1,12 +1,11 @@
 """The lock that allows one backup operation at a time in a data directory. See node/backup/locks for destinations."""
 
-import fcntl
-import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 from node.backup.paths import BackupPaths
 from node.exits import UnavailableError
+from node.file_lock import file_lock
 
 
 class BackupRunningError(UnavailableError):
@@ -18,11 +17,7 @@ def backup_lock(paths: BackupPaths) -> Iterator[None]:
     """Hold the data directory's backup lock. Raises BackupRunningError if another process holds it."""
     with suppress(OSError):
         paths.state.mkdir(mode=0o700, exist_ok=True)
-    lock = os.open(paths.lock, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    with file_lock(
+        paths.lock, busy=BackupRunningError(f"another backup of {paths.root} is running: wait for it to finish")
+    ):
         yield
-    except BlockingIOError:
-        raise BackupRunningError(f"another backup of {paths.root} is running: wait for it to finish") from None
-    finally:
-        os.close(lock)

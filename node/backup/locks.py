@@ -30,6 +30,7 @@ from node.console import format_time
 from node.exits import CommandError, UnavailableError
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
+from pipeline.clock import wall_ms
 
 RENEW_S: Final = 300.0
 STALE_MS: Final = 1_800_000
@@ -166,7 +167,7 @@ class DestinationLocks:
             return None if self._is_unchanged(lock) else "a process whose lock cannot be read"
         if holder.system and holder.system == _system() and not _is_running(holder.pid):
             return None
-        if _now() - holder.at > STALE_MS or (holder.at > _now() and self._is_unchanged(lock)):
+        if wall_ms() - holder.at > STALE_MS or (holder.at > wall_ms() and self._is_unchanged(lock)):
             return None
         return f"process {holder.pid} on {holder.host} (last renewed {format_time(holder.at)})"
 
@@ -177,8 +178,8 @@ class DestinationLocks:
         seen = self._known.read_note("seen-locks")
         for name, _, at in (entry.partition(" ") for entry in seen):
             if name == lock.objects[-1] and at.isdecimal():
-                return abs(_now() - int(at)) > STALE_MS
-        self._known.save_note("seen-locks", [*seen[-99:], f"{lock.objects[-1]} {_now()}"])
+                return abs(wall_ms() - int(at)) > STALE_MS
+        self._known.save_note("seen-locks", [*seen[-99:], f"{lock.objects[-1]} {wall_ms()}"])
         return False
 
     @contextmanager
@@ -224,7 +225,7 @@ class DestinationLocks:
         return f"{self._folder}{self._id}-{self._mode}-{number}"
 
     def _put(self, number: int) -> None:
-        holder = LockHolder(_now(), os.uname().nodename, os.getpid(), _system())
+        holder = LockHolder(wall_ms(), os.uname().nodename, os.getpid(), _system())
         self._key.put(self._place, self._name(number), json.dumps(asdict(holder)).encode())
 
     def _remove(self, lock: StoredLock) -> None:
@@ -260,13 +261,9 @@ class DestinationLocks:
         return locks
 
 
-def _now() -> int:
-    return time.time_ns() // 1_000_000
-
-
 def _clocks() -> tuple[float, float]:
     """Return the boot-time clock, which counts a suspend, and the wall clock, which shows a paused virtual machine."""
-    return time.clock_gettime(time.CLOCK_BOOTTIME), _now() / 1000
+    return time.clock_gettime(time.CLOCK_BOOTTIME), wall_ms() / 1000
 
 
 def _system() -> str:

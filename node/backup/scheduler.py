@@ -8,7 +8,6 @@ keys from the pipe FD, as an unencrypted vault:
 
 import os
 import sys
-import time
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import replace
@@ -35,6 +34,7 @@ from node.objectstore.backends import ObjectStore, place_at, warnings_of
 from node.transport_setup import exit_socks_endpoint
 from node.wallet.vault import Secrets, open_vault, seal_vault
 from pipeline.child import child
+from pipeline.clock import wall_ms
 
 POLL_S: Final = 600.0
 STDERR: Final = 2
@@ -148,7 +148,7 @@ def main(folder: str, fd: str, work: str) -> int:
     except (CommandError, OSError) as error:
         # The failure may not be recorded yet, for example because the destination is invalid.
         if load_backup_status(home.backups) == before:
-            save_backup_status(home.backups, replace(before, tried=_now(), trouble=str(error)[:2000]))
+            save_backup_status(home.backups, replace(before, tried=wall_ms(), trouble=str(error)[:2000]))
         return 1
     return 0
 
@@ -160,10 +160,6 @@ def _test_restore(source: BackupSource, secrets: Secrets, place: ObjectStore, *,
     drill = trial.run(whole=False, progress=lambda _done, _total: None)
     if drill.faults:
         raise CheckFailedError(f"{'; '.join(drill.faults[:3])}: the next backup uploads what this node still has")
-
-
-def _now() -> Millis:
-    return Millis(time.time_ns() // 1_000_000)
 
 
 if __name__ == "__main__":

@@ -1,10 +1,8 @@
 """The `report` command: a summary of the node's recent activity."""
 
 import argparse
-import time
 from functools import partial
 
-from consensus.ids import Millis
 from node import value_parsers
 from node.alerts.weekly_report import report as written
 from node.commands.options import CommandParser
@@ -12,12 +10,13 @@ from node.config import Home
 from node.console import Console, format_count
 from node.exits import DONE
 from node.health.report_data import collect_report_data
+from pipeline.clock import wall_ms
 
 
 def report(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the report for the requested number of days."""
     home.check()
-    text = written(collect_report_data(home, Millis(time.time_ns() // 1_000_000), args.days))
+    text = written(collect_report_data(home, wall_ms(), args.days))
     console.say(text or f"No recordings, stored replicas or alerts in the last {format_count(args.days, 'day')}.")
     console.result({"report": text})
     return DONE

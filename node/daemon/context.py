@@ -10,7 +10,7 @@ from typing import Final
 import trio
 
 from consensus.calendar import Timeline
-from consensus.ids import Millis, NodeId
+from consensus.ids import NodeId
 from consensus.machine.participant import ConsensusParticipant
 from consensus.machine.signatory import LocalKeys
 from consensus.reasons import Acceptance
@@ -47,6 +47,7 @@ from node.supervisor import TaskSupervisor
 from node.tor.interface import Tor
 from node.transport_setup import tron_of
 from node.wallet.eras import EraKeyFiles
+from pipeline.clock import wall_ms
 
 Rows = Mapping[tuple[str, Key], bytes]
 SEED_CONTACTS: Final = 4
@@ -170,7 +171,7 @@ class DaemonContext:
         secrets = self.opened.secrets
         rules, genesis = rules_of(law)
         home = self.opened.home
-        now = Millis(time.time_ns() // 1_000_000)
+        now = wall_ms()
         eras = EraKeyFiles(home.eras, secrets.identity, self.network, self.calendar.era(now))
         if eras.is_new and (tried := load_key_test(home.drill)) is not None:
             with suppress(OSError):  # the disk may be full

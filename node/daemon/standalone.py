@@ -4,12 +4,11 @@ Sessions stay on this disk. Once the node joins a network, node/daemon/runner.py
 node/daemon/wiring.py, which finds the sessions in the store and replicates them.
 """
 
-import time
 from typing import Any, NoReturn
 
 import trio
 
-from consensus.ids import Millis, NodeId, SessionId
+from consensus.ids import NodeId, SessionId
 from consensus.replicas.placement import REPLICAS
 from node.backup.calls import BACKUPS
 from node.call_catalog import CALLS
@@ -33,10 +32,7 @@ from node.sharing.link_onion import LinkApi
 from node.supervisor import TaskSupervisor
 from node.tor.interface import Tor
 from node.web.process import WebProcess
-
-
-def _now() -> Millis:
-    return Millis(time.time_ns() // 1_000_000)
+from pipeline.clock import wall_ms
 
 
 class StandaloneDaemon:
@@ -45,17 +41,17 @@ class StandaloneDaemon:
     def __init__(self, opened: OpenHome, tor: Tor | None, log: EventLog, parts: TaskSupervisor) -> None:
         self.opened = opened
         self.me = NodeId(opened.secrets.identity.public)
-        self.now = _now
+        self.now = wall_ms
         self.control = ControlServer(opened.home.path, log)
         self.web = WebProcess(opened.home, opened.config, tor, log, parts) if opened.config.web_listen else None
         """The web UI, if it is enabled."""
         self._log = log
         self._parts = parts
         self.annotations = Annotations(opened.store, opened.chunks, opened.secrets)
-        self._deletions = SessionDeleter(opened.library, self.annotations, _now)
-        self._open = OpenSessions(opened.library, _now, self._on_record, log)
+        self._deletions = SessionDeleter(opened.library, self.annotations, wall_ms)
+        self._open = OpenSessions(opened.library, wall_ms, self._on_record, log)
         self._held_changed = trio.Event()
-        register_local_calls(self.control, opened, self.annotations, _now, self._on_record)
+        register_local_calls(self.control, opened, self.annotations, wall_ms, self._on_record)
         DeletionApi(self._deletions).register(self.control)
         DesktopApi(opened.home).register(self.control)
         LinkApi(tor).register(self.control)
@@ -100,7 +96,7 @@ class StandaloneDaemon:
 
     async def _delete_expired(self) -> None:
         await self._deletions.finish()
-        await enforce_retention(Retention(self._deletions, lambda: self.opened.config.retention_s, _now), self._log)
+        await enforce_retention(Retention(self._deletions, lambda: self.opened.config.retention_s, wall_ms), self._log)
 
 
 async def _refuse(_request: Request[Any]) -> NoReturn:

@@ -13,12 +13,10 @@ The daemon stops within seconds with all data durable. Work interrupted by a cra
 Source: docs/architecture.md.
 """
 
-import time
 from typing import Protocol
 
 import trio
 
-from consensus.ids import Millis
 from node.chain.jsonrpc.server import RpcServer
 from node.daemon import host_events
 from node.daemon.chain_features import AnchoringFeature, ChainFeature, RpcFeature
@@ -41,6 +39,7 @@ from node.supervisor import TaskSupervisor
 from node.tor.interface import Tor
 from node.tor.rotation import RotatingOnion
 from node.web.process import WebProcess
+from pipeline.clock import wall_ms
 
 
 class DaemonFeature(Protocol):
@@ -142,6 +141,6 @@ async def build(
             reason="the chain continued under rules 1 after the date in the network file, so this node keeps rules 1",
             mend="ask the founder to set a new date with `lucid-node network upgrade`",
         )
-    now = Millis(time.time_ns() // 1_000_000)
+    now = wall_ms()
     followed = await trio.to_thread.run_sync(apply_stages, opened.home.payrolls, followed, now)
     return Daemon(opened, followed, swarm, book, tor, rows, log, parts, onion)

@@ -1,12 +1,10 @@
 """Checks of the data directory: its disk, settings, keys, records and backups."""
 
 import re
-import time
 from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
-from consensus.ids import Millis
 from consensus.records import unpack
 from node import mounts
 from node.admin_log.files import LogFiles
@@ -26,6 +24,7 @@ from node.store.integrity import RECOVER_HINT, is_behind
 from node.store.reading import StoreDamagedError, has_store, read_only
 from node.wallet.tpm import unseal
 from node.wallet.vault import needs_passphrase
+from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Signed, open_opening
 
 RECENT_SESSIONS: Final = 10
@@ -121,11 +120,7 @@ def check_backup(home: Home) -> Iterator[Finding]:
     except CommandError:
         return  # reported by the check of the settings
     account = load_backup_status(home.backups)
-    if (
-        wanted := overdue_warning(account, Millis(time.time_ns() // 1_000_000))
-        if config.backup_to
-        else incomplete_warning(account)
-    ):
+    if wanted := overdue_warning(account, wall_ms()) if config.backup_to else incomplete_warning(account):
         yield Finding("backup.late", wanted)
 
 
@@ -141,7 +136,7 @@ def check_restore_test(home: Home) -> Iterator[Finding]:
     except CommandError as error:
         yield Finding("store.damaged", str(error), stops=True)
         return
-    wanted = key_test_advice(load_key_test(home.drill), used, Millis(time.time_ns() // 1_000_000))
+    wanted = key_test_advice(load_key_test(home.drill), used, wall_ms())
     if wanted is not None:
         yield Finding("drill.due", wanted)
 

@@ -7,12 +7,9 @@
 Links, viewers' addresses and guests' messages stay in the memory of the process, and never reach the disk.
 """
 
-import fcntl
 import json
-import os
 import secrets
 import shutil
-import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
@@ -21,8 +18,10 @@ from typing import Any, Final
 
 from node.control.client import ask
 from node.exits import CommandError, UnavailableError, UsageError
+from node.file_lock import file_lock
 from node.sessions.journal_lock import LOCK_FILE, is_recording
 from pipeline import durable
+from pipeline.clock import wall_ms
 
 RECORD_FILE: Final = "record"
 ENDED_KEPT: Final = 5
@@ -72,16 +71,13 @@ def new_job(jobs: Path, command: str) -> Iterator[tuple[Path, int]]:
     folder = jobs / secrets.token_hex(8)
     for path in (jobs, folder):
         path.mkdir(mode=0o700, exist_ok=True)
-    lock = os.open(folder / LOCK_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        _write_record(folder, {"command": command, "started": time.time_ns() // 1_000_000})
-        yield folder, lock
+        with file_lock(folder / LOCK_FILE, create=True) as lock:
+            _write_record(folder, {"command": command, "started": wall_ms()})
+            yield folder, lock
     except OSError:
         shutil.rmtree(folder, ignore_errors=True)
         raise
-    finally:
-        os.close(lock)
 
 
 def update_record(folder: Path, **fields: object) -> None:

@@ -7,18 +7,17 @@ those votes could never vote again. The chain keeps its rules in that case, and 
 Source: docs/protocol.md §7.
 """
 
-import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-from consensus.ids import Millis
 from consensus.machine.participant import ConsensusParticipant
 from consensus.params import RULES_1
 from node.network_spec.consensus_rules import law_of, parameter_problem, rules_of
 from node.network_spec.network_file import NetworkTerms
 from node.network_spec.timeline import calendar_of, era_start
 from node.store import Key
+from pipeline.clock import wall_ms
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +37,7 @@ class StoredChain:
 
         This replays the blocks since the last snapshot, but only once the era has begun.
         """
-        now = Millis(time.time_ns() // 1_000_000)
+        now = wall_ms()
         if now < era_start(terms, era) or parameter_problem(terms.genesis) is not None:
             return False
         calendar = calendar_of(terms)

@@ -1,10 +1,9 @@
 """The network file of the network that a node has joined. It is verified whenever it is read."""
 
-import time
 from pathlib import Path
 
 from consensus.encoding import MalformedError
-from consensus.ids import NO_NETWORK, Millis, Network
+from consensus.ids import NO_NETWORK, Network
 from consensus.signing import KeyPair
 from node.config import Home
 from node.exits import UnavailableError, UsageError
@@ -23,6 +22,7 @@ from node.network_spec.payout_config import LedgerMode, Payouts, ledger_mode
 from node.settings import AUTO
 from node.value_parsers import decode_text
 from pipeline import durable
+from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Signed
 
 
@@ -92,7 +92,7 @@ def ledger_mode_of(home: Home) -> LedgerMode:
 
 def current_payouts(terms: NetworkTerms | None) -> Payouts | None:
     """Return the payout configuration that pays now, or None if there is no network or it has no payouts."""
-    return None if terms is None else payouts_of(in_force(terms, Millis(time.time_ns() // 1_000_000)))
+    return None if terms is None else payouts_of(in_force(terms, wall_ms()))
 
 
 def carrier_of(home: Home, terms: NetworkTerms) -> Carrier:

@@ -5,7 +5,6 @@ The daemon runs it as a process with a low priority, which reads the keys from t
     python -P -m node.search.indexer HOME FD
 """
 
-import fcntl
 import os
 import sys
 from collections.abc import AsyncIterator, Callable, Iterable
@@ -21,6 +20,7 @@ from consensus.ids import SessionId
 from node.config import Home
 from node.console import clock
 from node.exits import DONE, UNAVAILABLE, CommandError, UnavailableError, reason
+from node.file_lock import open_lock, try_lock
 from node.log import EventLog
 from node.net.leaks import forbid_leaks
 from node.search.audit_entries import audit_entries
@@ -81,11 +81,8 @@ class SearchIndexer:
 
     @asynccontextmanager
     async def _lock(self) -> AsyncIterator[None]:
-        with open(os.open(self._home.search_lock, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as lock:
-            while True:
-                with suppress(BlockingIOError):
-                    fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                    break
+        with open(open_lock(self._home.search_lock, create=True), "wb") as lock:
+            while not try_lock(lock.fileno()):
                 self._report(f"Waiting for another indexer; sessions so far: {len(self._home.search.sessions()):,}")
                 await trio.sleep(1)
             yield

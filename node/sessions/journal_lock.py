@@ -4,12 +4,13 @@ A recorder is a separate process that never keeps the store open (node/sessions/
 journal directory for its lifetime, so that a session is not closed or swept while it is being recorded.
 """
 
-import fcntl
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
+
+from node.file_lock import file_lock, try_lock
 
 LOCK_FILE: Final = "lock"
 
@@ -17,13 +18,9 @@ LOCK_FILE: Final = "lock"
 @contextmanager
 def recording_lock(directory: Path) -> Iterator[None]:
     """Lock a session's journal directory while it is recorded. The lock is released however the process ends."""
-    fd = os.open(directory / LOCK_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-    try:
-        fcntl.flock(fd, fcntl.LOCK_EX)
+    with file_lock(directory / LOCK_FILE, create=True):
         yield
         (directory / LOCK_FILE).unlink(missing_ok=True)
-    finally:
-        os.close(fd)
 
 
 def is_recording(directory: Path) -> bool:
@@ -33,9 +30,8 @@ def is_recording(directory: Path) -> bool:
     except FileNotFoundError:
         return False
     try:
-        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        return not try_lock(fd)
     except OSError:
         return True
     finally:
         os.close(fd)
-    return False

@@ -1,7 +1,6 @@
 """Session listings: the selection of sessions, their replication status, and their annotations."""
 
 import heapq
-import time
 import unicodedata
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -20,6 +19,7 @@ from node.sessions.replicas.placement import stored_replication
 from node.sessions.summaries import Summary
 from node.store.files import ChunkFiles
 from node.store.reading import Reader
+from pipeline.clock import wall_ms
 from pipeline.proofs.deletion import deletion_to_json
 
 _UNANNOTATED: Final = SessionAnnotations(
@@ -129,7 +129,7 @@ def list_sessions(
 ) -> SessionList:
     """Return the matching sessions. `reader` is None if there is no store; `on_chain` returns their anchors."""
     files = local.open_chunks()
-    now = Millis(time.time_ns() // 1_000_000)
+    now = wall_ms()
     held = set() if reader is None else {bytes(key[0]).hex() for key, _ in reader.scan(HOLDS)}  # type: ignore[arg-type]
     is_page = wanted.last is not None and wanted.last <= LOOKUP_MAX and not (wanted.needs_annotations or wanted.held)
     # A page that does not depend on labels is chosen by the index's view, and only its own entries are opened.

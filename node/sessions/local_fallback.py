@@ -4,11 +4,11 @@ import time
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
-from consensus.ids import Millis
 from node.config import Home
 from node.control.client import DaemonStartingError, NoDaemonError, ask
 from node.control.declaration import DaemonCall
 from node.exits import UnavailableError
+from pipeline.clock import wall_ms
 
 if TYPE_CHECKING:
     from node.control.server import ControlServer
@@ -81,10 +81,9 @@ def _run_without_daemon(
     async def run_call() -> dict[str, Any]:
         async with open_for_writing(home, home.config(), secrets) as opened:
             annotations = Annotations(opened.store, opened.chunks, secrets)
-            now = lambda: Millis(time.time_ns() // 1_000_000)  # noqa: E731
             control = ControlServer(home.path)  # only its table of handlers is used
-            AnnotationApi(opened.store, annotations, now).register(control)
-            DeletionApi(SessionDeleter(opened.library, annotations, now)).register(control)
+            AnnotationApi(opened.store, annotations, wall_ms).register(control)
+            DeletionApi(SessionDeleter(opened.library, annotations, wall_ms)).register(control)
             register(opened, annotations, control)
             return await run_locally(control.calls[call], asked)
 

@@ -5,8 +5,6 @@ the public key derived from the guest's phrase together with a key on the guest'
 so neither the host nor a thief of one half can impersonate the guest.
 """
 
-import fcntl
-import os
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
@@ -17,6 +15,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, Network, NodeId, SessionId
 from consensus.records import Most, Size, pack, unpack
 from consensus.signing import digest, verify
+from node.file_lock import file_lock
 from pipeline import durable
 from pipeline.proofs.manifest import Role
 
@@ -142,12 +141,8 @@ class Agreements:
     def _locked(self) -> Iterator[None]:
         """Keep `share` from writing back an agreement while `grants --revoke` removes it."""
         self._folder.mkdir(mode=0o700, exist_ok=True)
-        fd = os.open(self._folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
-            fcntl.flock(fd, fcntl.LOCK_EX)
+        with file_lock(self._folder):
             yield
-        finally:
-            os.close(fd)
 
 
 def _read(path: Path) -> SignedAgreement | None:

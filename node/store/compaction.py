@@ -5,14 +5,15 @@
 An incomplete file never replaces the store. The next attempt removes anything that a crash left in `next`.
 """
 
-import errno
 import os
 import shutil
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
 import lmdb
 
+from node.file_lock import open_lock, try_lock_first_byte
 from node.store.integrity import DATA, is_truncated
 from node.store.reading import free_bytes
 from pipeline.durable import sync
@@ -44,20 +45,16 @@ def install_successor(path: Path) -> int | None:
     Otherwise return a lock descriptor, to be closed once the store is. While it is open, LMDB treats this process as
     the only user, and takes the newest commit from the data file instead of the stale lock file. Raises OSError.
     """
-    import fcntl  # Unix only, and `verify` imports this module everywhere
-
     folder = path / "next"
     sync(folder / DATA)
-    lock = os.open(path / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-    try:
-        fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB, 1)  # the byte that LMDB's readers lock
+    lock = open_lock(path / LOCK, create=True)
+    with ExitStack() as on_failure:
+        on_failure.callback(os.close, lock)
+        if not try_lock_first_byte(lock):  # the byte that LMDB's readers lock
+            return None
         (folder / DATA).replace(path / DATA)
         sync(path)
-    except OSError as error:
-        os.close(lock)
-        if error.errno in (errno.EACCES, errno.EAGAIN):
-            return None
-        raise
+        on_failure.pop_all()
     shutil.rmtree(folder, ignore_errors=True)
     return lock
 

@@ -12,7 +12,6 @@ avoids opening, and racing to open, a handle for each.
 
 import contextlib
 import errno
-import fcntl
 import os
 import shutil
 import time
@@ -25,6 +24,7 @@ from typing import Final, Self, TypeVar
 import lmdb
 import trio
 
+from node.file_lock import open_lock, try_lock
 from node.store import CommitConflictError, Delete, Key, Put, StoreBusyError
 from node.store.compaction import compact_store
 from node.store.counts import SEQUENCE, count_rows, recount, store_counts, stored_counts, total_rows, write_row
@@ -321,14 +321,10 @@ class LmdbStore:
 def _claim(path: Path, patience_s: float, stays: bool) -> int:
     """Lock the directory, and return a descriptor that holds the lock until it is closed or the process dies."""
     path.mkdir(mode=0o700, exist_ok=True)
-    lock = os.open(path / "owner", os.O_RDWR | os.O_CREAT, 0o600)
+    lock = open_lock(path / "owner", create=True)
     until = time.monotonic() + patience_s
-    while True:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            break
-        except BlockingIOError:
-            pid, _, others_stay = os.pread(lock, 32, 0).strip().partition(b" ")
+    while not try_lock(lock):
+        pid, _, others_stay = os.pread(lock, 32, 0).strip().partition(b" ")
         owner = int(pid) if pid.isdigit() else None
         # The process named in the file may have died, and the current owner may not have written its PID yet.
         if time.monotonic() >= until or (others_stay and Path(f"/proc/{owner}").exists()):

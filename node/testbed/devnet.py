@@ -44,6 +44,7 @@ from node.transport_setup import own_address
 from node.wallet.vault import Secrets, open_vault, seal_vault
 from pipeline import durable
 from pipeline.child import Child, child
+from pipeline.clock import wall_ms
 
 NODES_MAX: Final = 50
 FOUNDER_PORTS: Final = range(10_100, 11_000)
@@ -212,7 +213,7 @@ def _network(folder: Path, founders: Sequence[KeyPair], carrier: Carrier, timing
     voters = tuple(NodeId(founder.public) for founder in founders)
     me = voters[0]
     server = Home(folder / "0")
-    now = Millis(time.time_ns() // 1_000_000)
+    now = wall_ms()
     if carrier is Carrier.LOOPBACK:
         settings = server.settings
         listen = f'listen = "127.0.0.1:{free_port()}"'

@@ -5,17 +5,16 @@ Nothing is downloaded: each installed dependency is repacked into a wheel from i
 
 import os
 import re
-import time
 from collections.abc import Sequence
 from importlib.metadata import distribution
 from pathlib import Path
 from typing import Final
 from zipfile import ZipFile, ZipInfo
 
-from consensus.ids import Millis
 from node.appliance.release_info import Release, RolloutStage, Wheelhouse, current_platform
 from node.updates import build
 from node.updates.tuf_repository import KEYS, ReleaseRepository, signer
+from pipeline.clock import wall_ms
 
 _CRASHES: Final = b'raise RuntimeError("this release is bad, for the drill")\n'
 
@@ -61,7 +60,7 @@ class DrillPublisher:
     def publish(self, version: str, own: Path, packages: Sequence[Path]) -> None:
         """Publish a release that every node installs at once. The dependencies are uploaded with the first release."""
         first = [] if self.folder.releases() else packages
-        now = Millis(time.time_ns() // 1_000_000)
+        now = wall_ms()
         house = Wheelhouse(current_platform(), tuple(file.name for file in (own, *packages)))
         made = Release(version, now, now, (RolloutStage(0, 100),), (house,))
         self.folder.list_releases(lambda known: (made, *known), [own, *first])

@@ -47,6 +47,7 @@ from node.tron.transactions import (
 )
 from node.wallet.vault import open_vault
 from pipeline import durable
+from pipeline.clock import wall_ms
 from pipeline.session import cause
 
 NODES: Final = 5
@@ -198,7 +199,7 @@ class Payday:
         """Return the payments for a period that the volunteers' own nodes report, by account."""
         # Nodes scan for payments only up to the end of the period that their final blocks are in, and periods are short
         # here.
-        paid_ms = time.time_ns() // 1_000_000
+        paid_ms = wall_ms()
         until = trio.current_time() + TIMEOUT_S
 
         async def payouts_of_node(at: int) -> Any:

@@ -11,7 +11,6 @@ Source: node.tor.onion (the record and its signatures); docs/architecture.md.
 """
 
 import secrets
-import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -28,6 +27,7 @@ from node.net.nursery import bare_nursery
 from node.tor.interface import OnionService, Tor
 from node.tor.onion import Bytes32, Onion, OnionRotation, SignedOnion, onion_of, sign_rotation
 from node.tor.socks import DialFailedError
+from pipeline.clock import wall_ms
 
 OVERLAP_MS: Final = 14 * 24 * 3_600_000
 _NEVER: Final = Millis(0)
@@ -66,11 +66,6 @@ class OnionKeys:
         return unpack(OnionRotation, unpack(SignedOnion, self.record).body).not_before if self.record else None
 
 
-def wall_clock_ms() -> Millis:
-    """Return the wall-clock time in Unix ms."""
-    return Millis(time.time_ns() // 1_000_000)
-
-
 class RotatingOnion:
     """A node's current onion service and, during the overlap, its previous one.
 
@@ -83,7 +78,7 @@ class RotatingOnion:
         keys: OnionKeys,
         save: Callable[[OnionKeys], None] = lambda _keys: None,
         *,
-        now: Callable[[], Millis] = wall_clock_ms,
+        now: Callable[[], Millis] = wall_ms,
         seed: Callable[[], bytes] = lambda: secrets.token_bytes(32),
     ) -> None:
         self._tor = tor

@@ -7,7 +7,6 @@ that it opened on the chain. A copy of the keys from before a rotation cannot de
 recorded after it.
 """
 
-import fcntl
 import os
 from collections.abc import Callable
 from dataclasses import replace
@@ -15,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from node.exits import UnavailableError, UsageError
+from node.file_lock import file_lock
 from node.wallet.vault import Secrets, open_vault, seal_vault
 from pipeline import durable
 
@@ -70,15 +70,12 @@ def _merge(held: Secrets, exported: Secrets) -> Secrets:
 def _rewrite(
     file: Path, phrase: bytes | None, new_phrase: bytes | None, change: Callable[[Secrets], Secrets]
 ) -> Secrets:
-    folder = os.open(file.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        fcntl.flock(folder, fcntl.LOCK_EX)  # a concurrent rotation could lose a key, and everything sealed with it
-        new = change(open_vault(file.read_bytes(), phrase))
-        data = seal_vault(new, new_phrase)
-        assert open_vault(data, new_phrase) == new
-        durable.replace(file, data)
+        with file_lock(file.parent):  # a concurrent rotation could lose a key, and everything sealed with it
+            new = change(open_vault(file.read_bytes(), phrase))
+            data = seal_vault(new, new_phrase)
+            assert open_vault(data, new_phrase) == new
+            durable.replace(file, data)
     except OSError as error:
         raise UnavailableError(f"{file} cannot be rewritten ({error.strerror}): it is unchanged") from error
-    finally:
-        os.close(folder)
     return new

@@ -18,6 +18,7 @@ from typing import Any, Final
 from Xlib import X
 
 from consensus.ids import Millis
+from pipeline.clock import wall_ms
 from pipeline.sources.display import open_display
 
 COLUMNS: Final = 28
@@ -176,7 +177,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     begun = time.monotonic()
     frame = 0
     while (passed := time.monotonic() - begun) < options.seconds:
-        card.show(frame, Millis(time.time_ns() // 1_000_000))
+        card.show(frame, wall_ms())
         frame += 1
         time.sleep(max(0.0, frame / options.fps - passed))
     connection.close()

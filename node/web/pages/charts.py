@@ -1,7 +1,6 @@
 """The geometry of the charts on the overview. The template `charts.html` draws them as SVG and adds the words."""
 
 import math
-import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
@@ -12,6 +11,7 @@ from typing import Final
 from node.config import Home
 from node.exits import UsageError
 from node.health.history import PERIODS, Measures, load_history
+from pipeline.clock import wall_ms
 
 HEIGHT: Final = 100
 """The height of a chart in SVG units. An interval is one unit wide."""
@@ -65,7 +65,7 @@ def charts_of(home: Home, period: str) -> Charts:
     """Return the charts of a period that ends now. Blocks; raises UsageError."""
     if period not in PERIODS:
         raise UsageError(f"the period must be one of {', '.join(PERIODS)}")
-    now = time.time_ns() // 1_000_000
+    now = wall_ms()
     try:
         about = home.history.stat()
         written = about.st_ino, about.st_mtime_ns
