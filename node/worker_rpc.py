@@ -1,70 +1,25 @@
-"""Remote procedure calls to a worker process that is restarted when it dies. Each message is u32 length ‖ CBOR:
+"""Remote procedure calls to a worker process that is restarted when it dies.
 
-    [number, verb, arguments …] ──→          ←── [number, 0, result]  or  [number, fault, message]
-
-Every call is safe to retry, so a crash costs only the time of the calls in progress. Both ends are from the same
-release on the same machine, so the protocol may change between releases. See the node's processes in
-docs/architecture.md.
+Every call is safe to retry, so a crash costs only the time of the calls in progress.
 """
 
 import signal
 import socket
 import sys
 from collections.abc import Sequence
-from enum import IntEnum
 from typing import Any, Final
 
 import trio
 
-from consensus.encoding import MalformedError, decode, encode
 from node.exits import UnavailableError
+from node.worker_frames import LENGTH_BYTES, READY, VerbFault, frame, length_of, read
 from pipeline.child import Child, child
 
-FRAME_BYTES_MAX: Final = 64 << 20
-LENGTH_BYTES: Final = 4
-READY: Final = 0
-"""The number of the unsolicited message with which a worker announces that it is ready."""
 LIVES_MAX: Final = 3
 """The number of consecutive workers that may die without sending a response."""
 STOPPED_S: Final = 10.0
 """The longest time for which a worker stays suspended after SIGSTOP."""
 READ_BYTES: Final = 1 << 16
-
-
-class VerbFault(IntEnum):
-    """The reason why a call to a worker process failed."""
-
-    NONE = 0
-    INVALID = 1
-    """The worker rejected the request as invalid."""
-    UNKNOWN = 2
-    """The request refers to an object that the worker does not have."""
-    DISK = 3
-    """A write to the disk failed."""
-    UNAVAILABLE = 4
-    """The servers that the worker queried do not respond, or contradict each other."""
-
-
-def frame(value: Sequence[Any]) -> bytes:
-    """Encode a message with its length prefix."""
-    data = encode(list(value))
-    return len(data).to_bytes(LENGTH_BYTES, "big") + data
-
-
-def length_of(head: bytes) -> int:
-    """Decode a length prefix. Raise MalformedError if it exceeds the limit."""
-    size = int.from_bytes(head, "big")
-    if size > FRAME_BYTES_MAX:
-        raise MalformedError("a message between the daemon and its worker process exceeds the size limit")
-    return size
-
-
-def read(data: bytes) -> list[Any]:
-    """Decode the body of a message."""
-    found = decode(data)
-    if not isinstance(found, list) or len(found) < 2:
-        raise MalformedError("a message between the daemon and its worker process does not name an operation")
-    return found
 
 
 class MessageReader:

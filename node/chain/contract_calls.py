@@ -7,8 +7,6 @@ from collections.abc import Mapping, Sequence
 from functools import cache
 from typing import Any, Final, NamedTuple
 
-from eth_abi.abi import encode
-
 from consensus.ids import Address, Digest, SessionId, keccak256
 from consensus.rewards.facts import BlockReward, ListCommitment
 from node.chain.execution.genesis import PLACES, artefact
@@ -126,6 +124,8 @@ def _order(contract: str, function: str, gas: int, *arguments: Any) -> Order:
 
 def calldata(contract: str, function: str, *arguments: Any) -> bytes:
     """Return the ABI-encoded calldata for a function call."""
+    from eth_abi.abi import encode  # it compiles a grammar on import
+
     selector, types = _entry(contract, function, "function")
     return selector[:4] + encode(types, arguments)
 

@@ -21,7 +21,7 @@ with permanent_imports():
     from node.chain.execution.genesis import ChainLaw, ContractSet
     from node.chain.pruning import ChainPruner
     from node.store.chainrows import open_rows
-    from node.worker_rpc import LENGTH_BYTES, READY, VerbFault, frame, length_of, read
+    from node.worker_frames import LENGTH_BYTES, READY, VerbFault, frame, length_of, read
 
 
 def answer(engine: Engine, question: list[Any]) -> list[Any]:

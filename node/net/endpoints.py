@@ -14,6 +14,8 @@ from consensus.errors import LucidError
 Endpoint = Path | tuple[str, int]
 """A Unix socket path, or a literal loopback address and port. Host names are excluded because they need resolving."""
 
+LOCAL_HOSTS: Final = frozenset({"127.0.0.1", "localhost", "[::1]"})
+"""The names by which an HTTP client on this machine addresses a local server."""
 PATH_BYTES_MAX: Final = 107
 """The longest path that fits in Linux's sun_path with its terminating NUL."""
 

@@ -16,18 +16,22 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
 
-import trio
+from node.startup import permanent_imports
 
-from consensus.ids import Address, Digest, Millis
-from node.exits import UnavailableError
-from node.net.endpoints import parse_endpoint
-from node.net.leaks import forbid_leaks
-from node.tron.client import open_node
-from node.tron.quorum import BroadcastRefusedError, TronNodes
-from node.tron.scan_progress import ScanProgress
-from node.tron.transactions import SignedTransaction
-from node.tron.worker_client import DIRECTLY, REFUSED
-from node.worker_rpc import READY, MessageReader, VerbFault, frame
+with permanent_imports():
+    import trio
+
+    from consensus.ids import Address, Digest, Millis
+    from node.exits import UnavailableError
+    from node.net.endpoints import parse_endpoint
+    from node.net.leaks import forbid_leaks
+    from node.tron.client import open_node
+    from node.tron.quorum import BroadcastRefusedError, TronNodes
+    from node.tron.scan_progress import ScanProgress
+    from node.tron.transactions import SignedTransaction
+    from node.tron.worker_client import DIRECTLY, REFUSED
+    from node.worker_frames import READY, VerbFault, frame
+    from node.worker_rpc import MessageReader
 
 Verb = Callable[..., Awaitable[Any]]
 

@@ -35,7 +35,8 @@ from node.tron.responses import (
     permission_from,
 )
 from node.tron.transactions import BlockRef, SignedTransaction
-from node.worker_rpc import VerbFault, WorkerClient
+from node.worker_frames import VerbFault
+from node.worker_rpc import WorkerClient
 
 DIRECTLY: Final = "-"
 """Passed to the worker instead of a SOCKS port if all nodes are on loopback."""

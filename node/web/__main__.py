@@ -5,13 +5,16 @@ import sys
 from pathlib import Path
 from typing import Any, Final
 
-import trio
-from hypercorn.config import Config
-from hypercorn.trio import serve
+from node.startup import permanent_imports
 
-from node.config import Home
-from node.net.leaks import forbid_leaks
-from node.web.app import make_app
+with permanent_imports():
+    import trio
+    from hypercorn.config import Config
+    from hypercorn.trio import serve
+
+    from node.config import Home
+    from node.net.leaks import forbid_leaks
+    from node.web.app import make_app
 
 IDLE_S: Final = 75
 

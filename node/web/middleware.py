@@ -6,7 +6,7 @@ from typing import Any, Final
 from starlette.datastructures import Headers
 from starlette.responses import PlainTextResponse
 
-from node.chain.jsonrpc.server import HOSTS
+from node.net.endpoints import LOCAL_HOSTS
 from node.tor.onion import SUFFIX
 
 BODY_BYTES_MAX: Final = 64 << 10
@@ -64,7 +64,7 @@ def _refusal(headers: Headers) -> PlainTextResponse | None:
     name, _, port = host.rpartition(":")
     if not port.isdecimal() or len(port) > 5 or int(port) > PORT_MAX:
         name = host
-    if name not in HOSTS and not name.endswith(SUFFIX):
+    if name not in LOCAL_HOSTS and not name.endswith(SUFFIX):
         return PlainTextResponse("this is a node's private web UI: open it at 127.0.0.1\n", 403)
     length = headers.get("content-length", "0")
     if "transfer-encoding" in headers or not length.isdecimal() or int(length) > BODY_BYTES_MAX:

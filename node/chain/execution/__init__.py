@@ -1,5 +1,1 @@
 """Payload execution on the EVM, and the database layout for its results."""
-
-from node.chain.bls_precompiles import defer
-
-defer()

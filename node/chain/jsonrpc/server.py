@@ -30,6 +30,7 @@ from node.chain.jsonrpc.websocket import WatchedChain, serve_websocket
 from node.chain.mempool import DuplicateTransactionError
 from node.exits import UnavailableError
 from node.log import EventLog
+from node.net.endpoints import LOCAL_HOSTS
 from node.net.http import HttpConnection
 from node.net.serving import ConnectionServer
 
@@ -42,7 +43,6 @@ CONNECTIONS_MAX: Final = 64
 IDLE_S: Final = 60.0
 """The timeout for an idle connection, and for receiving one request."""
 ANSWER_S: Final = 30.0
-HOSTS: Final = frozenset({"127.0.0.1", "localhost", "[::1]"})
 DEPTH_MAX: Final = 64
 """The maximum nesting of arrays and objects, checked before Python's JSON parser runs."""
 
@@ -82,7 +82,7 @@ class RpcServer:
         self._filters: dict[int, int] = {}
         """Pending transaction filters: for each ID, the mempool's arrival count at its last poll."""
         self.serving = ConnectionServer(log or EventLog(), CONNECTIONS_MAX)
-        self._hosts = {*HOSTS}
+        self._hosts = {*LOCAL_HOSTS}
         self.onion: str | None = None
         """The server's onion address, once it has one."""
         self.address: str | None = None

@@ -7,10 +7,10 @@ from fastapi import APIRouter, Depends, Request
 from fastapi.responses import Response
 from starlette.background import BackgroundTask
 
-from node.chain.jsonrpc.server import HOSTS
 from node.config import is_desktop_session
 from node.control.client import stop_daemon
 from node.exits import CheckFailedError
+from node.net.endpoints import LOCAL_HOSTS
 from node.web.accounts import Scope
 from node.web.auth import check_totp_if_remote, may_be_remote, needs, requires_login
 from node.web.daemon_client import DaemonClientDep
@@ -22,7 +22,7 @@ LAST_PAGE_S: Final = 1.0
 
 async def _require_local_user(request: Request) -> None:
     """Refuse anyone who could not start the node again, such as a visitor of the onion service."""
-    if not is_desktop_session() or request.url.hostname not in HOSTS:
+    if not is_desktop_session() or request.url.hostname not in LOCAL_HOSTS:
         raise CheckFailedError(
             "only a user at the node's own desktop can quit it here: run `lucid-node quit` on its machine"
         )

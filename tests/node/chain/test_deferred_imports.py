@@ -1,4 +1,4 @@
-"""Rarely used modules are imported lazily, which cuts startup time by a third."""
+"""The rarely used parts of the Ethereum libraries are imported on first use, and then work."""
 
 import subprocess
 import sys
@@ -13,7 +13,7 @@ from types import SimpleNamespace
 import node.chain.worker, node.daemon.wiring
 from eth.vm.forks.prague.computation import PragueComputation
 
-loaded = [name for name in ("httpx", "py_ecc.optimized_bls12_381") if name in sys.modules]
+loaded = [name for name in ("httpx", "pydantic", "py_ecc.optimized_bls12_381") if name in sys.modules]
 assert not loaded, loaded
 # EIP-2537: BLS12_G1ADD is at 0x0b, takes two points of 128 bytes, and 375 gas; the second here is the point at infinity.
 x = "17f1d3a73197d7942695638c4fa9ac0fc3688c4f9774b905a14e3a3f171bac586c55e83ff97a1aeffb3af00adb22c6bb"
@@ -28,6 +28,8 @@ for _ in range(2):
     add(call)
     assert call.output == point
 assert paid == [375, 375]
+from eth_utils import CamelModel, __version__, network_from_chain_id
+assert "pydantic" in sys.modules and __version__ and network_from_chain_id(1).name == "Ethereum Mainnet"
 """  # noqa: E501
 
 
