@@ -7,14 +7,9 @@ from consensus.signing import digest
 from node.exits import CheckFailedError, UsageError
 from node.network_spec.payout_config import Payouts
 from node.payouts.batch import BatchFile, KycAttestation, message_to_attest, with_attestations
-from node.payouts.kyc_list import KycList, read_kyc_list
+from node.payouts.kyc_list import KycList
 from node.tron.addresses import format_address
 from node.wallet.signers import TronSigner, VaultSigner
-
-
-def parse_approved(text: str, name: str) -> dict[Address, str]:
-    """Return the accounts that a list of KYC checks approves, each with the reference to its identity documents."""
-    return read_kyc_list(text, name).approved
 
 
 def check_not_withdrawn(file: BatchFile, found: KycList) -> None:

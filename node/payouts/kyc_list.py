@@ -7,7 +7,7 @@ reference to identity documents. Anything else leaves the account unpaid, which 
 import csv
 import io
 import re
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import zip_longest
 from typing import Final, NamedTuple
 from unicodedata import normalize
@@ -114,6 +114,15 @@ def _status_columns(headings: Sequence[str], rows: Sequence[_Row]) -> set[int]:
 def _doubt(row: _Row, headings: Sequence[str], statuses: Collection[int]) -> str | None:
     """Return why a row does not approve its account, or None."""
     filled = {column: cell for column, cell in row.cells.items() if not _BLANK.fullmatch(cell) or _YES.fullmatch(cell)}
+    return (
+        _objection(row, filled, headings, statuses)
+        or _wrong_status(row, statuses)
+        or _missing_evidence(row, filled, headings, statuses)
+    )
+
+
+def _objection(row: _Row, filled: Collection[int], headings: Sequence[str], statuses: Collection[int]) -> str | None:
+    """Quote the first cell that withholds approval."""
     for column, cell in row.cells.items():
         heading = headings[column] if column < len(headings) else ""
         if _VETO_HEADING.search(heading):
@@ -124,9 +133,19 @@ def _doubt(row: _Row, headings: Sequence[str], statuses: Collection[int]) -> str
                 return f"says {cell!r}"
         elif _NO.search(cell) or cell.endswith("?"):
             return f"says {cell[:_SHOWN]!r}"
+    return None
+
+
+def _wrong_status(row: _Row, statuses: Collection[int]) -> str | None:
     for column in sorted(statuses):
         if not _YES.fullmatch((status := row.cells.get(column, "")).rstrip(".!\ufe0f")) and status != "1":
             return f"has the status {status[:_SHOWN]!r}, not 'approved'" if status else "has no status"
+    return None
+
+
+def _missing_evidence(
+    row: _Row, filled: Mapping[int, str], headings: Sequence[str], statuses: Collection[int]
+) -> str | None:
     references = {column for column, heading in enumerate(headings) if _REFERENCE_HEADING.search(heading)}
     if not filled or (references and not references & filled.keys()):
         return "has no reference to identity documents"
@@ -146,26 +165,30 @@ def _table(text: str, name: str) -> tuple[list[str], list[_Row]]:
         cells = [normalize("NFKC", line(cell)).strip("\"' ") for cell in saved]
         if not any(map(str.isalnum, "".join(cells))) or cells[0].startswith(("#", "sep=")):
             continue
-        accounts = {column: match for column, cell in enumerate(cells) if (match := _ACCOUNT_CELL.fullmatch(cell))}
-        if not accounts and not rows:
+        has_account = any(map(_ACCOUNT_CELL.fullmatch, cells))
+        if not has_account and not rows:
             if sum(map(bool, cells)) > 1:  # otherwise it is a title
                 headings = [" ".join(pair).strip() for pair in zip_longest(headings, cells, fillvalue="")]
-            continue
-        named = [column for column in accounts if column < len(headings) and _ACCOUNT_HEADING.search(headings[column])]
-        at = min(named or accounts, default=0)
-        if not accounts and not cells[0]:
-            continue
-        try:
-            account = parse(accounts[at][1] if accounts else cells[0])
-        except UsageError as error:
-            raise UsageError(f"line {number} of {name}: {error}") from error
-        others = {column: cell for column, cell in enumerate(cells) if column != at}
-        rest = saved[:at] + saved[at + 1 :]
-        if accounts and (tail := accounts[at][2]):  # separated from the account by something else than the delimiter
-            others[max(len(cells), len(headings)) if others else at + 1] = tail
-            rest.insert(at, tail)
-        rows.append(_Row(number, account, others, line(delimiter.join(rest)).strip(f"\"' {delimiter}")))
+        elif has_account or cells[0]:
+            try:
+                rows.append(_row(number, saved, cells, headings, delimiter))
+            except UsageError as error:
+                raise UsageError(f"line {number} of {name}: {error}") from error
     return headings, rows
+
+
+def _row(number: int, saved: list[str], cells: Sequence[str], headings: Sequence[str], delimiter: str) -> _Row:
+    """Split a record into its account and the rest. `cells` is the normalised form of `saved`. Raises UsageError."""
+    accounts = {column: match for column, cell in enumerate(cells) if (match := _ACCOUNT_CELL.fullmatch(cell))}
+    named = [column for column in accounts if column < len(headings) and _ACCOUNT_HEADING.search(headings[column])]
+    at = min(named or accounts, default=0)
+    account = parse(accounts[at][1] if accounts else cells[0])
+    others = {column: cell for column, cell in enumerate(cells) if column != at}
+    rest = saved[:at] + saved[at + 1 :]
+    if accounts and (tail := accounts[at][2]):  # separated from the account by something else than the delimiter
+        others[max(len(cells), len(headings)) if others else at + 1] = tail
+        rest.insert(at, tail)
+    return _Row(number, account, others, line(delimiter.join(rest)).strip(f"\"' {delimiter}"))
 
 
 def _records(text: str, delimiter: str, name: str) -> Iterator[tuple[int, list[str]]]:

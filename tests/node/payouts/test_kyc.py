@@ -3,7 +3,6 @@
 import pytest
 
 from node.exits import UsageError
-from node.payouts.kyc import parse_approved
 from node.payouts.kyc_list import decode_list, read_kyc_list
 from node.tron.addresses import parse
 
@@ -25,13 +24,13 @@ BOB = "TJRabPrwbZy45sbavfcjinPJC18kjpRTv8"
     ],
 )
 def test_list_parses_the_same_in_every_format(text: str) -> None:
-    assert parse_approved(text, "list") == {parse(ANN): "passport 7"}
+    assert read_kyc_list(text, "list").approved == {parse(ANN): "passport 7"}
 
 
 @pytest.mark.parametrize(("text", "number"), [(f"{ANN[:-1]},passport", 1), (f"{ANN},passport\nBob,passport", 2)])
 def test_line_without_a_valid_account_is_reported_by_number(text: str, number: int) -> None:
     with pytest.raises(UsageError, match=f"line {number} of list"):
-        parse_approved(text, "list")
+        read_kyc_list(text, "list")
 
 
 @pytest.mark.parametrize(
@@ -75,8 +74,8 @@ def test_columns_are_read_by_their_headings(heading: str, ann: str, bob: str, en
 
 def test_windows_encoding_is_read_and_a_workbook_is_refused() -> None:
     text = f"Name;Konto;Status\nJörg;{ANN};bestätigt\nRené;{BOB};ungültig"
-    assert [*parse_approved(decode_list(text.encode("cp1252"), "list"), "list")] == [parse(ANN)]
+    assert [*read_kyc_list(decode_list(text.encode("cp1252"), "list"), "list").approved] == [parse(ANN)]
     with pytest.raises(UsageError, match="as CSV"):
         decode_list(b"PK\x03\x04\x14\x00\x08\xe3\x91", "list")
     with pytest.raises(UsageError, match="line 1 of list cannot be read"):
-        parse_approved(f'{ANN},"{"x" * 200_000}', "list")
+        read_kyc_list(f'{ANN},"{"x" * 200_000}', "list")
