@@ -1,4 +1,8 @@
-"""The sandbox's fronts answer as java-tron 4.8.0 and TronGrid do, gaps and refusals included."""
+"""The sandbox's fronts give the responses that we expect of java-tron 4.8.0 and TronGrid, gaps and refusals included.
+
+The expected values are written out here. No real node or recorded response is compared, so these tests cannot detect a
+misunderstanding that the sandbox shares.
+"""
 
 import json
 from collections.abc import Iterator
