@@ -362,6 +362,7 @@ MOVED: Final = {
     "node.tron.comparing": "node.tron.quorum",
     "node.tron.sending": "node.tron.outbox",
     "node.tron.service": "node.tron.worker",
+    "node.tron.tor_forwarder": "node.tor.http",
     "node.typed": "node.testbed.cli_runner",
     "node.wallet.ledger": "node.wallet.ledger_device",
     "node.wallet.meaning": "node.wallet.describe_transaction",

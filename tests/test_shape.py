@@ -120,7 +120,6 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/libp2p/handshake.py",
         "node/tron/messages.py",
     ),
-    "httpx": ("node/tron/",),
     "httpcore": ("node/tor/http.py",),
     **dict.fromkeys(("fastapi", "hypercorn", "jinja2", "pydantic", "starlette"), ("node/web/",)),
     **dict.fromkeys(("babel", "markupsafe"), ("node/web/pages/i18n.py",)),

@@ -1,4 +1,4 @@
-"""The blocking HTTP client for S3, webhooks and updates: through tor's SOCKS port, or to this machine only.
+"""The HTTP client for S3, webhooks, updates and TRON: through tor's SOCKS port, or to this machine only.
 
 It is httpcore, the transport below httpx, with our own way to open connections. httpx's SOCKS support cannot reach a
 SOCKS port that is a Unix socket, and it would hide tor's error codes. At this level there are no proxy variables, no
@@ -9,12 +9,14 @@ import select
 import socket
 import ssl
 import threading
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
 import httpcore
+import trio
 
 from consensus.errors import LucidError
 from node.net.endpoints import Endpoint
@@ -25,6 +27,8 @@ _DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 _LOADING: Final = threading.Lock()
 _WRITE_BYTES: Final = 256 << 10
 """A TLS socket applies its timeout to all that one call sends."""
+_CHECK_CANCELLED: Final = ContextVar[Callable[[], None]]("check_cancelled", default=lambda: None)
+"""Raises in the thread of `fetch` once its task is cancelled, so that a slow server cannot keep the thread alive."""
 
 
 class HttpError(LucidError):
@@ -37,6 +41,10 @@ class HttpError(LucidError):
 
 class UntrustedCertificateError(HttpError):
     """The server's TLS certificate failed verification."""
+
+
+class ResponseTooLargeError(HttpError):
+    """The response's body exceeds the caller's limit."""
 
 
 class HttpResponse(NamedTuple):
@@ -71,12 +79,14 @@ class HttpClient:
 
     With a SOCKS port every request goes through it, even one for a loopback address, so a remote server cannot direct
     us to a local service. Without one only loopback is reachable. Clients with different `isolation` share no circuit.
+    A connection that was unused for `idle_s` is not used again.
     """
 
-    def __init__(self, socks: Endpoint | None, isolation: str, timeout_s: float) -> None:
+    def __init__(self, socks: Endpoint | None, isolation: str, timeout_s: float, idle_s: float | None = None) -> None:
         self._pool = httpcore.ConnectionPool(
             ssl_context=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT),  # verifies the chain and the host name
             max_connections=None,
+            keepalive_expiry=idle_s,
             network_backend=_Dialer(socks, isolation, timeout_s),
         )
 
@@ -94,8 +104,20 @@ class HttpClient:
             for part in response.body:
                 parts.append(part)
                 if (size := size + len(part)) > max_bytes:
-                    raise HttpError(f"the response is larger than {max_bytes} bytes", retry=False)
+                    raise ResponseTooLargeError(f"the response is larger than {max_bytes} bytes", retry=False)
         return HttpResponse(response.status, response.headers, b"".join(parts))
+
+    async def fetch(
+        self, method: str, url: str, headers: Mapping[str, str], body: bytes = b"", *, max_bytes: int
+    ) -> HttpResponse:
+        """Run `request` in a thread. Cancelling returns at once, and nothing more is sent."""
+
+        def request() -> HttpResponse:
+            _CHECK_CANCELLED.set(trio.from_thread.check_cancelled)
+            return self.request(method, url, headers, body, max_bytes=max_bytes)
+
+        # With a shared limiter, the abandoned requests to a dead server would delay those to other servers.
+        return await trio.to_thread.run_sync(request, abandon_on_cancel=True, limiter=trio.CapacityLimiter(1))
 
     @contextmanager
     def stream(self, method: str, url: str, headers: Mapping[str, str], body: bytes = b"") -> Iterator[HttpStream]:
@@ -155,6 +177,7 @@ class _SocketStream(httpcore.NetworkStream):
 
     def read(self, max_bytes: int, timeout: float | None = None) -> bytes:
         del timeout
+        _CHECK_CANCELLED.get()()
         try:
             return self._socket.recv(max_bytes)
         except OSError as error:
@@ -165,6 +188,7 @@ class _SocketStream(httpcore.NetworkStream):
         rest = memoryview(buffer)
         try:
             while rest:  # sendall would apply the timeout to the whole body, which takes minutes on a slow circuit
+                _CHECK_CANCELLED.get()()
                 rest = rest[self._socket.send(rest[:_WRITE_BYTES]) :]
         except TimeoutError as error:
             raise HttpError(str(error)) from error

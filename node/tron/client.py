@@ -5,22 +5,22 @@ Requests go through tor's SOCKS port to an https or onion URL, or over loopback 
 Source: tronprotocol/documentation, "HTTP API" and "JSON-RPC API"; java-tron 4.8.0, Wallet.java.
 """
 
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Callable
+from contextlib import ExitStack, asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
-
-import httpx
+from urllib.parse import urlsplit
 
 from consensus.ids import Address, Digest
 from node.exits import UnavailableError
 from node.net.endpoints import Endpoint
 from node.net.nursery import run_concurrently
+from node.tor.http import HttpClient
 from node.tron import responses
 from node.tron.addresses import PREFIX
 from node.tron.chain_reader import ChainReader
-from node.tron.connection import TronConnection
+from node.tron.connection import ANSWER_S, TronConnection
 from node.tron.event_reader import EventReader
 from node.tron.node_settings import is_loopback, parse_node
 from node.tron.receipts import ReceiptReader
@@ -33,12 +33,15 @@ from node.tron.responses import (
     as_object,
     decode_message,
 )
-from node.tron.tor_forwarder import tor_forwarder
 from node.tron.transactions import SignedTransaction, txid
 
 BUSY: Final = {"SERVER_BUSY", "NO_CONNECTION", "NOT_ENOUGH_EFFECTIVE_CONNECTION", "BLOCK_UNSOLIDIFIED"}
 REFUSALS_MAX: Final = 20_000
 """How many refusals are remembered, which is enough for two batches."""
+SILENCE_S: Final = ANSWER_S + 1
+"""The sockets' timeout. It only ends the thread of a request that has timed out already."""
+IDLE_S: Final = 5.0
+"""How long an unused connection is kept. A circuit can die unnoticed, which would cost a request its timeout."""
 
 
 class TronNode:
@@ -47,12 +50,10 @@ class TronNode:
     Every method raises UnavailableError, with the node's name, if it gets no valid response.
     """
 
-    def __init__(
-        self, entry: str, client: httpx.AsyncClient, obstacles: list[str], directory: Path | None = None
-    ) -> None:
+    def __init__(self, entry: str, client_for: Callable[[str], HttpClient], directory: Path | None = None) -> None:
         self.settings = parse_node(entry)
         self.name = self.settings.name
-        self.connection = TronConnection(self.settings, client, obstacles, directory)
+        self.connection = TronConnection(self.settings, client_for, directory)
         self.chain = ChainReader(self.connection)
         self.receipts = ReceiptReader(self.connection, self.chain)
         self.events = EventReader(self.connection, self.chain, self.receipts)
@@ -120,8 +121,8 @@ class TronNode:
         return why
 
 
-def _call(contract: Address | None, data: bytes, caller: Address, value: int) -> dict[str, Any]:
-    body = {"owner_address": _hex(caller), "data": data.hex(), "call_value": value, "visible": False}
+def _call(contract: Address | None, data: bytes, caller: Address, value: int) -> dict[str, object]:
+    body: dict[str, object] = {"owner_address": _hex(caller), "data": data.hex(), "call_value": value, "visible": False}
     return body if contract is None else body | {"contract_address": _hex(contract)}
 
 
@@ -129,35 +130,16 @@ def _hex(address: Address) -> str:
     return (PREFIX + address).hex()
 
 
-class _OriginTransport(httpx.AsyncBaseTransport):
-    """Gives each request to the transport of its origin. There is no default that could bypass Tor."""
-
-    def __init__(self) -> None:
-        self.routes: dict[tuple[str, bytes], httpx.AsyncHTTPTransport] = {}
-
-    async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
-        return await self.routes[request.url.scheme, request.url.netloc].handle_async_request(request)
-
-
 @asynccontextmanager
 async def open_node(entry: str, socks: Endpoint | None, directory: Path | None = None) -> AsyncIterator[TronNode]:
     """Open a client for an entry of `tron.nodes`. Every URL that is not on loopback goes through tor's SOCKS port."""
-    obstacles: list[str] = []
-    transport = _OriginTransport()
-    async with AsyncExitStack() as stack:
-        for text in parse_node(entry).urls:
-            url = httpx.URL(text)
-            if (url.scheme, url.netloc) in transport.routes:
-                continue
-            if is_loopback(text):
-                route = httpx.AsyncHTTPTransport(verify=False)  # plain HTTP needs no certificates
-            elif socks is None:
-                raise ValueError("a TRON node on another machine needs tor")
-            else:
-                place = await stack.enter_async_context(tor_forwarder(url, socks, obstacles))
-                route = httpx.AsyncHTTPTransport(uds=place)
-            transport.routes[url.scheme, url.netloc] = await stack.enter_async_context(route)
-        options: dict[str, Any] = {"timeout": None, "trust_env": False, "follow_redirects": False}
-        headers = {"accept-encoding": "identity", "user-agent": ""}
-        async with httpx.AsyncClient(transport=transport, **options, headers=headers) as client:
-            yield TronNode(entry, client, obstacles, directory)
+    settings = parse_node(entry)
+    if settings.needs_tor and socks is None:
+        raise ValueError("a TRON node on another machine needs tor")
+    clients = dict[str, HttpClient]()
+    with ExitStack() as stack:
+        for url in set(settings.urls):
+            isolation = f"tron {urlsplit(url).hostname}"[:255]
+            client = HttpClient(None if is_loopback(url) else socks, isolation, SILENCE_S, IDLE_S)
+            clients[url] = stack.enter_context(closing(client))
+        yield TronNode(entry, clients.__getitem__, directory)

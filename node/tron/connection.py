@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 from urllib.parse import urlsplit
 
-import httpx
 import trio
 
 from node.exits import UnavailableError
+from node.tor.http import HttpClient, HttpError, HttpResponse, ResponseTooLargeError, UntrustedCertificateError
 from node.tron.node_settings import TronNodeSettings
 from node.tron.pacing import RequestPacer, StillBannedError
 from node.tron.responses import BadTronResponseError, as_object, printable
@@ -35,6 +35,7 @@ DEFAULT_RATE: Final = 10.0
 """The requests per second to a node on another machine, unless the user sets a rate or the node demands a lower one."""
 KEY_HEADER: Final = "TRON-PRO-API-KEY"
 JSONRPC: Final = "jsonrpc"
+_HEADERS: Final = {"accept": "*/*", "content-type": "application/json", "user-agent": ""}
 _DISTINCTIVE: Final = 16
 """The length from which a secret cannot occur in a response by chance."""
 _TOO_FAST: Final = re.compile(
@@ -75,15 +76,14 @@ class _BannedError(Exception):
 
 
 class TronConnection:
-    """Sends requests to one node. `obstacles` holds the reason if tor could not connect."""
+    """Sends requests to one node. `client_for` returns the HTTP client for each of its base URLs."""
 
     def __init__(
-        self, settings: TronNodeSettings, client: httpx.AsyncClient, obstacles: list[str], directory: Path | None
+        self, settings: TronNodeSettings, client_for: Callable[[str], HttpClient], directory: Path | None
     ) -> None:
         self.name = settings.name
         self._settings = settings
-        self._client = client
-        self._obstacles = obstacles
+        self._client_for = client_for
         self._directory = directory
         self._pacer = RequestPacer(settings.rate or (DEFAULT_RATE if settings.needs_tor else math.inf))
         self._secrets = {part for url in settings.urls for part in urlsplit(url).path.split("/") if part}
@@ -125,8 +125,10 @@ class TronConnection:
                 if can_split:
                     raise
                 why = error.said
-            except httpx.HTTPError as error:
-                why = self.quote("".join(self._obstacles) or _reason(error))
+            except UntrustedCertificateError as error:
+                why = self.quote(f"certificate verify failed: {error}")
+            except HttpError as error:
+                why = self.quote(str(error))
             except BadTronResponseError as error:
                 why = f"invalid response: {self.quote(str(error))}"
                 self._raise_if_closed(path, why)
@@ -167,9 +169,9 @@ class TronConnection:
 
     async def _exchange(self, path: str, body: Any, started: float) -> Any:
         """Send one request, and return the JSON document that is not an error message."""
-        response, data = await self._post(path, body)
-        document, said = _decode(data)
-        status = response.status_code
+        response = await self._post(path, body)
+        document, said = _decode(response.body)
+        status = response.status
         if (status != 200 or said) and self._is_ban(response, said):
             ban_s, allowed = _BAN_S.search(said), _ALLOWED.search(said)
             wait_s = _retry_after(response) or (float(ban_s[1]) if ban_s else None)
@@ -181,43 +183,48 @@ class TronConnection:
         if (status == 200 and document is not None and not said) or (is_rpc_error and status in {200, 400, 500}):
             self._has_answered = True
             return document
-        why = self._describe(status, said or ("" if data else "nothing"))
+        raise self._error_for(path, status, said or ("" if response.body else "nothing"))
+
+    def _error_for(self, path: str, status: int, said: str) -> Exception:
+        """Return the exception for an error response, which tells `ask` whether to retry. Raises ApiClosedError."""
+        why = self._describe(status, said)
         self._raise_if_closed(path, why)
         if status == 401 or (status == 403 and "key" in said.lower()):
-            raise UnavailableError(
+            return UnavailableError(
                 f"the TRON node {self.name} refuses access ({why}): give its entry in tron.nodes a valid API key, "
                 "as in URL,key-file=FILE"
             )
         if status in {404, 405}:
             advice = _PORT_ADVICE.get(path.partition("/")[0], "check its URL in tron.nodes")
-            raise ApiClosedError(f"the TRON node {self.name} does not serve {path} ({why}): {advice}")
+            return ApiClosedError(f"the TRON node {self.name} does not serve {path} ({why}): {advice}")
         if status in {408, 413, 504, 524}:
-            raise QueryTooLargeError(why, is_slow=status != 413)
-        raise BadTronResponseError(why)
+            return QueryTooLargeError(why, is_slow=status != 413)
+        return BadTronResponseError(why)
 
-    async def _post(self, path: str, body: Any) -> tuple[httpx.Response, bytes]:
+    async def _post(self, path: str, body: Any) -> HttpResponse:
         settings = self._settings
         bases = {"walletsolidity": settings.solidity, JSONRPC: settings.jsonrpc}
         base = bases.get(path.partition("/")[0], settings.url)
-        headers = {}
+        headers = dict(_HEADERS)
         if key := settings.read_key(self._directory):  # read each time, so that a new key needs no restart
             self._secrets.add(key)
             headers[KEY_HEADER] = key
-        self._obstacles.clear()
-        async with self._client.stream("POST", f"{base}/{path}", json=body, headers=headers) as response:
-            data = bytearray()
-            async for piece in response.aiter_bytes():
-                data += piece
-                if len(data) > ANSWER_BYTES_MAX:
-                    raise QueryTooLargeError(f"the response has more than {ANSWER_BYTES_MAX} bytes", is_slow=False)
+        content = json.dumps(body, separators=(",", ":")).encode()
+        try:
+            response = await self._client_for(base).fetch(
+                "POST", f"{base}/{path}", headers, content, max_bytes=ANSWER_BYTES_MAX
+            )
+        except ResponseTooLargeError as error:
+            raise QueryTooLargeError(str(error), is_slow=False) from error
+        data = response.body
         # Remove secrets before parsing, because a shortened message could keep a part that `quote` does not recognise.
         for secret in (one.encode() for one in self._secrets if len(one) >= _DISTINCTIVE):
             data = data.replace(secret, b"***").replace(secret.hex().encode(), b"***".hex().encode())
-        return response, bytes(data)
+        return response._replace(body=data)
 
-    def _is_ban(self, response: httpx.Response, said: str) -> bool:
+    def _is_ban(self, response: HttpResponse, said: str) -> bool:
         """Return whether an error asks for fewer requests. TronGrid also bans with a bare 403."""
-        status = response.status_code
+        status = response.status
         if status == 429 or _TOO_FAST.search(said) or (status in {403, 503} and "retry-after" in response.headers):
             return True
         return status == 403 and self._has_answered and "key" not in said.lower()
@@ -246,7 +253,7 @@ def _decode(data: bytes) -> tuple[Any, str]:
     return document, str(said.get("message", said) if isinstance(said, dict) else said)
 
 
-def _retry_after(response: httpx.Response) -> float | None:
+def _retry_after(response: HttpResponse) -> float | None:
     """Return the seconds that the header Retry-After asks for, as a number or as a date."""
     text = response.headers.get("retry-after", "").strip()
     if re.fullmatch(r"[0-9]{1,9}", text):
@@ -256,9 +263,3 @@ def _retry_after(response: httpx.Response) -> float | None:
         return None if until is None else max(0.0, mktime_tz(until) - (time.time() if now is None else mktime_tz(now)))
     except (ValueError, OverflowError):
         return None
-
-
-def _reason(error: BaseException) -> str:
-    """Return an error's message, or else its cause's. A certificate error is two levels down."""
-    cause = error.__cause__ or error.__context__
-    return str(error) or (_reason(cause) if cause is not None else type(error).__name__)

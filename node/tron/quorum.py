@@ -28,7 +28,7 @@ from node.tron.scan_progress import ScanProgress, name_scan
 from node.tron.transactions import SignedTransaction
 
 if TYPE_CHECKING:
-    from node.tron.client import TronNode  # imports httpx, which the daemon does not need
+    from node.tron.client import TronNode  # imports httpcore, which the daemon does not need
 
 COMPARED: Final = 2
 TRIES: Final = 4

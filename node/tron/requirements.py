@@ -14,7 +14,7 @@ from node.exits import UnavailableError
 from node.tron.responses import BlockAt, quantity
 
 if TYPE_CHECKING:
-    from node.tron.client import TronNode  # imports httpx, which the daemon does not need
+    from node.tron.client import TronNode  # imports httpcore, which the daemon does not need
 
 CHECK_S: Final = 90.0
 """The time for all checks of one node, which allows for two bans."""

@@ -6,7 +6,7 @@ The sandbox cannot stand in here: it has no million busy blocks, and its bans ta
 import json
 from collections import Counter
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
@@ -15,6 +15,7 @@ import httpx
 import trio
 
 from consensus.ids import Address, Digest, Millis
+from node.tor.http import HttpResponse
 from node.tron.client import TronNode
 from node.tron.quorum import TronNodes
 from node.tron.scan_progress import ScanProgress
@@ -134,12 +135,23 @@ class JavaTron:
         return httpx.Response(200, json={"result": [self._log(one, OURS) for one in indexed if self.keeps_receipts]})
 
 
+class FakeHttpClient:
+    """Hands each request to a function instead of a socket."""
+
+    def __init__(self, server: Any) -> None:
+        self._transport = httpx.MockTransport(server)
+
+    async def fetch(self, method: str, url: str, headers: Any, body: bytes, *, max_bytes: int) -> HttpResponse:
+        response = await self._transport.handle_async_request(httpx.Request(method, url, headers=headers, content=body))
+        assert len(response.content) <= max_bytes
+        return HttpResponse(response.status_code, dict(response.headers), response.content)
+
+
 @asynccontextmanager
 async def quorum_of(*servers: Any, suffix: str = "", scans: Path | None = None) -> AsyncIterator[TronNodes]:
     """Yield a client for the nodes a.example, b.example …, whose entries end in `suffix`."""
-    async with AsyncExitStack() as stack:
-        nodes = []
-        for name, server in zip("abc", servers, strict=False):
-            client = await stack.enter_async_context(httpx.AsyncClient(transport=httpx.MockTransport(server)))
-            nodes.append(TronNode(f"https://{name}.example{suffix}", client, []))
-        yield TronNodes(nodes, ScanProgress(scans))
+    nodes = [
+        TronNode(f"https://{name}.example{suffix}", lambda _url, server=server: FakeHttpClient(server))
+        for name, server in zip("abc", servers, strict=False)
+    ]
+    yield TronNodes(nodes, ScanProgress(scans))

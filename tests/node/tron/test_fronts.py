@@ -23,11 +23,11 @@ from node.transport_setup import tron_of
 from node.tron import routers
 from node.tron.client import open_node
 from node.tron.responses import OutcomeState
-from node.tron.tor_forwarder import relay
 from node.tron.transactions import ContractCall, Deploy, Operation, SignedTransaction, deployed_at, draft, txid
 from node.tron.worker_client import create_client
 from node.web.settings.editing import prepare_edit
 from tests.node.tor.test_socks import socks_port
+from tests.node.tron.relay import relay
 from tests.system.homes import poll_until, typed
 
 pytestmark = pytest.mark.component

@@ -2,7 +2,7 @@
 
 import json
 import ssl
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -24,11 +24,12 @@ from node.exits import UnavailableError, UsageError
 from node.tron import responses
 from node.tron.client import TronNode, open_node
 from node.tron.connection import PAUSES_S
-from node.tron.quorum import BroadcastRefusedError, TronNodes
+from node.tron.quorum import BroadcastRefusedError
 from node.tron.responses import BadTronResponseError, Outcome, OutcomeState
 from node.tron.transactions import SignedTransaction
 from node.tron.worker_client import check_urls
 from tests.node.tor.test_socks import socks_port
+from tests.node.tron.java_tron import quorum_of
 
 BEGAN = 1_800_000_000_000
 TOKEN, ME = Address(b"\x22" * 20), Address(b"\x11" * 20)
@@ -84,14 +85,6 @@ def log(block: int, place: int = 0) -> Any:
     return {"address": "0x" + TOKEN.hex(), "topics": ["0x" + "ab" * 32], "data": "0x", **at}
 
 
-@asynccontextmanager
-async def nodes_over(*fakes: Callable[[httpx.Request], httpx.Response]) -> AsyncIterator[TronNodes]:
-    clients = [httpx.AsyncClient(transport=httpx.MockTransport(fake)) for fake in fakes]
-    yield TronNodes([TronNode(f"https://{name}.example", one, []) for name, one in zip("abc", clients, strict=False)])
-    for client in clients:
-        await client.aclose()
-
-
 @pytest.mark.parametrize(
     "bad",
     [
@@ -108,7 +101,7 @@ async def nodes_over(*fakes: Callable[[httpx.Request], httpx.Response]) -> Async
 )
 async def test_invalid_response_is_retried_and_then_reported(bad: Any, autojump_clock: Any) -> None:
     fake = FakeTron()
-    async with nodes_over(fake) as nodes:
+    async with quorum_of(fake) as nodes:
         fake.changed["walletsolidity/getblock"] = [bad] * len(PAUSES_S)
         assert (await nodes.head()).ref.number == 20_000
         fake.changed["walletsolidity/getblock"] = [bad] * 10
@@ -122,14 +115,14 @@ async def test_unresponsive_node_times_out_within_two_minutes(autojump_clock: An
     async def silent(request: httpx.Request) -> httpx.Response:
         await trio.sleep_forever()
 
-    async with nodes_over(silent) as nodes:
+    async with quorum_of(silent) as nodes:
         with trio.fail_after(120), pytest.raises(UnavailableError, match="no response within 20 s"):
             await nodes.prices()
 
 
 async def test_two_nodes_are_compared_at_the_lower_head(autojump_clock: Any) -> None:
     one, other = FakeTron(20_000), FakeTron(19_990)
-    async with nodes_over(one, other) as nodes:
+    async with quorum_of(one, other) as nodes:
         assert (await nodes.head()).ref.number == 19_990
         other.changed["wallet/getblock"] = FakeTron().block(19_990) | {"blockID": f"{19_990:016x}" + "ee" * 24}
         with pytest.raises(UnavailableError, match=r"(?s)disagree .* block 19990: .*example reports .*example "):
@@ -139,9 +132,9 @@ async def test_two_nodes_are_compared_at_the_lower_head(autojump_clock: Any) -> 
 async def test_quorum_is_two_of_three_but_not_one_of_two(autojump_clock: Any) -> None:
     broken = FakeTron()
     broken.changed["wallet/getblock"] = httpx.Response(503)
-    async with nodes_over(broken, FakeTron(), FakeTron()) as nodes:
+    async with quorum_of(broken, FakeTron(), FakeTron()) as nodes:
         assert await nodes.genesis() == bytes(32)
-    async with nodes_over(broken, FakeTron()) as nodes:
+    async with quorum_of(broken, FakeTron()) as nodes:
         with pytest.raises(UnavailableError, match=r"a\.example .*HTTP 503"):
             await nodes.genesis()
 
@@ -149,7 +142,7 @@ async def test_quorum_is_two_of_three_but_not_one_of_two(autojump_clock: Any) ->
 async def test_events_are_complete_despite_result_limits(autojump_clock: Any) -> None:
     fake = FakeTron()
     fake.logs = [log(block, place) for block in (99, 100, 101, 6_000, 13_999, 14_000) for place in range(3)]
-    async with nodes_over(fake) as nodes:
+    async with quorum_of(fake) as nodes:
         found = await nodes.logs(TOKEN, [b"\xab" * 32], fake.time(100), fake.time(14_000))
         assert [(one.block, one.place) for one in found] == [
             (block, place) for block in (100, 101, 6_000, 13_999) for place in range(3)
@@ -165,7 +158,7 @@ async def test_events_are_complete_despite_result_limits(autojump_clock: Any) ->
 async def test_events_omitted_by_one_node_are_detected(autojump_clock: Any) -> None:
     honest, other = FakeTron(), FakeTron()
     honest.logs, other.logs = [log(5), log(6)], [log(5)]
-    async with nodes_over(honest, other) as nodes:
+    async with quorum_of(honest, other) as nodes:
         with pytest.raises(UnavailableError, match="disagree about events"):
             await nodes.logs(TOKEN, [], BEGAN, honest.time(100))
 
@@ -177,7 +170,7 @@ def info(**more: Any) -> Any:
 async def test_transaction_outcome_requires_both_nodes_to_agree(autojump_clock: Any) -> None:
     one, other = FakeTron(), FakeTron()
     path, before, after = "walletsolidity/gettransactioninfobyid", one.time(30_000), one.time(10)
-    async with nodes_over(one, other) as nodes:
+    async with quorum_of(one, other) as nodes:
         assert (await nodes.outcome(NAME, before)).state is OutcomeState.WAITING
         assert (await nodes.outcome(NAME, after)).state is OutcomeState.EXPIRED
         other.solid = 5  # lagging: this node may still see the transaction
@@ -201,7 +194,7 @@ async def test_transaction_outcome_requires_both_nodes_to_agree(autojump_clock: 
 async def test_broadcast_succeeds_when_one_node_accepts_it(autojump_clock: Any) -> None:
     one, other = FakeTron(), FakeTron()
     path = "wallet/broadcasthex"
-    async with nodes_over(one, other) as nodes:
+    async with quorum_of(one, other) as nodes:
         one.changed[path] = {"code": "SIGERROR", "message": b"validate \x1b[2Jsignature".hex()}
         await nodes.send(SIGNED)
         other.changed[path] = [{"code": "SERVER_BUSY"}, {"code": "DUP_TRANSACTION_ERROR"}]
@@ -344,7 +337,52 @@ async def test_man_in_the_middle_behind_tor_fails_certificate_check(tmp_path: Pa
     assert asked_for == ["tron.example"]
 
 
-async def test_missing_tor_is_reported(autojump_clock: Any) -> None:
+async def test_missing_tor_is_reported(monkeypatch: Any) -> None:
+    monkeypatch.setattr("node.tron.connection.PAUSES_S", ())
     async with open_node("https://api.example.org", Path("/nowhere/socks")) as node:
         with pytest.raises(UnavailableError, match="is tor running"):
             await node.chain.solid()
+
+
+@asynccontextmanager
+async def node_on_loopback(serve: Any) -> AsyncIterator[TronNode]:
+    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    url = f"http://127.0.0.1:{listener.socket.getsockname()[1]}"
+    async with trio.open_nursery() as nursery, open_node(url, None) as node:
+        nursery.start_soon(trio.serve_listeners, serve, [listener])
+        yield node
+        nursery.cancel_scope.cancel()
+
+
+async def test_oversized_response_is_refused(monkeypatch: Any) -> None:
+    monkeypatch.setattr("node.tron.connection.PAUSES_S", ())
+    monkeypatch.setattr("node.tron.connection.ANSWER_BYTES_MAX", 10)
+
+    async def serve(stream: trio.SocketStream) -> None:
+        await stream.send_all(b"HTTP/1.1 200 OK\r\ncontent-length: 11\r\n\r\n" + bytes(11))
+        await trio.sleep_forever()
+
+    async with node_on_loopback(serve) as node:
+        with pytest.raises(UnavailableError, match="larger than 10 bytes"):
+            await node.prices()
+
+
+async def test_cancelled_request_hangs_up_on_a_node_that_keeps_sending() -> None:
+    request, hung_up = trio.CancelScope(), trio.Event()
+
+    async def serve(stream: trio.SocketStream) -> None:
+        await stream.receive_some()
+        await stream.send_all(b"HTTP/1.1 200 OK\r\ncontent-length: 1000000\r\n\r\n")
+        request.cancel()
+        with suppress(trio.BrokenResourceError):
+            while True:
+                await stream.send_all(b" ")
+                await trio.sleep(0.01)
+        hung_up.set()
+
+    async with node_on_loopback(serve) as node:
+        with request:
+            await node.prices()
+        with trio.fail_after(60):
+            await hung_up.wait()
+    assert request.cancelled_caught

@@ -10,6 +10,7 @@ from trio.testing import MockClock
 from consensus.ids import Digest, Millis
 from node.exits import UnavailableError
 from node.net.nursery import run_concurrently
+from node.tor.http import HttpError
 from node.tron.quorum import BroadcastRefusedError, TronNodes
 from node.tron.responses import Outcome, OutcomeState
 from node.tron.transactions import SignedTransaction
@@ -140,7 +141,7 @@ async def test_lite_node_without_jsonrpc_names_both_fixes_and_recovers(autojump_
 
     async def serve(request: httpx.Request) -> httpx.Response:
         if request.url.path == "/jsonrpc":
-            raise httpx.ConnectError("All connection attempts failed")
+            raise HttpError("[Errno 111] Connection refused")
         return await lite(request)
 
     async with quorum_of(serve) as nodes:

@@ -15,9 +15,9 @@ from node.secp256k1 import address_of, sign_digest
 from node.store.memory import MemoryStore
 from node.tron.outbox import TronOutbox
 from node.tron.responses import OutcomeState
-from node.tron.tor_forwarder import relay as copy_both_ways
 from node.tron.transactions import SignedTransaction, TrxTransfer, draft, txid
 from node.tron.worker_client import Tron, create_client, tron
+from tests.node.tron.relay import relay as copy_both_ways
 from tests.system.waiting import PATIENCE_S
 
 pytestmark = pytest.mark.component
