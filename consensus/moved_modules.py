@@ -357,6 +357,7 @@ MOVED: Final = {
     "node.testbed.visit": "node.testbed.sharing_demo",
     "node.timeline": "consensus.calendar",
     "node.tor.beside": "node.tor.blocking",
+    "node.tron.amounts": "node.amounts",
     "node.tron.answers": "node.tron.responses",
     "node.tron.asking": "node.tron.worker_client",
     "node.tron.comparing": "node.tron.quorum",

@@ -10,6 +10,7 @@ from typing import Final
 from consensus.ids import Address, Millis
 from node.accounts import calls
 from node.accounts.calls import SendCoinsArguments, SendCoinsResult
+from node.amounts import format_coins
 from node.chain.contract_calls import pay, pay_lucid
 from node.chain.execution.transactions import FEE_WEI
 from node.chain.follower import Chain
@@ -49,21 +50,17 @@ class TransferApi:
         if not self._outbox.wants(key):
             _, wei = await self._chain.account_of(self._outbox.address)
             if value + order.gas * FEE_WEI > wei:
-                takes = _format_amount(value + order.gas * FEE_WEI)
+                takes = format_coins(value + order.gas * FEE_WEI)
                 raise UnavailableError(
-                    f"the account 0x{self._outbox.address.hex()} has {_format_amount(wei)} coins, "
+                    f"the account 0x{self._outbox.address.hex()} has {format_coins(wei)} coins, "
                     f"but this costs up to {takes}: a node receives coins for each era in which it registers"
                 )
             if is_lucid and amount > (has := await self._chain.executor.lucid(self._chain.head, self._outbox.address)):
                 raise UnavailableError(
-                    f"the account has {_format_amount(has)} LUCID, but this transfer requires {_format_amount(amount)}"
+                    f"the account has {format_coins(has)} LUCID, but this transfer requires {format_coins(amount)}"
                 )
             await self._outbox.want(key, order, self._now(), value)
         status = await self._outbox.reach(key, IN_BLOCK)
         if status.state is CallState.FAILED:
             raise UnavailableError("the chain rejected the transfer: nothing was sent")
         return {"from": self._outbox.address.hex(), "to": to.hex(), "amount": str(amount), "block": status.block}
-
-
-def _format_amount(amount: int) -> str:
-    return f"{amount / 10**18:.6g}"

@@ -13,6 +13,7 @@ from itertools import accumulate
 from typing import Any, Final, NamedTuple, cast
 
 from consensus.ids import Address, Digest, Millis, keccak256
+from node.amounts import format_coins
 from node.chain import governance_calls
 from node.chain.contract_calls import Order, calldata
 from node.chain.execution.genesis import PLACES, ContractSet
@@ -264,8 +265,8 @@ class GovernanceApi:
         _, wei = await self._chain.account_of(account)
         if wei < order.gas * FEE_WEI:
             raise UnavailableError(
-                f"the account 0x{account.hex()} has {wei / 10**18:.6g} coins, but this costs up to "
-                f"{order.gas * FEE_WEI / 10**18:.6g}: "
+                f"the account 0x{account.hex()} has {format_coins(wei)} coins, but this costs up to "
+                f"{format_coins(order.gas * FEE_WEI)}: "
                 "a node receives coins for each era in which it registers, so keep it running and try again then"
             )
         return order

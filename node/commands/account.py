@@ -8,6 +8,7 @@ from typing import Any
 
 from node import value_parsers
 from node.accounts.calls import COLLECT, SEND_COINS, CollectArguments, SendCoinsArguments
+from node.amounts import format_coins
 from node.commands.confirming import add_yes, confirm_irreversible
 from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
@@ -41,7 +42,7 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Send coins or LUCID from the node's account, and print the block that includes the transfer."""
-    what = f"{_format_amount(args.amount)} {'LUCID' if args.lucid else 'coins'}"
+    what = f"{format_coins(args.amount)} {'LUCID' if args.lucid else 'coins'}"
     question = f"Send {what} to 0x{args.to} on this network's own chain? It cannot be undone."
     if not confirm_irreversible(console, (), question, "nothing was sent", yes=args.yes):
         return NO
@@ -57,8 +58,8 @@ def collect(args: argparse.Namespace, home: Home, console: Console) -> int:
     def show_progress(facts: Mapping[str, Any]) -> None:
         for account in facts["accounts"]:
             console.say(
-                f"0x{account['account']} has {_format_amount(account['lucid'])} LUCID and "
-                f"{_format_amount(account['wei'])} coins."
+                f"0x{account['account']} has {format_coins(account['lucid'])} LUCID and "
+                f"{format_coins(account['wei'])} coins."
             )
         if facts["accounts"] and not args.dry_run:
             console.say(f"Moving the balances to 0x{facts['to']}. Each transfer waits for the next block …")
@@ -77,13 +78,8 @@ def collect(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
-def _format_amount(amount: int | str) -> str:
-    """Format base units as a decimal amount, such as 0.05."""
-    return f"{int(amount) // 10**18}.{int(amount) % 10**18:018}".rstrip("0").rstrip(".")
-
-
 def _send_coins(home: Home, console: Console, to: str, amount: int, *, is_lucid: bool) -> int | None:
-    what = _format_amount(amount) + (" LUCID" if is_lucid else " coins")
+    what = format_coins(amount) + (" LUCID" if is_lucid else " coins")
     console.say(f"Sending {what} to 0x{to}. This usually takes until the next block …")
     transfer = SendCoinsArguments(to=to, amount=str(amount), lucid=is_lucid, name=os.urandom(16).hex())
     home.check()

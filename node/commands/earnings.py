@@ -10,6 +10,7 @@ from pathlib import Path
 from node import value_parsers
 from node.accounts.calls import MintedReward
 from node.accounts.monthly_earnings import MonthTotals, fetch_rewards, month_of, monthly_totals
+from node.amounts import format_amount, format_coins
 from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
 from node.commands.payout_requests import explain_requests
@@ -20,8 +21,6 @@ from node.exits import DONE, CommandError
 from node.network_spec.membership import joined_network
 from node.network_spec.stage_revisions import describe_spans, ledger_spans
 from node.payouts.calls import PAYOUTS, PayoutRow
-from node.payouts.payroll import usdt
-from node.tron.amounts import format_amount
 
 COLUMNS = ("time", "month", "month_closed", "slot", "block", "transaction", "account", "lucid")
 PAID_COLUMNS = ("payroll", "usdt_due", "usdt_fees", "usdt_paid", "tron_transaction", "rolls_on")
@@ -68,7 +67,7 @@ def _payouts(home: Home, console: Console, since: int) -> tuple[list[PayoutRow],
 def _table(rows: Sequence[MonthTotals], begins: int) -> Iterator[str]:
     yield f"{'month':<9}{'slots':>7}{'LUCID earned':>14}{'LUCID at month end':>23}{'share':>11}"
     for row in rows:
-        held = f"{int(row['lucid']) / 10**18:.2f}"
+        held = format_coins(row["lucid"], 2)
         share = f"{row['share_ppm'] / 10_000:.4f} %"
         still = "" if row["closed"] else "  still open"
         yield f"{row['month']:<9}{row['slots']:>7}{row['earned_lucid']:>14}{held:>23}{share:>11}{still}"
@@ -93,10 +92,16 @@ def _format_payouts(payouts: Sequence[PayoutRow], unknown: str | None) -> Iterat
         else:
             carried = f"carried over: less than {format_amount(payout['minimum'])} USDT is due"
             how = carried if payout["rolls_on"] else "TRON shows no payment yet"
-        fee, paid = ("" if amount is None else usdt(amount) for amount in (payout["fee"], payout["paid"]))
-        yield f"{payout['month']:<7}{_day(payout['ends']):<12}{usdt(payout['due']):>16}{fee:>12}{paid:>16}  {how}"
+        due, fee, paid = _amounts(payout)
+        yield f"{payout['month']:<7}{_day(payout['ends']):<12}{due:>16}{fee:>12}{paid:>16}  {how}"
     if not payouts:
         yield "No payroll owes this node anything yet: `lucid-node payroll show` shows the last one."
+
+
+def _amounts(payout: PayoutRow) -> list[str]:
+    """Return the cells for the USDT that was due, deducted and paid."""
+    amounts = payout["due"], payout["fee"], payout["paid"]
+    return ["" if amount is None else format_amount(amount, fixed=True) for amount in amounts]
 
 
 def _day(ms: int) -> str:
@@ -120,10 +125,10 @@ def _csv(rewards: Sequence[MintedReward], payouts: Sequence[PayoutRow], now: int
         known = reward["slot"], reward["block"], "0x" + reward["transaction"], "0x" + reward["account"], reward["lucid"]
         writer.writerow([*when(reward["time"]), *known, *[""] * len(PAID_COLUMNS)])
     for payout in payouts:
-        fee, paid = ("" if amount is None else usdt(amount) for amount in (payout["fee"], payout["paid"]))
+        due, fee, paid = _amounts(payout)
         columns = (
             payout["month"],
-            usdt(payout["due"]),
+            due,
             fee,
             paid,
             payout["txid"] or "",

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from consensus.ids import Address
 from node import value_parsers
+from node.amounts import format_coins
 from node.chain.governance_calls import (
     GOVERN,
     GOVERNANCE,
@@ -118,7 +119,7 @@ def _submit(args: argparse.Namespace, home: Home, console: Console, action: Gove
         else:
             console.say(
                 f"{_ACTIONS[action['do']]} proposal {facts['proposal'][:8]} costs at most "
-                f"{int(facts['takes']) / 10**18:.6g} coins, paid by this node's account 0x{facts['account']}."
+                f"{format_coins(facts['takes'])} coins, paid by this node's account 0x{facts['account']}."
             )
             if facts.get("problem"):
                 console.warn(f"warning: this proposal will have no effect: {facts['problem']}")

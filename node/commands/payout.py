@@ -12,8 +12,8 @@ from typing import Final
 from consensus.encoding import MalformedError
 from consensus.ids import Address
 from consensus.records import pack
-from consensus.rewards.revenue import USDT
 from node import value_parsers
+from node.amounts import format_amount
 from node.commands import payout_stages
 from node.commands.confirming import add_yes, confirm_irreversible, explain_interruption
 from node.commands.keys import write_new_file
@@ -56,7 +56,6 @@ from node.payouts.inbox import list_batches
 from node.payouts.kyc import attest_payments, check_not_withdrawn
 from node.payouts.kyc_list import decode_list, read_kyc_list
 from node.tron.addresses import format_address
-from node.tron.amounts import format_amount
 from node.tron.transactions import txid
 from node.wallet.signers import device_notice, parse_signer, sign_all, signer
 from pipeline import durable
@@ -166,9 +165,7 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(notice)
     if parse_signer(args.by)[0] == "ledger-blind":
         for order in orders:
-            console.say(
-                f"  {txid(order.raw).hex().upper()}  {format_address(order.to)}{order.amount / USDT:>16,.6f} USDT"
-            )
+            console.say(f"  {txid(order.raw).hex().upper()}  {_format_payment(order.to, order.amount)}")
     if not console.confirm("Sign this?", "nothing was signed", yes=args.yes):
         return NO
     signing = [Address(bytes.fromhex(signer)) for signer in found["signers"]]
@@ -225,7 +222,7 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     payments = [transaction for transaction in found["transactions"] if transaction["account"] is not None]
     for one in sorted(payments, key=lambda one: one["done"])[:SHOWN] if len(payments) > SHOWN else payments:
         end = "" if one["done"] else f"  not paid: {one['reason']}"
-        console.say(f"  {_tron(one['to'])}{one['amount'] / USDT:>16,.6f} USDT  {one['txid']}{end}")
+        console.say(f"  {_tron(one['to'])}{format_amount(one['amount'], fixed=True):>16} USDT  {one['txid']}{end}")
     if len(payments) > SHOWN:
         console.say(f"  and {len(payments) - SHOWN} more: --json lists all")
     paid = sum(payment["done"] for payment in payments)
@@ -323,7 +320,7 @@ def _format_orders(payouts: Payouts, file: BatchFile, orders: Sequence[PayrollOr
     for order in orders:
         if order.payment is None:
             yield (
-                f"{format_address(order.to)}{order.amount / USDT:>16,.6f} USDT  from the treasury to "
+                f"{_format_payment(order.to, order.amount)}  from the treasury to "
                 f"{'the KYC ' if order.to == payouts.kyc_router else 'the '}router"
             )
     for payment in payments[:SHOWN]:
@@ -332,14 +329,18 @@ def _format_orders(payouts: Payouts, file: BatchFile, orders: Sequence[PayrollOr
             if payment.payment is None or payment.payment.elsewhere is None
             else f", as requested by 0x{payment.payment.account.hex()}"
         )
-        yield f"{format_address(payment.to)}{payment.amount / USDT:>16,.6f} USDT{elsewhere}"
+        yield f"{_format_payment(payment.to, payment.amount)}{elsewhere}"
     if len(payments) > SHOWN:
         yield f"and {len(payments) - SHOWN} more"
     total = sum(net(batch, payment.payment) for payment in payments if payment.payment is not None)
     yield (
-        f"{format_count(len(payments), 'payment')} totalling {total / USDT:,.6f} USDT; "
-        f"{batch.fee / USDT:.2f} USDT was deducted from each for the TRON fee"
+        f"{format_count(len(payments), 'payment')} totalling {format_amount(total)} USDT; "
+        f"{format_amount(batch.fee)} USDT was deducted from each for the TRON fee"
     )
+
+
+def _format_payment(to: Address, amount: int) -> str:
+    return f"{format_address(to)}{format_amount(amount, fixed=True):>16} USDT"
 
 
 def _describe_sending(file: BatchFile, home: Home, *, with_cost: bool) -> Iterator[str]:

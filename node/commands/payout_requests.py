@@ -12,6 +12,7 @@ from consensus.ids import Address, Millis
 from consensus.records import pack
 from consensus.rewards.revenue import FEE_SHARE
 from node import value_parsers
+from node.amounts import format_amount
 from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
 from node.config import Home
@@ -36,7 +37,6 @@ from node.payouts.request_files import load_request, next_date, store_request
 from node.payouts.request_slots import sign_address
 from node.secp256k1 import address_of
 from node.tron.addresses import format_address
-from node.tron.amounts import format_amount
 from node.wallet.passphrases import unlock
 from pipeline import durable
 

@@ -9,6 +9,7 @@ from consensus.ids import Millis
 from consensus.records import unpack
 from consensus.rewards.revenue import USDT
 from node import value_parsers
+from node.amounts import format_amount
 from node.commands.confirming import add_yes, confirm_irreversible, describe_cost, explain_interruption
 from node.commands.network import write_terms
 from node.commands.options import CommandParser
@@ -21,7 +22,6 @@ from node.network_spec.network_file import PayingTerms, payouts_of
 from node.network_spec.payout_config import Payouts
 from node.payouts.calls import FOUND_PAYOUTS, REVIEW_SETUP, FoundPayoutsArguments, SetupReview
 from node.tron.addresses import format_address, is_ethereum
-from node.tron.amounts import format_amount
 from node.wallet.passphrases import unlock
 
 _USUAL_CAP: Final = 1_000 * USDT

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Final, cast
 
 from node import value_parsers
+from node.amounts import format_amount
 from node.commands.confirming import add_yes, describe_cost, explain_interruption
 from node.commands.options import CommandParser
 from node.config import Home
@@ -19,7 +20,6 @@ from node.network_spec.network_file import NetworkTerms, stages_of
 from node.network_spec.stage_revisions import advise_on_nodes, describe_stages
 from node.output_files import output
 from node.payouts.stage_calls import ADD_STAGE, GO_LIVE, MIGRATE, REVIEW_STAGE, UPGRADE, StageArguments, StageReview
-from node.tron.amounts import format_amount
 from node.wallet.passphrases import unlock
 
 _WHO: Final = (

@@ -9,6 +9,7 @@ from typing import Final
 
 from consensus.encoding import MalformedError
 from consensus.rewards.revenue import PAYABLE_MIN, USDT, FeeRule
+from node.amounts import format_amount, format_coins
 from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
 from node.commands.payroll_recompute import define_recompute
@@ -18,7 +19,7 @@ from node.control.client import ask, memory_file
 from node.exits import DONE, NO, UsageError
 from node.input_files import read_input
 from node.payouts.calls import CHECK_PAYROLL, PAYROLL, PayrollArguments, PayrollResult
-from node.payouts.payroll import PAYROLL_BYTES_MAX, Payroll, PayrollRow, payroll_hash, read_payroll, usdt
+from node.payouts.payroll import PAYROLL_BYTES_MAX, Payroll, PayrollRow, payroll_hash, read_payroll
 from node.tron.addresses import format_address
 from node.value_parsers import payout_period
 
@@ -100,9 +101,9 @@ def _summary(facts: PayrollResult) -> Iterator[str]:
         if facts["holders"]
         else "in the next period, because no account has LUCID"
     )
-    goes = f"the vault then has {_format_amount(facts['vault_after'])} of {_format_amount(facts['goal'])}"
+    goes = f"the vault then has {format_amount(facts['vault_after'])} of {format_amount(facts['goal'])}"
     fee = facts["reference_fee"]
-    fee_rule = "" if fee is None else f", or too little for a fee of {_format_amount(fee)} at their fee share"
+    fee_rule = "" if fee is None else f", or too little for a fee of {format_amount(fee)} at their fee share"
     for what, amount, remark in (
         ("income", facts["income"], "paid into the treasury, in USDT"),
         ("taxes", facts["tax"], "18 %"),
@@ -117,7 +118,7 @@ def _summary(facts: PayrollResult) -> Iterator[str]:
             f"for {facts['rolled']} accounts that are due less than {PAYABLE_MIN // USDT} USDT{fee_rule}",
         ),
     ):
-        yield f"  {what:<15}{_format_amount(amount):>22}  {remark}"
+        yield f"  {what:<15}{format_amount(amount, fixed=True):>22}  {remark}"
     yield f"  {'hash':<15}{facts['hash']}: the same on every node that agrees"
     if not facts["proven"]:
         yield (
@@ -134,14 +135,10 @@ def _table(rows: list[PayrollRow], rule: FeeRule) -> Iterator[str]:
     for one in first:
         how = "due, node operator" if one.is_worker else "due"
         how = "" if not one.due else "carried over" if one.due < rule.minimum(one.account) else how
-        amounts = f"{one.lucid / 10**18:>16.2f}{_format_amount(one.due):>18}"
+        amounts = f"{format_coins(one.lucid, 2):>16}{format_amount(one.due, fixed=True):>18}"
         yield f"{format_address(one.account):<36}{amounts}  {how}".rstrip()
     if len(rows) > len(first):
         yield f"{len(rows) - len(first)} more accounts are due less: `--csv FILE` writes all of them."
-
-
-def _format_amount(amount: int) -> str:
-    return f"{amount // USDT:,}.{amount % USDT:06}"
 
 
 def _csv(month: int, rows: list[PayrollRow], rule: FeeRule) -> str:
@@ -149,9 +146,13 @@ def _csv(month: int, rows: list[PayrollRow], rule: FeeRule) -> str:
     writer = csv.writer(out)
     writer.writerow(COLUMNS)
     for row in rows:
-        lucid = f"{row.lucid // 10**18}.{row.lucid % 10**18:018}"
+        lucid = format_coins(row.lucid, 18)
         is_carried = 0 < row.due < rule.minimum(row.account)
-        columns = ("yes" if row.is_worker else "no"), usdt(row.due), ("yes" if is_carried else "no")
+        columns = (
+            ("yes" if row.is_worker else "no"),
+            format_amount(row.due, fixed=True),
+            ("yes" if is_carried else "no"),
+        )
         writer.writerow([month, "0x" + row.account.hex(), format_address(row.account), lucid, *columns])
     return out.getvalue()
 

@@ -3,6 +3,7 @@
 import argparse
 from collections.abc import Iterator
 
+from node.amounts import format_amount
 from node.commands.confirming import add_yes
 from node.commands.options import CommandParser
 from node.config import Home
@@ -10,7 +11,6 @@ from node.console import Console
 from node.control.client import ask
 from node.exits import DONE, NO
 from node.payouts.books_calls import RECOMPUTE_PAYROLL, RecomputeArguments, RecomputeResult
-from node.payouts.payroll import usdt
 from node.value_parsers import payout_period
 
 
@@ -52,7 +52,8 @@ def _differences(found: RecomputeResult) -> Iterator[str]:
             ("income", period["old_income"], period["new_income"]),
             ("due", period["old_due"], period["new_due"]),
         ):
-            yield f"  {what:<8}{'unknown' if old is None else usdt(old):>20}{usdt(new):>20}"
+            stored = "unknown" if old is None else format_amount(old, fixed=True)
+            yield f"  {what:<8}{stored:>20}{format_amount(new, fixed=True):>20}"
         yield f"  Accounts whose amount changes: {period['accounts']}"
     if found["payments"]:
         yield f"Payments on TRON: {found['payments']}. They follow the recomputed payrolls, not the stored ones."

@@ -7,6 +7,7 @@ from typing import TypeVar
 import trio
 
 from node import value_parsers
+from node.amounts import format_amount
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
@@ -14,7 +15,6 @@ from node.exits import DONE, CommandError, UsageError
 from node.sandbox.blocks import FAUCET
 from node.testbed.faucet import Faucet, open_faucet
 from node.tron.addresses import format_address, parse_recipient
-from node.tron.amounts import format_amount
 from node.tron.transactions import TrxTransfer
 from pipeline.session import cause
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from consensus.ids import Address
+from node.amounts import format_amount
 from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
 from node.config import Home
@@ -15,7 +16,6 @@ from node.console import Console, format_time
 from node.control.client import ask
 from node.exits import DONE, NO
 from node.payouts.books_calls import TREASURY_STATEMENT, StatementArguments, StatementResult
-from node.payouts.payroll import usdt
 from node.tron.addresses import format_address
 from node.value_parsers import payout_period
 
@@ -62,16 +62,12 @@ def statement(args: argparse.Namespace, home: Home, console: Console) -> int:
     return NO if found["problems"] else DONE
 
 
-def _amount(amount: int) -> str:
-    return f"{'-' if amount < 0 else ''}{usdt(abs(amount))}"
-
-
 def _address(address: str) -> str:
     return format_address(Address(bytes.fromhex(address)))
 
 
 def _line(name: str, *amounts: int) -> str:
-    return f"  {name:<26}" + "".join(f"{_amount(amount):>18}" for amount in amounts)
+    return f"  {name:<26}" + "".join(f"{format_amount(amount, fixed=True):>18}" for amount in amounts)
 
 
 def _balances(found: StatementResult) -> Iterator[str]:
@@ -104,7 +100,7 @@ def _transfers(found: StatementResult) -> Iterator[str]:
     for entry in found["entries"]:
         if entry["kind"] in ("move", "manual_payment") and entry["to"] is not None:
             what = f"move of {entry['remark']}" if entry["kind"] == "move" else "manual payment"
-            amount = _amount(-entry["amount"])
+            amount = format_amount(-entry["amount"], fixed=True)
             yield f"Period {entry['month']}, {what}: {amount} to {_address(entry['to'])} in {entry['txid']}"
 
 
@@ -112,7 +108,10 @@ def _csv(found: StatementResult) -> str:
     """Return the entries between the opening and closing balances. No field contains user-written text."""
 
     def amounts(funds: Mapping[str, int]) -> list[str]:
-        return [_amount(amount) for amount in (sum(funds.values()), *(funds.get(fund, 0) for fund in _FUNDS))]
+        return [
+            format_amount(amount, fixed=True)
+            for amount in (sum(funds.values()), *(funds.get(fund, 0) for fund in _FUNDS))
+        ]
 
     out = StringIO()
     writer = csv.writer(out)
@@ -123,7 +122,7 @@ def _csv(found: StatementResult) -> str:
         writer.writerow([entry["month"], entry["kind"], *amounts(entry["changes"]), to, entry["txid"], entry["remark"]])
     writer.writerow([found["last"], "closing", *amounts(found["closing"]), "", "", ""])
     for account in found["accounts"]:
-        balance = _amount(account["closing"])
+        balance = format_amount(account["closing"], fixed=True)
         writer.writerow([found["last"], "balance", balance, *[""] * len(_FUNDS), _address(account["address"]), "", ""])
     return out.getvalue()
 

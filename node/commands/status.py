@@ -6,6 +6,7 @@ from typing import Final
 
 from consensus.replicas.placement import REPLICAS
 from node.alerts.findings import DUPLICATE_IDENTITY
+from node.amounts import format_coins
 from node.commands.epochs import EpochFormatter, epoch_number, joined_epoch_formatter
 from node.commands.options import CommandParser
 from node.commands.traffic_text import traffic_lines
@@ -68,8 +69,8 @@ def _running_lines(facts: RunningStatus, when: EpochFormatter, *, is_isolated: b
         yield f"DUPLICATE  {DUPLICATE_IDENTITY}"
     if (account := facts.get("account")) is not None:
         yield (
-            f"account    0x{account['address']}: {int(account['lucid']) / 10**18:,.2f} LUCID, coins for gas "
-            f"{int(account['wei']) / 10**18:.6f}; {format_count(facts['transactions_waiting'], 'transaction')} pending"
+            f"account    0x{account['address']}: {format_coins(account['lucid'], 2)} LUCID, coins for gas "
+            f"{format_coins(account['wei'], 6)}; {format_count(facts['transactions_waiting'], 'transaction')} pending"
         )
     yield f"traffic    {size(facts['bytes_in'])} in, {size(facts['bytes_out'])} out on open connections"
     if "traffic" in facts:  # a daemon that was started before an update does not report this

@@ -9,6 +9,7 @@ from typing import Final
 
 from consensus.ids import Address
 from node import value_parsers
+from node.amounts import format_amount
 from node.commands.confirming import add_yes, explain_interruption
 from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
@@ -34,7 +35,6 @@ from node.payouts.order_calls import (
 )
 from node.payouts.purposes import Purpose
 from node.tron.addresses import format_address, parse
-from node.tron.amounts import format_amount
 from node.tron.transactions import SignedTransaction, signer_of
 from node.value_parsers import decode_text
 from node.wallet.signers import device_notice, sign_all, signer

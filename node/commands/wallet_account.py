@@ -7,6 +7,7 @@ from functools import partial
 from typing import Any, Final
 
 from node import value_parsers
+from node.amounts import TRX, format_amount
 from node.commands import wallet_keys, wallet_multisig
 from node.commands.confirming import add_yes, explain_interruption
 from node.commands.options import CommandParser
@@ -17,10 +18,8 @@ from node.control.client import ask
 from node.exits import DONE, NO, UsageError
 from node.payouts.calls import TRON_ACCOUNT, TRON_ORDER, TronAccountSummary, TronOrderArguments, TronOrderResult
 from node.tron.addresses import format_address, parse, parse_recipient
-from node.tron.amounts import format_amount
 from node.value_parsers import withdrawal
 
-MICRO: Final = 1_000_000
 SINGLE_NODE_WARNING: Final = (
     "Only one TRON node was queried, so its response is unconfirmed: add a second one under [tron] in config.toml."
 )
@@ -123,7 +122,7 @@ def _confirm_and_send(
     if args.account is not None:
         order["from"] = format_address(parse(args.account))
     quote = ask(home.path, TRON_ORDER, order | {"look": True})
-    a_day = quote["energy_a_trx"] * quote["amount"] / MICRO
+    a_day = quote["energy_a_trx"] * quote["amount"] / TRX
     saves = format_amount(round(quote["energy_price"] * a_day))
     console.say(
         summary.format(**{**quote, "amount": format_amount(quote["amount"])}, energy_a_day=round(a_day), saves=saves)

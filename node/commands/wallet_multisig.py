@@ -11,6 +11,7 @@ from typing import Any
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address
+from node.amounts import format_amount
 from node.commands.confirming import add_yes, confirm_irreversible
 from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
@@ -94,7 +95,7 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
         home.path, SEND_SIGNED, asked, progress=lambda _: progress.show("Accepted by TRON; final in about a minute")
     )
     progress.end()
-    fee = f", for a fee of {found['fee'] / 10**6:g} TRX" if found["fee"] else ""  # a lite node does not report it
+    fee = f", for a fee of {format_amount(found['fee'])} TRX" if found["fee"] else ""  # a lite node reports none
     console.say(f"The transaction is final in block {found['block']}{fee}.")
     console.result(found)
     return DONE

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Sequence
 from typing import Annotated, Final, TypedDict
 
 from consensus.ids import Millis
+from node.amounts import format_amount
 from node.console import format_time
 from node.control.declaration import Hex, Time
 from node.exits import UsageError
@@ -11,7 +12,6 @@ from node.network_spec.network_file import NetworkTerms, PayingTerms, StagedTerm
 from node.network_spec.payout_config import LedgerMode, ledger_mode
 from node.network_spec.stages import PayoutStage
 from node.tron.addresses import format_address
-from node.tron.amounts import format_amount
 
 NOTICE_PERIODS_MAX: Final = 24
 """The latest start of a stage, in periods from now. A later one is a typing error, and would hold up all others."""

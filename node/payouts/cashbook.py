@@ -12,12 +12,12 @@ import trio
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, keccak256
 from consensus.records import pack, unpack
+from node.amounts import format_amount
 from node.exits import UnavailableError, reason
 from node.network_spec.payout_config import Payouts
 from node.payouts.cashbook_page import CashbookPage
 from node.payouts.income import NEVER, CloseProgress, FinishedScans, TransferReader, TronBalances, UnreconciledError
 from node.payouts.payroll import MonthSpan
-from node.tron.amounts import format_amount
 from pipeline import durable
 
 

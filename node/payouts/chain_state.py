@@ -11,10 +11,9 @@ from consensus.ids import Address, Digest
 from node.exits import UnavailableError
 from node.network_spec.payout_config import Payouts
 from node.tron.addresses import format_address
-from node.tron.reader import ContractRead, TronSimulator, read_numbers
+from node.tron.reader import BALANCE_OF, ContractRead, TronSimulator, read_numbers
 from node.tron.responses import BlockAt, Outcome, Prices, TronAccount
 
-_BALANCE: Final = "balanceOf(address)"
 _FROZEN: Final = "isBlackListed(address)"
 PAID: Final = "paid(bytes32)"
 
@@ -80,7 +79,9 @@ async def read_holders(
     own = (payouts.treasury, payouts.router, payouts.kyc_router)
     await _check_token(tron, payouts)
     accounts = list(dict.fromkeys([*own, *recipients]))
-    reads = [ContractRead(payouts.usdt, function, account) for account in accounts for function in (_BALANCE, _FROZEN)]
+    reads = [
+        ContractRead(payouts.usdt, function, account) for account in accounts for function in (BALANCE_OF, _FROZEN)
+    ]
     numbers = await read_numbers(tron, reads, payouts.treasury)
     holders = dict(zip(accounts, map(TokenHolder, numbers[::2], map(bool, numbers[1::2])), strict=True))
     for account in own:

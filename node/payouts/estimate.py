@@ -15,6 +15,7 @@ from functools import partial
 from typing import Final
 
 from consensus.ids import Address, Digest, Network
+from node.amounts import TRX, format_amount
 from node.exits import UnavailableError
 from node.net.nursery import run_concurrently
 from node.network_spec.payout_config import Payouts
@@ -23,9 +24,8 @@ from node.payouts.chain_state import PAID, RouterState, TokenHolder, TronViews
 from node.payouts.payroll import payment_id
 from node.tron import routers
 from node.tron.addresses import format_address
-from node.tron.amounts import format_amount
-from node.tron.fees import TRX, TronFee, fee_of, total_of
-from node.tron.reader import ContractRead, read_numbers
+from node.tron.fees import TronFee, fee_of, total_of
+from node.tron.reader import BALANCE_OF, ContractRead, read_numbers
 from node.tron.responses import Prices, TronAccount
 from node.tron.transactions import BlockRef, ContractCall, draft
 
@@ -164,7 +164,7 @@ async def measure_costs(
         partial(energy, _TRANSFER, os.urandom(20), 1),  # anybody could send USDT to a fixed address
         partial(energy, _TRANSFER, sender, 1),
         partial(energy, "isBlackListed(address)", sender),
-        partial(energy, "balanceOf(address)", sender),
+        partial(energy, BALANCE_OF, sender),
     )
     return BatchCosts(payouts, prices, treasury, states, holders, one_off, to_new, to_old, frozen + 2 * balance)
 

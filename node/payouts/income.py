@@ -19,6 +19,7 @@ from typing import Final, Protocol
 import trio
 
 from consensus.ids import Address, Digest, Millis, keccak256
+from node.amounts import format_amount
 from node.console import format_time
 from node.exits import UnavailableError
 from node.net.nursery import run_concurrently
@@ -27,7 +28,7 @@ from node.payouts.cashbook_page import DESTROYED, CashbookAccount, CashbookPage,
 from node.payouts.payroll import MonthSpan
 from node.tron import routers
 from node.tron.addresses import format_address
-from node.tron.amounts import format_amount
+from node.tron.reader import BALANCE_OF
 from node.tron.responses import BlockAt, SimulationResult, SolidView, TronAccount, TronLog
 
 TRANSFER: Final = Digest(keccak256(b"Transfer(address,address,uint256)"))
@@ -245,7 +246,7 @@ class TransferReader:
         )
 
     async def _read_balance(self, account: Address) -> list[SolidView]:
-        data = routers.call("balanceOf(address)", account)
+        data = routers.call(BALANCE_OF, account)
         return await self._tron.solid_views(self._payouts.usdt, data, self._payouts.treasury)
 
     async def _wait_solid(self, until: Millis) -> None:

@@ -20,6 +20,7 @@ from consensus.calendar import Timeline
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest
 from consensus.records import pack
+from node.amounts import format_amount, format_coins
 from node.chain.contract_calls import calldata
 from node.chain.execution.genesis import PLACES
 from node.chain.execution.worker_protocol import number_of
@@ -40,7 +41,6 @@ from node.payouts.payroll import (
     largest_holders,
     payment_id,
     read_payroll,
-    usdt,
 )
 from node.payouts.payroll_payments import contradicts, payments_for
 from node.payouts.payroll_replacement import finish_replacement
@@ -253,8 +253,9 @@ class PayrollCalculator:
             payments = payments_for(range(period, pages[-1].month), chained, pages)
             if not payments or contradicts(payments, payroll):
                 raise WrongPayrollError(
-                    f"the stored payroll of payout period {period} has an income of {usdt(payroll.income)} USDT, "
-                    f"but the treasury received {usdt(came)}: run `lucid-node payroll recompute {period}`"
+                    f"the stored payroll of payout period {period} has an income of "
+                    f"{format_amount(payroll.income)} USDT, but the treasury received {format_amount(came)}: "
+                    f"run `lucid-node payroll recompute {period}`"
                 )
         self._audited = max(self._audited, month)
 
@@ -348,7 +349,7 @@ class PayrollCalculator:
         (supply,) = await self._chain.executor.calls(self._chain.head, PLACES["LucidToken"], asked)
         if (missing := number_of(supply or b"") - sum(found.values())) != 0:
             raise UnavailableError(
-                f"the holders of {missing / 10**18:.6f} LUCID are unknown, because this node's chain starts after "
+                f"the holders of {format_coins(missing)} LUCID are unknown, because this node's chain starts after "
                 "they received it: check the payroll of a node that has the whole chain with `lucid-node payroll "
                 "check FILE`"
             )

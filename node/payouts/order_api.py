@@ -10,6 +10,7 @@ import trio
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address
+from node.amounts import format_amount
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
@@ -33,9 +34,9 @@ from node.payouts.treasury import missing_signers
 from node.payouts.treasury_api import SIGNED, wait_final
 from node.tron import routers
 from node.tron.addresses import format_address
-from node.tron.amounts import format_amount
-from node.tron.fees import MARGIN_PERCENT, fee_of
+from node.tron.fees import MARGIN_PERCENT, fee_of, total_of
 from node.tron.outbox import TronOutbox
+from node.tron.reader import read_balance
 from node.tron.responses import OutcomeState
 from node.tron.router_state import pending_change, read_router, settings_of, version_of
 from node.tron.transactions import EXPIRES_MS_MAX, ContractCall, SignedTransaction, draft, read, signer_of, txid
@@ -165,8 +166,11 @@ class TreasuryOrderApi:
     ) -> OrderReview:
         """Describe an order. Raises UnavailableError if the treasury cannot pay its fees."""
         treasury, prices = await self._tron.account(self._payouts.treasury), await self._tron.prices()
-        sun = max(0, sum(costs.energies) - treasury.energy) * prices.energy
-        sun += sum(fee_of(signed.raw, treasury, prices, signatures=NEEDED).full for signed in transactions)
+        fees = [
+            fee_of(signed.raw, treasury, prices, energy=energy, signatures=NEEDED)
+            for signed, energy in zip(transactions, costs.energies, strict=True)
+        ]
+        sun = total_of(fees, treasury, prices, reserve=0)
         if treasury.sun < sun:
             raise UnavailableError(
                 f"this order burns up to {format_amount(sun)} TRX, but the treasury has {format_amount(treasury.sun)}: "
@@ -239,7 +243,7 @@ class TreasuryOrderApi:
                 "kyc": at % 2 == 1,
                 "current": router not in payouts.former_routers,
                 "paused": (await read_router(tron, router, "paused()", ["bool"]))[0],
-                "usdt": (await read_router(tron, payouts.usdt, "balanceOf(address)", ["uint256"], router))[0],
+                "usdt": await read_balance(tron, payouts.usdt, router),
             }
             for at, router in enumerate(payouts.all_routers)
         ]

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, Network
 from consensus.signing import digest
+from node.amounts import format_amount
 from node.console import format_time
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
@@ -24,7 +25,7 @@ from node.payouts.statement_api import FinalBooks
 from node.secp256k1 import sign_digest, signer_of_digest
 from node.tron import routers
 from node.tron.addresses import format_address, parse, parse_recipient
-from node.tron.amounts import format_amount
+from node.tron.reader import read_balance
 from node.tron.router_state import address_at, pending_change, read_router, settings_of, version_of
 from node.tron.routers import Disbursement, PayoutReason, RouterSettings
 from node.tron.transactions import ContractCall
@@ -262,7 +263,7 @@ class OrderPlanner:
         name = format_address(router)
         if router not in self._payouts.all_routers:
             raise UsageError(f"{name} is not a router of this treasury: `lucid-node treasury routers` lists them")
-        (has,) = await read_router(self._tron, self._payouts.usdt, "balanceOf(address)", ["uint256"], router)
+        has = await read_balance(self._tron, self._payouts.usdt, router)
         amount = request.get("amount") or has
         if not 0 < amount <= has:
             raise CheckFailedError(

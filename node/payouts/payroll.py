@@ -21,8 +21,9 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, Millis, Network, keccak256
 from consensus.merkle import leaf, root
 from consensus.records import Added, Most, Size, pack, unpack
-from consensus.rewards.revenue import USDT, Books, FeeRule, MonthClose, close_month, split
+from consensus.rewards.revenue import Books, FeeRule, MonthClose, close_month, split
 from consensus.signing import digest
+from node.amounts import format_amount, format_coins
 
 PAYROLL_BYTES_MAX: Final = (1 << 26) + (1 << 25) + 1_024
 NOTHING_BEFORE: Final = Digest(bytes(32))
@@ -292,13 +293,8 @@ def _format_field(field: str, value: object) -> str:
         case bool():
             return "yes" if value else "no"
         case int() if field in _MONEY:
-            return f"{usdt(value)} USDT"
+            return f"{format_amount(value, fixed=True)} USDT"
         case int() if field == "lucid":
-            return f"{value / 10**18:.6f}"
+            return format_coins(value, 6)
         case _:
             return str(value)
-
-
-def usdt(amount: int) -> str:
-    """Format µUSDT as USDT with six decimal places."""
-    return f"{amount // USDT}.{amount % USDT:06}"

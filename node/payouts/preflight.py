@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, Millis
+from node.amounts import format_amount
 from node.exits import CheckFailedError, UnavailableError
 from node.network_spec.payout_config import Payouts
 from node.payouts.batch import SIGNING, BatchFile, PayrollBatch, PayrollOrder, PayrollPayment, net, to_attest
@@ -17,7 +18,6 @@ from node.payouts.payroll import payment_id
 from node.secp256k1 import signer_of_digest
 from node.tron import routers
 from node.tron.addresses import format_address
-from node.tron.amounts import format_amount
 from node.tron.reader import ContractRead, ask_each, read_numbers
 from node.tron.responses import OutcomeState, TronAccount
 from node.tron.transactions import ContractCall, operations_of, read, txid

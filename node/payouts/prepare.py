@@ -9,6 +9,7 @@ from typing import Final, NamedTuple, Protocol
 
 from consensus.ids import Address, Millis, Network
 from consensus.rewards.revenue import USDT
+from node.amounts import TRX, format_amount
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
 from node.payouts.batch import (
@@ -28,9 +29,6 @@ from node.payouts.payroll import Payroll, payment_id, payroll_hash
 from node.payouts.preflight import check_funds
 from node.payouts.request_rules import HeldPayment, RequestRules
 from node.tron import routers
-from node.tron.amounts import format_amount
-from node.tron.fees import TRX
-from node.tron.reader import TronSimulator
 from node.tron.transactions import EXPIRES_MS_MAX
 
 LASTS_MS: Final = 23 * 3_600_000
@@ -39,13 +37,6 @@ FEE_MAX: Final = 10 * USDT
 """The highest fee that is deducted from a payment. If TRON charges more, the treasury bears the rest."""
 TRX_PRICE_MAX: Final = 2 * USDT
 """Above this price of one TRX, a fee beyond FEE_MAX is taken for a typing mistake."""
-
-
-async def balance(tron: TronSimulator, payouts: Payouts, account: Address) -> int:
-    """Return a TRON account's USDT balance, in millionths."""
-    return int.from_bytes(
-        (await tron.view(payouts.usdt, routers.call("balanceOf(address)", account), account)).output, "big"
-    )
 
 
 class MonthLists(Protocol):
@@ -188,7 +179,7 @@ class BatchBuilder:
                 raise CheckFailedError(f"this batch attests 0x{payment.account.hex()}, which is not a node operator")
         if not 0 <= batch.fee <= FEE_MAX:
             raise CheckFailedError(
-                f"this batch deducts a fee of {batch.fee / USDT:.2f} USDT from each payment, "
+                f"this batch deducts a fee of {format_amount(batch.fee)} USDT from each payment, "
                 f"more than {FEE_MAX // USDT}"
             )
         for router, given, is_worker in (

@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 from consensus.ids import Address, Millis
 from consensus.rewards.revenue import FEE_SHARE
+from node.amounts import format_amount
 from node.exits import CheckFailedError
 from node.network_spec.payout_config import Payouts
 from node.payouts.batch import PayoutAddress, PayrollBatch, PayrollPayment, net
@@ -16,7 +17,6 @@ from node.payouts.payroll import Payroll
 from node.payouts.recipients import known_accounts, recipient_problem, usdt_problem
 from node.payouts.requests import RequestBook
 from node.tron.addresses import format_address
-from node.tron.amounts import format_amount
 from node.tron.reader import TronSimulator
 
 RECHECK_MS: Final = 86_400_000

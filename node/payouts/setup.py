@@ -13,6 +13,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from consensus.ids import Address, Digest, Network, keccak256
+from node.amounts import TRX, format_amount
 from node.exits import UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
 from node.payouts.treasury import multisig_permissions
@@ -20,7 +21,6 @@ from node.secp256k1 import address_of, sign_digest
 from node.store import Key
 from node.tron import routers
 from node.tron.addresses import format_address
-from node.tron.amounts import format_amount
 from node.tron.outbox import OPEN, TronOutbox
 from node.tron.quorum import BroadcastRefusedError
 from node.tron.responses import OutcomeState
@@ -38,7 +38,6 @@ from node.tron.transactions import (
 from node.tron.worker_client import Tron
 from pipeline.sealing.seal import expand, extract
 
-TRX: Final = 1_000_000
 DEPLOY_MOST: Final = 500 * TRX
 """The larger router takes 1.5 million energy to deploy (contracts/energy.json): 150 TRX at 100 sun per unit."""
 TREASURY_SPARE: Final = 10 * TRX

@@ -11,11 +11,11 @@ from typing import Final, NamedTuple
 
 from consensus.ids import Digest
 from consensus.rewards.revenue import STIMULUS, Books, goal
+from node.amounts import format_amount
 from node.payouts.cashbook_page import DESTROYED, CashbookPage, CashbookTransfer
 from node.payouts.payroll import Payroll, payment_id
 from node.payouts.payroll_payments import is_payment_of
 from node.payouts.purposes import PURPOSE_OF_REASON, Purpose
-from node.tron.amounts import format_amount
 from node.tron.routers import PayoutReason
 
 

@@ -7,6 +7,7 @@ from typing import NamedTuple
 import trio
 
 from consensus.ids import Digest
+from node.amounts import format_amount
 from node.control.server import ControlServer, Request
 from node.exits import UsageError
 from node.payouts.books_calls import TREASURY_STATEMENT, StatementArguments, StatementEntry, StatementResult
@@ -16,7 +17,6 @@ from node.payouts.month_close import PayrollCalculator, WrongPayrollError
 from node.payouts.payroll_api import progress_reporter
 from node.payouts.purposes import Purpose
 from node.payouts.statement import BookEntry, Bookkeeper, EntryKind, Fund, available_amounts, funds_after
-from node.tron.amounts import format_amount
 from node.tron.routers import Disbursement
 
 

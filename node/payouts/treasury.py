@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address
+from node.amounts import format_amount
 from node.exits import UnavailableError
 from node.payouts.batch import NEEDED
 from node.tron.addresses import format_address
@@ -64,8 +65,8 @@ async def succession(treasury: Address, tron: Tron, voted: Collection[Address]) 
     takes = prices.permissions + prices.multisig + _BYTES_SUN
     if account.sun < takes:
         raise UnavailableError(
-            f"TRON charges {takes / 10**6:.0f} TRX to change the signers, "
-            f"but the treasury has {account.sun / 10**6:.2f}: send the rest to {format_address(treasury)}"
+            f"TRON charges {format_amount(takes)} TRX to change the signers, "
+            f"but the treasury has {format_amount(account.sun)}: send the rest to {format_address(treasury)}"
         )
     newest = await tron.newest()
     return TreasuryChange(present, signers, draft(wanted, newest.ref, newest.time, newest.time + _TIME_LEFT_MS))

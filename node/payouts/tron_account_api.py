@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address, keccak256
+from node.amounts import TRX, format_amount
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
@@ -30,15 +31,14 @@ from node.payouts.calls import (
     TronOrderArguments,
     TronOrderResult,
 )
-from node.payouts.prepare import balance
 from node.payouts.recipients import check_on_tron, check_recipient, code_at, known_accounts
 from node.payouts.transaction_review import transaction_problem_on_tron
 from node.secp256k1 import sign_digest
 from node.tron import routers
 from node.tron.addresses import format_address, parse, parse_recipient
-from node.tron.amounts import format_amount
-from node.tron.fees import TRX, TronFee, fee_of, limit_of
+from node.tron.fees import TronFee, fee_of, limit_of
 from node.tron.outbox import AlreadySentError, TronOutbox
+from node.tron.reader import read_balance
 from node.tron.responses import BlockAt, OutcomeState, Prices, TronAccount
 from node.tron.transactions import (
     ContractCall,
@@ -67,7 +67,6 @@ ORDERS_MAX: Final = 10
 UNSTAKINGS_MAX: Final = 32
 """The most unstakings in progress that TRON allows (java-tron 4.8.0, UnfreezeBalanceV2Actuator)."""
 STRANGER: Final = Address(keccak256(b"has never had USDT")[12:])
-USDT: Final = 1_000_000
 _TRANSFER: Final = "transfer(address,uint256)"
 
 
@@ -126,7 +125,7 @@ class TronAccountApi:
 
     async def _usdt(self, account: Address) -> int:
         tron, _, payouts = self._parts()
-        return await balance(tron, payouts, account)
+        return await read_balance(tron, payouts.usdt, account)
 
     async def _account(self, _request: Request[NoFields]) -> TronAccountSummary:
         """Return the account's balances and the current cost of sending USDT."""
@@ -302,8 +301,8 @@ class TronAccountApi:
         usdt = await self._usdt(self._me)
         amount = usdt if amount is None else amount
         if not 0 < amount <= usdt:
-            asked = "" if amount == usdt else f", but you requested {amount / USDT:.6f}"
-            raise UnavailableError(f"{format_address(self._me)} has {usdt / USDT:.6f} USDT{asked}")
+            asked = "" if amount == usdt else f", but you requested {format_amount(amount)}"
+            raise UnavailableError(f"{format_address(self._me)} has {format_amount(usdt)} USDT{asked}")
         data = routers.call(_TRANSFER, to, amount)
         tried = await tron.view(payouts.usdt, data, self._me)
         if tried.refusal is not None:

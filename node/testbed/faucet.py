@@ -7,6 +7,7 @@ from typing import Final
 import trio
 
 from consensus.ids import Address
+from node.amounts import TRX
 from node.exits import UnavailableError
 from node.log import EventLog
 from node.secp256k1 import address_of, sign_digest
@@ -26,7 +27,6 @@ from node.tron.transactions import (
 )
 from node.tron.worker_client import Tron, tron
 
-TRX: Final = 1_000_000
 POLL_S: Final = 0.2
 
 

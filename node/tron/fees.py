@@ -18,14 +18,10 @@ RESULT_BYTES: Final = 64
 """The bytes that TRON adds for the transaction's result in the block."""
 MARGIN_PERCENT: Final = 25
 """The allowed rise in cost before the call is in a block. A busy contract's energy cost changes every six hours."""
-TRX: Final = 1_000_000
-"""One TRX in sun."""
 
 
 class TronFee(NamedTuple):
-    """The estimated cost of a TRON transaction: energy (computation), bytes, and the fee in sun (millionths of a
-    TRX).
-    """
+    """The estimated cost of a TRON transaction, in energy (computation), bytes and sun (millionths of a TRX)."""
 
     energy: int
     bytes: int

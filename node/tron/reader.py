@@ -23,6 +23,7 @@ READS_PER_REQUEST: Final = 50
 """A node ends a simulation after 80 ms, and each read may have to wait for its disk."""
 AT_ONCE: Final = 8
 """The number of concurrent requests. One at a time would be slow over Tor."""
+BALANCE_OF: Final = "balanceOf(address)"
 _RESULT_BYTES: Final = 33
 Item = TypeVar("Item")
 Found = TypeVar("Found")
@@ -64,13 +65,25 @@ async def read_numbers(tron: TronSimulator, reads: Sequence[ContractRead], calle
     return [word for some in await ask_each(read_some, range(0, len(reads), READS_PER_REQUEST)) for word in some]
 
 
+async def read_balance(tron: TronSimulator, token: Address, account: Address) -> int:
+    """Return an account's balance of a token. Raises UnavailableError."""
+    result = await tron.view(token, routers.call(BALANCE_OF, account), account)
+    if result.refusal is not None or len(result.output) < 32:
+        raise _no_answer(token, BALANCE_OF)
+    return int.from_bytes(result.output[:32], "big")
+
+
+def _no_answer(contract: Address, function: str) -> UnavailableError:
+    return UnavailableError(
+        f"the contract {format_address(contract)} does not answer {function}: "
+        "check that the nodes in tron.nodes are in sync"
+    )
+
+
 def _number(read: ContractRead, result: bytes) -> int:
     number = int.from_bytes(result[1:], "big") if result[0] else read.default
     if number is None:
-        raise UnavailableError(
-            f"the contract {format_address(read.contract)} does not answer {read.function}: "
-            "check that the nodes in tron.nodes are in sync"
-        )
+        raise _no_answer(read.contract, read.function)
     return number
 
 

@@ -20,6 +20,7 @@ from eth_abi.abi import decode, encode
 from eth_abi.exceptions import DecodingError
 
 from consensus.ids import Address, Digest, keccak256
+from node.amounts import format_amount
 from node.tron.addresses import format_address
 from node.tron.transactions import message_digest
 
@@ -229,11 +230,6 @@ def frozen(to: Address) -> str:
     return _REFUSALS["IsFrozen(address)"]("0x" + to.hex())
 
 
-def _usdt(amount: int) -> str:
-    whole, rest = divmod(amount, 10**6)
-    return f"{whole:,}.{rest:06}".rstrip("0").rstrip(".") + " USDT"
-
-
 def _who(address: str) -> str:
     return format_address(Address(bytes.fromhex(address[2:])))
 
@@ -252,13 +248,16 @@ _REFUSALS: Final[Mapping[str, Callable[..., str]]] = {
     "PaidAlready(bytes32)": lambda name: f"payment {name.hex()[:12]} was already made and is not repeated",
     "NothingToPay()": lambda: "the amount of a payment must not be zero",
     "AbovePaymentCap(uint256,uint256)": lambda amount, cap: (
-        f"{_usdt(amount)} is more than the router's cap of {_usdt(cap)} per payment: split the payment"
+        f"{format_amount(amount)} USDT is more than the router's cap of {format_amount(cap)} USDT per payment: "
+        "split the payment"
     ),
     "AboveDailyCap(uint256,uint256)": lambda amount, left: (
-        f"{_usdt(amount)} is more than the {_usdt(left)} left of the router's daily cap: continue after midnight UTC"
+        f"{format_amount(amount)} USDT is more than the {format_amount(left)} USDT left of the router's daily cap: "
+        "continue after midnight UTC"
     ),
     "AboveRecipientCap(address,uint256,uint256)": lambda to, amount, left: (
-        f"{_usdt(amount)} is more than the {_usdt(left)} left of the daily cap for {_who(to)}: "
+        f"{format_amount(amount)} USDT is more than the {format_amount(left)} USDT left of the daily cap "
+        f"for {_who(to)}: "
         "continue after midnight UTC"
     ),
     "IsFrozen(address)": lambda to: (
@@ -266,7 +265,8 @@ _REFUSALS: Final[Mapping[str, Callable[..., str]]] = {
         "the recipient must set another payout address"
     ),
     "NotReceived(address,uint256,uint256)": lambda to, amount, received: (
-        f"{_who(to)} would receive only {_usdt(received)} of {_usdt(amount)}, so nothing was paid: "
+        f"{_who(to)} would receive only {format_amount(received)} USDT of {format_amount(amount)} USDT, "
+        "so nothing was paid: "
         "check whether USDT now charges a fee"
     ),
     "AttestationExpired(uint64)": lambda _expiry: (

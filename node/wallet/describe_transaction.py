@@ -7,6 +7,7 @@ from eth_abi.abi import decode, encode
 from eth_abi.exceptions import DecodingError
 
 from consensus.ids import Address, keccak256
+from node.amounts import format_amount
 from node.console import format_time
 from node.tron.addresses import format_address
 from node.tron.routers import APPLY_CHANGE, PROPOSE_CHANGE, UNLIMITED, PayoutReason
@@ -79,22 +80,17 @@ class _Formatter:
         return self.who(address) if address in self._names else f"the router {format_address(address)}"
 
     def trx(self, sun: int) -> str:
-        return f"{_millions(sun)} TRX"
+        return f"{format_amount(sun)} TRX"
 
     def token(self, contract: Address, amount: int) -> str:
         if self._names.get(contract) == USDT:
-            return f"{_millions(amount)} USDT"
+            return f"{format_amount(amount)} USDT"
         return f"{amount:,} units of the token {self.who(contract)}"
 
     def permission(self, one: TronPermission) -> str:
         """Format a TRON account permission: its keys, and the signature threshold that they must reach."""
         keys = ", ".join(self.who(key) + (f" (weight {weight})" if weight != 1 else "") for key, weight in one.keys)
         return f"{one.threshold} of {keys}"
-
-
-def _millions(amount: int) -> str:
-    whole, rest = divmod(amount, 10**6)
-    return f"{whole:,}.{rest:06}".rstrip("0").rstrip(".")
 
 
 def _operation(operation: Operation, words: _Formatter) -> tuple[str, str]:
@@ -202,7 +198,7 @@ def _routes(words: _Formatter, call: ContractCall, decoded: Sequence[Any]) -> tu
     name, to, amount, reason = decoded[:4]
     purpose = _REASONS.get(reason, "")
     does = (
-        f"{words.who(call.owner)} instructs {words.router(call.contract)} to pay {_millions(amount)} USDT to "
+        f"{words.who(call.owner)} instructs {words.router(call.contract)} to pay {format_amount(amount)} USDT to "
         f"{words.who(_address(to))}"
     )
     return (
@@ -213,11 +209,11 @@ def _routes(words: _Formatter, call: ContractCall, decoded: Sequence[Any]) -> tu
 
 def _changes(words: _Formatter, call: ContractCall, verb: str, decoded: Sequence[Any]) -> str:
     compliance, pauser, payment, day, recipient = decoded
-    each = "" if recipient == UNLIMITED else f", {_millions(recipient)} USDT per recipient and day"
+    each = "" if recipient == UNLIMITED else f", {format_amount(recipient)} USDT per recipient and day"
     return (
         f"{words.who(call.owner)} {verb} these settings for {words.router(call.contract)} and its KYC router: "
         f"compliance key {format_address(_address(compliance))}, pauser {format_address(_address(pauser))}, "
-        f"at most {_millions(payment)} USDT per payment, {_millions(day)} USDT per day{each}"
+        f"at most {format_amount(payment)} USDT per payment, {format_amount(day)} USDT per day{each}"
     )
 
 
@@ -233,7 +229,7 @@ _CALLS: Final[Mapping[str, Callable[[_Formatter, ContractCall, Sequence[Any]], t
     "disburse(bytes32,address,uint256,uint16)": _routes,
     "disburseKYC(bytes32,address,uint256,uint16,bytes32,uint64,uint8,bytes32,bytes32)": _routes,
     "reclaim(uint256)": lambda words, call, decoded: (
-        f"{words.who(call.owner)} takes {_millions(decoded[0])} USDT back from {words.router(call.contract)}",
+        f"{words.who(call.owner)} takes {format_amount(decoded[0])} USDT back from {words.router(call.contract)}",
         "",
     ),
     PROPOSE_CHANGE: lambda words, call, decoded: (_changes(words, call, "proposes", decoded), _NEW_KEYS),

@@ -94,7 +94,7 @@ def test_payment_id_is_never_paid_twice(tron: Tron, place: Address) -> None:
 @EACH
 def test_payment_daily_and_recipient_caps_apply_until_midnight(tron: Tron, place: Address) -> None:
     assert revert_message(tron.pay(place, payment(1, amount=CAPS.payment + 1))).startswith(
-        "1,000.000001 USDT is more than the router's cap of 1,000 USDT per payment: split the payment"
+        "1000.000001 USDT is more than the router's cap of 1000 USDT per payment: split the payment"
     )
     for number, amount in ((2, CAPS.payment), (3, CAPS.recipient - CAPS.payment)):
         assert tron.pay(place, payment(number, amount=amount)).result == "SUCCESS"

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.tron.amounts import format_amount
+from node.amounts import format_amount
 from node.value_parsers import (
     account,
     chunk_bytes,

@@ -26,7 +26,7 @@ from node.payouts.income import ignore_progress
 from node.payouts.kyc import attest_payments
 from node.payouts.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll
 from node.payouts.preflight import BatchChecker
-from node.payouts.prepare import BatchBuilder, balance
+from node.payouts.prepare import BatchBuilder
 from node.payouts.setup import PayoutSetup, PayoutsWanted
 from node.sandbox.process import RunningSandbox, sandbox
 from node.secp256k1 import address_of, sign_digest
@@ -36,6 +36,7 @@ from node.store.memory import MemoryStore
 from node.testbed.payout_demo import TRX, Faucet
 from node.tron import routers
 from node.tron.outbox import TronOutbox
+from node.tron.reader import read_balance
 from node.tron.responses import OutcomeState
 from node.tron.transactions import TrxTransfer, txid
 from node.tron.worker_client import Tron, tron
@@ -104,7 +105,7 @@ class PayingNetwork:
         return BatchFile(NETWORK, batch, tuple(approvals))
 
     async def has(self, account: Address) -> int:
-        return await balance(self.tron, self.payouts, account)
+        return await read_balance(self.tron, self.payouts.usdt, account)
 
 
 @asynccontextmanager

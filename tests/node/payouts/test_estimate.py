@@ -7,13 +7,13 @@ import pytest
 
 from consensus.ids import Address
 from consensus.rewards.revenue import USDT
+from node.amounts import TRX
 from node.exits import UnavailableError, UsageError
 from node.payouts.income import ignore_progress
 from node.payouts.prepare import FEE_MAX
 from node.payouts.setup import PayoutSetup
 from node.secp256k1 import address_of
 from node.tron.addresses import format_address
-from node.tron.fees import TRX
 from node.tron.responses import OutcomeState
 from node.tron.routers import Caps
 from node.tron.transactions import Delegate, FreezeTrx, Staked, TrxTransfer

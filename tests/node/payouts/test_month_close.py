@@ -271,7 +271,7 @@ async def test_wrong_payroll_is_reported_with_the_difference(tmp_path: Path) -> 
     )
     with pytest.raises(CheckFailedError, match="payout period 1 ended before block 999"):
         await calculator_of(node_from_checkpoint(hall, 9), tmp_path / "youngest").check(replace(first, block=999))
-    with pytest.raises(UnavailableError, match=r"holders of 15.000000 LUCID are unknown"):
+    with pytest.raises(UnavailableError, match=r"holders of 15 LUCID are unknown"):
         await calculator_of(node_from_checkpoint(hall, 5), tmp_path / "younger").check(without(OTHER))
 
 

@@ -14,13 +14,13 @@ import trio
 from consensus.ids import Address, Millis
 from consensus.records import pack
 from consensus.rewards.revenue import USDT
+from node.amounts import TRX
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.payouts.batch import BatchFile, net
 from node.payouts.disburse import PayoutSender
 from node.payouts.preflight import BatchChecker
 from node.payouts.setup import PayoutSetup, PayoutsWanted
 from node.store.memory import MemoryStore
-from node.tron.fees import TRX
 from node.tron.responses import OutcomeState
 from node.tron.routers import Caps
 from node.tron.transactions import Delegate, FreezeTrx, Staked

@@ -86,7 +86,7 @@ def test_show_export_and_check_agree(tmp_path: Path, monkeypatch: pytest.MonkeyP
     code, said = shell.run("payroll", "show", "1", "--csv", str(sheet))
     assert code == 0
     lines = [line.split() for line in said.splitlines()]
-    assert ["income", "1,500.000000", "paid", "into", "the", "treasury,", "in", "USDT"] in lines
+    assert ["income", "1500.000000", "paid", "into", "the", "treasury,", "in", "USDT"] in lines
     assert [line for line in lines if line[0].startswith("T")] == [
         [format_address(LATE), "20.00", "300.000000", "due,", "node", "operator"],
         [format_address(OTHER), "15.00", "225.000000", "due,", "node", "operator"],

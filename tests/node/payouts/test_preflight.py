@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from consensus.rewards.revenue import USDT
+from node.amounts import TRX
 from node.exits import CheckFailedError, UnavailableError
 from node.payouts.batch import PayrollBatch
 from node.payouts.disburse import PayoutSender
@@ -13,7 +14,6 @@ from node.payouts.send_problems import read_problems
 from node.secp256k1 import address_of
 from node.tron import routers
 from node.tron.addresses import format_address
-from node.tron.fees import TRX
 from node.tron.responses import OutcomeState
 from node.tron.transactions import ContractCall, TrxTransfer
 from tests.node.payouts.payer import AUTHOR, INCOME, PEOPLE, SIGNERS, FixedPayroll, PayingNetwork, paying, sending

@@ -61,7 +61,7 @@ def shell(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, versions: Any) -> She
 
 def test_wrong_period_is_not_paid_until_it_is_recomputed(shell: Shell, versions: Any) -> None:
     folder, (wrong, right) = shell.closing.folder, versions
-    with pytest.raises(WrongPayrollError, match=r"received 1500\.000000: run `lucid-node payroll recompute 1`"):
+    with pytest.raises(WrongPayrollError, match=r"received 1500: run `lucid-node payroll recompute 1`"):
         trio.run(shell.closing.closed, 2)
     with pytest.raises(WrongPayrollError, match="recompute 1"):
         shell.run("payroll", "recompute", "2", "--yes")

@@ -127,7 +127,7 @@ async def test_received_usdt_is_withdrawn_at_the_quoted_fee(tmp_path: Path) -> N
         for wrong in (ME, on.payouts.usdt, on.payouts.treasury):
             with pytest.raises(UsageError, match="cannot use T"):
                 await on.order("withdraw", to=format_address(wrong), look=True)
-        with pytest.raises(UnavailableError, match=r"has 30.000000 USDT, but you requested 31.000000"):
+        with pytest.raises(UnavailableError, match=r"has 30 USDT, but you requested 31$"):
             await on.order("withdraw", amount=31 * USDT, to=format_address(PAYEE), look=True)
         seen = await checked_call(control_of(on.purse), "tron_account")
         assert (seen["usdt"], seen["address"], seen["alone"]) == (30 * USDT, format_address(ME), True)

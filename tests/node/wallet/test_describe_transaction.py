@@ -71,7 +71,7 @@ def test_payout_description_names_payer_recipient_amount_and_contract() -> None:
     )
     assert len(found.dangers) == 2
     found = describe_transaction(call(TOKEN, "transfer(address,uint256)", "0x" + ROUTER.hex(), 5 * 10**9), NAMES)
-    assert found.does == f"the treasury ({treasury}) pays 5,000 USDT to the payout router ({router})"
+    assert found.does == f"the treasury ({treasury}) pays 5000 USDT to the payout router ({router})"
 
 
 def test_account_permissions_are_described() -> None:
