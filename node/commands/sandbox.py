@@ -2,9 +2,11 @@
 
 import argparse
 import signal
+from contextlib import AbstractAsyncContextManager
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, Final
+from typing import Final
 
 import trio
 
@@ -14,8 +16,8 @@ from node.commands.sandbox_faucet import define_fund, define_token
 from node.config import Home
 from node.console import Console
 from node.exits import DONE, UnavailableError, UsageError, reason
-from node.sandbox.blocks import FAUCET_ADDRESS, MAINNET_HEIGHT
-from node.sandbox.server import serve_sandbox
+from node.sandbox.blocks import FAUCET, FAUCET_ADDRESS, MAINNET_HEIGHT
+from node.sandbox.server import SandboxUrls, serve_sandbox
 from node.tron.addresses import format_address
 
 API_KEY: Final = "sandbox"
@@ -26,17 +28,19 @@ def run(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """Run the simulator until it is interrupted."""
     if args.rate is not None and not args.provider:
         raise UsageError("--rate applies only to the provider: add --provider")
+    height = MAINNET_HEIGHT if args.mainnet_height else 0
     with TemporaryDirectory(prefix="sandbox-") as removed:
         folder = Path(args.dir or removed).absolute()
         try:
-            return trio.run(_run, args, folder, console)
+            serving = serve_sandbox(folder, args.port, round(args.block * 1000), height=height, fronts=_fronts(args))
+            return trio.run(partial(_run, serving, console, is_kept=bool(args.dir)))
         except OSError as error:
             raise UnavailableError(f"{folder}: {reason(error)}") from error
 
 
-def _fronts(args: argparse.Namespace) -> list[tuple[str, dict[str, Any], int]]:
+def _fronts(args: argparse.Namespace) -> list[tuple[str, dict[str, object], int]]:
     """Return the kind, the settings and the first port of each front that the options ask for."""
-    fronts = list[tuple[str, dict[str, Any], int]]()
+    fronts = list[tuple[str, dict[str, object], int]]()
     if args.lite:
         fronts.append(("lite", {}, args.port and args.port + 1))
     if args.provider:
@@ -45,28 +49,26 @@ def _fronts(args: argparse.Namespace) -> list[tuple[str, dict[str, Any], int]]:
     return fronts
 
 
-async def _run(args: argparse.Namespace, folder: Path, console: Console) -> int:
-    height = MAINNET_HEIGHT if args.mainnet_height else 0
-    block_ms = round(args.block * 1000)
-    async with serve_sandbox(folder, args.port, block_ms, height=height, fronts=_fronts(args)) as endpoint:
+async def _run(serving: AbstractAsyncContextManager[SandboxUrls], console: Console, *, is_kept: bool) -> int:
+    async with serving as endpoint:
         console.say(
             "This is a local simulator, not a testnet: one process controls everything, and its funds have no value."
         )
-        console.say(f"  TRON API URL          {endpoint['url']}")
-        result = {**endpoint, "faucet_address": format_address(FAUCET_ADDRESS)}
-        if lite := endpoint.get("lite"):
+        console.say(f"  TRON API URL          {endpoint.url}")
+        result = {**endpoint.to_json(), "faucet_address": format_address(FAUCET_ADDRESS)}
+        if lite := endpoint.fronts.get("lite"):
             console.say(f"  lite node             {lite['url']}")
             console.say(f"    solidity API        {lite['solidity_url']}")
             console.say(f"    JSON-RPC API        {lite['jsonrpc_url']}")
-        if provider := endpoint.get("provider"):
+        if provider := endpoint.fronts.get("provider"):
             console.say(f"  provider              {provider['url']}")
             console.say(f"    API key             {API_KEY}")
             result["provider"] = {**provider, "api_key": API_KEY}
         console.say(f"  faucet (has all TRX)  {format_address(FAUCET_ADDRESS)}")
-        console.say(f"  faucet private key    {endpoint['faucet']}")
+        console.say(f"  faucet private key    {FAUCET.hex()}")
         console.say(
             "Press Ctrl-C to stop."
-            if args.dir
+            if is_kept
             else "Press Ctrl-C to stop. All data is then discarded; use --dir DIR to keep it."
         )
         console.result(result)

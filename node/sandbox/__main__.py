@@ -16,7 +16,7 @@ from node.sandbox.server import serve_sandbox
 
 async def _serve(*words: str) -> NoReturn:
     async with serve_sandbox(Path(words[0]), *map(int, words[1:])) as details:
-        sys.stdout.write(json.dumps(dict(details)) + "\n")
+        sys.stdout.write(json.dumps(details.to_json()) + "\n")
         sys.stdout.flush()
         await trio.sleep_forever()
 

@@ -22,7 +22,7 @@ from typing import Any, Final, NamedTuple
 
 from consensus.ids import Address
 from node.exits import UnavailableError
-from node.sandbox.ledger import DAY_MS, BlockMoment, SandboxWorld, TransactionRefusedError, execute
+from node.sandbox.ledger import DAY_MS, BlockMoment, SandboxWorld, TransactionInfo, TransactionRefusedError, execute
 from node.sandbox.wire import HEADER, TRANSACTION, long, sha256
 from node.secp256k1 import address_of
 
@@ -52,7 +52,7 @@ class SandboxBlock(NamedTuple):
     parent: bytes
     trie_root: bytes
     transactions: tuple[Any, ...] = ()
-    receipts: tuple[dict[str, Any], ...] = ()
+    receipts: tuple[TransactionInfo, ...] = ()
     energy_price: int = 0
 
 
@@ -60,7 +60,7 @@ class _NextBlock(NamedTuple):
     """The context in which the whole pool was executed on arrival, and its receipts."""
 
     at: BlockMoment
-    receipts: list[dict[str, Any]]
+    receipts: list[TransactionInfo]
 
 
 def txid(transaction: Any) -> bytes:
@@ -195,7 +195,7 @@ class Sandbox:
 
     def _execute(
         self, world: SandboxWorld, at: BlockMoment, transaction: Any, *, is_new: bool = False
-    ) -> tuple[SandboxWorld, dict[str, Any]]:
+    ) -> tuple[SandboxWorld, TransactionInfo]:
         raw = transaction.raw_data
         if len(raw.contract) != 1:
             raise TransactionRefusedError("CONTRACT_VALIDATE_ERROR", "a transaction must have exactly one contract")
@@ -239,11 +239,13 @@ class Sandbox:
         placed = [receipt | {"blockNumber": at.number, "blockTimeStamp": ms} for receipt in receipts]
         self._seal(at.number, ms, self.head.id, taken, placed)
 
-    def _execute_all(self, at: BlockMoment, offered: list[Any]) -> tuple[SandboxWorld, list[Any], list[dict[str, Any]]]:
+    def _execute_all(
+        self, at: BlockMoment, offered: list[Any]
+    ) -> tuple[SandboxWorld, list[Any], list[TransactionInfo]]:
         """Return the state after the valid ones of some transactions, those transactions, and their receipts."""
         world = self.world
         taken = list[Any]()
-        receipts = list[dict[str, Any]]()
+        receipts = list[TransactionInfo]()
         for transaction in offered:
             try:
                 world, receipt = self._execute(world, at, transaction)
@@ -278,7 +280,7 @@ class Sandbox:
         ms: int,
         parent: bytes,
         transactions: Sequence[Any] = (),
-        receipts: Sequence[dict[str, Any]] = (),
+        receipts: Sequence[TransactionInfo] = (),
     ) -> None:
         names = [*map(txid, transactions)]
         self.places.update({name: (number, at) for at, name in enumerate(names)})

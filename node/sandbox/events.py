@@ -5,7 +5,7 @@ Source: java-tron 4.8.0, services/jsonrpc (TronJsonRpcImpl, LogFilterWrapper, Lo
 """
 
 from collections.abc import Iterator, Mapping
-from typing import Any, Final
+from typing import Any, Final, TypedDict
 
 from eth_abi.abi import decode
 
@@ -27,6 +27,20 @@ _EVENT: Final = 3
 """The type of an ABI entry that describes an event."""
 
 
+class _RpcLog(TypedDict):
+    """An event in Ethereum's format."""
+
+    address: str
+    topics: list[str]
+    data: str
+    blockHash: str
+    blockNumber: str
+    transactionHash: str
+    transactionIndex: str
+    logIndex: str
+    removed: bool
+
+
 class _RpcRefusalError(LucidError):
     """A JSON-RPC request that java-tron refuses, with its code."""
 
@@ -44,9 +58,9 @@ class EventApi:
 
     # ------------------------------------------------------------------ /jsonrpc
 
-    def answer(self, asked: Any) -> dict[str, Any]:
+    def answer(self, asked: Any) -> dict[str, object]:
         """Handle one JSON-RPC request."""
-        envelope = {"jsonrpc": "2.0", "id": asked.get("id") if isinstance(asked, dict) else None}
+        envelope: dict[str, object] = {"jsonrpc": "2.0", "id": asked.get("id") if isinstance(asked, dict) else None}
         try:
             return envelope | {"result": self._result(asked["method"], asked.get("params") or [])}
         except _RpcRefusalError as error:
@@ -82,7 +96,7 @@ class EventApi:
         named = {"earliest": 0, "latest": self._sandbox.head.number, "finalized": self._sandbox.solid.number}
         return named[which] if which in named else int(which, 16)
 
-    def _logs(self, asked: Mapping[str, Any]) -> list[dict[str, Any]]:
+    def _logs(self, asked: Mapping[str, Any]) -> list[_RpcLog]:
         """Return the matching events. Blocks that the node lacks, old or new, are left out without an error."""
         settings = self._front.settings
         if "blockHash" in asked:
@@ -112,7 +126,7 @@ class EventApi:
             raise _RpcRefusalError(TOO_MANY_RESULTS, f"query returned more than {settings.log_results} results")
         return found
 
-    def _transaction(self, block: SandboxBlock, at: int) -> dict[str, Any]:
+    def _transaction(self, block: SandboxBlock, at: int) -> dict[str, object]:
         """Format a transaction, without its value and signature. A node without receipts still has it."""
         info = block.receipts[at]
         does = operation(block.transactions[at].raw_data.contract[0])
@@ -146,13 +160,13 @@ class EventApi:
 
     # ------------------------------------------------------------------ /v1
 
-    def of_transaction(self, name: str) -> dict[str, Any]:
+    def of_transaction(self, name: str) -> dict[str, object]:
         """Return the decoded contract events of the transaction with the hexadecimal ID `name`."""
         number, _ = self._sandbox.places.get(bytes.fromhex(name), (0, 0))
         found = [event for event in self._decoded(self._sandbox.block(number)) if event["transaction_id"] == name]
         return {"data": found, "success": True, "meta": {"at": self._sandbox.ms, "page_size": len(found)}}
 
-    def _decoded(self, block: SandboxBlock) -> Iterator[dict[str, Any]]:
+    def _decoded(self, block: SandboxBlock) -> Iterator[dict[str, object]]:
         """Yield the decoded events of contracts that were deployed with their ABI."""
         for log in _logs_of(block):
             place = parse(log["address"])
@@ -184,7 +198,7 @@ def _fits(asked: list[set[str]], topics: list[str]) -> bool:
     )
 
 
-def _logs_of(block: SandboxBlock) -> Iterator[dict[str, Any]]:
+def _logs_of(block: SandboxBlock) -> Iterator[_RpcLog]:
     index = 0
     for at, receipt in enumerate(block.receipts):
         for log in receipt.get("log", ()):
@@ -202,7 +216,7 @@ def _logs_of(block: SandboxBlock) -> Iterator[dict[str, Any]]:
             index += 1
 
 
-def _block(block: SandboxBlock) -> dict[str, Any]:
+def _block(block: SandboxBlock) -> dict[str, object]:
     """Format a block, without the fields that java-tron fills with zeros."""
     return {
         "number": hex(block.number),
@@ -214,7 +228,7 @@ def _block(block: SandboxBlock) -> dict[str, Any]:
     }
 
 
-def _placed(block: SandboxBlock, at: int) -> dict[str, Any]:
+def _placed(block: SandboxBlock, at: int) -> dict[str, object]:
     """Return the fields that a transaction and its receipt share."""
     does = operation(block.transactions[at].raw_data.contract[0])
     targets = [getattr(does, name, b"") for name in ("contract_address", "to_address", "receiver_address")]
@@ -228,7 +242,7 @@ def _placed(block: SandboxBlock, at: int) -> dict[str, Any]:
     }
 
 
-def _receipt(block: SandboxBlock, at: int) -> dict[str, Any]:
+def _receipt(block: SandboxBlock, at: int) -> dict[str, object]:
     """Format a receipt. It tells neither the fee nor why the transaction failed."""
     info = block.receipts[at]
     is_deployment = TYPES[block.transactions[at].raw_data.contract[0].type] == "CreateSmartContract"
@@ -245,7 +259,7 @@ def _receipt(block: SandboxBlock, at: int) -> dict[str, Any]:
     }
 
 
-def _values(entry: Any, log: Mapping[str, Any]) -> dict[str, str]:
+def _values(entry: Any, log: _RpcLog) -> dict[str, str]:
     """Decode an event's arguments to strings, by name."""
     plain = [parameter for parameter in entry.inputs if not parameter.indexed]
     found = dict(

@@ -16,7 +16,7 @@ class AnswerFault(NamedTuple):
     empty: bool = False
     lost: bool = False
     """Whether to acknowledge a transaction and then drop it."""
-    change: Mapping[str, Any] = {}
+    change: Mapping[str, object] = {}
     """Values that override the response's, such as {"balance": 1}."""
 
 

@@ -114,7 +114,7 @@ class Front:
 
     # ------------------------------------------------------------------ requests
 
-    def counts(self) -> dict[str, Any]:
+    def counts(self) -> dict[str, object]:
         """Return the numbers of requests, of refused requests, of bans, and of requests by path."""
         return {**self._totals, "paths": dict(self._paths)}
 

@@ -11,7 +11,7 @@ Source: java-tron 4.8.0, its processors and actuators and Wallet.broadcastTransa
 
 from collections.abc import Callable, Mapping
 from copy import copy
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypedDict
 
 from eth.constants import BLANK_ROOT_HASH
 from eth.db.atomic import AtomicDB
@@ -193,9 +193,46 @@ def check_signatures(world: SandboxWorld, transaction: Any) -> tuple[Any, int, l
     return permission, sum(weights[who] for who in signers), signers
 
 
+class ResourceReceipt(TypedDict, total=False):
+    """The resources that a transaction used, in java-tron's format."""
+
+    net_usage: int
+    net_fee: int
+    energy_usage: int
+    energy_fee: int
+    energy_usage_total: int
+    energy_penalty_total: int
+    result: str
+
+
+class EventJson(TypedDict, total=False):
+    """An event in java-tron's format, in hex."""
+
+    address: str
+    topics: list[str]
+    data: str
+
+
+class TransactionInfo(TypedDict, total=False):
+    """A transaction's receipt in java-tron's format, which omits zero and empty values."""
+
+    id: str
+    blockNumber: int
+    blockTimeStamp: int
+    fee: int
+    receipt: ResourceReceipt
+    contract_address: str
+    contractResult: list[str]
+    result: str
+    resMessage: str
+    log: list[EventJson]
+    unfreeze_amount: int
+    withdraw_expire_amount: int
+
+
 def execute(
     world: SandboxWorld, at: BlockMoment, transaction: Any, *, is_new: bool = False
-) -> tuple[SandboxWorld, dict[str, Any]]:
+) -> tuple[SandboxWorld, TransactionInfo]:
     """Return the state after a transaction, and its receipt in java-tron's format. Raises TransactionRefusedError.
 
     `is_new` marks a transaction that is being broadcast. Only such a one is refused for lending used resources,
@@ -223,8 +260,8 @@ class _Execution:
         self._owner = Address(self._does.owner_address[1:])
         self._evm = world.evm(at)
         self._fee = 0
-        self._receipt: dict[str, Any] = {}
-        self.info: dict[str, Any] = {"id": self._id.hex(), "contractResult": [""], "receipt": self._receipt}
+        self._receipt: ResourceReceipt = {}
+        self.info: TransactionInfo = {"id": self._id.hex(), "contractResult": [""], "receipt": self._receipt}
 
     def run(self, signatures: int) -> None:
         """Charge the fees, then apply the operation."""
@@ -424,7 +461,7 @@ class _Execution:
         from_stake = min(ran.energy, staked)
         self._use(ENERGY, from_stake)
         self._pay((ran.energy - from_stake) * price)
-        receipt = {
+        receipt: ResourceReceipt = {
             "energy_usage": from_stake,
             "energy_fee": (ran.energy - from_stake) * price,
             "energy_usage_total": ran.energy,
@@ -460,10 +497,10 @@ def _failure(ran: tvm.CodeRun) -> str:
     return "REVERT opcode executed" if ran.result == "REVERT" else f"{ran.result}: energy {ran.energy}"
 
 
-def log_json(ran: tvm.CodeRun) -> list[dict[str, Any]]:
+def log_json(ran: tvm.CodeRun) -> list[EventJson]:
     """Format events as java-tron does. Addresses have 20 bytes here."""
     return [
-        without_zeros({"address": place.hex(), "topics": [f"{topic:064x}" for topic in topics], "data": data.hex()})
+        without_zeros(EventJson(address=place.hex(), topics=[f"{topic:064x}" for topic in topics], data=data.hex()))
         for place, topics, data in ran.logs
     ]
 

@@ -38,7 +38,7 @@ class RunningSandbox(NamedTuple):
             raise UnavailableError(f"the sandbox rejected {path}: {found['Error']}")
         return found
 
-    def _post(self, path: str, fields: dict[str, Any]) -> Any:
+    def _post(self, path: str, fields: dict[str, object]) -> Any:
         place = f"{self.url}/{path}"
         body = json.dumps(fields).encode()
         try:
@@ -76,7 +76,7 @@ class RunningSandbox(NamedTuple):
         """Change a chain parameter, such as "getEnergyFee"."""
         await self.ask("sandbox/parameter", name=name, value=value)
 
-    async def counts(self, front: int = 0) -> dict[str, Any]:
+    async def counts(self, front: int = 0) -> dict[str, object]:
         """Return the numbers of `requests`, of `refused` ones, of `bans`, and of requests by path (`paths`)."""
         return dict(await self.ask("sandbox/counts", front=front))
 
@@ -99,7 +99,7 @@ class RunningFront(NamedTuple):
         """Change some of the front's `fronts.FrontSettings`."""
         await self.sandbox.ask("sandbox/change", front=self.number, settings=settings)
 
-    async def counts(self) -> dict[str, Any]:
+    async def counts(self) -> dict[str, object]:
         """Return the front's counts of requests, as `RunningSandbox.counts` does."""
         return await self.sandbox.counts(self.number)
 

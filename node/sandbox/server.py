@@ -11,9 +11,9 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from functools import partial
-from itertools import cycle
+from itertools import cycle, islice
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple, TypedDict
 from urllib.parse import parse_qsl, urlsplit
 
 import trio
@@ -35,7 +35,7 @@ BRACKETS_MAX: Final = 20_000
 """Limits a request's nesting. The EVM raises Python's recursion limit so far that 100,000 levels crash the process."""
 CONNECTIONS_MAX: Final = 64
 FRONTS_MAX: Final = 64
-_PORTS: Final = {"url": "wallet", "solidity_url": "walletsolidity", "jsonrpc_url": "jsonrpc"}
+_PORTS: Final = ("wallet", "walletsolidity", "jsonrpc")
 """What java-tron serves on each of its ports, by default 8090, 8091 and 8545."""
 _NO_SERVLET: Final = (
     "<html><head><title>Error 405 HTTP method POST is not supported by this URL</title></head>"
@@ -55,6 +55,27 @@ _REQUEST_ERRORS: Final = (
 """The exceptions that an invalid request can raise."""
 
 
+class FrontUrls(TypedDict):
+    """A front's number and URLs. Only a lite node's URLs differ."""
+
+    front: int
+    url: str
+    solidity_url: str
+    jsonrpc_url: str
+
+
+class SandboxUrls(NamedTuple):
+    """The URLs of a running sandbox, with those of each further front by kind, and the ID of its first block."""
+
+    url: str
+    genesis: bytes
+    fronts: Mapping[str, FrontUrls]
+
+    def to_json(self) -> dict[str, object]:
+        """Return all that a client needs, including the faucet's key."""
+        return {"url": self.url, "faucet": FAUCET.hex(), "genesis": self.genesis.hex(), **self.fronts}
+
+
 class SandboxServer:
     """Serves one sandbox. Without `block_ms`, a block is mined as soon as a transaction arrives.
 
@@ -72,7 +93,7 @@ class SandboxServer:
         """Serve the permissive front, and return its URL. Raises UnavailableError if the port is in use."""
         return self._start(_bind(port), self.serve)
 
-    def open_front(self, kind: str, settings: Mapping[str, Any], port: int = 0) -> dict[str, Any]:
+    def open_front(self, kind: str, settings: Mapping[str, object], port: int = 0) -> FrontUrls:
         """Serve a further front, from `port` upwards or on free ports; return its number and URLs.
 
         Raises ValueError for invalid settings, and UnavailableError if a port is in use.
@@ -81,7 +102,7 @@ class SandboxServer:
             raise ValueError(f"a sandbox can have at most {FRONTS_MAX} fronts: change an existing one")
         front = Front(self._sandbox, kind)
         front.change({"logs_from": settings["first_block"], **settings} if "first_block" in settings else settings)
-        parts = [*_PORTS.values()] if kind == "lite" else [""]
+        parts = _PORTS if kind == "lite" else ("",)
         with ExitStack() as undo:
             sockets = [undo.enter_context(_bind(port and port + at)) for at in range(len(parts))]
             undo.pop_all()
@@ -90,7 +111,8 @@ class SandboxServer:
             for listening, part in zip(sockets, parts, strict=True)
         ]
         self._fronts.append(front)
-        return {"front": len(self._fronts) - 1, **dict(zip(_PORTS, cycle(urls), strict=False))}
+        url, solidity_url, jsonrpc_url = islice(cycle(urls), len(_PORTS))
+        return FrontUrls(front=len(self._fronts) - 1, url=url, solidity_url=solidity_url, jsonrpc_url=jsonrpc_url)
 
     def _start(self, listening: socket.socket, serve: Callable[[trio.SocketStream], Awaitable[None]]) -> str:
         """Serve the connections to a socket, and return its URL."""
@@ -145,7 +167,7 @@ class SandboxServer:
         return status, b"" if fault.empty else text.encode()
 
     def _answer(
-        self, path: str, query: Mapping[str, Any], body: bytes, front: Front | None = None, *, is_deaf: bool = False
+        self, path: str, query: Mapping[str, str], body: bytes, front: Front | None = None, *, is_deaf: bool = False
     ) -> tuple[int, Any]:
         """Return a request's status and response, which is JSON unless it is a string.
 
@@ -155,40 +177,40 @@ class SandboxServer:
         try:
             if body.count(b"[") + body.count(b"{") > BRACKETS_MAX:
                 raise ValueError(f"a request may have at most {BRACKETS_MAX} lists and objects")
-            asked = json.loads(body) if body.strip() else {}
+            fields = json.loads(body) if body.strip() else {}
             match path.split("/"):
                 case ["jsonrpc"]:
-                    calls = asked if isinstance(asked, list) else [asked]
-                    answers = [*map(EventApi(self._sandbox, front).answer, calls)]
-                    return 200, answers if calls is asked else answers[0]
-                case ["wallet" | "walletsolidity", name] if (
-                    name in HISTORY_QUERIES and not front.settings.history_queries
-                ):
-                    return 200, CLOSED
+                    answer = EventApi(self._sandbox, front).answer
+                    return 200, [*map(answer, fields)] if isinstance(fields, list) else answer(fields)
                 case ["wallet" | "walletsolidity" as which, name]:
-                    api = WalletApi(self._sandbox, is_solid=which == "walletsolidity", front=front)
-                    api.is_deaf = is_deaf
-                    truths = {"true": True, "false": False}
-                    does = None if name.startswith("_") else getattr(api, name.lower(), None)
-                    plain = {key: truths.get(value, value) for key, value in query.items()}
-                    if callable(does):
-                        response = does(plain | asked)
-                        if name.startswith("broadcast") and response.get("result") and not (self._block_ms or is_deaf):
-                            self._sandbox.mine()
+                    api = WalletApi(self._sandbox, is_solid=which == "walletsolidity", front=front, is_deaf=is_deaf)
+                    if name in HISTORY_QUERIES and not front.settings.history_queries:
+                        return 200, CLOSED
+                    if (response := self._wallet(api, name, query, fields)) is not None:
                         return 200, response
                 case ["v1", "transactions", name, "events"]:
                     return 200, EventApi(self._sandbox, front).of_transaction(name)
-                case ["sandbox", "front" | "change" | "counts" as name] if front.is_permissive:
-                    return 200, self._control_front(name, asked)
                 case ["sandbox", name] if front.is_permissive:
-                    return 200, self._control(name, asked)
+                    control = self._control_front if name in {"front", "change", "counts"} else self._control
+                    return 200, control(name, fields)
                 case _:
                     pass
         except _REQUEST_ERRORS as error:
             return 200, {"Error": f"class {type(error).__name__} : {error}"}
         return (404, {"Error": f"this sandbox has no /{path}"}) if front.is_permissive else (405, _NO_SERVLET)
 
-    def _control_front(self, name: str, asked: Mapping[str, Any]) -> dict[str, Any]:
+    def _wallet(self, api: WalletApi, name: str, query: Mapping[str, str], fields: dict[str, object]) -> object:
+        """Return the response of a wallet endpoint, or None if there is no such endpoint."""
+        endpoint = None if name.startswith("_") else getattr(api, name.lower(), None)
+        if not callable(endpoint):
+            return None
+        truths = {"true": True, "false": False}
+        response = endpoint({key: truths.get(value, value) for key, value in query.items()} | fields)
+        if name.startswith("broadcast") and response.get("result") and not (self._block_ms or api.is_deaf):
+            self._sandbox.mine()
+        return response
+
+    def _control_front(self, name: str, asked: Mapping[str, Any]) -> Mapping[str, object]:
         """Handle a request that opens a front, changes its settings or reads its counts."""
         if name == "front":
             return self.open_front(asked["kind"], asked.get("settings", {}))
@@ -198,10 +220,8 @@ class SandboxServer:
         front.change(asked["settings"])
         return front.settings._asdict()
 
-    def _control(self, name: str, asked: Mapping[str, Any]) -> dict[str, Any]:
-        """Handle a request to /sandbox/NAME, which controls mining, time or faults. Raises ValueError if it is
-        invalid.
-        """
+    def _control(self, name: str, asked: Mapping[str, Any]) -> Mapping[str, object]:
+        """Handle a request to /sandbox/NAME, which controls mining, time or faults. Raises ValueError."""
         match name:
             case "mine":
                 for _ in range(int(asked.get("blocks", 1))):
@@ -261,11 +281,11 @@ async def serve_sandbox(
     lag: int = SOLID_AFTER,
     height: int = 0,
     *,
-    fronts: Sequence[tuple[str, Mapping[str, Any], int]] = (),
-) -> AsyncIterator[Mapping[str, Any]]:
-    """Serve a sandbox stored in a directory for the duration of the block; yield its URL, faucet key and genesis.
+    fronts: Sequence[tuple[str, Mapping[str, object], int]] = (),
+) -> AsyncIterator[SandboxUrls]:
+    """Serve a sandbox stored in a directory for the duration of the block.
 
-    Each of `fronts` is a kind, its settings and its first port; its URLs are yielded under the name of the kind.
+    Each of `fronts` is a kind, its settings and its first port.
     Raises UnavailableError if a port or the directory is in use.
     """
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -280,7 +300,7 @@ async def serve_sandbox(
                 failure = error  # raised after the nursery, which would wrap it in a group
             else:
                 nursery.start_soon(server.make_blocks)
-                yield {"url": url, "faucet": FAUCET.hex(), "genesis": sandbox.blocks[0].id.hex(), **opened}
+                yield SandboxUrls(url, sandbox.blocks[0].id, opened)
             nursery.cancel_scope.cancel()
         if failure is not None:
             raise failure

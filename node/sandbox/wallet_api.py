@@ -21,6 +21,7 @@ from node.sandbox.ledger import (
     TRX,
     SandboxAccount,
     SandboxWorld,
+    TransactionInfo,
     TransactionRefusedError,
     check_signatures,
     log_json,
@@ -29,7 +30,7 @@ from node.sandbox.ledger import (
 from node.sandbox.wire import TRANSACTION, long, raw_from_json, raw_to_json, sha256, to_json, without_zeros
 from node.tron.addresses import format_address, parse
 
-RequestFields = Mapping[str, Any]
+RequestFields = Mapping[str, object]
 """The fields of a request. If `visible` is true, addresses are in base58."""
 CALL_LIVES_MS: Final = 60_000
 
@@ -39,6 +40,14 @@ def _result(asked: RequestFields, code: str, message: str) -> dict[str, str]:
     return without_zeros({"code": code, "message": message if asked.get("visible") else message.encode().hex()})
 
 
+def _integer(asked: RequestFields, name: str, default: int = 0) -> int:
+    """Return a numeric field, which a query string gives as text. Raises TypeError or ValueError."""
+    value = asked.get(name) or default
+    if not isinstance(value, int | float | str):
+        raise TypeError(f"{name} is not a number")
+    return int(value)
+
+
 def _calldata(asked: RequestFields) -> bytes:
     """Return a request's call data, given either as a function selector with parameters or as raw bytes."""
     if selector := asked.get("function_selector"):
@@ -46,7 +55,7 @@ def _calldata(asked: RequestFields) -> bytes:
     return bytes.fromhex(str(asked.get("data") or ""))
 
 
-def _format_transaction(asked: RequestFields, raw: Any) -> dict[str, Any]:
+def _format_transaction(asked: RequestFields, raw: Any) -> dict[str, object]:
     """Format a transaction as java-tron does."""
     visible = bool(asked.get("visible"))
     data = raw.SerializeToString()
@@ -57,11 +66,11 @@ def _format_transaction(asked: RequestFields, raw: Any) -> dict[str, Any]:
 class WalletApi:
     """The emulated java-tron wallet endpoints, serving the state at the newest block or at the newest final one."""
 
-    def __init__(self, sandbox: Sandbox, *, is_solid: bool, front: Front | None = None) -> None:
+    def __init__(self, sandbox: Sandbox, *, is_solid: bool, front: Front | None = None, is_deaf: bool = False) -> None:
         self._sandbox = sandbox
         self._front = front or Front(sandbox)
         self._is_solid = is_solid
-        self.is_deaf = False
+        self.is_deaf = is_deaf
         """Whether to acknowledge broadcast transactions and then drop them."""
 
     @property
@@ -77,7 +86,7 @@ class WalletApi:
 
     # ------------------------------------------------------------------ blocks
 
-    def _block(self, asked: RequestFields, block: SandboxBlock) -> dict[str, Any]:
+    def _block(self, asked: RequestFields, block: SandboxBlock) -> dict[str, object]:
         raw = {
             "number": block.number,
             "txTrieRoot": block.trie_root.hex(),
@@ -86,34 +95,34 @@ class WalletApi:
             "version": VERSION if block.number else 0,
             "timestamp": block.ms,
         }
-        response: dict[str, Any] = {"blockID": block.id.hex(), "block_header": {"raw_data": without_zeros(raw)}}
+        response: dict[str, object] = {"blockID": block.id.hex(), "block_header": {"raw_data": without_zeros(raw)}}
         if block.transactions:
             response["transactions"] = [self._transaction(asked, block, at) for at in range(len(block.transactions))]
         return response
 
-    def _transaction(self, asked: RequestFields, block: SandboxBlock, at: int) -> dict[str, Any]:
+    def _transaction(self, asked: RequestFields, block: SandboxBlock, at: int) -> dict[str, object]:
         transaction = block.transactions[at]
         return _format_transaction(asked, transaction.raw_data) | {
             "ret": [{"contractRet": block.receipts[at]["receipt"].get("result", "SUCCESS")}],
             "signature": [signature.hex() for signature in transaction.signature],
         }
 
-    def getnowblock(self, asked: RequestFields) -> dict[str, Any]:
+    def getnowblock(self, asked: RequestFields) -> dict[str, object]:
         return self._block(asked, self._head)
 
     def _find_block(self, number: int) -> SandboxBlock | None:
         return self._front.block(number) if number <= self._head.number else None
 
-    def getblockbynum(self, asked: RequestFields) -> dict[str, Any]:
-        found = self._find_block(int(asked.get("num") or 0))
+    def getblockbynum(self, asked: RequestFields) -> dict[str, object]:
+        found = self._find_block(_integer(asked, "num"))
         return {} if found is None else self._block(asked, found)
 
-    def getblockbyid(self, asked: RequestFields) -> dict[str, Any]:
-        name = bytes.fromhex(asked["value"])
+    def getblockbyid(self, asked: RequestFields) -> dict[str, object]:
+        name = bytes.fromhex(str(asked["value"]))
         found = self._find_block(int.from_bytes(name[:8], "big"))
         return self._block(asked, found) if found is not None and found.id == name else {}
 
-    def getblock(self, asked: RequestFields) -> dict[str, Any]:
+    def getblock(self, asked: RequestFields) -> dict[str, object]:
         which = str(asked.get("id_or_num", "")) or str(self._head.number)
         is_id = len(which) == 64
         found = self._find_block(int(which[:16], 16) if is_id else int(which))
@@ -121,7 +130,7 @@ class WalletApi:
             return {}
         return self._block(asked, found if asked.get("detail") else found._replace(transactions=()))
 
-    def getnodeinfo(self, _asked: RequestFields) -> dict[str, Any]:
+    def getnodeinfo(self, _asked: RequestFields) -> dict[str, object]:
         head, solid = (f"Num:{block.number},ID:{block.id.hex()}" for block in (self._sandbox.head, self._sandbox.solid))
         config = {
             "codeVersion": "lucid sandbox, no TRON node",
@@ -130,7 +139,7 @@ class WalletApi:
         }
         return {"block": head, "solidityBlock": solid, "configNodeInfo": config}
 
-    def getchainparameters(self, _asked: RequestFields) -> dict[str, Any]:
+    def getchainparameters(self, _asked: RequestFields) -> dict[str, object]:
         rows = [without_zeros({"key": key, "value": value}) for key, value in self._world.parameters.items()]
         return {"chainParameter": rows}
 
@@ -140,7 +149,7 @@ class WalletApi:
         address = parse(str(asked["address"]))
         return address, self._world.accounts.get(address)
 
-    def getaccount(self, asked: RequestFields) -> dict[str, Any]:
+    def getaccount(self, asked: RequestFields) -> dict[str, object]:
         address, holding = self._holding(asked)
         if holding is None:
             return {}
@@ -175,7 +184,7 @@ class WalletApi:
         }
         return without_zeros(response)
 
-    def getaccountresource(self, asked: RequestFields) -> dict[str, Any]:
+    def getaccountresource(self, asked: RequestFields) -> dict[str, object]:
         address, holding = self._holding(asked)
         if holding is None:
             return {}
@@ -191,9 +200,9 @@ class WalletApi:
             response[f"{name}Limit"] = self._world.limit(address, kind)
         return without_zeros(response)
 
-    def getcandelegatedmaxsize(self, asked: RequestFields) -> dict[str, Any]:
+    def getcandelegatedmaxsize(self, asked: RequestFields) -> dict[str, object]:
         address = parse(str(asked["owner_address"]))
-        kind = int(asked.get("type") or BANDWIDTH)
+        kind = _integer(asked, "type", BANDWIDTH)
         if address not in self._world.accounts or kind not in {BANDWIDTH, ENERGY}:
             return {}
         sun = self._world.lendable(address, kind, self._head.ms)
@@ -201,11 +210,11 @@ class WalletApi:
 
     # ------------------------------------------------------------------ contracts
 
-    def getcontract(self, asked: RequestFields) -> dict[str, Any]:
+    def getcontract(self, asked: RequestFields) -> dict[str, object]:
         found = self._world.contracts.get(parse(str(asked["value"])))
         return {} if found is None else to_json(found, visible=bool(asked.get("visible")))
 
-    def getcontractinfo(self, asked: RequestFields) -> dict[str, Any]:
+    def getcontractinfo(self, asked: RequestFields) -> dict[str, object]:
         if not (contract := self.getcontract(asked)):
             return {}
         address = parse(str(asked["value"]))
@@ -216,7 +225,7 @@ class WalletApi:
             "contract_state": without_zeros({"energy_factor": self._world.factors.get(address), "update_cycle": cycle}),
         }
 
-    def estimateenergy(self, asked: RequestFields) -> dict[str, Any]:
+    def estimateenergy(self, asked: RequestFields) -> dict[str, object]:
         """Refuse, as a node does unless `vm.estimateEnergy` is set."""
         return {"result": _result(asked, "CONTRACT_VALIDATE_ERROR", "this node does not support estimate energy")}
 
@@ -224,14 +233,14 @@ class WalletApi:
         """Run a read-only contract call. Raises TransactionRefusedError."""
         owner = parse(str(asked["owner_address"]))
         to = parse(str(asked["contract_address"])) if asked.get("contract_address") else None
-        return self._front.simulate(self._world, owner, to, _calldata(asked), int(asked.get("call_value") or 0))
+        return self._front.simulate(self._world, owner, to, _calldata(asked), _integer(asked, "call_value"))
 
-    def triggerconstantcontract(self, asked: RequestFields) -> dict[str, Any]:
+    def triggerconstantcontract(self, asked: RequestFields) -> dict[str, object]:
         try:
             ran = self._view(asked)
         except TransactionRefusedError as error:
             return {"result": _result(asked, error.code, str(error))}
-        result: dict[str, Any] = {"result": True}
+        result: dict[str, object] = {"result": True}
         if is_refused := ran.result != "SUCCESS":
             result |= _result(asked, "", "REVERT opcode executed")
         response = {
@@ -246,7 +255,7 @@ class WalletApi:
             "transaction": {"ret": [{"ret": "FAILED"} if is_refused else {}]},
         }
 
-    def triggersmartcontract(self, asked: RequestFields) -> dict[str, Any]:
+    def triggersmartcontract(self, asked: RequestFields) -> dict[str, object]:
         head = self._head
         call = {
             "type": "TriggerSmartContract",
@@ -260,22 +269,22 @@ class WalletApi:
 
     # ------------------------------------------------------------------ transactions
 
-    def gettransactionbyid(self, asked: RequestFields) -> dict[str, Any]:
+    def gettransactionbyid(self, asked: RequestFields) -> dict[str, object]:
         found = self._front.transaction(bytes.fromhex(str(asked["value"])))
         return {} if found is None or found[0].number > self._head.number else self._transaction(asked, *found)
 
-    def _info(self, asked: RequestFields, receipt: Mapping[str, Any]) -> dict[str, Any]:
+    def _info(self, asked: RequestFields, receipt: TransactionInfo) -> dict[str, object]:
         response = dict(receipt)
-        if "contract_address" in response:
-            response["contract_address"] = self._address(asked, parse(response["contract_address"]))
+        if "contract_address" in receipt:
+            response["contract_address"] = self._address(asked, parse(receipt["contract_address"]))
         return response
 
-    def gettransactioninfobyid(self, asked: RequestFields) -> dict[str, Any]:
+    def gettransactioninfobyid(self, asked: RequestFields) -> dict[str, object]:
         block, at = self._front.receipt(bytes.fromhex(str(asked["value"]))) or (None, 0)
         return {} if block is None or block.number > self._head.number else self._info(asked, block.receipts[at])
 
-    def gettransactioninfobyblocknum(self, asked: RequestFields) -> dict[str, Any] | list[dict[str, Any]]:
-        if (number := int(asked.get("num") or 0)) <= 0:
+    def gettransactioninfobyblocknum(self, asked: RequestFields) -> dict[str, object] | list[dict[str, object]]:
+        if (number := _integer(asked, "num")) <= 0:
             return {}
         block = self._find_block(number)
         if block is None or not self._front.settings.transaction_history:
@@ -283,16 +292,16 @@ class WalletApi:
         return [self._info(asked, receipt) for receipt in block.receipts]
 
     def _parse_signed(self, asked: RequestFields) -> Any:
-        raw = raw_from_json(asked["raw_data"])
-        return TRANSACTION(
-            raw_data=raw, signature=[bytes.fromhex(signature) for signature in asked.get("signature") or ()]
-        )
+        raw, signatures = asked["raw_data"], asked.get("signature") or []
+        if not isinstance(raw, dict) or not isinstance(signatures, list):
+            raise TypeError("raw_data must be an object, and signature a list")
+        return TRANSACTION(raw_data=raw_from_json(raw), signature=[*map(bytes.fromhex, signatures)])
 
-    def getsignweight(self, asked: RequestFields) -> dict[str, Any]:
+    def getsignweight(self, asked: RequestFields) -> dict[str, object]:
         transaction = self._parse_signed(asked)
         visible = bool(asked.get("visible"))
         inner = _format_transaction(asked, transaction.raw_data) | {"signature": asked.get("signature") or []}
-        response: dict[str, Any] = {
+        response: dict[str, object] = {
             "transaction": {"result": {"result": True}, "txid": inner["txID"], "transaction": inner}
         }
         try:
@@ -306,13 +315,13 @@ class WalletApi:
             "current_weight": weight,
         }
 
-    def broadcasttransaction(self, asked: RequestFields) -> dict[str, Any]:
+    def broadcasttransaction(self, asked: RequestFields) -> dict[str, object]:
         transaction = self._parse_signed(asked)
         refusal = self._broadcast(transaction)
         result = {"result": True} if refusal is None else _result(asked, refusal.code, str(refusal))
         return {**result, "txid": txid(transaction).hex()}
 
-    def broadcasthex(self, asked: RequestFields) -> dict[str, Any]:
+    def broadcasthex(self, asked: RequestFields) -> dict[str, object]:
         """Broadcast a serialised transaction. Unlike the others, this response has every field, and plain text."""
         transaction = TRANSACTION.FromString(bytes.fromhex(str(asked["transaction"])))
         printed = json.dumps({"raw_data": raw_to_json(transaction.raw_data, visible=True)})

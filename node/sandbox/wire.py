@@ -8,7 +8,7 @@ Source: tronprotocol/protocol, core/Tron.proto and core/contract/*.proto.
 
 import hashlib
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any, Final, TypeVar, cast
 
 from consensus.ids import Address, Digest
 from node.overlay.protobufs import message_classes
@@ -27,6 +27,7 @@ TYPES: Final = {
     59: "CancelAllUnfreezeV2Contract",
 }
 """The transaction types that the sandbox supports. TRON has more."""
+_Fields = TypeVar("_Fields", bound=Mapping[str, object])
 _NUMBERS: Final = {name: number for number, name in TYPES.items()}
 
 _class: Final = message_classes(
@@ -89,9 +90,9 @@ def sha256(data: bytes) -> Digest:
     return Digest(hashlib.sha256(data).digest())
 
 
-def without_zeros(fields: Mapping[str, Any]) -> dict[str, Any]:
+def without_zeros(fields: _Fields) -> _Fields:
     """Return the fields that java-tron prints: those that are neither zero nor empty."""
-    return {name: value for name, value in fields.items() if value}
+    return cast(_Fields, {name: value for name, value in fields.items() if value})
 
 
 def operation(contract: Any) -> Any:
@@ -99,10 +100,10 @@ def operation(contract: Any) -> Any:
     return _class(TYPES[contract.type]).FromString(contract.parameter.value)
 
 
-def to_json(message: Any, *, visible: bool = False) -> dict[str, Any]:
+def to_json(message: Any, *, visible: bool = False) -> dict[str, object]:
     """Format a message as java-tron does, omitting zero and empty fields."""
     kind = message.DESCRIPTOR.name
-    fields = dict[str, Any]()
+    fields = dict[str, object]()
     for field, value in message.ListFields():
 
         def plain(item: Any, name: str = field.name) -> Any:
@@ -171,7 +172,7 @@ def _value(held: Any, kind: str, name: str, value: Any) -> Any:
             return int(value)
 
 
-def raw_to_json(raw: Any, *, visible: bool = False) -> dict[str, Any]:
+def raw_to_json(raw: Any, *, visible: bool = False) -> dict[str, object]:
     """Format a transaction's raw_data, with its operation decoded."""
     fields = to_json(raw)
     fields["contract"] = [

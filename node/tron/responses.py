@@ -366,7 +366,7 @@ def logs_in(response: Any) -> list[TronLog]:
     return sorted(found, key=lambda log: (log.block, log.place))
 
 
-def _topics(row: Mapping[str, Any]) -> tuple[bytes, ...]:
+def _topics(row: Mapping[str, object]) -> tuple[bytes, ...]:
     return tuple([octets(topic, 32) for topic in rows(row, "topics")])
 
 

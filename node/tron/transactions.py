@@ -254,7 +254,7 @@ class _Form(NamedTuple):
 
     number: int
     name: str
-    write: Callable[[Any], dict[str, Any]]
+    write: Callable[[Any], dict[str, object]]
     read: Callable[[Any], Operation]
 
 
@@ -292,7 +292,7 @@ def _address(data: bytes) -> Address:
     return Address(data[1:])
 
 
-def _write_permission(permission: TronPermission, kind: int) -> dict[str, Any]:
+def _write_permission(permission: TronPermission, kind: int) -> dict[str, object]:
     keys = [{"address": PREFIX + address, "weight": weight} for address, weight in permission.keys]
     named = {"type": kind, "name": permission.name.encode(), "threshold": permission.threshold}
     return {**named, "operations": permission.operations, "keys": keys}
@@ -321,7 +321,7 @@ def _lent(kind: type[Delegate | Undelegate], number: int, name: str) -> _Form:
     )
 
 
-def _deployed(operation: Deploy) -> dict[str, Any]:
+def _deployed(operation: Deploy) -> dict[str, object]:
     contract = {
         "owner": PREFIX + operation.owner,
         "abi": {},
