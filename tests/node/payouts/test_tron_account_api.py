@@ -106,7 +106,7 @@ async def test_received_usdt_is_withdrawn_at_the_quoted_fee(tmp_path: Path) -> N
     async with bank(tmp_path) as on:
         faucet = on.payouts.treasury
         transfer = "transfer(address,uint256)"
-        with pytest.raises(UnavailableError, match=r"has 0\.000000 USDT"):
+        with pytest.raises(UnavailableError, match=r"has 0 USDT"):
             await on.order("withdraw", to=format_address(PAYEE), look=True)
         await on.done(ContractCall(faucet, on.payouts.usdt, routers.call(transfer, ME, 50 * USDT)))
         with pytest.raises(UnavailableError, match=rf"the account has 0: send \d+ TRX to {format_address(ME)} first"):
