@@ -9,6 +9,7 @@ from babel.messages.pofile import read_po, write_po
 
 from node.web.pages.i18n import CATALOGUES, DEFAULT_LANGUAGE, LANGUAGES
 from node.web.rendering import HERE
+from pipeline.proofs.rights import Right
 
 SENTENCES = HERE / "playback" / "sentences.py"
 CHECK_NAMES = (
@@ -40,6 +41,9 @@ def extract() -> Catalog:
         template.add(message, locations=[(SENTENCES.name, None)])
     for name in CHECK_NAMES:
         template.add(name, locations=[("overview.html", None)])
+    for right in Right:
+        for text in (right.label, right.action):
+            template.add(text, locations=[("rights.py", None)])
     return template
 
 

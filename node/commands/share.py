@@ -46,12 +46,10 @@ from node.sharing.calls import AGREE, MEET, AgreeArguments, MeetArguments
 from node.sharing.desktop import SharedDesktop
 from node.sharing.devices import WINDOW_ONLY, Devices, open_devices
 from node.sharing.entrance import serve_guest
-from node.sharing.grants import CONTROL
 from node.sharing.guest_messages import handle_message
 from node.sharing.host_commands import HostCommandHandler, command_from_args
 from node.sharing.invitation import Invitation
 from node.sharing.owner_view import OwnerView
-from node.sharing.permissions import DOWNLOAD, RIGHTS, UPLOAD
 from node.sharing.policy import UNRESTRICTED, file_refusal
 from node.sharing.portal_consent import PortalConsent
 from node.sharing.protocol import AGAIN, GUESTS, GUESTS_MAX, OWNER, SharingMessageKind
@@ -67,6 +65,7 @@ from node.wallet.vault import Secrets
 from pipeline.proofs.link_guests import link_guest_incident, link_guests
 from pipeline.proofs.manifest import Opening, Role
 from pipeline.proofs.policy import extract_policy
+from pipeline.proofs.rights import CONTROL, RIGHT_NAMES, Right, known_rights
 from pipeline.sealing.participants import save_link_guests, save_participants
 from pipeline.sources.audit_trace import DesktopTrace
 from pipeline.sources.desktop import virtual_display, virtual_speaker
@@ -145,7 +144,7 @@ def _check_options(args: argparse.Namespace) -> None:
         raise UsageError("a new virtual desktop has no window to choose yet: leave --window out")
     if args.window and CONTROL & {*(args.allow or ()), *policy.begin}:
         raise UsageError(f"{WINDOW_ONLY}: allow neither keyboard nor mouse, or leave --window out")
-    if args.files and not {UPLOAD, DOWNLOAD} & {*policy.rights}:
+    if args.files and not {Right.UPLOAD, Right.DOWNLOAD} & {*policy.rights}:
         raise UsageError("the policy allows no file transfers: leave --files out")
     if args.audit_files and not (args.rdp or args.fresh is not None):
         raise UsageError("opened files can only be traced on a new desktop: add --fresh, or use --audit-programs")
@@ -202,7 +201,8 @@ def _create_desktop(
 
     def crossed(kind: str, **fields: object) -> None:
         report_event(kind, **fields)
-        desktop.note_use(kind)
+        for right in known_rights([kind]):
+            desktop.note_use(right)
 
     def is_once(right: str) -> bool:
         return right in desktop.grants.once
@@ -218,7 +218,7 @@ def _create_desktop(
     desktop.streams |= {SharingMessageKind.OFFER: files.receive, SharingMessageKind.FETCH: files.send}
     desktop.grants.refusals = refusals
     desktop.allowed.difference_update(refusals)
-    for right in args.allow or ():
+    for right in map(Right, args.allow or ()):
         if right not in refusals:
             desktop.allow(right)
     return desktop, files
@@ -496,7 +496,7 @@ def define_share(parser: CommandParser) -> None:
     parser.add_argument(
         "--allow",
         action="append",
-        choices=RIGHTS,
+        choices=RIGHT_NAMES,
         help="grant this permission from the start; can be repeated (default: grant permissions at the terminal)",
     )
     parser.add_argument(

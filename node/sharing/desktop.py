@@ -21,10 +21,9 @@ from node.sharing.broadcast import Broadcast, FrameControl
 from node.sharing.chat import Chat, chat_text
 from node.sharing.clipboard import Clipboard
 from node.sharing.file_transfer import TransferStream
-from node.sharing.grants import CONTROL, Grants
+from node.sharing.grants import Grants
 from node.sharing.guests import Guest, LinkGuest
 from node.sharing.input_queue import InputInjector
-from node.sharing.permissions import COPY, RIGHTS, SOUND
 from node.sharing.policy import UNRESTRICTED, focused_classes, guest_refusal, matches_any
 from node.sharing.protocol import (
     SharingMessage,
@@ -32,6 +31,7 @@ from node.sharing.protocol import (
 )
 from pipeline.proofs.manifest import Opening, Participant
 from pipeline.proofs.policy import Policy
+from pipeline.proofs.rights import CONTROL, Right, known_rights
 from pipeline.sources.monitors import Monitor
 from pipeline.stream import Fragment
 
@@ -99,7 +99,7 @@ class SharedDesktop:
         self._one_at_a_time = trio.CapacityLimiter(1)
         self.by_rdp: Callable[..., Guest] | None = None
         """Creates the Guest for an RDP client. Raises GuestRefusedError."""
-        self.used_up: Callable[[str], None] = lambda _right: None
+        self.used_up: Callable[[Right], None] = lambda _right: None
         """Called when a right that was allowed once has ended."""
         self.refused_guest: Callable[[], None] = lambda: None
         """Called whenever a guest is refused."""
@@ -119,9 +119,9 @@ class SharedDesktop:
         self._until_check = trio.CancelScope()
 
     @property
-    def possible(self) -> list[str]:
+    def possible(self) -> list[Right]:
         """The rights that the owner can allow in this session."""
-        return [right for right in self.policy.rights if right not in self.grants.refusals]
+        return [right for right in known_rights(self.policy.rights) if right not in self.grants.refusals]
 
     # ------------------------------------------------------------------ the owner's commands
 
@@ -130,7 +130,7 @@ class SharedDesktop:
         expires = Millis(self.now() + lasts_ms)
         return self.invitations.add(expires, watches=watches), expires
 
-    def allow(self, right: str, *, yes: bool = True, once: bool = False) -> None:
+    def allow(self, right: Right, *, yes: bool = True, once: bool = False) -> None:
         """Allow or deny a right with immediate effect, optionally for one use. Raises PolicyViolationError."""
         if self.grants.change(self.policy, right, yes=yes, once=once):
             self.send_status()
@@ -151,7 +151,7 @@ class SharedDesktop:
         self.grants.is_prompting = is_prompting
         self.send_status()
 
-    def set_withheld(self, reasons: dict[str, str]) -> None:
+    def set_withheld(self, reasons: dict[Right, str]) -> None:
         """Note which rights the owner's desktop blocks, and why."""
         if reasons != self.grants.withheld:
             self.grants.withheld = reasons
@@ -176,8 +176,8 @@ class SharedDesktop:
         return {
             "guests": [guest.to_json() for guest in guests],
             "asks": [{"node": node, "right": right, "at": at} for (node, right), at in self.grants.asked.items()],
-            "allowed": [right for right in RIGHTS if right in self.allowed],
-            "once": [right for right in RIGHTS if right in self.grants.once],
+            "allowed": [right for right in Right if right in self.allowed],
+            "once": [right for right in Right if right in self.grants.once],
             "possible": list(self.policy.rights),
             "refused": self.grants.refusals,
             "invitations": self.invitations.unused(now),
@@ -189,7 +189,7 @@ class SharedDesktop:
         """Return whether a node is an admitted non-observer whose visit has not ended, even if it is disconnected."""
         return self.invitations.is_guest(node)
 
-    def refusal(self, node: NodeId, right: str) -> str:
+    def refusal(self, node: NodeId, right: Right) -> str:
         """Return why a guest's node may not use a right, such as upload, now; an empty string if it may."""
         if not self.is_guest(node):
             return "only a current guest of this desktop may do that, and not an observer"
@@ -197,7 +197,7 @@ class SharedDesktop:
             return f"the desktop's owner has not allowed this ({right})"
         return "" if self.grants.may(right) else self.grants.withheld.get(right) or self.grants.suspension
 
-    async def wait_until_refused(self, node: NodeId, right: str) -> str:
+    async def wait_until_refused(self, node: NodeId, right: Right) -> str:
         """Wait until a node may no longer use a right, and return the reason."""
         while not (why := self.refusal(node, right)):
             await self.changed.wait()
@@ -207,7 +207,7 @@ class SharedDesktop:
         """Wait until guests, rights or requests may have changed."""
         await self.changed.wait()
 
-    def note_use(self, right: str) -> None:
+    def note_use(self, right: Right) -> None:
         """Note that a guest has used a right, and revoke it if it was allowed once."""
         if right in self.grants.once:
             self.allow(right, yes=False)
@@ -276,7 +276,7 @@ class SharedDesktop:
 
     def sound(self, fragment: Fragment) -> None:
         """Send a recorded sound fragment to the guests, if sound is allowed."""
-        if self.grants.may(SOUND):
+        if self.grants.may(Right.SOUND):
             for guest in self.guests:
                 guest.enqueue_sound(fragment.data)
 
@@ -287,14 +287,14 @@ class SharedDesktop:
         """
 
         def copied(text: str) -> None:
-            if self.grants.may(COPY) and (here := [guest for guest in self.guests if not guest.watches]):
+            if self.grants.may(Right.COPY) and (here := [guest for guest in self.guests if not guest.watches]):
                 self.audit("copy", characters=len(text))
                 for guest in here:
                     guest.enqueue(SharingMessageKind.COPIED, text)
-                self.note_use(COPY)
+                self.note_use(Right.COPY)
 
         def announce(picture: dict[str, int]) -> None:
-            for guest in self.guests if self.grants.may(COPY) else ():
+            for guest in self.guests if self.grants.may(Right.COPY) else ():
                 if not guest.watches:
                     guest.enqueue(SharingMessageKind.PICTURE, picture)
 
@@ -302,7 +302,7 @@ class SharedDesktop:
             keep(picture)
             announce({"size": len(picture)})
 
-        may_leave = partial(self.grants.may, COPY)
+        may_leave = partial(self.grants.may, Right.COPY)
         await self.clipboard.watch(may_leave, copied, pictured, lambda most: announce({"most": most}), self.send_status)
 
     async def monitor_guests(self) -> None:

@@ -10,7 +10,6 @@ import trio
 from node.sharing.clipboard import Clipboard
 from node.sharing.input_queue import InputInjector
 from node.sharing.no_input import NoInputInjector
-from node.sharing.permissions import COPY, KEYBOARD, MOUSE, PASTE
 from node.sharing.portal_clipboard import PortalClipboard
 from node.sharing.portal_input import PortalInputInjector
 from node.sharing.wayland_clipboard import WaylandClipboard
@@ -18,6 +17,7 @@ from node.sharing.wayland_input import WaylandInputInjector
 from node.sharing.wayland_keymap import KeymapWatcher
 from node.sharing.x11_clipboard import X11Clipboard
 from node.sharing.x11_input import X11InputInjector
+from pipeline.proofs.rights import Right
 from pipeline.sources.display import NoDisplayError, open_display
 from pipeline.sources.monitors import is_xwayland
 from pipeline.sources.portal.session import PortalSession
@@ -34,7 +34,7 @@ class Devices(NamedTuple):
 
     injector: InputInjector
     clipboard: Clipboard
-    refusals: dict[str, str]
+    refusals: dict[Right, str]
     """The rights that these devices cannot provide, each with the reason."""
 
 
@@ -67,15 +67,15 @@ async def _open_direct(stack: AsyncExitStack, display: str, monitor: str, *, is_
         open_injector = partial(WaylandInputInjector, session, monitor, display if ":" in display else "")
     clipboard = stack.enter_context(closing(await trio.to_thread.run_sync(open_clipboard)))
     if is_window:
-        return Devices(NoInputInjector(), clipboard, dict.fromkeys((KEYBOARD, MOUSE), WINDOW_ONLY))
+        return Devices(NoInputInjector(), clipboard, dict.fromkeys((Right.KEYBOARD, Right.MOUSE), WINDOW_ONLY))
     return Devices(await trio.to_thread.run_sync(open_injector), clipboard, {})
 
 
 async def _open_portal(stack: AsyncExitStack, display: str, portal: PortalSession) -> Devices:
     clipboard: Clipboard = PortalClipboard(portal)
-    refusals = dict.fromkeys((PASTE, COPY), NO_CLIPBOARD)
+    refusals = dict.fromkeys((Right.PASTE, Right.COPY), NO_CLIPBOARD)
     if portal.is_window or not portal.abilities.remote_desktop:
-        refusals |= dict.fromkeys((KEYBOARD, MOUSE), WINDOW_ONLY if portal.is_window else NO_REMOTE_CONTROL)
+        refusals |= dict.fromkeys((Right.KEYBOARD, Right.MOUSE), WINDOW_ONLY if portal.is_window else NO_REMOTE_CONTROL)
         return Devices(NoInputInjector(), clipboard, refusals)
     session = _socket_of(display)
     with suppress(NoDisplayError):

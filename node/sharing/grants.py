@@ -4,13 +4,11 @@ from collections.abc import Callable
 from typing import Final
 
 from consensus.ids import Millis, NodeId
-from node.sharing.permissions import KEYBOARD, MOUSE, PASTE, RIGHTS
 from node.sharing.policy import PolicyViolationError
 from pipeline.proofs.policy import Policy
+from pipeline.proofs.rights import CONTROL, Right, known_rights
 
-CONTROL: Final = frozenset({KEYBOARD, MOUSE})
-"""The rights with which a guest can operate the owner's terminal and buttons."""
-INPUT: Final = CONTROL | {PASTE}
+INPUT: Final = CONTROL | {Right.PASTE}
 PAUSED: Final = "the owner has paused the recording"
 CONFIRMING: Final = "the owner is answering a question"
 
@@ -19,16 +17,16 @@ class Grants:
     """The rights of all guests of one session. `note` writes a line of the audit trail."""
 
     def __init__(self, policy: Policy, note: Callable[..., None]) -> None:
-        self.allowed = set(policy.begin)
-        self.once = set[str]()
-        self.asked = dict[tuple[NodeId, str], Millis]()
+        self.allowed = set(known_rights(policy.begin))
+        self.once = set[Right]()
+        self.asked = dict[tuple[NodeId, Right], Millis]()
         """Open requests, and when each was made."""
         self.is_paused = self.is_confirming = False
         self.is_prompting = False
         """Whether a request is shown with buttons that a guest could press."""
-        self.refusals = dict[str, str]()
+        self.refusals = dict[Right, str]()
         """The rights that this session can never give, whatever its policy, each with the reason."""
-        self.withheld = dict[str, str]()
+        self.withheld = dict[Right, str]()
         """The rights that the owner's desktop blocks until the owner consents there too, each with the reason."""
         self.missing = ""
         """Why no video is being recorded, or an empty string while it is."""
@@ -47,26 +45,26 @@ class Grants:
             return self.withheld[min(control)]
         return CONFIRMING if self.is_confirming or self.is_prompting else ""
 
-    def may(self, right: str) -> bool:
+    def may(self, right: Right) -> bool:
         """Return whether a right can be used at this moment."""
         is_blocked = self.is_paused or right in self.withheld or (right in INPUT and self.suspension)
         return right in self.allowed and not is_blocked
 
-    def may_inject(self, right: str) -> bool:
+    def may_inject(self, right: Right) -> bool:
         """Return whether input that was accepted may still be injected. Checked before each event."""
         return right in self.allowed and not (self.is_paused or self.is_confirming or self.is_prompting)
 
-    def usable(self) -> list[str]:
+    def usable(self) -> list[Right]:
         """Return the rights that can be used at this moment."""
-        return sorted(filter(self.may, RIGHTS))
+        return sorted(filter(self.may, Right))
 
-    def refusal(self, policy: Policy, right: str) -> str:
+    def refusal(self, policy: Policy, right: Right) -> str:
         """Return why a right can never be allowed in this session, or an empty string if it can."""
         if right not in policy.rights:
             return f"the policy of this session never allows {right}"
         return self.refusals.get(right, "")
 
-    def change(self, policy: Policy, right: str, *, yes: bool, once: bool) -> bool:
+    def change(self, policy: Policy, right: Right, *, yes: bool, once: bool) -> bool:
         """Allow or deny a right, closing any requests for it, and return whether anything changed.
 
         Raises PolicyViolationError.

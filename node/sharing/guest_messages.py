@@ -9,13 +9,13 @@ from node.sharing.clipboard import TEXT_BYTES_MAX
 from node.sharing.desktop import SharedDesktop
 from node.sharing.file_transfer import parse_fields
 from node.sharing.guests import Guest, display_name
-from node.sharing.permissions import PASTE
 from node.sharing.protocol import (
     BadMessageError,
     SharingMessage,
     SharingMessageKind,
 )
 from node.sharing.view_receipts import receipt_fields, verify_view_receipt
+from pipeline.proofs.rights import Right, known_rights
 
 
 async def handle_message(desktop: SharedDesktop, guest: Guest, message: SharingMessage) -> None:
@@ -43,18 +43,21 @@ async def handle_message(desktop: SharedDesktop, guest: Guest, message: SharingM
                     await desktop.clipboard.wait_until_pasted()
         case SharingMessageKind.PASTE if not message.content:  # it would only erase the owner's clipboard
             pass
-        case SharingMessageKind.PASTE if PASTE not in desktop.allowed:
-            _request_right(desktop, guest, PASTE)
-        case SharingMessageKind.PASTE if desktop.grants.may(PASTE) and not guest.watches and guest in desktop.guests:
+        case SharingMessageKind.PASTE if Right.PASTE not in desktop.allowed:
+            _request_right(desktop, guest, Right.PASTE)
+        case SharingMessageKind.PASTE if (
+            desktop.grants.may(Right.PASTE) and not guest.watches and guest in desktop.guests
+        ):
             text = message.content.decode()
             if len(message.content) <= TEXT_BYTES_MAX:
                 _note(desktop, guest, "paste", characters=len(text))
                 await desktop.clipboard.put(text)
-                desktop.note_use(PASTE)
+                desktop.note_use(Right.PASTE)
         case SharingMessageKind.RECEIPT:
             await _keep_receipt(desktop, guest, json.loads(message.content))
         case SharingMessageKind.ASK:
-            _request_right(desktop, guest, message.content.decode())
+            for right in known_rights([message.content.decode()]):
+                _request_right(desktop, guest, right)
         case _ if guest in desktop.guests:
             _handle_optional(desktop, guest, message)
         case _:
@@ -91,7 +94,7 @@ async def _keep_receipt(desktop: SharedDesktop, guest: Guest, fields: Any) -> No
         await guest.countersign(receipt)
 
 
-def _request_right(desktop: SharedDesktop, guest: Guest, right: str) -> None:
+def _request_right(desktop: SharedDesktop, guest: Guest, right: Right) -> None:
     if right in desktop.possible and right not in desktop.allowed and not guest.watches and guest in desktop.guests:
         _note(desktop, guest, "ask", right=right)
         desktop.grants.asked.setdefault((guest.node, right), desktop.now())

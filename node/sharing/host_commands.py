@@ -12,26 +12,26 @@ from node.sessions.recorder import Recorder
 from node.sharing.confirmations import Confirmations
 from node.sharing.desktop import SharedDesktop
 from node.sharing.guests import Guest
-from node.sharing.permissions import DOWNLOAD, KEYBOARD, MOUSE, RIGHTS, SOUND, UPLOAD
 from node.sharing.policy import PolicyViolationError, describe_policy
 from node.sharing.protocol import SharingMessageKind
 from node.sharing.reconnect import ReconnectEndpoint
 from node.sharing.reconnect_grants import DAYS, DAYS_MAX
 from node.sharing.shared_folder import SharedFiles
 from pipeline.proofs.manifest import Role
+from pipeline.proofs.rights import RIGHT_NAMES, Right
 from pipeline.stream import Stream
 
 ONCE: Final = "once"
 COMMANDS: Final = ("allow", "deny", "invite", "end", "again", "say", "stop", "confirm", "cancel")
 GRANTS: Final = ("allow", "invite", "again")
-_LISTS: Final = {"rights": RIGHTS, "do": COMMANDS}
+_LISTS: Final = {"rights": RIGHT_NAMES, "do": COMMANDS}
 
 
 class HostCommand(NamedTuple):
     """A command of the owner, with its arguments."""
 
     do: str
-    rights: tuple[str, ...] = ()
+    rights: tuple[Right, ...] = ()
     """The rights to change. If empty, `allow` means keyboard and mouse, and `deny` means all rights."""
     once: bool = False
     watch: bool = False
@@ -52,8 +52,8 @@ def parse_command(line: str) -> HostCommand | None:
     match line.lower().split():
         case ["say", _, *_]:
             return HostCommand("say", text=line.split(maxsplit=1)[1])
-        case ["allow" | "deny" as do, *named] if {*named} <= {*RIGHTS, ONCE}:
-            return HostCommand(do, tuple(word for word in named if word != ONCE), once=ONCE in named)
+        case ["allow" | "deny" as do, *named] if {*named} <= {*RIGHT_NAMES, ONCE}:
+            return HostCommand(do, tuple(Right(word) for word in named if word != ONCE), once=ONCE in named)
         case ["invite", *how] if how in ([], ["watch"]):
             return HostCommand("invite", watch=bool(how))
         case ["end", node]:
@@ -74,7 +74,7 @@ def command_from_args(args: Mapping[str, Any]) -> HostCommand:
     for name, named in (("do", [found["do"]]), ("rights", found["rights"])):
         if wrong := [word for word in named if word not in _LISTS[name]]:
             raise UsageError(f"invalid value {str(wrong[0])[:40]!r} for {name}: choose from {', '.join(_LISTS[name])}")
-    return HostCommand(**found | {"rights": tuple(found["rights"])})
+    return HostCommand(**found | {"rights": tuple(map(Right, found["rights"]))})
 
 
 class HostCommandHandler:
@@ -96,7 +96,7 @@ class HostCommandHandler:
         self._recorder = recorder
         self._invite = invite
         self._say = say
-        self.on_allow: Callable[[Collection[str]], None] = lambda _rights: None
+        self.on_allow: Callable[[Collection[Right]], None] = lambda _rights: None
         """Called with the rights that the owner has allowed, even if they were allowed already."""
         self.on_executed: Callable[[HostCommand, bool], None] = lambda _order, _has_succeeded: None
         """Called with each command from the terminal or the indicator that changes access, and whether it succeeded."""
@@ -161,7 +161,7 @@ class HostCommandHandler:
             )
         if order.do == "again":
             return f"Let {self._reconnecting_guest(order).title} join later sessions for {order.days} days?"
-        rights = order.rights or (KEYBOARD, MOUSE)
+        rights = order.rights or (Right.KEYBOARD, Right.MOUSE)
         possible = [right for right in rights if right in self.desktop.possible]
         if not possible:
             never = f"the policy of this session never allows {' or '.join(rights)}"
@@ -185,7 +185,7 @@ class HostCommandHandler:
     async def _permit(self, order: HostCommand) -> None:
         is_allowed = order.do == "allow"
         refusals = list[str]()
-        rights = order.rights or ((KEYBOARD, MOUSE) if is_allowed else RIGHTS)
+        rights = order.rights or ((Right.KEYBOARD, Right.MOUSE) if is_allowed else tuple(Right))
         for right in rights:
             try:
                 self.desktop.allow(right, yes=is_allowed, once=order.once)
@@ -214,9 +214,9 @@ class HostCommandHandler:
 
     def print_hints(self) -> None:
         """Print the hints that apply to the current rights."""
-        if SOUND in self.desktop.allowed and Stream.SOUND not in self.desktop.opening.streams:
+        if Right.SOUND in self.desktop.allowed and Stream.SOUND not in self.desktop.opening.streams:
             self._say("Sound is not being recorded: end this session and run `lucid-node share --sound`.")
-        if self.desktop.allowed & {UPLOAD, DOWNLOAD}:
+        if self.desktop.allowed & {Right.UPLOAD, Right.DOWNLOAD}:
             self._say(f"Files exchanged with guests are stored in {self._files.ready()}")
 
     def to_json(self) -> dict[str, Any]:

@@ -16,7 +16,7 @@ from typing import Any, ClassVar, Final, NamedTuple
 from Xlib import XK, error
 
 from node.sharing import keysyms
-from node.sharing.permissions import KEYBOARD, MOUSE
+from pipeline.proofs.rights import Right
 from pipeline.sources.audit_buffer import key_class
 from pipeline.sources.display import NoDisplayError
 from pipeline.sources.monitors import Monitor
@@ -51,11 +51,11 @@ class LostKeys(NamedTuple):
 class _Event(NamedTuple):
     kind: str
     values: tuple[Any, ...]
-    allowed: Callable[[str], bool]
+    allowed: Callable[[Right], bool]
 
     @property
-    def right(self) -> str:
-        return KEYBOARD if self.kind == "k" else MOUSE
+    def right(self) -> Right:
+        return Right.KEYBOARD if self.kind == "k" else Right.MOUSE
 
 
 class InputInjector(ABC):
@@ -86,7 +86,7 @@ class InputInjector(ABC):
         """Whether input is being held back for the owner or for a busy program. Does not block."""
         return self._worker is not None
 
-    def inject(self, done: Sequence[Any], allowed: Callable[[str], bool]) -> None:
+    def inject(self, done: Sequence[Any], allowed: Callable[[Right], bool]) -> None:
         """Deliver a list of input events, ignoring malformed ones.
 
             [m, x, y]                        move the mouse
@@ -107,13 +107,13 @@ class InputInjector(ABC):
                     continue
                 if event.kind == "m" and self._waiting and self._waiting[-1].kind == "m":
                     self._waiting.pop()
-                if event.right == MOUSE and self.owner_is_active:
+                if event.right == Right.MOUSE and self.owner_is_active:
                     self._release_buttons()  # the guest's drag must not continue with the owner's mouse
                 elif len(self._waiting) < WAITING_MAX:
                     self._waiting.append(event)
                 else:
                     self._lose([event], TOO_MANY)
-                if event.right == MOUSE and not self._worker:  # every point of a drawn line counts
+                if event.right == Right.MOUSE and not self._worker:  # every point of a drawn line counts
                     self._deliver()
             if not self._worker:
                 self._deliver()
@@ -122,7 +122,7 @@ class InputInjector(ABC):
     def release(self) -> None:
         """Release the pressed mouse buttons, and drop the queued mouse input."""
         with self._lock:
-            self._waiting = deque(event for event in self._waiting if event.right == KEYBOARD)
+            self._waiting = deque(event for event in self._waiting if event.right == Right.KEYBOARD)
             self._release_buttons()
             self._sync()
 
@@ -148,7 +148,7 @@ class InputInjector(ABC):
                 break
             if not event.allowed(event.right):
                 self._lose([event] if self._worker else [], NOT_ALLOWED)
-            elif event.right == MOUSE:
+            elif event.right == Right.MOUSE:
                 self._move(event)
             elif self.owner_is_active:
                 self._aimed_at = self._focus() if self._aimed_at is None else self._aimed_at
@@ -232,7 +232,7 @@ class InputInjector(ABC):
             (self._pressed.add if down else self._pressed.discard)(number)
 
     def _lose(self, events: Iterable[_Event], reason: str) -> None:
-        if count := sum(event.right == KEYBOARD for event in events):
+        if count := sum(event.right == Right.KEYBOARD for event in events):
             self.lost_keys = LostKeys(self.lost_keys.total + count, reason)
 
     def _skip_key(self, reason: str) -> None:

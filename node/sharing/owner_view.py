@@ -10,10 +10,10 @@ import trio
 from consensus.ids import NodeId
 from node.exits import CommandError
 from node.sharing.confirmations import ANSWER_S, DRAIN_S
-from node.sharing.grants import CONTROL
 from node.sharing.guests import Guest
 from node.sharing.host_commands import HostCommand, HostCommandHandler
 from node.sharing.indicator import Decision, DesktopView, GuestView, OwnerDesktop, Question
+from pipeline.proofs.rights import CONTROL, Right
 
 NO_INDICATOR: Final = "This desktop shows no indicator, so notifications tell you when a guest joins, leaves or writes."
 
@@ -41,9 +41,9 @@ class OwnerView:
         self._send, self._clicked = trio.open_memory_channel[HostCommand](inf)
         self._blocks_input = blocks_input
         self._stays = stays
-        self._unanswered = set[tuple[NodeId, str]]()
+        self._unanswered = set[tuple[NodeId, Right]]()
         """The open requests that have blocked guests' input for too long, and are no longer shown."""
-        self._chosen = ""
+        self._chosen: tuple[Right, ...] = ()
         self._chosen_at = 0
         """The requested right that a confirmation is about, and that confirmation's number."""
         stop, revoke = (partial(self._send.send_nowait, HostCommand(word)) for word in ("stop", "deny"))
@@ -83,7 +83,7 @@ class OwnerView:
     def _announce_chat(self, guest: Guest, text: str) -> None:
         self._desktop.announce("chat", f"{guest.title} writes: {text}")
 
-    async def _prompt(self, request: tuple[NodeId, str]) -> None:
+    async def _prompt(self, request: tuple[NodeId, Right]) -> None:
         """Show a request, with guests' input blocked, until it is answered or has waited too long."""
         self._desktop.show(self.view()._replace(question=None))
         self._shared.set_prompting(is_prompting=True)
@@ -115,19 +115,19 @@ class OwnerView:
         )
         return DesktopView(guests, self._question()[0], note, stays=self._stays)
 
-    def _question(self) -> tuple[Question | None, str]:
+    def _question(self) -> tuple[Question | None, tuple[Right, ...]]:
         """Return the open confirmation, or else the oldest request and the right that it is for."""
         if (pending := self._orders.confirmations.pending) is not None:
-            return Question(pending.number, f"Confirm: {pending.text}", offers_once=False), ""
+            return Question(pending.number, f"Confirm: {pending.text}", offers_once=False), ()
         if (request := self._request()) is None:
-            return None, ""
+            return None, ()
         node, right = request
         guest = next(guest for guest in self._shared.guests if guest.node == node)
         text = f"{guest.title} asks for: {right}. Allow it?"
         key = -self._shared.grants.asked[request]
-        return Question(key, text, offers_once=True, blocks_input=self._blocks_input), right
+        return Question(key, text, offers_once=True, blocks_input=self._blocks_input), (right,)
 
-    def _request(self) -> tuple[NodeId, str] | None:
+    def _request(self) -> tuple[NodeId, Right] | None:
         """Return the oldest request to show. A confirmation hides all of them.
 
         So does a gap or a pause if requests block input: a lock takes a notification off the screen without closing it.
@@ -139,26 +139,24 @@ class OwnerView:
         return None if is_hidden else next(waiting, None)
 
     def _answer(self, key: int, decision: Decision) -> None:
-        (question, right) = self._question()
+        question, rights = self._question()
         pending = self._orders.confirmations.pending
         if question is None or question.key != key:
             return
         if pending is not None:
-            refusal = (
-                HostCommand("deny", (self._chosen,)) if self._chosen_at == pending.number else HostCommand("cancel")
-            )
+            refusal = HostCommand("deny", self._chosen) if self._chosen_at == pending.number else HostCommand("cancel")
             order = refusal if decision == "deny" else HostCommand("confirm", code=pending.code)
         elif decision == "deny":
-            order = HostCommand("deny", (right,))
+            order = HostCommand("deny", rights)
         else:
             could_be_a_guest = not self._blocks_input and not CONTROL.isdisjoint(self._shared.allowed)
-            order = HostCommand("allow", (right,), once=decision == "once", interactive=could_be_a_guest)
+            order = HostCommand("allow", rights, once=decision == "once", interactive=could_be_a_guest)
         self._send.send_nowait(order)
 
     async def _execute_clicks(self) -> None:
         async for order in self._clicked:
             try:
                 if "confirmation" in await self._orders.execute(order) and self._orders.confirmations.pending:
-                    self._chosen, self._chosen_at = order.rights[0], self._orders.confirmations.pending.number
+                    self._chosen, self._chosen_at = order.rights, self._orders.confirmations.pending.number
             except CommandError as error:
                 self._say(f"Failed: {error}.")

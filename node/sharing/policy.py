@@ -11,15 +11,15 @@ from zoneinfo import ZoneInfo
 from consensus.errors import LucidError
 from consensus.ids import Millis, NodeId
 from node.console import clock, size
-from node.sharing.permissions import RIGHTS
 from pipeline.proofs.policy import Hours, Policy
+from pipeline.proofs.rights import RIGHT_NAMES
 
 DAYS: Final = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
 EVERY_DAY: Final = 0b1111111
 _MISLEADING: Final = re.compile("[\u201c-\u201f\u202a-\u202e\u2066-\u2069]")
 """Characters that look like the end of a quotation, or reorder the text around them."""
 
-UNRESTRICTED: Final = Policy(RIGHTS, (), (), (), 0, (), (), "UTC", 0, (), (), False, ())
+UNRESTRICTED: Final = Policy(RIGHT_NAMES, (), (), (), 0, (), (), "UTC", 0, (), (), False, ())
 """The default without a policy: nothing is forbidden, and nothing is allowed until the owner grants it."""
 
 
@@ -82,7 +82,7 @@ def describe_policy(policy: Policy) -> Iterator[str]:
 
 
 def _sentences(policy: Policy) -> Iterator[str]:
-    never = [right for right in RIGHTS if right not in policy.rights]
+    never = [right for right in RIGHT_NAMES if right not in policy.rights]
     yield f"Guests can be allowed: {', '.join(policy.rights) or 'nothing (view only)'}."
     if never:
         yield f"Never allowed: {', '.join(never)}."

@@ -13,13 +13,13 @@ from consensus.records import pack
 from node.console import clock, size
 from node.exits import UsageError
 from node.input_files import read_input
-from node.sharing.permissions import RIGHTS
 from node.sharing.policy import UNRESTRICTED, hours_text, quote_pattern
 from node.sharing.policy_hours import read_hours
 from node.sharing.policy_lists import PolicyValueError, Warn, class_patterns, entries, file_patterns, window_patterns
 from node.value_parsers import SCREEN_MAX, decode_text, duration, key, line, settings
 from node.value_parsers import size as bytes_of
 from pipeline.proofs.policy import BYTES_MAX, ENTRIES_MAX, Hours, Policy, Zone
+from pipeline.proofs.rights import RIGHT_NAMES
 
 TEXT_BYTES_MAX: Final = 1 << 17
 _ZONE: Final = re.compile(r"(\d{1,5})\s*[x×*]\s*(\d{1,5})\s*\+\s*(\d{1,5})\s*\+\s*(\d{1,5})(?:\s+|$)")
@@ -163,10 +163,10 @@ def _rights(value: object, _warn: Warn) -> tuple[str, ...]:
     if named in (["none"], ["nothing"]):
         return ()
     if named == ["all"]:
-        return RIGHTS
-    if wrong := [word for word in named if word not in RIGHTS]:
-        raise PolicyValueError(f"unknown right {', '.join(wrong)}; the rights are {', '.join(RIGHTS)}")
-    return tuple(right for right in RIGHTS if right in named)
+        return RIGHT_NAMES
+    if wrong := [word for word in named if word not in RIGHT_NAMES]:
+        raise PolicyValueError(f"unknown right {', '.join(wrong)}; the rights are {', '.join(RIGHT_NAMES)}")
+    return tuple(right for right in RIGHT_NAMES if right in named)
 
 
 def _largest(value: object, warn: Warn) -> int:

@@ -9,7 +9,7 @@ from typing import Final
 import trio
 
 from node.sharing.desktop import SharedDesktop
-from node.sharing.permissions import COPY, KEYBOARD, MOUSE, PASTE
+from pipeline.proofs.rights import Right
 from pipeline.sources.portal.dialog import InputDevices
 from pipeline.sources.portal.session import PortalSession
 
@@ -28,11 +28,11 @@ class PortalConsent:
         self._portal = portal
         self._desktop = desktop
         self._say = say
-        self._wanted = set[str]()
+        self._wanted = set[Right]()
         self._is_asking = False
         """Whether the dialog was shown again, and its outcome has not been reported."""
 
-    def ask_if_needed(self, rights: Collection[str]) -> None:
+    def ask_if_needed(self, rights: Collection[Right]) -> None:
         """Show the desktop's dialog again if the consent leaves out one of these newly allowed rights."""
         self._wanted.update(rights)
         self._update()
@@ -48,12 +48,12 @@ class PortalConsent:
 
     def _update(self) -> None:
         portal, desktop = self._portal, self._desktop
-        devices = {KEYBOARD: InputDevices.KEYBOARD, MOUSE: InputDevices.POINTER}
+        devices = {Right.KEYBOARD: InputDevices.KEYBOARD, Right.MOUSE: InputDevices.POINTER}
         withheld = {right: WITHHELD for right, device in devices.items() if device not in portal.devices}
         if portal.abilities.clipboard and not portal.has_clipboard:
-            withheld |= dict.fromkeys((PASTE, COPY), CLIPBOARD_WITHHELD)
+            withheld |= dict.fromkeys((Right.PASTE, Right.COPY), CLIPBOARD_WITHHELD)
         withheld = {right: why for right, why in withheld.items() if right not in desktop.grants.refusals}
-        if PASTE in withheld and PASTE not in desktop.grants.withheld:
+        if Right.PASTE in withheld and Right.PASTE not in desktop.grants.withheld:
             self._say("Your desktop withholds the clipboard: `allow paste` or `allow copy` shows its dialog again.")
         desktop.set_withheld(withheld)
         if portal.is_live and self._seen.is_set():

@@ -26,12 +26,12 @@ from consensus.ids import Millis, NodeId
 from node.exits import UnavailableError
 from node.net.nursery import bare_nursery
 from node.sharing.guests import Guest, GuestRefusedError
-from node.sharing.permissions import KEYBOARD, MOUSE, PASTE
 from node.sharing.protocol import READ_BYTES, SharingMessage, SharingMessageKind
 from node.sharing.virtual_desktop import FORBIDDEN
 from node.sharing.x11_clipboard import X11Clipboard
 from node.sharing.xkb import Xkb
 from pipeline.child import child
+from pipeline.proofs.rights import Right
 from pipeline.sources.desktop import virtual_display, x_server
 from pipeline.sources.display import open_display
 
@@ -41,7 +41,7 @@ LAYOUTS: Final = "/etc/xrdp/xrdp_keyboard.ini"
 REQUIRED_FILES: Final = (XORG, XRDP, LAYOUTS, "/etc/X11/xrdp/xorg.conf", "/usr/bin/bwrap", "/usr/bin/openssl")
 PACKAGES: Final = "xrdp xorgxrdp bubblewrap"
 START_S: Final = 15.0
-DEVICES: Final = {KEYBOARD: ("xrdpKeyboard", 3), MOUSE: ("xrdpMouse", 2)}
+DEVICES: Final = {Right.KEYBOARD: ("xrdpKeyboard", 3), Right.MOUSE: ("xrdpMouse", 2)}
 """For each right: the name of the guest's device, and the ID of its master device on any X server."""
 ATTACH = 3
 DETACH = 4
@@ -129,7 +129,7 @@ class RdpServer:
         self._connection = open_display(display)
         self._connection.xinput_query_version()
         self._numbers = {device.name: device.deviceid for device in self._connection.xinput_query_device(0).devices}
-        self._moves = dict[str, bool]()
+        self._moves = dict[Right, bool]()
         """Whether the device for each right is attached."""
         self._xkb = Xkb(self._connection)
         self._mover = ThreadPoolExecutor(1, "RDP devices")
@@ -138,7 +138,7 @@ class RdpServer:
             self._moves[right] = False
             self._move(right, attach=False)
 
-    def allow(self, rights: Collection[str]) -> None:
+    def allow(self, rights: Collection[Right]) -> None:
         """Attach the devices for these rights and detach the others. Detaching releases any held keys or buttons."""
         for right in DEVICES:
             if (is_allowed := right in rights) is not self._moves.get(right):  # attaching again would release held keys
@@ -151,9 +151,9 @@ class RdpServer:
         self._mover.submit(self._connection.close)
         self._mover.shutdown(wait=False)
 
-    def _move(self, right: str, *, attach: bool) -> None:
+    def _move(self, right: Right, *, attach: bool) -> None:
         name, master = DEVICES[right]
-        if attach and right == KEYBOARD:
+        if attach and right == Right.KEYBOARD:
             # The detached keyboard has followed the guest's Caps Lock and Num Lock. Attaching gives it the display's.
             self._xkb.lock(self._xkb.state(self._numbers[name]))
         _MoveDevice(
@@ -192,7 +192,7 @@ class RdpGuest(Guest):
         super().__init__(node, since, one_at_a_time, watches=False)
         self.gets_frames = False
         self._server = server
-        self._rights = list[str]()
+        self._rights = list[Right]()
         self._copied, self._to_copy = trio.open_memory_channel[str](1)
         self._begun = trio.Event()
         """Set while this guest holds the RDP devices."""
@@ -236,7 +236,7 @@ class RdpGuest(Guest):
                     nursery.start_soon(self._pass_on)
                     nursery.start_soon(self._take_copies)
                     nursery.start_soon(
-                        self._server.clipboard.watch, lambda: PASTE in self._rights, partial(self._paste, nursery)
+                        self._server.clipboard.watch, lambda: Right.PASTE in self._rights, partial(self._paste, nursery)
                     )
                     await super().serve()
                     nursery.cancel_scope.cancel()

@@ -38,9 +38,9 @@ from node.sharing.filenames import clean, free_names
 from node.sharing.folder_archive import FolderArchive
 from node.sharing.folder_uploads import FolderUploads
 from node.sharing.guests import Guest
-from node.sharing.permissions import COPY, DOWNLOAD, PASTE, UPLOAD
 from node.sharing.protocol import BadMessageError, SharingMessage, SharingMessageKind
 from node.sharing.transfer_storage import DownloadContent, FileDownload, ImageUpload, PartialUpload
+from pipeline.proofs.rights import Right
 from pipeline.stores import free_bytes
 
 FILE_BYTES_MAX: Final = 64 * 10**9
@@ -82,13 +82,13 @@ def build_file_list(listing: list[ListedFile]) -> list[dict[str, object]]:
 class Permission(NamedTuple):
     """The desktop's permission checks for file transfers."""
 
-    refusal: Callable[[NodeId, str], str]
+    refusal: Callable[[NodeId, Right], str]
     """Returns why a node may not use a right, or an empty string if it may."""
-    refused: Callable[[NodeId, str], Awaitable[str]]
+    refused: Callable[[NodeId, Right], Awaitable[str]]
     """Waits until a node may no longer use a right, and returns the reason."""
     file: Callable[[str, int], str] = lambda _name, _size: ""
     """Returns why a file of this name and size may not be transferred, or an empty string if it may."""
-    is_once: Callable[[str], bool] = lambda _right: False
+    is_once: Callable[[Right], bool] = lambda _right: False
     """Returns whether a right is allowed for only one file."""
 
 
@@ -202,7 +202,9 @@ class SharedFiles:
         announced_to = dict[Guest, list[dict[str, object]]]()
         while True:
             here = [
-                guest for guest in guests if not guest.watches and not self._permission.refusal(guest.node, DOWNLOAD)
+                guest
+                for guest in guests
+                if not guest.watches and not self._permission.refusal(guest.node, Right.DOWNLOAD)
             ]
             listing = list[dict[str, object]]()
             started = trio.current_time()
@@ -239,7 +241,7 @@ class SharedFiles:
         archive = FolderArchive(self.folder, name, self._permission.file)
         if not archive.files:
             raise FileRefusedError(_GONE)
-        if archive.files > 1 and self._permission.is_once(DOWNLOAD):
+        if archive.files > 1 and self._permission.is_once(Right.DOWNLOAD):
             raise FileRefusedError(_ONLY_ONE)
         fields["files"] = archive.files
         return _OpenDownload(archive, archive.size, archive.version)
@@ -254,14 +256,14 @@ class SharedFiles:
     async def _paste_files(self, node: NodeId, names: Iterable[object]) -> None:
         """Put uploaded files on the desktop's clipboard."""
         places = [self.folder / clean(name) for name in names if isinstance(name, str)]
-        if self._permission.refusal(node, PASTE) or not all(map(os.path.isfile, places)):
+        if self._permission.refusal(node, Right.PASTE) or not all(map(os.path.isfile, places)):
             return
         uris = [place.as_uri() for place in places]
         listed = "\n".join(["copy", *uris]).encode()  # the format of GNOME, Xfce and MATE file managers
         await self._paste(
             {FILES: "".join(f"{uri}\r\n" for uri in uris).encode(), "x-special/gnome-copied-files": listed}
         )
-        self._audit(PASTE, node=node.hex(), files=len(places))
+        self._audit(Right.PASTE, node=node.hex(), files=len(places))
 
     # ------------------------------------------------------------------ guests
 
@@ -282,10 +284,10 @@ class SharedFiles:
                 await line.send_json(SharingMessageKind.WHOLE, done)
             return
         coming = self._coming[key] = _ResumableTransfer(line)
-        right = UPLOAD
+        right = Right.UPLOAD
         run = partial(self._receive, node, request, coming)
         if request.get("as") == PICTURE:
-            right = PASTE
+            right = Right.PASTE
             run = partial(self._receive_picture, coming, size)
         try:
             crossed = await self._account(node, right, name, size, coming, run)
@@ -328,7 +330,7 @@ class SharedFiles:
             raise FileRefusedError(f"files are limited to {FILE_BYTES_MAX // 10**9} GB: split it into parts")
         if free_bytes(self.folder) - self._promised < size + LEFT_FREE:
             raise FileRefusedError("there is not enough space on the owner's disk")
-        if self._uploads and self._permission.is_once(UPLOAD):  # two files could finish at the same moment
+        if self._uploads and self._permission.is_once(Right.UPLOAD):  # two files could finish at the same moment
             raise FileRefusedError(_ONLY_ONE)
 
     def _create_upload(
@@ -392,13 +394,13 @@ class SharedFiles:
                     raise BadMessageError("the guest's checksum does not match the file that was sent")
 
         await self._account(
-            node, COPY if is_copied else DOWNLOAD, clean(request["name"]), 0, _ResumableTransfer(line), run
+            node, Right.COPY if is_copied else Right.DOWNLOAD, clean(request["name"]), 0, _ResumableTransfer(line), run
         )
 
     async def _account(
         self,
         node: NodeId,
-        right: str,
+        right: Right,
         name: str,
         size: int,
         coming: _ResumableTransfer,
@@ -424,7 +426,7 @@ class SharedFiles:
         return fields
 
     async def _while_allowed(
-        self, node: NodeId, right: str, coming: _ResumableTransfer, run: Callable[[], Awaitable[None]]
+        self, node: NodeId, right: Right, coming: _ResumableTransfer, run: Callable[[], Awaitable[None]]
     ) -> None:
         if why := self._permission.refusal(node, right):
             raise FileRefusedError(why)

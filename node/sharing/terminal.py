@@ -12,7 +12,7 @@ from node.console import Console, clock, format_time, size
 from node.exits import CommandError
 from node.peer_names import PeerNames
 from node.sharing.host_commands import HostCommand, HostCommandHandler, parse_command
-from node.sharing.permissions import COPY, PASTE, RIGHTS
+from pipeline.proofs.rights import RIGHT_NAMES, Right
 
 HELP: Final = """allow            let guests use keyboard and mouse, or name other rights:
                  `allow paste` to paste here, `allow copy` to receive what is copied here,
@@ -84,7 +84,7 @@ class OwnerTerminal:
         elif line == "say":
             self._console.say("Type your message after it: `say TEXT`.")
         elif line.split()[:1] in (["allow"], ["deny"]):
-            self._console.say(f"“{line[:40]}” names an unknown right: choose from {', '.join(RIGHTS)}.")
+            self._console.say(f"“{line[:40]}” names an unknown right: choose from {', '.join(RIGHT_NAMES)}.")
         elif line:
             self._console.say(HELP if line in {"help", "?"} else f"{HELP}\n“{line[:40]}” is not one of these commands.")
 
@@ -137,7 +137,7 @@ def describe_event(kind: str, fields: Mapping[str, Any], names: PeerNames) -> st
             return f"{node} has disconnected."
         case "ask":
             right = fields["right"]
-            what = "clipboard" if right in {PASTE, COPY} else right
+            what = "clipboard" if right in {Right.PASTE, Right.COPY} else right
             return f"{node} asks for the {what}: `allow {right}`, `allow {right} once`, or do nothing."
         case "agreement":
             return (

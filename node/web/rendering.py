@@ -11,6 +11,7 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from node.config import is_desktop_session
 from node.peer_names import PeerNames
 from node.web.pages.i18n import Localizer, commands, iso, zone
+from pipeline.proofs.rights import Right
 
 HERE: Final = Path(__file__).parent
 TEMPLATES: Final = Environment(
@@ -24,6 +25,7 @@ TEMPLATES: Final = Environment(
 )
 TEMPLATES.globals |= {"iso": iso, "zone": zone}
 TEMPLATES.globals["is_desktop_session"] = is_desktop_session
+TEMPLATES.globals["rights"] = {right.value: right for right in Right}
 TEMPLATES.filters["commands"] = commands
 TEMPLATES.filters["qr"] = lambda text: segno.make_qr(text, error="l", boost_error=False).svg_inline(
     light="white", omitsize=True

@@ -58,7 +58,7 @@ class Policy:
 
     VERSION: ClassVar = 1
     rights: Annotated[tuple[Annotated[str, Most(32)], ...], Most(32)]
-    """The rights that can be granted, named as in node.sharing.permissions."""
+    """The rights that can be granted: values of `Right`, and possibly those of a newer version."""
     begin: Annotated[tuple[Annotated[str, Most(32)], ...], Most(32)]
     """The rights that guests have from the start."""
     files: Patterns

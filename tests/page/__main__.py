@@ -1,4 +1,4 @@
-"""`./lucid page [--check]`: rebuild the auditor's page, the viewer and the web UI's tiles.js, or only compare them.
+"""`./lucid page [--check]`: rebuild the lists of rights, the auditor's page, the viewer and the web UI's tiles.js.
 
 Exit codes: 0 written or up to date; 1 a committed page differs.
 """
@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 from tests.page.build import PAGE, build_page
+from tests.page.rights import RIGHT_LISTS
 from tests.viewer.build import VIEWER, WEB_TILES, build_viewer, build_web_tiles
 
 
@@ -26,7 +27,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="lucid page", description=__doc__)
     parser.add_argument("--check", action="store_true", help="write nothing; exit 1 if one differs")
     check = parser.parse_args().check
-    builds = {PAGE: build_page, VIEWER: build_viewer, WEB_TILES: build_web_tiles}
+    builds = RIGHT_LISTS | {PAGE: build_page, VIEWER: build_viewer, WEB_TILES: build_web_tiles}
     differing = [update(page, build(), check=check) for page, build in builds.items()]
     return int(check and any(differing))
 

@@ -14,13 +14,13 @@ from node.jobs.command_line import CONNECT, RECORD, SHARE, is_headless_service
 from node.jobs.directory import dismiss_job, stop_job
 from node.sessions.pause_control import PAUSE, RESUME, request_end, request_state
 from node.sharing.calls import DESKS
-from node.sharing.grants import CONTROL
 from node.web.accounts import Scope
 from node.web.auth import Form, check_totp_if_remote, may_be_remote, needs, requires_login
 from node.web.daemon_client import DaemonClient, DaemonClientDep
 from node.web.pages.policies import policy_names, policy_path
 from node.web.pages.remote import render_remote
 from node.web.rendering import page, see_other
+from pipeline.proofs.rights import CONTROL
 
 router: Final = APIRouter(prefix="/remote", dependencies=[needs(Scope.OPERATE), requires_login])
 

@@ -22,7 +22,6 @@ from node.network_spec.membership import network_of
 from node.sessions.read_home import open_for_reading, records_of
 from node.sessions.records import newest
 from node.sharing.filenames import clean
-from node.sharing.permissions import RIGHTS
 from node.sharing.policy import describe_policy
 from node.sharing.policy_file import parse_policy, read_policy
 from node.store.reading import Reader, has_store
@@ -34,6 +33,7 @@ from node.web.rendering import page, see_other
 from pipeline import durable
 from pipeline.proofs.manifest import Signed, open_opening
 from pipeline.proofs.policy import extract_policy, policy_digest, verify_policy
+from pipeline.proofs.rights import RIGHT_NAMES
 
 router: Final = APIRouter(prefix="/policies")
 SUFFIX: Final = ".policy"
@@ -54,7 +54,7 @@ def policies(home: Home, sent: Mapping[str, str] | None = None, wrong: str = "")
     files = [_describe_file(place, network, held) for place in sorted(home.policies.glob(f"*{SUFFIX}"))]
     known = {file["digest"] for file in files}
     others = [{"digest": name, **fields} for name, fields in held.items() if name not in known]
-    facts = {"files": files, "others": others, "rights": RIGHTS, "looked": _listing_limit(home)}
+    facts = {"files": files, "others": others, "looked": _listing_limit(home)}
     return facts | {"sent": sent or {}, "wrong": wrong, "zones": sorted(available_timezones())}
 
 
@@ -119,7 +119,7 @@ def _form_to_toml(sent: Mapping[str, str]) -> str:
         )
         yield "[rights]"
         for word in ("may", "begin"):
-            yield f"{word} = {json.dumps([right for right in RIGHTS if sent.get(f'{word} {right}')])}"
+            yield f"{word} = {json.dumps([right for right in RIGHT_NAMES if sent.get(f'{word} {right}')])}"
         for section, names in SETTINGS.items():
             given = {name: text for name in names if (text := line(sent.get(name, "")))}
             if given:

@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from node.web.pages.i18n import Localizer
+from pipeline.proofs.rights import Right
 
 Event = Mapping[str, Any]
 INPUT: Final = "key+button"
@@ -30,15 +31,7 @@ class Sentences:
         self._ = localizer.gettext
         self.ngettext = localizer.ngettext
         self._name_of = name_of
-        self._actions = {
-            "keyboard": self._("use the keyboard"),
-            "mouse": self._("use the mouse"),
-            "paste": self._("paste onto the desktop"),
-            "copy": self._("copy from the desktop"),
-            "upload": self._("upload files"),
-            "download": self._("download files"),
-            "sound": self._("hear audio"),
-        }
+        self._actions = {right.value: localizer.gettext(right.action) for right in Right}
         self._by_kind: Mapping[str, Callable[[Event], str]] = {
             INPUT: self._input,
             UNREADABLE: lambda _event: self._("A line of the audit trail cannot be read"),

@@ -1,7 +1,7 @@
 // Describes a signed policy. The sentences must equal those of node/sharing/policy.py.
 import { hex } from "./cbor.mjs"
+import { RIGHTS } from "./rights.mjs"
 
-const RIGHTS = ["keyboard", "mouse", "paste", "copy", "upload", "download", "sound"]
 const DAYS = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"]
 const two = (number) => String(number).padStart(2, "0")
 const minute = (of) => `${two(Math.floor(of / 60))}:${two(of % 60)}`

@@ -1,5 +1,6 @@
 // Audit events as sentences in English and German. tests/page/test_sentences.py compares them with the web UI's.
 import { formatEnd, formatLength, formatSize, formatTime, plainText } from "./dom.mjs"
+import { ACTIONS } from "./rights.mjs"
 import { counted, label, LANGUAGE } from "./texts.mjs"
 
 const KEY_DIGITS = 8
@@ -20,16 +21,7 @@ function sized({ name, size, files: count }) {
   return `${name} (${count === undefined ? "" : `${files(count)}, `}${formatSize(size)})`
 }
 
-const ACTIONS = {
-  keyboard: say("use the keyboard", "die Tastatur benutzen"),
-  mouse: say("use the mouse", "die Maus benutzen"),
-  paste: say("paste onto the desktop", "auf dem Desktop einfügen"),
-  copy: say("copy from the desktop", "vom Desktop kopieren"),
-  upload: say("upload files", "Dateien hochladen"),
-  download: say("download files", "Dateien herunterladen"),
-  sound: say("hear audio", "den Ton hören"),
-}
-const action = ({ right }) => (Object.hasOwn(ACTIONS, right) ? ACTIONS[right] : right)
+const action = ({ right }) => (Object.hasOwn(ACTIONS, right) ? say(...ACTIONS[right]) : right)
 
 const UNOBSERVED = new Map([
   ["keys", say("Keys and clicks are not fully recorded", "Tasten und Klicks werden nicht vollständig aufgezeichnet")],

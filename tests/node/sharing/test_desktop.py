@@ -18,9 +18,9 @@ from node.sharing.desktop import SharedDesktop
 from node.sharing.entrance import serve_guest
 from node.sharing.guests import GONE_S, NOTES_BURST, SOUNDS_MAX, Guest
 from node.sharing.input_queue import InputInjector, LostKeys
-from node.sharing.permissions import RIGHTS
 from node.sharing.protocol import GUESTS_MAX, SharingMessage, SharingMessageKind, SharingMessageReader
 from pipeline.proofs.manifest import Opening, Participant, Role, consent
+from pipeline.proofs.rights import RIGHT_NAMES
 from pipeline.sources.monitors import Monitor
 from pipeline.stream import Fragment, Stream
 from pipeline.video.boxes import frame, segment_header
@@ -286,7 +286,7 @@ async def test_observer_input_and_requests_are_ignored() -> None:
         stage.desk.allow("keyboard")
         guest = stage.connect(KEYS[0])
         assert (await guest.join(stage.desk.invite(1_000, watches=True)[0]))["watches"]
-        result = {"allowed": [], "possible": [*RIGHTS], "asked": [], "guests": 1, "since": stage.now}
+        result = {"allowed": [], "possible": [*RIGHT_NAMES], "asked": [], "guests": 1, "since": stage.now}
         assert json.loads(await guest.expect(SharingMessageKind.RIGHTS)) == result | {"ms": 0, "missing": ""}
         await guest.send(SharingMessageKind.INPUT, [["t", "no"]])
         await guest.send(SharingMessageKind.ASK, b"keyboard")

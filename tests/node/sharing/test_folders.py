@@ -17,9 +17,9 @@ from node.sharing import folder_archive, folder_uploads, guest_files
 from node.sharing.file_transfer import FileRefusedError
 from node.sharing.folder_archive import ARCHIVE_BYTES_MAX, FolderArchive
 from node.sharing.folder_uploads import DEPTH_MAX
-from node.sharing.permissions import DOWNLOAD, UPLOAD
 from node.sharing.policy import UNRESTRICTED
 from node.sharing.shared_folder import build_file_list
+from pipeline.proofs.rights import Right
 from tests.node.sharing.test_shared_folder import CONTENT, _impatient, transfer_harness
 
 __all__ = ["_impatient"]
@@ -43,7 +43,7 @@ def unpack(data: bytes) -> dict[str, bytes]:
 
 async def test_each_uploaded_folder_gets_its_own_directory(tmp_path: Path) -> None:
     create(tmp_path, {"v1.2/mine": b"owner"})
-    async with transfer_harness(tmp_path, UPLOAD) as one:
+    async with transfer_harness(tmp_path, Right.UPLOAD) as one:
         one.breaks_after = len(CONTENT) // 2
         assert (await one.upload("a", directory=["v1.2"], batch="x"))["name"] == "v1.2 (1)/a"
         await one.upload("a", b"2", directory=["v1.2"], batch="y")
@@ -63,7 +63,7 @@ async def test_each_uploaded_folder_gets_its_own_directory(tmp_path: Path) -> No
 
 @pytest.mark.parametrize("directory", [[".."], ["a", "..", ".."], ["/a"], ["a/b"], [""], "a", [1], [["a"]], {}, None])
 async def test_invalid_directory_is_refused(directory: Any, tmp_path: Path) -> None:
-    async with transfer_harness(tmp_path / "shared", UPLOAD) as one:
+    async with transfer_harness(tmp_path / "shared", Right.UPLOAD) as one:
         assert "the folder's" in (await one.upload("a", b"", directory=directory, batch="x"))["error"]
         assert b"not valid JSON" in await one.request("PUT files/1/a?directory=[")
     assert list(tmp_path.rglob("*")) == [tmp_path / "shared"]
@@ -74,7 +74,7 @@ async def test_upload_follows_no_link(tmp_path: Path) -> None:
     shared.mkdir()
     outside.mkdir()
     (shared / "a").symlink_to(outside)
-    async with transfer_harness(shared, UPLOAD) as one:
+    async with transfer_harness(shared, Right.UPLOAD) as one:
         assert (await one.upload("first", b"", directory=["a"], batch="x"))["name"] == "a (1)/first"
         (shared / "a (1)").rename(shared / "moved")
         (shared / "a (1)").symlink_to(outside)
@@ -87,7 +87,7 @@ async def test_upload_limits_and_policy(tmp_path: Path, monkeypatch: pytest.Monk
     monkeypatch.setattr(folder_uploads, "FILES_MAX", 2)
     monkeypatch.setattr(folder_uploads, "DIRECTORIES_MAX", DEPTH_MAX + 1)
     deepest = ["d"] * DEPTH_MAX
-    async with transfer_harness(tmp_path, UPLOAD) as one:
+    async with transfer_harness(tmp_path, Right.UPLOAD) as one:
         one.policy = replace(UNRESTRICTED, no_files=("*.exe",))
         assert "policy" in (await one.upload("a.exe", b"", directory=["programs"], batch="p"))["error"]
         assert "16 levels" in (await one.upload("a", b"", directory=[*deepest, "d"], batch="x"))["error"]
@@ -103,12 +103,12 @@ async def test_right_allowed_once_covers_one_file(tmp_path: Path) -> None:
     query = urlencode({"directory": json.dumps(["new"]), "batch": json.dumps("x")})
     create(tmp_path, {"two/a": b"", "two/b": b""})
     async with transfer_harness(tmp_path, offers_folders=True) as one:
-        one.stage.desk.allow(UPLOAD, once=True)
+        one.stage.desk.allow(Right.UPLOAD, once=True)
         async with trio.open_nursery() as nursery:
             for name in "abc":
                 nursery.start_soon(one.request, f"PUT files/{name}/{name}?{query}")
         assert len(files_in(tmp_path / "new")) == 1
-        one.stage.desk.allow(DOWNLOAD, once=True)
+        one.stage.desk.allow(Right.DOWNLOAD, once=True)
         assert b"only one file" in await one.request("GET files/two.zip")
 
 
@@ -123,7 +123,7 @@ async def test_folder_download_omits_what_guests_may_not_have(tmp_path: Path) ->
     (shared / "link").symlink_to(tmp_path / "outside")
     os.mkfifo(shared / "docs/pipe")
     os.utime(shared / "docs/empty", (0, 0))
-    async with transfer_harness(shared, DOWNLOAD, offers_folders=True) as one:
+    async with transfer_harness(shared, Right.DOWNLOAD, offers_folders=True) as one:
         one.policy = replace(UNRESTRICTED, no_files=("*.pem",))
         data = await one.request("GET files/docs%20(1).zip")
         assert unpack(data) == public | {"docs/a (1).txt": b"renamed"}
@@ -142,7 +142,7 @@ async def test_folder_download_omits_what_guests_may_not_have(tmp_path: Path) ->
 
 async def test_subdirectories_are_not_offered_by_default(tmp_path: Path) -> None:
     create(tmp_path, {"private/a": b"secret"})
-    async with transfer_harness(tmp_path, DOWNLOAD) as one:
+    async with transfer_harness(tmp_path, Right.DOWNLOAD) as one:
         assert one.files.listing() == []
         assert b"no longer exists" in await one.request("GET files/private.zip")
 
@@ -151,7 +151,7 @@ async def test_download_limits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr(folder_archive, "ENTRIES_MAX", 20)
     create(tmp_path, {"deep/" * (DEPTH_MAX + 1) + "a": b"", "large/a": b""} | {f"many/{n}": b"" for n in range(21)})
     os.truncate(tmp_path / "large/a", ARCHIVE_BYTES_MAX)
-    async with transfer_harness(tmp_path, DOWNLOAD, offers_folders=True) as one:
+    async with transfer_harness(tmp_path, Right.DOWNLOAD, offers_folders=True) as one:
         reasons = {"deep.zip": b"16 levels", "large.zip": b"2 GB", "many.zip": b"20 entries"}
         assert {listed.name for listed in one.files.listing()} == set(reasons)
         for name, reason in reasons.items():
@@ -174,7 +174,7 @@ def test_archive_stops_if_a_file_changes(becomes_link: bool, tmp_path: Path) -> 
 async def test_download_reports_progress(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(guest_files, "REPORT_S", 0)
     create(tmp_path, {"a": CONTENT})
-    async with transfer_harness(tmp_path, DOWNLOAD) as one:
+    async with transfer_harness(tmp_path, Right.DOWNLOAD) as one:
         assert await one.request("GET files/a") == CONTENT
     *progress, last = one.events
     assert last == {"id": "a", "name": "a"}

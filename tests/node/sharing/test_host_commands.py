@@ -17,12 +17,12 @@ from node.config import Home
 from node.exits import CheckFailedError, UsageError
 from node.sessions.recorder import Recorder
 from node.sharing.host_commands import HostCommand, HostCommandHandler, command_from_args, parse_command
-from node.sharing.permissions import RIGHTS
 from node.sharing.policy import UNRESTRICTED
 from node.sharing.protocol import SharingMessageKind
 from node.sharing.reconnect import ReconnectEndpoint
 from node.sharing.shared_folder import Permission, SharedFiles
 from pipeline.proofs.manifest import Role
+from pipeline.proofs.rights import RIGHT_NAMES
 from tests.node.sharing.test_desktop import KEYS, OPENING, DesktopHarness, desktop_harness
 from tests.system.waiting import within
 
@@ -51,7 +51,7 @@ def test_invalid_input_is_ignored_or_raises_usage_error() -> None:
     for _ in range(500):
         args = {name: draw.choice(values) for name in draw.sample(HostCommand._fields, draw.randrange(7))}
         with suppress(UsageError):
-            assert {*command_from_args(args).rights} <= {*RIGHTS}
+            assert {*command_from_args(args).rights} <= {*RIGHT_NAMES}
 
 
 class Owner:

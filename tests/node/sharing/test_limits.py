@@ -13,11 +13,11 @@ from consensus.ids import Millis, NodeId
 from node.sharing.clipboard import Clipboard
 from node.sharing.desktop import SharedDesktop
 from node.sharing.input_queue import InputInjector
-from node.sharing.permissions import DOWNLOAD, UPLOAD
 from node.sharing.policy import UNRESTRICTED, PolicyViolationError, file_refusal
 from node.sharing.protocol import SharingMessageKind
 from pipeline.proofs.manifest import consent
 from pipeline.proofs.policy import Policy, policy_digest
+from pipeline.proofs.rights import Right
 from tests.node.sharing.test_desktop import KEYS, NETWORK, OPENING, DesktopHarness, FakeGuest, at_once, desktop_harness
 from tests.node.sharing.test_shared_folder import _impatient, transfer_harness
 
@@ -167,7 +167,7 @@ async def test_file_transfers_are_filtered_by_policy(tmp_path: Path) -> None:
     policy = replace(UNRESTRICTED, no_files=("*.exe",), file_bytes=100)
     (tmp_path / "b.exe").touch()
     (tmp_path / "large").write_bytes(bytes(101))
-    async with transfer_harness(tmp_path, UPLOAD, DOWNLOAD) as one:
+    async with transfer_harness(tmp_path, Right.UPLOAD, Right.DOWNLOAD) as one:
         one.files._permission = one.files._permission._replace(file=partial(file_refusal, policy))
         assert (await one.upload("a.txt", b"a"))["name"] == "a.txt"
         for name, body in (("A.EXE", b"a"), ("more.txt", bytes(101))):

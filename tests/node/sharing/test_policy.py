@@ -11,10 +11,10 @@ import pytest
 from consensus.ids import Millis, NodeId
 from consensus.records import pack
 from node.exits import UsageError
-from node.sharing.permissions import RIGHTS
 from node.sharing.policy import UNRESTRICTED, describe_policy, file_refusal, focused_classes, guest_refusal, is_open
 from node.sharing.policy_file import read_policy
 from pipeline.proofs.policy import Hours, Policy, Zone
+from pipeline.proofs.rights import RIGHT_NAMES
 
 GUEST = NodeId(b"\xab" * 32)
 WANTED = Policy(
@@ -133,7 +133,7 @@ def test_corrupted_policy_parses_or_raises_usage_error(tmp_path: Path) -> None:
 def test_policy_without_settings_is_unrestricted(tmp_path: Path) -> None:
     assert read(tmp_path, "# nothing yet\n") == UNRESTRICTED
     assert [*describe_policy(UNRESTRICTED)] == [
-        f"Guests can be allowed: {', '.join(RIGHTS)}.",
+        f"Guests can be allowed: {', '.join(RIGHT_NAMES)}.",
         (
             "Granted by the policy itself: nothing. "
             "The owner can change rights within its limits, even before a guest joins."

@@ -23,11 +23,11 @@ from node.sharing.clipboard import FILES, PICTURE, PICTURE_BYTES_MAX
 from node.sharing.entrance import serve_guest
 from node.sharing.file_transfer import SendWindow
 from node.sharing.guest_files import GuestFiles
-from node.sharing.permissions import COPY, DOWNLOAD, PASTE, UPLOAD
 from node.sharing.policy import UNRESTRICTED, file_refusal
 from node.sharing.protocol import PIECE_BYTES, SharingMessage, SharingMessageKind
 from node.sharing.shared_folder import FILE_BYTES_MAX, LISTED_MAX, Permission, SharedFiles, build_file_list
 from node.sharing.transfer_storage import PNG, PartialUpload
+from pipeline.proofs.rights import Right
 from tests.node.sharing.test_desktop import KEYS, DesktopHarness, desktop_harness
 from tests.system.waiting import PATIENCE_S
 
@@ -132,7 +132,7 @@ async def transfer_harness(folder: Path, *rights: str, offers_folders: bool = Fa
 
 
 async def test_upload_arrives_intact_under_an_unused_name(tmp_path: Path) -> None:
-    async with transfer_harness(tmp_path / "new", UPLOAD) as one:
+    async with transfer_harness(tmp_path / "new", Right.UPLOAD) as one:
         assert (await one.upload("../ü.txt"))["name"] == "ü.txt"
         assert (await one.upload("ü.txt", b""))["name"] == "ü (1).txt"
         assert [(kind, fields["name"], fields["size"], fields["digest"]) for kind, fields in await one.trail(2)] == [
@@ -147,7 +147,7 @@ async def test_upload_arrives_intact_under_an_unused_name(tmp_path: Path) -> Non
 
 
 async def test_transfer_resumes_after_connection_loss(tmp_path: Path) -> None:
-    async with transfer_harness(tmp_path, UPLOAD, DOWNLOAD) as one:
+    async with transfer_harness(tmp_path, Right.UPLOAD, Right.DOWNLOAD) as one:
         one.breaks_after = len(CONTENT) // 2
         assert (await one.upload("a"))["name"] == "a"
         assert len(one.passed) == 2
@@ -161,14 +161,14 @@ async def test_transfer_resumes_after_connection_loss(tmp_path: Path) -> None:
 
 
 async def test_denial_aborts_upload_notifies_both_sides_and_leaves_no_file(tmp_path: Path) -> None:
-    async with transfer_harness(tmp_path, UPLOAD) as one:
+    async with transfer_harness(tmp_path, Right.UPLOAD) as one:
         (tmp_path / "here").write_bytes(b"")
         write = PartialUpload.write
 
         def deny(part: Any, piece: bytes) -> None:
             write(part, piece)
             if part.at > len(CONTENT) // 2:
-                trio.from_thread.run_sync(lambda: one.stage.desk.allow(UPLOAD, yes=False))
+                trio.from_thread.run_sync(lambda: one.stage.desk.allow(Right.UPLOAD, yes=False))
 
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(PartialUpload, "write", deny)
@@ -181,12 +181,12 @@ async def test_denial_aborts_upload_notifies_both_sides_and_leaves_no_file(tmp_p
 
 
 async def test_refused_transfers_are_explained_and_audited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with transfer_harness(tmp_path / "new", UPLOAD) as one:
+    async with transfer_harness(tmp_path / "new", Right.UPLOAD) as one:
         assert "limited to 64 GB" in (await one.upload("large", b"", FILE_BYTES_MAX + 1))["error"]
         assert "cancelled by the guest" in (await one.upload("half", CONTENT[:99], len(CONTENT)))["error"]
         monkeypatch.setattr(hosting_files, "free_bytes", lambda _: hosting_files.LEFT_FREE + 99)
         assert "not enough space" in (await one.upload("full"))["error"]
-        one.stage.desk.allow(UPLOAD, yes=False)
+        one.stage.desk.allow(Right.UPLOAD, yes=False)
         assert "has not allowed this" in (await one.upload("no"))["error"]
         assert b"has not allowed this" in await one.request("GET files/a")
         refused = [fields["name"] for kind, fields in await one.trail(5) if kind == "refused"]
@@ -204,7 +204,7 @@ async def test_download_excludes_links_special_and_hidden_files(tmp_path: Path) 
     os.mkfifo(folder / "pipe")
     (folder / "für dich.txt").write_bytes(CONTENT)
     (folder / os.fsdecode(b"\xff")).write_bytes(b"no text")
-    async with transfer_harness(folder, DOWNLOAD) as one:
+    async with transfer_harness(folder, Right.DOWNLOAD) as one:
         assert {found.name for found in one.files.listing()} == {"für dich.txt", "\ufffd"}
         assert await one.request(f"GET files/{quote('für dich.txt')}") == CONTENT
         assert await one.request("GET files/%EF%BF%BD") == b"no text"
@@ -215,12 +215,12 @@ async def test_download_excludes_links_special_and_hidden_files(tmp_path: Path) 
 
 async def test_clipboard_pastes_images_and_files_and_copies_images(tmp_path: Path) -> None:
     picture, as_picture = PNG + CONTENT, quote(json.dumps(PICTURE))
-    async with transfer_harness(tmp_path, PASTE) as one:
+    async with transfer_harness(tmp_path, Right.PASTE) as one:
         assert (await one.upload("image.png", picture, **{"as": PICTURE}))["name"] == PICTURE
         assert "only PNG" in (await one.upload("image.png", b"GIF89a", **{"as": PICTURE}))["error"]
         assert "up to 16 MiB" in (await one.upload("image.png", b"", PICTURE_BYTES_MAX + 1, **{"as": PICTURE}))["error"]
         assert "has not allowed this" in (await one.upload("a b"))["error"]
-        one.stage.desk.allow(UPLOAD)
+        one.stage.desk.allow(Right.UPLOAD)
         await one.upload("a b")
         await one.upload("c", beside=["a b"])
         uris = f"{tmp_path.as_uri()}/a%20b", f"{tmp_path.as_uri()}/c"
@@ -230,7 +230,7 @@ async def test_clipboard_pastes_images_and_files_and_copies_images(tmp_path: Pat
         ]
         one.files.set_copied_image(picture)
         assert await one.request(f"GET files/picture.png?as={as_picture}") != picture
-        one.stage.desk.allow(COPY)
+        one.stage.desk.allow(Right.COPY)
         one.breaks_after = 200
         assert await one.request(f"GET files/picture.png?as={as_picture}") == picture
         assert (await one.trail(12))[-1][0] == "copy"
@@ -241,7 +241,7 @@ async def test_clipboard_pastes_images_and_files_and_copies_images(tmp_path: Pat
 async def test_malformed_transfer_messages_do_not_disconnect_guest(seed: int, tmp_path: Path) -> None:
     draw = random.Random(seed)
     result = [{"id": "a", "name": "n", "size": 9}, {"name": "n", "at": 1, "version": ""}, [], "x", {"id": 1}, None]
-    async with transfer_harness(tmp_path, UPLOAD, DOWNLOAD) as one:
+    async with transfer_harness(tmp_path, Right.UPLOAD, Right.DOWNLOAD) as one:
         (tmp_path / "n").write_bytes(b"123")
         for _ in range(20):
             async with one.connection() as stream:
@@ -288,7 +288,7 @@ async def test_unlisted_files_are_counted_and_many_files_can_be_pasted(tmp_path:
     names = [f"scan {number}" for number in range(LISTED_MAX + 7)]
     for name in names:
         (tmp_path / name).touch()
-    async with transfer_harness(tmp_path, UPLOAD, PASTE) as one:
+    async with transfer_harness(tmp_path, Right.UPLOAD, Right.PASTE) as one:
         listed = build_file_list(one.files.listing())
         assert [entry.get("more") for entry in listed] == [None] * (LISTED_MAX - 1) + [7]
         await one.upload("last", b"", beside=names[:300])

@@ -6,10 +6,10 @@ from typing import Any
 import trio
 
 from node.config import Home
-from node.sharing.permissions import RIGHTS
 from node.web.accounts import Scope
 from node.web.daemon_client import DaemonClient
 from node.web.events import ChangeFeed
+from pipeline.proofs.rights import RIGHT_NAMES
 from tests.node.web.test_app import bearer, events, served, signed_in
 from tests.system.waiting import PATIENCE_S
 
@@ -23,7 +23,7 @@ DESK: dict[str, Any] = {
     "asks": [{"node": "ab" * 32, "right": "keyboard", "at": 1}],
     "allowed": ["mouse", "upload", "sound"],
     "once": ["mouse"],
-    "possible": [one for one in RIGHTS if one != "copy"],
+    "possible": [one for one in RIGHT_NAMES if one != "copy"],
     "invitations": [],
     "missing": "the screen <i>is off",
     "sound": False,

@@ -1,6 +1,8 @@
 // The messages of node/sharing/protocol.py. On the WebSocket, each is one letter followed by its content.
 
-export type Right = "keyboard" | "mouse" | "paste" | "copy" | "upload" | "download" | "sound"
+import type { Right } from "./right-names.ts"
+
+export type { Right }
 export type Feature = "delivery" | "chat" | "resize" | "folders"
 
 export const Kind = {
