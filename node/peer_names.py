@@ -13,6 +13,8 @@ from node.exits import UnavailableError, UsageError, reason
 from node.value_parsers import line
 from pipeline import durable
 
+ID_DIGITS: Final = 12
+"""The length of the node ID prefixes that are shown."""
 NAME_MAX: Final = 64
 """The maximum number of characters in a name."""
 _NODE_ID: Final = re.compile("[0-9a-f]{64}")

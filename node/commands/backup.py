@@ -25,7 +25,6 @@ from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, format_count, format_time, size
 from node.exits import DONE, NO, UnavailableError, UsageError
-from node.input_files import read_input
 from node.net.endpoints import Endpoint
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore, place_at, warnings_of
 from node.settings import Config
@@ -271,9 +270,9 @@ def _catalog(found: OpenedSeries, place: ObjectStore, console: Console) -> Snaps
 
 def _open_backup(args: argparse.Namespace, place: ObjectStore, held: Secrets | None = None) -> OpenedSeries:
     """Open the backup as it would be opened after a disk loss. A node with an unencrypted vault uses its local keys."""
-    from node.commands.keys import EXPORT_BYTES_MAX
+    from node.sessions.key_export import read_export
 
-    exported = None if args.keys is None else (args.keys, read_input(args.keys, EXPORT_BYTES_MAX, "key export"))
+    exported = None if args.keys is None else (args.keys, read_export(args.keys))
     if held is None:
         wanted = args.of
     else:

@@ -4,23 +4,20 @@ import argparse
 from typing import TYPE_CHECKING, Final
 
 from node import value_parsers
-from node.admin_log.unlocked import offer_identity
-from node.commands.keys import print_keys, write_new_file
+from node.commands.keys import print_keys
 from node.commands.network import advise_admission, choose_quota, open_source
 from node.commands.options import CommandParser
 from node.commands.traffic_text import show_expected_traffic
 from node.config import Home
 from node.console import Console
 from node.exits import DONE
-from node.network_spec.description import text_of
-from node.network_spec.membership import carrier_of, save_network_file
-from node.settings import INITIAL_SETTINGS
+from node.joining.initialising import InitRequest, init_node
 from node.wallet.new_home import create_home
 from node.wallet.passphrases import new_passphrase, unlock
-from node.wallet.vault import Secrets, seal_vault
+from node.wallet.vault import Secrets
 
 if TYPE_CHECKING:
-    from node.commands.pair import OpenedOffer
+    from node.joining.pairing import OpenedOffer
 
 BACK_UP_KEYS: Final = (
     "Back up the keys now: `lucid-node keys export --out FILE`. Without them no recording can be played."
@@ -31,47 +28,30 @@ def init(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Create a data directory with new keys, and join a network if one is given. Never overwrite an existing one."""
     home.check_free()
     pair = _open_pairing_offer(args)
-    found = open_source(args.network, home, console) if args.network else None
-    network = (text_of(found.signed, found.terms), found.terms) if found else pair.network if pair else None
+    named = open_source(args.network, home, console) if args.network else None
+    network = named or (pair.network if pair else None)
+    quota = args.quota_gb
     if network is not None:
         home.check_sockets()
-    quota = (
-        args.quota_gb
-        if network is None
-        else choose_quota(args.quota_gb, home, console, "your own chunks, and the same amount for ")
-    )
+        quota = choose_quota(quota, home, console, "your own chunks, and the same amount for ")
     phrase = None if args.insecure_plaintext_keys else new_passphrase(args.passphrase_file, "the key vault")
-    secrets = pair.secrets() if pair else Secrets.generate()
-    data = seal_vault(secrets, phrase)
-    home.create(INITIAL_SETTINGS if quota is None else {**INITIAL_SETTINGS, "quota_gb": quota, "replicas_gb": quota})
-    if network is not None:
-        carrier_of(home, network[1])
-        save_network_file(home, network[0], first=not home.network.exists())
-    if found is not None:
-        from node.joining.enrolment import remember_members  # imported here because it loads the record store
-
-        remember_members(home, found.members)
-    if pair is not None:
-        pair.introduce(home, secrets)
-    home.node_id.write_text(f"{secrets.identity.public.hex()}\n")
-    write_new_file(home.vault, data)  # written last, because the vault marks the directory as initialised
-    offer_identity(home.admin_log, secrets.identity)
+    secrets = init_node(home, InitRequest(phrase, network, quota, pair))
     if phrase is None:
         console.warn("the keys are stored unencrypted: use this for tests only")
     console.say(f"Created {home.path}.")
     if network is not None:
-        console.say(f"  network   {network[1].genesis.name} {network[1].network.hex()}")
+        console.say(f"  network   {network.terms.genesis.name} {network.terms.network.hex()}")
     if quota is not None:
         console.say(f"  disk      {quota} GB for your own chunks, {quota} GB for other nodes' chunks (config.toml)")
-    more: dict[str, object] = {"network": network[1].network if network else None, "quota_gb": quota}
-    more |= show_expected_traffic(network[1], home, console) if network else {}
+    more: dict[str, object] = {"network": network.terms.network if network else None, "quota_gb": quota}
+    more |= show_expected_traffic(network.terms, home, console) if network else {}
     if pair is not None:
-        pair.end(console)
+        _finish_pairing(pair, console)
         more["paired_with"] = pair.offer.origin
     print_keys(home, secrets, console, more)
     console.say(BACK_UP_KEYS)
-    if found is not None:
-        advise_admission(found.terms, home, console)
+    if named is not None:
+        advise_admission(named.terms, home, console)
     return DONE
 
 
@@ -95,6 +75,14 @@ def _open_pairing_offer(args: argparse.Namespace) -> "OpenedOffer | None":
     from node.commands.pair import open_offer
 
     return open_offer(args)
+
+
+def _finish_pairing(pair: "OpenedOffer", console: Console) -> None:
+    console.say(f"  owner     the same as on {pair.offer.name}; labels, notes and holds appear on both devices")
+    try:
+        pair.discard()
+    except OSError as error:
+        console.warn(f"{pair.file} has been used but cannot be removed ({error.strerror}): delete it yourself")
 
 
 def define_init(parser: CommandParser) -> None:

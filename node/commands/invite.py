@@ -10,10 +10,10 @@ from node.console import Console
 from node.control.client import NoDaemonError, ask
 from node.exits import DONE, UsageError
 from node.health.calls import STATUS
-from node.health.finality import ID_DIGITS
 from node.joining.inviting import create_invitation
 from node.net.multiaddrs import format_multiaddr
 from node.network_spec.membership import joined_network
+from node.peer_names import ID_DIGITS
 
 _LIFETIME: Final = "It works while any of them is running, until 14 days after that node rotates its onion address."
 

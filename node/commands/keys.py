@@ -4,33 +4,29 @@ import argparse
 import base64
 import os
 import sys
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from pathlib import Path
-from typing import Final
 
 from node.appliance import recovery
 from node.commands.options import CommandParser
 from node.config import Home, passphrase_file
 from node.console import Console, format_count, shell_word
 from node.control.client import answers
-from node.exits import DONE, NO, UnavailableError, UsageError, reason
-from node.input_files import read_input
+from node.exits import DONE, NO, UnavailableError, UsageError
 from node.output_files import output
-from node.sessions.index.catalog_rows import needs_other_keys
-from node.sessions.key_export import check_export, era_keys, export
-from node.sessions.missing_keys import ROTATION_REFUSED, is_missing_keys
-from node.sessions.read_home import open_for_reading
-from node.sessions.records import load, sessions
-from node.settings import INITIAL_SETTINGS
-from node.store.reading import has_store
+from node.sessions.key_export import (
+    check_stored_sessions,
+    export,
+    import_export,
+    merge_export,
+    read_export,
+    rotate_stopped_node,
+)
 from node.tor.onion import reader_key
-from node.wallet.eras import write
 from node.wallet.passphrases import new_passphrase, open_data, passphrase_of, unlock, vault_bytes
-from node.wallet.rotation import change_passphrase, rotate, update
-from node.wallet.tpm import seal, unseal
-from node.wallet.vault import EraSecrets, Secrets, is_vault, open_vault, seal_vault
-
-EXPORT_BYTES_MAX: Final = 1 << 20
+from node.wallet.rotation import change_passphrase
+from node.wallet.tpm import seal_and_verify
+from node.wallet.vault import Secrets, is_vault
 
 
 def write_new_file(file: Path, data: bytes) -> None:
@@ -99,7 +95,7 @@ def _export_passphrase(args: argparse.Namespace, console: Console) -> bytes:
 
 def import_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Create a data directory from exported keys, or with --update add them to the existing vault."""
-    data = read_input(args.file, EXPORT_BYTES_MAX, "key export")
+    data = read_export(args.file)
     if not is_vault(data):
         raise UsageError(
             f"{args.file} is not a key export, or is damaged: name a file that `lucid-node keys export --out FILE` "
@@ -114,25 +110,15 @@ def import_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
         )
     home.check_free()
     exported = open_data(data, args.passphrase_file, args.file)
-    secrets = replace(exported, eras=None)
     phrase = new_passphrase(args.vault_passphrase_file or args.passphrase_file, "the key vault")
-    sealed = seal_vault(secrets, phrase)
-    # A data directory that lost only its vault still has its voting keys, which an export may not contain.
-    present = era_keys(home, secrets.identity).secrets if exported.eras is None and home.eras.exists() else None
-    home.create(INITIAL_SETTINGS)
-    brought = exported.eras or present or EraSecrets(0, os.urandom(32), (), has_signed=True)
-    try:
-        write(home.eras, secrets.identity, replace(brought, has_signed=True))
-    except OSError as error:
-        raise UnavailableError(f"{home.eras} cannot be written: {reason(error)}") from error
-    write_new_file(home.vault, sealed)
+    imported = import_export(home, exported, phrase)
     console.say(f"Imported the keys into {home.path}.")
-    if exported.eras is None and present is None:
+    if not imported.has_voting_keys:
         console.warn(
             "this export is from an earlier release and contains no voting keys: the node will register again, "
             "and can vote once the other voters have finalised an era change without it"
         )
-    print_keys(home, secrets, console)
+    print_keys(home, imported.secrets, console)
     return DONE
 
 
@@ -143,10 +129,8 @@ def _update_keys(args: argparse.Namespace, home: Home, console: Console, data: b
     exported = open_data(data, args.passphrase_file, args.file)
     option = args.vault_passphrase_file or args.passphrase_file
     phrase = passphrase_of(vault_bytes(home), option, str(home.vault), home.tpm, flag="--vault-passphrase-file")
-    before = open_vault(vault_bytes(home), phrase)
-    secrets = update(home.vault, phrase, exported)
-    masters = len(secrets.masters) - len(before.masters)
-    accounts = len(secrets.former) - len(before.former)
+    merged = merge_export(home, exported, phrase)
+    masters, accounts = merged.masters, merged.accounts
     if masters or accounts:
         console.say(
             f"Added {format_count(masters, 'master key')} and {format_count(accounts, 'account')} to {home.path}."
@@ -154,21 +138,17 @@ def _update_keys(args: argparse.Namespace, home: Home, console: Console, data: b
         console.say("Start the node and run `lucid-node restore --all` to fetch the sessions that they decrypt.")
     else:
         console.say(f"{home.path} already has every key in {args.file}.")
-    print_keys(home, secrets, console, {"added": masters + accounts})
+    print_keys(home, merged.secrets, console, {"added": masters + accounts})
     return DONE
 
 
 def rotate_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Add a master key for future recordings, or with --account replace the account key."""
-    home.check()
-    if answers(home.path):
-        raise UnavailableError(
-            f"the node in {home.path} is running with the current keys: run `lucid-node quit`, then rotate"
-        )
-    if not args.account and not args.force and is_missing_keys(home.records):
-        raise UnavailableError(ROTATION_REFUSED)
-    phrase = passphrase_of(vault_bytes(home), args.passphrase_file, str(home.vault), home.tpm)
-    secrets = rotate(home.vault, phrase, account=args.account)
+
+    def ask_passphrase() -> bytes | None:
+        return passphrase_of(vault_bytes(home), args.passphrase_file, str(home.vault), home.tpm)
+
+    secrets = rotate_stopped_node(home, ask_passphrase, account=args.account, force=args.force)
     if args.account:
         console.say(
             f"The account is now 0x{secrets.address.hex()}: the next registration binds it to this node's identity."
@@ -211,7 +191,7 @@ def change_vault_passphrase(args: argparse.Namespace, home: Home, console: Conso
 def _reseal(home: Home, phrase: bytes, console: Console) -> bool:
     """Replace the passphrase that the TPM holds, and return whether that worked."""
     try:
-        seal(home.tpm, phrase)
+        seal_and_verify(home.tpm, phrase)
     except UnavailableError as error:
         console.warn(f"the TPM still holds the old passphrase ({error}): run `lucid-node keys seal-tpm`")
         return False
@@ -231,11 +211,7 @@ def seal_by_tpm(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise UsageError(
             "this vault has no passphrase, so anyone can open it: set one with `lucid-node keys change-passphrase`"
         )
-    seal(home.tpm, phrase)
-    if unseal(home.tpm) != phrase:
-        raise UnavailableError(
-            "the TPM did not return the data that it sealed: continue to unlock the vault with the passphrase"
-        )
+    seal_and_verify(home.tpm, phrase)
     console.say(
         "The vault now unlocks automatically on this machine, as long as its boot configuration does not change."
     )
@@ -272,16 +248,8 @@ def check_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     held = unlock(home, args.passphrase_file)
     option = args.export_passphrase_file or args.passphrase_file
-    exported = open_data(
-        read_input(args.file, EXPORT_BYTES_MAX, "key export"), option, args.file, flag="--export-passphrase-file"
-    )
-    name = os.path.abspath(args.file)
-    if has_store(home.store) or home.redo.exists():
-        with open_for_reading(home.records) as reader:
-            kept = (one for session in sessions(reader) if (one := load(reader, session)) is not None)
-            found = check_export(home, name, exported, held, kept, is_key_missing=needs_other_keys(reader))
-    else:
-        found = check_export(home, name, exported, held, ())
+    exported = open_data(read_export(args.file), option, args.file, flag="--export-passphrase-file")
+    found = check_stored_sessions(home, os.path.abspath(args.file), exported, held)
     if found.faults:
         console.say(f"NOT SAFE: {args.file} would not restore everything.")
         for fault in found.faults:

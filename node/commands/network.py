@@ -2,13 +2,12 @@
 
 import argparse
 import sys
-import time
 from collections.abc import Sequence
 from dataclasses import fields, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from consensus.ids import Millis, NodeId
+from consensus.ids import NodeId
 from consensus.params import RULES_1, RULES_2, LeaderRule
 from consensus.records import pack
 from node import value_parsers
@@ -20,11 +19,11 @@ from node.config import Home
 from node.console import Console, shell_word
 from node.exits import DONE, CommandError, UsageError
 from node.health.check_system import default_offer_gb
-from node.health.finality import ID_DIGITS
-from node.network_spec.description import describe_network, text_of
-from node.network_spec.membership import joined_network, load, save_network_file, sign_terms
+from node.joining.enrolment import FoundNetwork, check_can_join, join_network, public_node_id, remember_members
+from node.joining.revisions import install_revision, next_revision, write_revision
+from node.network_spec.description import describe_network
+from node.network_spec.membership import joined_network, load
 from node.network_spec.network_file import (
-    ADMISSION_BITS,
     TIMINGS,
     BootstrapNode,
     Carrier,
@@ -34,13 +33,11 @@ from node.network_spec.network_file import (
     newer,
     qr_text,
 )
-from node.network_spec.stage_revisions import check_keeps_stages, ledger_spans
+from node.network_spec.stage_revisions import ledger_spans
 from node.output_files import output
+from node.peer_names import ID_DIGITS
 from node.wallet.passphrases import unlock
 from pipeline.proofs.manifest import Signed
-
-if TYPE_CHECKING:
-    from node.joining.fetch import FoundNetwork
 
 _BOOTSTRAP_HELP: Final = (
     "addresses that new nodes contact first: /onion3/ADDRESS:PORT for this node, or NODE@MULTIADDR for another"
@@ -52,48 +49,41 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Create a network, sign its file with this node's identity, and join it."""
     home.check()
     identity = unlock(home, args.passphrase_file).identity
-    author = NodeId(identity.public)
-    # imported here because they load the network stack, which the other commands do not need
-    from node.joining.founding import default_genesis, first_terms
-    from node.transport_setup import own_address
+    from node.joining.founding import FoundingRequest, create_network  # it loads the network stack
 
     mode = Mode[args.mode.upper()]
-    genesis = replace(
-        default_genesis(args.name, mode, author, Carrier[args.transport.upper()]),
+    request = FoundingRequest(
+        args.name,
+        mode,
+        Carrier[args.transport.upper()],
         timing=_timing(TIMINGS[mode], args.set or []),
         leader_rule=LeaderRule[args.leader_rule.upper()],
-        founders=tuple(NodeId(bytes.fromhex(key)) for key in args.founder or [author.hex()]),
-        admission_bits=ADMISSION_BITS[mode] if args.admission_bits is None else args.admission_bits,
+        founders=tuple(NodeId(bytes.fromhex(key)) for key in args.founder or ()),
+        admission_bits=args.admission_bits,
         rules=args.rules,
+        bootstrap=_bootstrap(args.bootstrap or (), NodeId(identity.public)),
     )
-    bootstrap = _bootstrap(args.bootstrap or [own_address(home, genesis.carrier)], author)
-    terms = first_terms(home, identity, genesis, bootstrap)
-    out, signed = _sign_to_file(terms, args, home)
+    network = create_network(home, identity, request)
+    out = Path(args.out or f"{args.name}.network")
+    with output(out, mode=0o644) as file:
+        file.write(network.text.encode())
     console.say(f"Wrote {out}, the network file. Auditors need it to verify this network's proofs.")
-    facts: dict[str, object] = {"out": str(out), "joined": _join_created(signed, terms, args, home, console)}
-    if facts["joined"]:
-        facts |= _report_joined(terms, home, console)
-    _show(signed, terms, console, facts)
-    if facts["joined"]:
+    has_joined = not args.no_join and _join_created(network, args.replicas_gb, home, console)
+    joined = _report_joined(network.terms, home, console) if has_joined else {}
+    _show(network, console, {"out": str(out), "joined": has_joined, **joined})
+    if has_joined:
         console.say("Start this node with `lucid-node run`, then invite others with `lucid-node network invite`.")
     else:
         console.say(f"A new node joins with `lucid-node init --network {shell_word(out)}`.")
     return DONE
 
 
-def _join_created(signed: Signed, terms: NetworkTerms, args: argparse.Namespace, home: Home, console: Console) -> bool:
+def _join_created(network: FoundNetwork, replicas_gb: int | None, home: Home, console: Console) -> bool:
     """Join a network that was just created, and return whether that was possible. The file is useful either way."""
-    from node.joining.enrolment import check_can_join, enrol
-
-    if args.no_join:
-        return False
     try:
-        check_can_join(home, terms)
-        if args.replicas_gb is not None or home.is_unset("replicas_gb"):
-            home.write_settings(
-                {"replicas_gb": default_offer_gb(home) if args.replicas_gb is None else args.replicas_gb}
-            )
-        enrol(home, terms, text_of(signed, terms), provisional=True)
+        if replicas_gb is None and home.is_unset("replicas_gb"):
+            replicas_gb = default_offer_gb(home)
+        join_network(home, network, replicas_gb, provisional=True)
     except CommandError as error:
         console.warn(f"warning: the network was created, but this node cannot join it: {error}")
         return False
@@ -104,17 +94,14 @@ def revise(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write the next revision of a network file, with new bootstrap addresses if any are given."""
     home.check()
     _, terms = load(Path(args.file))
-    upgrade.check_revisable(home, terms, args.file)
-    author = terms.genesis.author
-    now = Millis(time.time_ns() // 1_000_000)
-    bootstrap = _bootstrap(args.bootstrap, author) if args.bootstrap else terms.bootstrap
-    later = replace(terms, sequence=terms.sequence + 1, issued=now, bootstrap=bootstrap)
+    later = next_revision(home, terms, args.file, _bootstrap(args.bootstrap or (), terms.genesis.author))
     return write_terms(later, args, home, console)
 
 
 def write_terms(terms: NetworkTerms, args: argparse.Namespace, home: Home, console: Console) -> int:
     """Sign a revision of a network specification with this node's identity, and write it to the requested file."""
-    out, signed = _sign_to_file(terms, args, home)
+    out = Path(args.out or f"{terms.genesis.name}.network")
+    revision = write_revision(terms, out, lambda: unlock(home, args.passphrase_file).identity)
     name = shell_word(out)
     console.say(
         f"Wrote {out}. Give it to everyone who should join: a new node runs `lucid-node init --network {name}`."
@@ -123,23 +110,8 @@ def write_terms(terms: NetworkTerms, args: argparse.Namespace, home: Home, conso
         console.say(f"This node has not joined yet: run `lucid-node network join {name}`.")
     elif terms.sequence > 1:
         console.say(f"Nodes that have joined already run `lucid-node network update {name}`.")
-    _show(signed, terms, console, {"out": str(out)})
+    _show(revision, console, {"out": str(out)})
     return DONE
-
-
-def _sign_to_file(terms: NetworkTerms, args: argparse.Namespace, home: Home) -> tuple[Path, Signed]:
-    out = Path(args.out or f"{terms.genesis.name}.network")
-    with output(out, mode=0o644) as file:
-        identity = unlock(home, args.passphrase_file).identity
-        if identity.public != terms.genesis.author:
-            raise UsageError(
-                f"only the node that created {terms.genesis.name}, {terms.genesis.author.hex()[:ID_DIGITS]}, can "
-                f"revise its network file, and this is node {identity.public.hex()[:ID_DIGITS]}: ask its operator, or "
-                "use `lucid-node network invite` to give someone the members' current addresses"
-            )
-        signed = sign_terms(terms, identity)
-        file.write(text_of(signed, terms).encode())
-    return out, signed
 
 
 def _timing(usual: Timing, changes: Sequence[tuple[str, int]]) -> Timing:
@@ -165,7 +137,7 @@ def _bootstrap(texts: Sequence[str], author: NodeId) -> tuple[BootstrapNode, ...
     return tuple(BootstrapNode(node, addresses) for node, addresses in found.items())
 
 
-def open_source(source: str, home: Home, console: Console) -> "FoundNetwork":
+def open_source(source: str, home: Home, console: Console) -> FoundNetwork:
     """Read a network file, or fetch it through an invitation. Raise UsageError or UnavailableError."""
     from node.joining.fetch import find_network  # imported here because it loads the network stack
 
@@ -178,34 +150,30 @@ def open_source(source: str, home: Home, console: Console) -> "FoundNetwork":
 
 def show(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Verify a network file and print its contents."""
-    found = open_source(args.file, home, console)
-    _show(found.signed, found.terms, console, {})
+    _show(open_source(args.file, home, console), console, {})
     return DONE
 
 
 def join(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Join a network with a data directory that was created without one, or learn addresses from an invitation."""
-    from node.joining.enrolment import check_can_join, enrol, remember_members
-
     home.check()
-    found = open_source(args.file, home, console)
-    signed, terms = found.signed, found.terms
-    held = joined_network(home) if found.members else None
-    is_member = held is not None and held.network == terms.network
-    if not is_member:
-        check_can_join(home, terms)
-    if args.replicas_gb is not None or (not is_member and home.is_unset("replicas_gb")):
-        home.write_settings({"replicas_gb": choose_quota(args.replicas_gb, home, console)})
-    if not is_member:
-        enrol(home, terms, text_of(signed, terms))
-    remember_members(home, found.members)
-    if held is not None and is_member:
+    network = open_source(args.file, home, console)
+    terms, offer = network.terms, args.replicas_gb
+    held = joined_network(home) if network.members else None
+    if held is not None and held.network == terms.network:
+        if offer is not None:
+            home.write_settings({"replicas_gb": offer})
+        remember_members(home, network.members)
         console.say(f"{home.path} is a member of {terms.genesis.name} already, and has learned the members' addresses.")
         if newer(terms, held):
             console.say(f"The members have a newer network file: `lucid-node network update {shell_word(args.file)}`")
-        _show(*load(home.network), console, {"replicas_gb": home.config().replicas_gb})
+        _show(FoundNetwork(*load(home.network)), console, {"replicas_gb": home.config().replicas_gb})
         return DONE
-    _show(signed, terms, console, _report_joined(terms, home, console))
+    if offer is None and home.is_unset("replicas_gb"):
+        check_can_join(home, terms)  # before the question
+        offer = choose_quota(None, home, console)
+    join_network(home, network, offer)
+    _show(network, console, _report_joined(terms, home, console))
     advise_admission(terms, home, console)
     return DONE
 
@@ -220,8 +188,6 @@ def _report_joined(terms: NetworkTerms, home: Home, console: Console) -> dict[st
 
 def advise_admission(terms: NetworkTerms, home: Home, console: Console) -> None:
     """Print the command with which the voters admit this node, if the network's rules have one."""
-    from node.joining.enrolment import public_node_id
-
     node = public_node_id(home)
     if terms.rules_2_era is None or node in terms.genesis.founders:
         return
@@ -249,38 +215,22 @@ def choose_quota(chosen: int | None, home: Home, console: Console, besides: str 
 
 def update(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Install a newer revision of the joined network's file."""
-    from node.joining.enrolment import remember_members
-
     home.check()
-    found = open_source(args.file, home, console)
-    signed, terms = found.signed, found.terms
-    held = joined_network(home)
-    if held is None:
-        raise UsageError(f"{home.path} has not joined a network: run `lucid-node network join {shell_word(args.file)}`")
-    if terms.network != held.network:
-        raise UsageError(
-            f"{args.file} belongs to another network, {terms.network.hex()[:12]}: "
-            "a data directory cannot change its network"
-        )
-    remember_members(home, found.members)
+    revision = open_source(args.file, home, console)
+    terms = revision.terms
+    held = install_revision(home, revision, args.file)
     if terms == held:
         console.say("This node already has this revision of the network file.")
-    elif not newer(terms, held):
-        raise UsageError(
-            f"{args.file} is not newer than this node's network file (sequence {held.sequence}): nothing was changed"
-        )
     else:
-        check_keeps_stages(held, terms, args.file)
-        upgrade.check_revision(home, held, terms, args.file)
-        save_network_file(home, text_of(signed, terms), first=False)
         console.say(f"{home.path} now has sequence {terms.sequence} of {terms.genesis.name}.")
         upgrade.announce_adoption(home, held, terms, console)
         announce_stages(home, held, terms, console)
-    _show(signed, terms, console, {})
+    _show(revision, console, {})
     return DONE
 
 
-def _show(signed: Signed, terms: NetworkTerms, console: Console, more: dict[str, object]) -> None:
+def _show(network: FoundNetwork, console: Console, more: dict[str, object]) -> None:
+    signed, terms = network.signed, network.terms
     for line in describe_network(terms):
         console.say(f"  {line}")
     console.draw(lambda columns: _qr_code(signed, terms, columns))

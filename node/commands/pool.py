@@ -23,9 +23,8 @@ from node.config import Home
 from node.console import Console, format_time
 from node.control.client import ask
 from node.exits import DONE, NO
-from node.health.finality import ID_DIGITS
 from node.network_spec.calls import MEMBERS
-from node.peer_names import PeerNames
+from node.peer_names import ID_DIGITS, PeerNames
 
 _CONSEQUENCES: Final = (
     "All rewards of a pool go to its account, and Lucid does not divide them among the members. "

@@ -12,7 +12,7 @@ from node.config import Home
 from node.console import Console, format_count
 from node.control.client import ask
 from node.exits import DONE, NO, UnavailableError
-from node.health.finality import ID_DIGITS, describe_finality, describe_wait, is_waiting
+from node.health.finality import describe_finality, describe_wait, is_waiting
 from node.health.isolation import ISOLATED
 from node.health.voter_changes import describe_last_seen, endorsement_warnings
 from node.network_spec.calls import (
@@ -25,7 +25,7 @@ from node.network_spec.calls import (
 )
 from node.network_spec.membership import joined_network
 from node.network_spec.timeline import calendar_of
-from node.peer_names import PeerNames
+from node.peer_names import ID_DIGITS, PeerNames
 
 POLL_INTERVAL_S: Final = 0.5
 WAIT_SLOTS: Final = 10

@@ -18,9 +18,8 @@ from node.health.isolation import ISOLATED
 from node.network_spec.calls import FinalityStatus
 from node.network_spec.membership import joined_network
 from node.network_spec.timeline import era_start
+from node.peer_names import ID_DIGITS
 
-ID_DIGITS: Final = 12
-"""The length of the node ID prefixes that are shown."""
 _NAMED: Final = 5
 _SINGLE: Final = "only one voter: it should admit two members with `lucid-node network admit ID ID`"
 _CLUB_NODES: Final = 3

@@ -6,18 +6,44 @@ for the same file, and for another one as long as the network has not been used.
 """
 
 from contextlib import suppress
+from dataclasses import dataclass
 
 from consensus.ids import NodeId
 from node.config import Home
 from node.exits import CommandError, UnavailableError, UsageError, reason
 from node.net.contacts import MemberContact, read_contacts, with_invited, write_contacts
+from node.network_spec.description import text_of
 from node.network_spec.membership import carrier_of, joined_network, save_network_file
 from node.network_spec.network_file import NetworkTerms, newer
 from node.network_spec.stage_revisions import check_keeps_stages
-from node.sessions import records
-from node.store.reading import has_store, read_only
 from node.wallet.passphrases import vault_bytes
 from node.wallet.vault import needs_passphrase, open_vault
+from pipeline.proofs.manifest import Signed
+
+
+@dataclass(frozen=True, slots=True)
+class FoundNetwork:
+    """A verified network file and, if it came through an invitation, the addresses of members."""
+
+    signed: Signed
+    terms: NetworkTerms
+    members: tuple[MemberContact, ...] = ()
+
+    @property
+    def text(self) -> str:
+        """The content of the network file."""
+        return text_of(self.signed, self.terms)
+
+
+def join_network(
+    home: Home, network: FoundNetwork, replicas_gb: int | None = None, *, provisional: bool = False
+) -> None:
+    """Join a network. Without `replicas_gb`, the configured offer of disk space stays. Raises CommandError."""
+    check_can_join(home, network.terms)
+    if replicas_gb is not None:
+        home.write_settings({"replicas_gb": replicas_gb})
+    enrol(home, network.terms, network.text, provisional=provisional)
+    remember_members(home, network.members)
 
 
 def check_can_join(home: Home, terms: NetworkTerms) -> None:
@@ -32,6 +58,9 @@ def check_can_join(home: Home, terms: NetworkTerms) -> None:
 
 def _was_used(home: Home, terms: NetworkTerms) -> bool:
     """Return whether a daemon has run on this network, or a session may belong to it."""
+    from node.sessions import records  # `init` imports this module, and does not need the record store
+    from node.store.reading import has_store, read_only
+
     if home.contacts.exists() or home.journals.directories():
         return True
     if not has_store(home.store):

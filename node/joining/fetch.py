@@ -4,7 +4,6 @@ import os
 import re
 import time
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -17,6 +16,7 @@ from node.command_tor import open_command_tor
 from node.config import Home
 from node.exits import UnavailableError, UsageError
 from node.input_files import read_input
+from node.joining.enrolment import FoundNetwork
 from node.joining.link import JoinLink, has_link, is_usable, read_link
 from node.joining.welcome import EXCHANGE_S, Welcome, request_welcome
 from node.net.contacts import HOUR_MS, MemberContact, with_invited
@@ -24,11 +24,10 @@ from node.net.loopback import Loopback
 from node.net.nursery import bare_nursery
 from node.net.swarm import PeerRejectedError, PeerUnreachableError
 from node.network_spec.membership import joined_network, parse_network_file
-from node.network_spec.network_file import FILE_CHARACTERS_MAX, Carrier, NetworkTerms, open_terms
+from node.network_spec.network_file import FILE_CHARACTERS_MAX, Carrier, open_terms
 from node.tor.dials import OnionDialer
 from node.tor.socks import DialFailedError
 from node.tor.transport import parse_multiaddr
-from pipeline.proofs.manifest import Signed
 
 TOR_ATTEMPTS: Final = 2
 """Dials per member. The onion service of a node that has just started takes a minute or two to become reachable."""
@@ -39,15 +38,6 @@ _DAMAGED_LINK: Final = re.compile(r"[^/.]{0,16}:[a-z2-7]{40}[^/.]*", re.IGNORECA
 
 Dial = Callable[[bytes], Awaitable[trio.abc.Stream]]
 Report = Callable[[str], None]
-
-
-@dataclass(frozen=True, slots=True)
-class FoundNetwork:
-    """A verified network file and, if it came through an invitation, the addresses of members."""
-
-    signed: Signed
-    terms: NetworkTerms
-    members: tuple[MemberContact, ...] = ()
 
 
 def find_network(source: str, home: Home, report: Report) -> FoundNetwork:

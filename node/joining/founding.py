@@ -1,6 +1,7 @@
 """Founding a network: its first specification, and the daemon call that creates and joins one with the defaults."""
 
 import time
+from dataclasses import dataclass
 
 import trio
 
@@ -11,37 +12,59 @@ from node.config import Home
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import UsageError
-from node.joining.enrolment import check_can_join, enrol
+from node.joining.enrolment import FoundNetwork, join_network
 from node.network_spec.calls import CREATE_NETWORK, CreateNetworkArguments
-from node.network_spec.description import text_of
 from node.network_spec.membership import sign_terms
-from node.network_spec.network_file import ADMISSION_BITS, TIMINGS, BootstrapNode, Carrier, Genesis, Mode, NetworkTerms
+from node.network_spec.network_file import (
+    ADMISSION_BITS,
+    TIMINGS,
+    BootstrapNode,
+    Carrier,
+    Genesis,
+    Mode,
+    NetworkTerms,
+    Timing,
+)
 from node.settings_file import parse_setting
 from node.transport_setup import own_address
 from node.wallet.eras import reset_for_new_network
 
 
-def default_genesis(name: str, mode: Mode, author: NodeId, carrier: Carrier) -> Genesis:
-    """Return the genesis of a network that starts now, with its author as the only voter."""
-    return Genesis(
-        name=name,
-        mode=mode,
+@dataclass(frozen=True, slots=True)
+class FoundingRequest:
+    """The choices for a new network. By default, this node is its only voter and its only bootstrap node."""
+
+    name: str
+    mode: Mode
+    carrier: Carrier = Carrier.TOR
+    timing: Timing | None = None
+    leader_rule: LeaderRule = LeaderRule.SORTITION
+    founders: tuple[NodeId, ...] = ()
+    admission_bits: int | None = None
+    rules: int = RULES_2
+    bootstrap: tuple[BootstrapNode, ...] = ()
+
+
+def create_network(home: Home, identity: KeyPair, request: FoundingRequest) -> FoundNetwork:
+    """Sign the file of a network that starts now, and prepare this node's voting keys for it. Raises CommandError."""
+    author = NodeId(identity.public)
+    genesis = Genesis(
+        name=request.name,
+        mode=request.mode,
         author=author,
         created=Millis(time.time_ns() // 1_000_000),
-        timing=TIMINGS[mode],
-        leader_rule=LeaderRule.SORTITION,
-        founders=(author,),
-        admission_bits=ADMISSION_BITS[mode],
-        carrier=carrier,
-        rules=RULES_2,
+        timing=request.timing or TIMINGS[request.mode],
+        leader_rule=request.leader_rule,
+        founders=request.founders or (author,),
+        admission_bits=ADMISSION_BITS[request.mode] if request.admission_bits is None else request.admission_bits,
+        carrier=request.carrier,
+        rules=request.rules,
     )
-
-
-def first_terms(home: Home, identity: KeyPair, genesis: Genesis, bootstrap: tuple[BootstrapNode, ...]) -> NetworkTerms:
-    """Return a new network's specification, and prepare this node's voting keys for it. Raises UnavailableError."""
+    bootstrap = request.bootstrap or (BootstrapNode(author, (own_address(home, request.carrier),)),)
     if home.eras.exists() and not home.network.exists():
         reset_for_new_network(home.eras, identity)
-    return NetworkTerms(genesis, 1, genesis.created, bootstrap)
+    terms = NetworkTerms(genesis, 1, genesis.created, bootstrap)
+    return FoundNetwork(sign_terms(terms, identity), terms)
 
 
 class FoundingApi:
@@ -66,11 +89,5 @@ class FoundingApi:
         if (mode := Mode.__members__.get(args["mode"].upper())) is None:
             raise UsageError("the mode must be mainnet, sandbox or devnet")
         offer = parse_setting("replicas_gb", str(args["replicas_gb"]))
-        author = NodeId(self._identity.public)
         carrier = Carrier.LOOPBACK if home.config().transport == "loopback" else Carrier.TOR
-        bootstrap = (BootstrapNode(author, (own_address(home, carrier),)),)
-        terms = first_terms(home, self._identity, default_genesis(args["name"], mode, author, carrier), bootstrap)
-        signed = sign_terms(terms, self._identity)
-        check_can_join(home, terms)
-        home.write_settings({"replicas_gb": offer})
-        enrol(home, terms, text_of(signed, terms))
+        join_network(home, create_network(home, self._identity, FoundingRequest(args["name"], mode, carrier)), offer)

@@ -1,19 +1,39 @@
-"""Creating a data directory with new keys and the initial settings."""
+"""Creating a data directory, and unlocking it with a known passphrase."""
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 
 from node.admin_log.unlocked import offer_identity
 from node.config import Home
 from node.output_files import output
 from node.settings import INITIAL_SETTINGS
-from node.wallet.vault import Secrets, seal_vault
+from node.wallet.passphrases import vault_bytes
+from node.wallet.vault import Secrets, open_vault, seal_vault
 
 
-def create_home(home: Home, phrase: bytes) -> Secrets:
-    """Create the directory and a vault with this passphrase, and return the keys. Raises CommandError."""
-    secrets = Secrets.generate()
-    data = seal_vault(secrets, phrase)
-    home.create(INITIAL_SETTINGS)
-    home.node_id.write_text(f"{secrets.identity.public.hex()}\n")
-    with output(home.vault, len(data)) as out:  # written last, because the vault marks the directory as initialised
-        out.write(data)
+def create_home(home: Home, passphrase: bytes | None) -> Secrets:
+    """Create a data directory with new keys, and return them. None leaves them unencrypted. Raises CommandError."""
+    with creating_home(home, secrets := Secrets.generate(), passphrase, {}):
+        return secrets
+
+
+def unlock_home(home: Home, passphrase: bytes | None) -> Secrets:
+    """Return the keys of a data directory, without ever prompting. Raises CommandError."""
+    home.check()
+    secrets = open_vault(vault_bytes(home), passphrase)
     offer_identity(home.admin_log, secrets.identity)
     return secrets
+
+
+@contextmanager
+def creating_home(
+    home: Home, secrets: Secrets, passphrase: bytes | None, settings: Mapping[str, int]
+) -> Iterator[None]:
+    """Create a data directory that the block fills. The vault is written last, because it marks it as complete."""
+    data = seal_vault(secrets, passphrase)
+    home.create({**INITIAL_SETTINGS, **settings})
+    yield
+    home.node_id.write_text(f"{secrets.identity.public.hex()}\n")
+    with output(home.vault, len(data)) as out:
+        out.write(data)
+    offer_identity(home.admin_log, secrets.identity)

@@ -127,3 +127,12 @@ def _tool(folder: Path, name: str, *words: str, typed: bytes = b"") -> bytes:
         )
         raise UnavailableError(known or f"the TPM refused tpm2_{name} ({why}): {_AGAIN}")
     return ran.stdout
+
+
+def seal_and_verify(file: Path, phrase: bytes) -> None:
+    """Seal a passphrase, and check that the TPM returns it. Raises UnavailableError."""
+    seal(file, phrase)
+    if unseal(file) != phrase:
+        raise UnavailableError(
+            "the TPM did not return the data that it sealed: continue to unlock the vault with the passphrase"
+        )

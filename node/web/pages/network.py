@@ -9,11 +9,10 @@ from node.config import Home
 from node.control.client import ask
 from node.exits import CommandError, UsageError
 from node.health.calls import STATUS
-from node.joining.enrolment import check_can_join, enrol, remember_members
+from node.joining.enrolment import join_network
 from node.joining.fetch import network_from
 from node.joining.link import read_link
 from node.network_spec.calls import EXPLAIN
-from node.network_spec.description import text_of
 from node.network_spec.membership import joined_network
 from node.network_spec.timeline import calendar_of
 from node.sessions.calls import DEVICES
@@ -48,13 +47,9 @@ def join(home: Home, data: bytes, replicas_gb: int) -> str:
 
     Blocks; raises UsageError or UnavailableError.
     """
-    found = network_from(data, "this", home, lambda _progress: None)
-    name = found.terms.genesis.name
-    check_can_join(home, found.terms)
-    home.write_settings({"replicas_gb": replicas_gb})
-    enrol(home, found.terms, text_of(found.signed, found.terms))
-    remember_members(home, found.members)
-    return name
+    joined = network_from(data, "this", home, lambda _progress: None)
+    join_network(home, joined, replicas_gb)
+    return joined.terms.genesis.name
 
 
 @router.get("/network")

@@ -12,7 +12,7 @@ from node.control.client import ask as ask_daemon
 from node.exits import CommandError, UsageError
 from node.health.calls import STATUS
 from node.health.check_system import default_offer_gb
-from node.health.finality import ID_DIGITS, describe_finality
+from node.health.finality import describe_finality
 from node.health.voter_changes import endorsement_warnings
 from node.joining.inviting import create_invitation
 from node.network_spec.calls import (
@@ -25,6 +25,7 @@ from node.network_spec.calls import (
     MemberRow,
 )
 from node.network_spec.membership import joined_network
+from node.peer_names import ID_DIGITS
 from node.settings_file import parse_setting
 from node.value_parsers import line
 from node.web.auth import Authenticated, Form, check_totp

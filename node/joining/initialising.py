@@ -1,0 +1,39 @@
+"""Setting up a new node, which may join a network and share the keys of its owner's other devices."""
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from node.config import Home
+from node.joining.enrolment import FoundNetwork, remember_members
+from node.network_spec.membership import carrier_of, save_network_file
+from node.wallet.new_home import creating_home
+from node.wallet.vault import Secrets
+
+if TYPE_CHECKING:
+    from node.joining.pairing import OpenedOffer
+
+
+@dataclass(frozen=True, slots=True)
+class InitRequest:
+    """The choices for a new node."""
+
+    passphrase: bytes | None
+    network: FoundNetwork | None = None
+    quota_gb: int | None = None
+    """The disk space for the node's own chunks, and the same amount for those of other nodes."""
+    pairing: "OpenedOffer | None" = None
+
+
+def init_node(home: Home, request: InitRequest) -> Secrets:
+    """Create a data directory and return its keys. An existing one is never overwritten. Raises CommandError."""
+    network, pairing = request.network, request.pairing
+    secrets = Secrets.generate() if pairing is None else pairing.secrets()
+    quotas = {} if request.quota_gb is None else {"quota_gb": request.quota_gb, "replicas_gb": request.quota_gb}
+    with creating_home(home, secrets, request.passphrase, quotas):
+        if network is not None:
+            carrier_of(home, network.terms)
+            save_network_file(home, network.text, first=not home.network.exists())
+            remember_members(home, network.members)
+        if pairing is not None:
+            pairing.introduce(home, secrets)
+    return secrets

@@ -1,0 +1,133 @@
+"""Pairing offers, with which a new device gets the owner's master keys and network, but an identity of its own."""
+
+import os
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+import trio
+
+from consensus.encoding import MalformedError
+from consensus.ids import Millis, NodeId
+from consensus.records import pack, unpack
+from node.config import Home
+from node.exits import UnavailableError, UsageError
+from node.input_files import read_input
+from node.joining.enrolment import FoundNetwork
+from node.network_spec.membership import load
+from node.network_spec.network_file import open_terms
+from node.output_files import output
+from node.sessions.index.annotations import Annotations
+from node.sessions.open_home import open_for_writing
+from node.store.index import NAME_MAX
+from node.value_parsers import decode_text
+from node.wallet import pairing
+from node.wallet.pairing import LIFE_MS, TEXT_CHARACTERS_MAX, Offer
+from node.wallet.vault import Secrets
+from pipeline.proofs.manifest import Signed
+
+
+@dataclass(frozen=True, slots=True)
+class WrittenOffer:
+    """An encrypted pairing offer, and the code that opens it."""
+
+    number: bytes
+    text: str
+    code: str
+    expires: Millis
+
+
+def write_offer(
+    home: Home, out: str | Path, device_name: str | None, unlock_keys: Callable[[], Secrets]
+) -> WrittenOffer:
+    """Write an offer for one new device. The keys are unlocked once `out` is known to be free. Raises CommandError."""
+    home.check()
+    name = _name(device_name)
+    with output(out) as file:
+        secrets = unlock_keys()
+        network = pack(load(home.network)[0]) if home.network.exists() else b""
+        now = _now()
+        code = pairing.new_code()
+        expires = Millis(now + LIFE_MS)
+        offer = Offer(NodeId(secrets.identity.public), name, now, secrets.masters, network)
+        number, text = pairing.seal(offer, code, expires)
+        file.write(f"{text}\n".encode())
+    return WrittenOffer(number, text, code, expires)
+
+
+@dataclass(frozen=True, slots=True)
+class OpenedOffer:
+    """A decrypted pairing offer, with the first device's master keys and network."""
+
+    file: Path | None
+    number: bytes
+    offer: Offer
+    name: str
+    network: FoundNetwork | None
+
+    def secrets(self) -> Secrets:
+        """Return the owner's master keys with a new identity and a new account."""
+        return Secrets(os.urandom(32), os.urandom(32), self.offer.masters)
+
+    def introduce(self, home: Home, secrets: Secrets) -> None:
+        """Add both devices to the owner's session index. Raise UnavailableError if it cannot be written."""
+        first = self.offer
+        me = NodeId(secrets.identity.public)
+        at = _now()
+
+        async def add_devices() -> None:
+            async with open_for_writing(home, home.config(), secrets) as opened:
+                await Annotations(opened.store, opened.chunks, secrets).edit(
+                    lambda index: index.add_device(first.origin, first.made, first.name),
+                    lambda index: index.add_device(me, at, self.name, self.number),
+                )
+
+        try:
+            trio.run(add_devices)
+        except OSError as error:
+            raise UnavailableError(f"{home.store} cannot be written: {error.strerror or error}") from error
+
+    def discard(self) -> None:
+        """Delete the offer's file, so that no second device uses it. Raises OSError."""
+        if self.file is not None:
+            self.file.unlink()
+
+
+def read_offer(source: str, device_name: str | None, ask_code: Callable[[], str]) -> OpenedOffer:
+    """Decrypt an offer, given as its file name or its text. Raises CommandError."""
+    file = None if pairing.is_text(source) else Path(source)
+    try:
+        text = source if file is None else decode_text(read_input(file, 4 * TEXT_CHARACTERS_MAX, "offer"))
+    except UnavailableError as error:
+        raise UnavailableError(f"{error}; an offer is deleted after its first use") from error
+    except ValueError:
+        raise UsageError(
+            f"{source} is not a pairing offer: create one with `lucid-node pair offer --out FILE`"
+        ) from None
+    name = _name(device_name)
+    sealed = pairing.read(text)
+    offer = pairing.unseal(sealed, ask_code(), _now())
+    return OpenedOffer(file, sealed.offer, offer, name, _network(offer.network))
+
+
+def _network(record: bytes) -> FoundNetwork | None:
+    if not record:
+        return None
+    try:
+        signed = unpack(Signed, record)
+        terms = open_terms(signed)
+    except MalformedError as error:
+        raise UsageError(f"the network file in the pairing offer is invalid ({error}); nothing was changed") from error
+    return FoundNetwork(signed, terms)
+
+
+def _name(chosen: str | None) -> str:
+    name: str = os.uname().nodename[:NAME_MAX] if chosen is None else chosen
+    if not (0 < len(name) <= NAME_MAX and name.isprintable()):
+        raise UsageError(f"a device name must have 1 to {NAME_MAX} printable characters")
+    return name
+
+
+def _now() -> Millis:
+    return Millis(time.time_ns() // 1_000_000)
