@@ -5,7 +5,6 @@ module of the command that was typed is imported, because importing them all tak
 """
 
 import argparse
-import os
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
@@ -14,8 +13,8 @@ from importlib import import_module
 from pathlib import Path
 from typing import Final
 
-from node import config, entrypoint, portability, value_parsers
-from node.commands import logged
+from node import config, entrypoint, portability
+from node.commands.invocation import Invocation
 from node.commands.options import CommandParser
 from node.console import Console, shell_word
 from node.exits import UsageError
@@ -160,27 +159,14 @@ def main(argv: Sequence[str] | None = None) -> int:
     def work() -> int:
         nonlocal other_home
         try:
-            args = _lazy_parser().parse_args(words)
+            invocation = Invocation(_lazy_parser(), words)
         except UsageError as error:
             report_error(str(error), error.code)
             raise SystemExit(error.code) from None
-        for name in ("home", "json", "passphrase_file"):
-            if not hasattr(args, name):
-                setattr(args, name, None)
-        console.as_json = bool(args.json)
-        home = config.home(args.home)
-        other_home = home if args.home and not _is_default(home) else None
-        if getattr(args, "from_network", False):
-            portability.require_linux("--from-network")
-        is_logged = portability.IS_LINUX and logged.is_logged(args.command_name)
-        args.actor = logged.local_actor() if is_logged else ""  # before root becomes the owner
-        if portability.IS_LINUX and os.geteuid() == 0 and not args.keeps_root:
-            _work_as_owner(home, console)
-        if home.path.is_dir():
-            crash_directories.append(home.path)
-        _resolve_last(args, home)
-        code: int = (logged.run_logged if is_logged else args.handler)(args, home, console)
-        return code
+        console.as_json = invocation.as_json
+        home = config.home(invocation.home)
+        other_home = home if invocation.home and not _is_default(home) else None
+        return invocation.run(home, console, crash_directories.append)
 
     code = entrypoint.run(quit_as_terminate()(work), report_error, crash_directories)
     if other_home is not None and console.has_suggested and console.err.isatty():
@@ -193,29 +179,6 @@ def _is_default(home: config.Home) -> bool:
     with suppress(UsageError):
         return config.home(None).path == home.path
     return False
-
-
-def _resolve_last(args: argparse.Namespace, home: config.Home) -> None:
-    """Replace the session name `last` with the ID of the newest session."""
-    for argument in ("session", "what"):
-        value = getattr(args, argument, None)
-        names = value if isinstance(value, list) else [value]
-        if value_parsers.LAST in names:
-            from node.sessions.read_home import newest_session
-
-            names = [newest_session(home.records).hex() if name == value_parsers.LAST else name for name in names]
-            setattr(args, argument, names if isinstance(value, list) else names[0])
-
-
-def _work_as_owner(home: config.Home, console: Console) -> None:
-    """Switch from root to the data directory's owner, so that the owner can use every file that is created."""
-    from node.ownership import become_owner
-
-    if (owner := become_owner(home.path)) is not None:
-        given = f"; changed the owner of {owner.given} files in it that belonged to root" if owner.given else ""
-        console.warn(f"running as {owner.name}, the owner of {home.path}{given}")
-        if owner.folder is not None:
-            config.set_user_home(owner.folder)
 
 
 if __name__ == "__main__":

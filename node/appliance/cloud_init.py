@@ -14,14 +14,20 @@ key).
 
 import json
 import re
+import shutil
+import tempfile
 from base64 import b64encode
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import pbkdf2_hmac, sha256
-from typing import Any, Final
+from pathlib import Path
+from typing import Final
 
 from node.appliance import firstboot
-from node.exits import UsageError
+from node.appliance.partitions import copy_into
+from node.exits import UnavailableError, UsageError, reason
+from pipeline import durable
 
 SSID_BYTES_MAX: Final = 32
 PASSPHRASE: Final = range(8, 64)
@@ -66,7 +72,7 @@ class Seed:
         ]
         if self.releases:
             files.append(_file(f"{firstboot.NETWORK}.root.json", self.root, "0644"))
-        data: dict[str, Any] = {
+        data: dict[str, object] = {
             "hostname": self.name,
             "ssh_pwauth": False,
             "write_files": files,
@@ -78,18 +84,39 @@ class Seed:
             data["ssh_authorized_keys"] = list(self.keys)
         return f"#cloud-config\n{_yaml(data)}"
 
-    def _network_config(self) -> dict[str, Any]:
-        found: dict[str, Any] = {
+    def _network_config(self) -> dict[str, object]:
+        found: dict[str, object] = {
             "version": 2,
             "ethernets": {"wired": {"match": {"name": "e*"}, "dhcp4": True, "optional": True}},
         }
         if self.wifi is not None:
             points = {self.wifi: {"password": self.wifi_key}}
-            air: dict[str, Any] = {"dhcp4": True, "optional": True, "access-points": points}
+            air: dict[str, object] = {"dhcp4": True, "optional": True, "access-points": points}
             if self.country:
                 air["regulatory-domain"] = self.country
             found["wifis"] = {"wlan0": air}
         return found
+
+
+def write_seed(seed: Seed, package: Path, target: Path) -> None:
+    """Write a seed to a directory or a card image. The package comes first, because the rest is useless without it."""
+    files, name = seed.files(), seed.package
+    try:
+        if target.is_file():
+            with tempfile.TemporaryDirectory(prefix="seed-") as folder:
+                staging = Path(folder)
+                (staging / name).symlink_to(package.resolve())
+                for other_name, text in files.items():
+                    (staging / other_name).write_text(text, encoding="utf-8")
+                copy_into(target, [staging / name, *(staging / file for file in files)])
+            return
+        target.mkdir(exist_ok=True)
+        with suppress(shutil.SameFileError):  # the package is already there
+            shutil.copyfile(package, target / name)
+        for other_name, text in files.items():
+            durable.replace(target / other_name, text.encode(), 0o644)
+    except OSError as error:
+        raise UnavailableError(f"{error.filename or target} cannot be written: {reason(error)}") from error
 
 
 def derive_wifi_key(wifi: str, passphrase: str) -> str:
@@ -108,8 +135,6 @@ def _file(path: str, content: bytes, mode: str) -> dict[str, str]:
     return {"path": path, "permissions": mode, "encoding": "b64", "content": b64encode(content).decode()}
 
 
-def _yaml(data: Mapping[str, Any]) -> str:
-    """Write one line per entry, with the value in JSON. That is valid YAML, and users' text cannot change the
-    structure.
-    """
+def _yaml(data: Mapping[str, object]) -> str:
+    """Write each entry's value as JSON, which is valid YAML. Users' text then cannot change the structure."""
     return "".join(f"{name}: {json.dumps(value, ensure_ascii=False)}\n" for name, value in data.items())

@@ -48,7 +48,7 @@ def image(packages: Mapping[str, Path], python: str, out: BinaryIO) -> str:
     """
     with tempfile.TemporaryDirectory(prefix="oci-") as name:
         blobs = Path(name) / "blobs"
-        manifests = list[dict[str, Any]]()
+        manifests = list[dict[str, object]]()
         blobs.mkdir()
         for architecture, package in sorted(packages.items()):
             root = Path(name) / architecture
@@ -56,7 +56,7 @@ def image(packages: Mapping[str, Path], python: str, out: BinaryIO) -> str:
             manifests.append(_manifest(blobs, architecture, root))
             shutil.rmtree(root)
         both = _blob(blobs, "index.v1+json", _index(manifests))
-        named = both | {"annotations": {"org.opencontainers.image.ref.name": "lucid-node"}}
+        named: dict[str, object] = both | {"annotations": {"org.opencontainers.image.ref.name": "lucid-node"}}
         with tarfile.open(fileobj=out, mode="w", format=tarfile.GNU_FORMAT) as archive:
             _put(archive, "oci-layout", _json({"imageLayoutVersion": "1.0.0"}))
             _put(archive, "index.json", _index([named]))
@@ -117,7 +117,7 @@ def _unpack(archive: tarfile.TarFile, entry: tarfile.TarInfo, root: Path, python
         target.chmod(entry.mode & 0o755)
 
 
-def _manifest(blobs: Path, architecture: str, root: Path) -> dict[str, Any]:
+def _manifest(blobs: Path, architecture: str, root: Path) -> dict[str, object]:
     """Add the blobs of one architecture's image, and return its descriptor."""
     plain = sha256()
     packed = blobs / "layer"
@@ -185,7 +185,7 @@ def _add(archive: tarfile.TarFile, path: Path, root: Path) -> None:
         archive.addfile(entry)
 
 
-def _index(manifests: Sequence[Mapping[str, Any]]) -> bytes:
+def _index(manifests: Sequence[Mapping[str, object]]) -> bytes:
     return _json({"schemaVersion": 2, "mediaType": _kind("index.v1+json"), "manifests": manifests})
 
 
@@ -193,16 +193,16 @@ def _kind(name: str) -> str:
     return f"application/vnd.oci.image.{name}"
 
 
-def _json(value: Mapping[str, Any]) -> bytes:
+def _json(value: Mapping[str, object]) -> bytes:
     return json.dumps(value, sort_keys=True, separators=(",", ":")).encode()
 
 
-def _blob(blobs: Path, kind: str, data: bytes) -> dict[str, Any]:
+def _blob(blobs: Path, kind: str, data: bytes) -> dict[str, object]:
     (blobs / "new").write_bytes(data)
     return _store_by_digest(blobs, kind, blobs / "new")
 
 
-def _store_by_digest(blobs: Path, kind: str, file: Path) -> dict[str, Any]:
+def _store_by_digest(blobs: Path, kind: str, file: Path) -> dict[str, object]:
     """Rename a file to its digest, as OCI stores blobs, and return its OCI descriptor."""
     with file.open("rb") as data:
         digest = file_digest(data, "sha256").hexdigest()

@@ -1,4 +1,4 @@
-"""`backup forget`: removes snapshots at the owner's request."""
+"""Removing snapshots and stale locks at the owner's request."""
 
 from collections.abc import Collection
 from dataclasses import dataclass
@@ -12,7 +12,7 @@ from node.backup.locks import DestinationLocks
 from node.backup.paths import BackupPaths
 from node.backup.prune import Pruner
 from node.backup.repository import ObjectChangedError, SnapshotSeries
-from node.backup.snapshots import SnapshotCatalog, no_snapshot, snapshot_id
+from node.backup.snapshots import SnapshotCatalog, StoredSnapshot, no_snapshot, snapshot_id
 from node.exits import UsageError
 from node.objectstore.backends import ObjectStore
 from node.wallet.vault import Secrets
@@ -51,14 +51,7 @@ def forget(
         with locks.writing():
             catalog = SnapshotCatalog(place, series)  # not from the cache: the snapshot that stays must be readable
             named = {name for wanted in ids for name in catalog.find_by_id(wanted)}
-            remaining = [snapshot for name, snapshot in catalog.readable.items() if name not in named]
-            if not remaining:
-                raise UsageError(f"no intact snapshot would remain at {place.title}: run `lucid-node backup` first")
-            *older, newest = remaining
-            if missing := newest.pieces() - newest.series.objects(place, "pieces").keys():
-                raise ObjectChangedError(
-                    min(missing), place.title, "is missing, so nothing was removed: run `lucid-node backup` first"
-                )
+            older, newest = _remaining(catalog, named)
             pruner = Pruner(catalog, Coverage.load(place, newest.series, newest.copy), locks)
             going = set(named)
             kept = list[str]()
@@ -86,3 +79,27 @@ def forget(
                 ):
                     kept.append(pruner.warnings[-1])
     return ForgetResult(before_count - len(catalog.names()), tuple(kept))
+
+
+def _remaining(catalog: SnapshotCatalog, named: Collection[str]) -> tuple[list[StoredSnapshot], StoredSnapshot]:
+    """Return the older snapshots that were not named, and the newest, which must be complete."""
+    store = catalog.place
+    remaining = [snapshot for name, snapshot in catalog.readable.items() if name not in named]
+    if not remaining:
+        raise UsageError(f"no intact snapshot would remain at {store.title}: run `lucid-node backup` first")
+    *older, newest = remaining
+    if missing := newest.pieces() - newest.series.objects(store, "pieces").keys():
+        raise ObjectChangedError(
+            min(missing), store.title, "is missing, so nothing was removed: run `lucid-node backup` first"
+        )
+    return older, newest
+
+
+def unlock_destination(
+    paths: BackupPaths, secrets: Secrets, store: ObjectStore, *, append_only: bool, everything: bool
+) -> tuple[int, list[str]]:
+    """Remove the stale locks, or all. Return their number, and the holders of those that remain."""
+    with backup_lock(paths):
+        cache = DestinationCache(paths, store)
+        locks = DestinationLocks(store, DestinationKey.of(secrets), cache, append_only=append_only)
+        return locks.unlock(everything=everything)

@@ -6,7 +6,7 @@ complete. Until then a marker file names the snapshot, and restoring into the sa
 
 import os
 import shutil
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from itertools import islice
@@ -19,18 +19,21 @@ import trio
 from consensus.encoding import MalformedError
 from consensus.ids import Digest
 from consensus.records import unpack
+from node.alerts import Alert, Severity, queue_alert
 from node.backup.cache import DestinationCache
 from node.backup.contents import FILE, RECORD, path_from_key, rows_in
 from node.backup.destination import DestinationKey
 from node.backup.inventory import END, WITH_RECORDINGS, fetch_piece
 from node.backup.listing import list_chunks
+from node.backup.locks import DestinationLocks
 from node.backup.paths import BackupPaths
 from node.backup.recordings import FaultReport
 from node.backup.repository import HomeCopy, ObjectChangedError, SnapshotSeries
+from node.backup.snapshots import RestoreChoice, SnapshotCatalog, choose, read_catalog
 from node.backup.vaults import OpenedSeries
 from node.backup.workers import ProgressCallback, as_finished, in_order
 from node.config import Home
-from node.console import format_count
+from node.console import format_count, format_time
 from node.exits import UnavailableError, UsageError, reason
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
@@ -102,6 +105,62 @@ class ChunkLocator:
     def size(self, file: Digest) -> int | None:
         """Return the size of a chunk's object, or None if no series has one."""
         return next((size for _, size in self.locate(file)), None)
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreRequest:
+    """What to restore. Without `snapshot` or `before`, it is the newest snapshot that has every session."""
+
+    snapshot: str | None = None
+    before: int | None = None
+    chunks: bool = True
+    all_here: bool = False
+    """Whether to restore the recordings that were at `store.chunks_to` as well."""
+    append_only: bool = False
+
+
+def restore_home(
+    target: Home,
+    opened: OpenedSeries,
+    store: ObjectStore,
+    request: RestoreRequest,
+    warn: Callable[[str], None],
+    progress: Callable[[int, int], None],
+) -> tuple[RestoreChoice, BackupRestoreResult]:
+    """Choose a snapshot and restore it. Doubts about the choice go to `warn` first. Raises CommandError."""
+    with DestinationLocks(store, DestinationKey.of(opened.secrets), None, append_only=request.append_only).reading():
+        choice = _choice(request, read_catalog(store, opened.secrets, warn), target)
+        for warning in (*choice.warnings, *(f"incomplete: {fault}" for fault in choice.faults)):
+            warn(warning)
+        snapshot = choice.snapshot
+        restored = restore(
+            target, opened, store, snapshot.name, progress, chunks=request.chunks, all_here=request.all_here
+        )
+    message = f"this node was restored from its backup of {format_time(snapshot.copy.at)} at {store.title}"
+    queue_alert(target, Alert("HomeRestored", message, Severity.INFO))
+    return choice, restored
+
+
+def _choice(request: RestoreRequest, catalog: SnapshotCatalog, target: Home) -> RestoreChoice:
+    """Return the snapshot that was requested, the one that an interrupted restore started with, or the best."""
+    title = catalog.place.title
+    if request.snapshot is not None:
+        if (name := catalog.find_by_id(request.snapshot)[-1]) in catalog.damaged:
+            raise ObjectChangedError(name, title)
+        return RestoreChoice(catalog.readable[name])
+    if request.before is not None:
+        if earlier := [snapshot for snapshot in catalog.readable.values() if snapshot.copy.at < request.before]:
+            return RestoreChoice(earlier[-1])
+        raise UnavailableError(
+            f"{title} has no snapshot from before that date: `lucid-node backup list` shows the available ones"
+        )
+    choice = choose(catalog)
+    started = catalog.readable.get(target.restoring.read_text()) if target.restoring.exists() else None
+    if started is not None and started != choice.snapshot:
+        return RestoreChoice(
+            started, choice.faults, [f"resuming {started.title}, although {choice.snapshot.title} exists"]
+        )
+    return choice
 
 
 def restore(

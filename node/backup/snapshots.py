@@ -1,6 +1,6 @@
 """The snapshots at a destination under all of a node's master keys, and the choice of the one to restore."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import pairwise
@@ -13,6 +13,7 @@ from node.backup.workers import in_order
 from node.console import format_count, format_time
 from node.exits import UnavailableError, UsageError
 from node.objectstore.backends import ObjectStore
+from node.wallet.vault import Secrets
 
 COMPARED_MAX: Final = 100
 """A restore compares this many of the newest snapshots session by session, and an older one only if it has more
@@ -87,6 +88,14 @@ class SnapshotCatalog:
             if snapshot.series == series:
                 left -= snapshot.pieces()
         return left
+
+
+def read_catalog(store: ObjectStore, secrets: Secrets, warn: Callable[[str], None]) -> SnapshotCatalog:
+    """Read the snapshots under all master keys, and warn about the damaged ones."""
+    catalog = SnapshotCatalog(store, SnapshotSeries.all_of(secrets))
+    for name in catalog.damaged:
+        warn(f"the snapshot {name} at {store.title} was changed or damaged, and is skipped")
+    return catalog
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,32 +1,28 @@
 """The `backup` commands: create, list, restore, check and remove snapshots."""
 
 import argparse
-from collections.abc import Callable
-from contextlib import ExitStack, closing
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, replace
 from functools import partial, wraps
 from pathlib import Path
 
 from consensus.ids import Millis
 from node import value_parsers
-from node.alerts import Alert, Severity, queue_alert
-from node.backup.cache import DestinationCache
+from node.backup.connection import destination_warnings, open_destination
 from node.backup.create import back_up_and_record
-from node.backup.destination import DestinationKey
-from node.backup.forget import forget
-from node.backup.local_lock import backup_lock
-from node.backup.locks import DestinationLocks
+from node.backup.forget import forget, unlock_destination
 from node.backup.options import options_from_config
 from node.backup.paths import BackupPaths, BackupSource
-from node.backup.repository import ObjectChangedError, SnapshotSeries
-from node.backup.snapshots import RestoreChoice, SnapshotCatalog, choose, no_snapshot, snapshot_id
+from node.backup.repository import SnapshotSeries
+from node.backup.snapshots import no_snapshot, read_catalog, snapshot_id
 from node.backup.vaults import OpenedSeries, open_series, vault_names
-from node.commands.options import CommandParser
+from node.commands.options import CommandHandler, CommandParser
 from node.config import Home
 from node.console import Console, format_count, format_time, size
-from node.exits import DONE, NO, UnavailableError, UsageError
+from node.exits import DONE, NO, UsageError
 from node.net.endpoints import Endpoint
-from node.objectstore.backends import DirectoryObjectStore, ObjectStore, place_at, warnings_of
+from node.objectstore.backends import ObjectStore
 from node.settings import Config
 from node.wallet.passphrases import unlock
 from node.wallet.vault import Secrets, WrongPassphraseError, seal_vault
@@ -35,45 +31,50 @@ from node.wallet.vault import Secrets, WrongPassphraseError, seal_vault
 Command = Callable[[argparse.Namespace, Home, Console, ObjectStore], int]
 
 
-def _with_destination(command: Command) -> Callable[[argparse.Namespace, Home, Console], int]:
-    """Wrap a command so that it receives the opened backup destination."""
+def _with_destination(command: Command) -> CommandHandler:
+    """Wrap a command so that it receives the destination that the options name, or else the settings."""
 
     @wraps(command)
     def run(args: argparse.Namespace, home: Home, console: Console) -> int:
-        config = home.config() if home.settings.exists() else Config()
-        keys = getattr(args, "keys_file", None) or config.backup_keys_file
-        named = getattr(args, "to", None) or config.backup_to
-        args.append_only = getattr(args, "append_only", config.backup_append_only)
-        s3 = {
-            "region": getattr(args, "region", None) or config.backup_region,
-            "addressing": getattr(args, "addressing", None) or config.backup_addressing,
-        }
+        config = _settings(args, home)
         option = getattr(args, "destination_option", "--to")
-        with (
-            ExitStack() as until,
-            closing(place_at(named, keys, partial(_socks, home, config, console, until), option=option, **s3)) as place,
-        ):
-            return command(args, home, console, place)
+        with open_destination(config, partial(_socks, home, config, console), option) as store:
+            return command(args, home, console, store)
 
     return run
 
 
-def _socks(home: Home, config: Config, console: Console, until: ExitStack) -> Endpoint:
+def _settings(args: argparse.Namespace, home: Home) -> Config:
+    """Return the settings, overridden by the options that select a destination."""
+    config = home.config() if home.settings.exists() else Config()
+    return replace(
+        config,
+        backup_to=getattr(args, "to", None) or config.backup_to,
+        backup_keys_file=getattr(args, "keys_file", None) or config.backup_keys_file,
+        backup_region=getattr(args, "region", None) or config.backup_region,
+        backup_addressing=getattr(args, "addressing", None) or config.backup_addressing,
+        backup_append_only=getattr(args, "append_only", config.backup_append_only),
+    )
+
+
+@contextmanager
+def _socks(home: Home, config: Config, console: Console) -> Iterator[Endpoint]:
     from node.transport_setup import open_exit_socks
 
     line = console.progress("tor")
-    try:
-        return until.enter_context(open_exit_socks(home, config, line.show))
-    finally:
-        line.end()
+    with ExitStack() as stack:
+        try:
+            endpoint = stack.enter_context(open_exit_socks(home, config, line.show))
+        finally:
+            line.end()
+        yield endpoint
 
 
 @_with_destination
 def backup(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
     """Create a snapshot. Exit with 1 if it is incomplete."""
     home.check()
-    options = options_from_config(home.config(), chunks=args.chunks, chain=args.chain)
-    options = replace(options, append_only=args.append_only, init=args.init)
+    options = replace(options_from_config(_settings(args, home), chunks=args.chunks, chain=args.chain), init=args.init)
     secrets = unlock(home, args.passphrase_file)
     made = back_up_and_record(BackupSource.of(home), secrets, place, options, _progress(console, "sent"))
     sessions = format_count(made.copy.sessions, "session is", "sessions are")
@@ -88,7 +89,7 @@ def backup(args: argparse.Namespace, home: Home, console: Console, place: Object
         )
     for fault in made.faults:
         console.warn(f"not in this snapshot: {fault}")
-    warnings = [*made.warnings, *warnings_of(place), *_inside_home(home.path, place)]
+    warnings = [*made.warnings, *destination_warnings(place, home.path)]
     for warning in warnings:
         console.warn(warning)
     facts = {"at": made.copy.at, "sessions": made.copy.sessions, "chunks": made.copy.chunks, "bytes": made.copy.size}
@@ -99,24 +100,12 @@ def backup(args: argparse.Namespace, home: Home, console: Console, place: Object
     return NO if made.faults else DONE
 
 
-def _inside_home(root: Path, place: ObjectStore) -> list[str]:
-    """Warn about a destination inside the data directory, unless it is a separately mounted disk."""
-    if not isinstance(place, DirectoryObjectStore) or not place.root.resolve().is_relative_to(root.resolve()):
-        return []
-    is_same_disk = place.root.stat().st_dev == root.stat().st_dev
-    return (
-        [f"{place.title} is inside the data directory, and would be lost with it: use another disk"]
-        if is_same_disk
-        else []
-    )
-
-
 @_with_destination
 def list_snapshots(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
     """List the snapshots at the destination."""
     del home
     found = _open_backup(args, place)
-    catalog = _catalog(found, place, console)
+    catalog = read_catalog(place, found.secrets, console.warn)
     listed = []
     for name, snapshot in catalog.readable.items():
         copy = snapshot.copy
@@ -138,23 +127,19 @@ def list_snapshots(args: argparse.Namespace, home: Home, console: Console, place
 @_with_destination
 def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
     """Restore a snapshot. Exit with 1 if expected recordings or sessions are missing."""
-    from node.backup.restore import restore
+    from node.backup.restore import RestoreRequest, restore_home
 
-    del home
-    found = _open_backup(args, place)
     target = Home(Path(args.folder).absolute())
-    with DestinationLocks(place, DestinationKey.of(found.secrets), None, append_only=args.append_only).reading():
-        choice = _choice(args, _catalog(found, place, console), target)
-        for warning in choice.warnings:
-            console.warn(warning)
-        for fault in choice.faults:
-            console.warn(f"incomplete: {fault}")
-        name = choice.snapshot.name
-        at = choice.snapshot.copy.at
-        show_progress = _progress(console, "fetched")
-        came = restore(target, found, place, name, show_progress, chunks=not args.no_chunks, all_here=args.all_here)
-    restored_message = f"this node was restored from its backup of {format_time(at)} at {place.title}"
-    queue_alert(target, Alert("HomeRestored", restored_message, Severity.INFO))
+    request = RestoreRequest(
+        args.snapshot,
+        args.at,
+        chunks=not args.no_chunks,
+        all_here=args.all_here,
+        append_only=_settings(args, home).backup_append_only,
+    )
+    opened = _open_backup(args, place)
+    choice, came = restore_home(target, opened, place, request, console.warn, _progress(console, "fetched"))
+    name, at = choice.snapshot.name, choice.snapshot.copy.at
     console.say(
         f"Restored the snapshot of {format_time(at)} to {target.path}: {format_count(came.sessions, 'session')}, "
         f"{format_count(came.chunks, 'chunk')}."
@@ -171,28 +156,6 @@ def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, pla
     return NO if came.faults else DONE
 
 
-def _choice(args: argparse.Namespace, catalog: SnapshotCatalog, target: Home) -> RestoreChoice:
-    """Return the snapshot that the options name, the one that an interrupted restore started with, or the best."""
-    title = catalog.place.title
-    if args.snapshot is not None:
-        if (name := catalog.find_by_id(args.snapshot)[-1]) in catalog.damaged:
-            raise ObjectChangedError(name, title)
-        return RestoreChoice(catalog.readable[name])
-    if args.at is not None:
-        if earlier := [snapshot for snapshot in catalog.readable.values() if snapshot.copy.at < args.at]:
-            return RestoreChoice(earlier[-1])
-        raise UnavailableError(
-            f"{title} has no snapshot from before that date: `lucid-node backup list` shows the available ones"
-        )
-    choice = choose(catalog)
-    started = catalog.readable.get(target.restoring.read_text()) if target.restoring.exists() else None
-    if started is not None and started != choice.snapshot:
-        return RestoreChoice(
-            started, choice.faults, [f"resuming {started.title}, although {choice.snapshot.title} exists"]
-        )
-    return choice
-
-
 @_with_destination
 def check_backup(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
     """Test-restore the newest snapshot. Exit with 1 if it would not restore everything."""
@@ -201,7 +164,9 @@ def check_backup(args: argparse.Namespace, home: Home, console: Console, place: 
     home.check()
     held = unlock(home, args.passphrase_file)
     series = _open_backup(args, place, held)
-    trial = RestoreTest(BackupSource.of(home), held, series, place, append_only=args.append_only)
+    trial = RestoreTest(
+        BackupSource.of(home), held, series, place, append_only=_settings(args, home).backup_append_only
+    )
     found = trial.run(whole=args.all, progress=_progress(console, "fetched"))
     if found.faults:
         console.say(
@@ -228,7 +193,7 @@ def forget_snapshots(args: argparse.Namespace, home: Home, console: Console, pla
     """Remove snapshots. Exit with 1 if something was kept because it may hold the only record of a session."""
     if args.before is None and not args.snapshot and not args.force:
         raise UsageError("name the snapshots to remove with --before DATE or --snapshot ID")
-    if args.append_only:
+    if _settings(args, home).backup_append_only:
         raise UsageError(
             "append-only mode removes nothing: add --no-append-only, and --keys-file with credentials that may delete"
         )
@@ -248,24 +213,16 @@ def forget_snapshots(args: argparse.Namespace, home: Home, console: Console, pla
 def remove_locks(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
     """Remove stale locks. Exit with 1 if a lock remains."""
     home.check()
-    key = DestinationKey.of(unlock(home, args.passphrase_file))
-    paths = BackupPaths.of(home)
-    with backup_lock(paths):
-        locks = DestinationLocks(place, key, DestinationCache(paths, place), append_only=args.append_only)
-        removed, staying = locks.unlock(everything=args.all)
+    secrets = unlock(home, args.passphrase_file)
+    append_only = _settings(args, home).backup_append_only
+    removed, staying = unlock_destination(
+        BackupPaths.of(home), secrets, place, append_only=append_only, everything=args.all
+    )
     console.say(f"{format_count(removed, 'lock was', 'locks were')} removed from {place.title}.")
     for holder in staying:
         console.warn(f"the lock of {holder} is not stale: --all removes it")
     console.result({"place": place.title, "removed": removed, "locks": staying})
     return NO if staying else DONE
-
-
-def _catalog(found: OpenedSeries, place: ObjectStore, console: Console) -> SnapshotCatalog:
-    """Read the snapshots under all master keys, and warn about the damaged ones."""
-    catalog = SnapshotCatalog(place, SnapshotSeries.all_of(found.secrets))
-    for name in catalog.damaged:
-        console.warn(f"the snapshot {name} at {place.title} was changed or damaged, and is skipped")
-    return catalog
 
 
 def _open_backup(args: argparse.Namespace, place: ObjectStore, held: Secrets | None = None) -> OpenedSeries:

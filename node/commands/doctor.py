@@ -5,13 +5,13 @@ from dataclasses import asdict
 from functools import partial
 
 from node.alerts.findings import Check
-from node.backup.last_run import load_backup_status
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, format_time
 from node.exits import DONE, NO, CommandError
 from node.health import check_system
 from node.health.doctor import machine_checks, run_checks
+from node.health.status import backup_summary
 from node.search.ocr_check import check_ocr
 from node.sessions.key_restore_test import load_key_test
 
@@ -54,7 +54,7 @@ def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
 def _has_no_backup(home: Home) -> bool:
     """Return whether no backup is scheduled and none was ever made."""
     try:
-        return not home.config().backup_to and not load_backup_status(home.backups).tried
+        return backup_summary(home) is None
     except CommandError:
         return False  # reported by the check of the settings
 

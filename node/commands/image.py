@@ -2,31 +2,25 @@
 
 import argparse
 import re
-import shutil
-import subprocess
 import tempfile
 import zoneinfo
-from collections.abc import Mapping
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 import consensus
 from node import value_parsers
-from node.appliance.cloud_init import SSID_BYTES_MAX, Seed, derive_wifi_key
+from node.appliance.cloud_init import SSID_BYTES_MAX, Seed, derive_wifi_key, write_seed
 from node.appliance.oci import image
-from node.appliance.partitions import copy_into
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, size
-from node.exits import DONE, UnavailableError, UsageError, reason
+from node.exits import DONE, UsageError
 from node.input_files import read_input
 from node.network_spec.membership import load
 from node.output_files import output
 from node.updates import debian
 from node.value_parsers import decode_text, line
 from node.wallet.passphrases import read_other_passphrase
-from pipeline import durable
 
 FILE_BYTES_MAX: Final = 1 << 20
 UBUNTU_PYTHON: Final = "3.12"
@@ -38,7 +32,7 @@ _KEY: Final = re.compile(r"(?:ssh|ecdsa|sk)-[\w@.-]+ [A-Za-z0-9+/]+=*( .*)?")
 def seed(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """Write the files that set up a node on a Raspberry Pi's first boot."""
     load(Path(args.network))  # report an invalid network file now, because the Pi may have no screen
-    about = _package(args.package)
+    about = debian.control_fields(args.package)
     wifi = _wifi(args.wifi) if args.wifi is not None else None
     if bool(args.releases) != bool(args.root):
         raise UsageError(
@@ -63,7 +57,7 @@ def seed(args: argparse.Namespace, _home: Home, console: Console) -> int:
         root=read_input(args.root, FILE_BYTES_MAX, "root.json") if args.root else b"",
     )
     place = Path(args.place)
-    _put(place, made.files(), Path(args.package), made.package)
+    write_seed(made, Path(args.package), place)
     console.say(f"Wrote the files for a Raspberry Pi with Ubuntu Server to {place}: version {about['Version']}.")
     if f"+py{UBUNTU_PYTHON}" not in about["Version"] or about["Architecture"] != "arm64":
         console.warn(
@@ -92,51 +86,12 @@ def oci(args: argparse.Namespace, _home: Home, console: Console) -> int:
             packages = [
                 debian.built(checkout, OCI_PYTHON, architecture, Path(folder)) for architecture in debian.ARCHITECTURES
             ]
-        found = {_package(str(file))["Architecture"]: file for file in packages}
+        found = {debian.control_fields(str(file))["Architecture"]: file for file in packages}
         console.say(f"Building the image for {' and '.join(sorted(found))} …")
         digest = image(found, OCI_PYTHON, out)
     console.say(f"Wrote {args.out}, {size(Path(args.out).stat().st_size)}: {digest}")
     console.result({"out": args.out, "digest": digest, "architectures": sorted(found)})
     return DONE
-
-
-def _put(place: Path, files: Mapping[str, str], package: Path, name: str) -> None:
-    """Write the files to a directory or a card image. The package comes first, because the rest is useless without
-    it.
-    """
-    try:
-        if place.is_file():
-            with tempfile.TemporaryDirectory(prefix="seed-") as folder:
-                made = Path(folder)
-                (made / name).symlink_to(package.resolve())
-                for other_name, text in files.items():
-                    (made / other_name).write_text(text, encoding="utf-8")
-                copy_into(place, [made / name, *(made / file for file in files)])
-            return
-        place.mkdir(exist_ok=True)
-        with suppress(shutil.SameFileError):  # the package is already there
-            shutil.copyfile(package, place / name)
-        for other_name, text in files.items():
-            durable.replace(place / other_name, text.encode(), 0o644)
-    except OSError as error:
-        raise UnavailableError(f"{error.filename or place} cannot be written: {reason(error)}") from error
-
-
-def _package(name: str) -> dict[str, str]:
-    """Return a Debian package's control fields. Raise UsageError if it is not lucid-node."""
-    if shutil.which("dpkg-deb") is None:
-        raise UnavailableError(
-            "dpkg-deb is needed to read the package but is not installed: run this on Debian or Ubuntu"
-        )
-    command = ["dpkg-deb", "-f", name, "Package", "Version", "Architecture"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    found = dict(row.partition(": ")[::2] for row in done.stdout.splitlines())
-    if done.returncode or found.get("Package") != "lucid-node":
-        raise UsageError(
-            f"{name} is not a Debian package of lucid-node: `./lucid release publish DIR --debian OUT --key FILE` "
-            "builds one"
-        )
-    return found
 
 
 def _wifi(text: str) -> str:

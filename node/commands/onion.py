@@ -2,7 +2,7 @@
 
 import argparse
 import time
-from typing import Any, Final
+from typing import Final, TypedDict
 
 from node.commands.options import CommandParser
 from node.config import Home
@@ -17,6 +17,18 @@ from node.tor.transport import PORT
 from node.transport_setup import onion_keys, onion_since
 
 DAY_MS: Final = 86_400_000
+
+
+class _FormerOnion(TypedDict):
+    onion: str
+    until: int
+
+
+class _OnionState(TypedDict):
+    onion: str
+    since: int
+    days: int
+    old: _FormerOnion | None
 
 
 def show(_args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -36,7 +48,7 @@ def rotate(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Rotate the onion address, and wait until the new one is reachable. This can take minutes."""
     _check(home)
     rotation = ask(home.path, ONION_ROTATE, OnionRotateArguments(emergency=args.emergency))
-    facts = {**_facts(home), "named": rotation["named"]}
+    facts = _facts(home)
     console.say(f"This node is now reachable at {facts['onion']}.")
     if (old := facts["old"]) is not None:
         console.say(f"The old onion address works until {format_time(old['until'])}.")
@@ -47,7 +59,7 @@ def rotate(args: argparse.Namespace, home: Home, console: Console) -> int:
             "The network file lists the old address for bootstrapping. Sign a new revision while both addresses work:"
         )
         console.say(f"    lucid-node network revise FILE --bootstrap {address} --out NEW")
-    console.result(facts)
+    console.result({**facts, "named": rotation["named"]})
     return DONE
 
 
@@ -62,11 +74,11 @@ def _check(home: Home) -> None:
         )
 
 
-def _facts(home: Home) -> dict[str, Any]:
+def _facts(home: Home) -> _OnionState:
     keys = onion_keys(home)
     now = time.time_ns() // 1_000_000
     since = onion_since(home, keys)
-    old = None
+    old: _FormerOnion | None = None
     if keys.old is not None and now < keys.old_until:
         old = {"onion": onion_of(keys.old) + SUFFIX, "until": keys.old_until}
     days = max(0, now - since) // DAY_MS

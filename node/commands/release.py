@@ -4,34 +4,35 @@ Each change to the repository takes effect once enough keys have signed it.
 """
 
 import argparse
-import tempfile
-import time
 from collections.abc import Sequence
+from functools import partial
 from hashlib import sha256
 from pathlib import Path
 from typing import Any, Final
 
-import consensus
-from consensus.ids import Millis
 from node import value_parsers
-from node.appliance.release_info import Release, RolloutStage, platform_of
 from node.commands import man_pages
 from node.commands.options import CommandParser
+from node.commands.update import wheel_progress
 from node.config import Home
 from node.console import Console, format_time, shell_word
-from node.exits import DONE, UnavailableError, UsageError, reason
+from node.exits import DONE, UsageError
 from node.input_files import read_input
 from node.output_files import output
-from node.updates import build, debian
-from node.updates.tuf_client import ReleaseSource
-from node.updates.tuf_repository import KEYS, ReleaseRepository, public, signer
+from node.updates import debian
+from node.updates.publishing import (
+    STAGES,
+    PublishRequest,
+    create_repository,
+    create_signing_key,
+    publish_release,
+    verified_viewer,
+    withdraw_release,
+)
+from node.updates.tuf_repository import ReleaseRepository, public, signer
 from node.value_parsers import key as read_key
 from node.wallet.passphrases import new_passphrase, open_data
-from node.wallet.vault import Secrets, seal_vault
-from pipeline import durable
 
-STAGES: Final = ((0, 5), (24, 25), (72, 100))
-ONLINE: Final = "online"
 VAULT_BYTES_MAX: Final = 1 << 20
 ROOT_BYTES_MAX: Final = 512_000
 
@@ -41,20 +42,8 @@ def init_repository(args: argparse.Namespace, _home: Home, console: Console) -> 
     folder = ReleaseRepository(Path(args.folder))
     keys = Path(args.keys)
     phrase = new_passphrase(args.passphrase_file, "the release key set")
-    names = [*(f"{role}-{number + 1}" for role, (count, _) in KEYS.items() for number in range(count)), ONLINE]
-    made = {name: Secrets.generate() for name in names}
-    folder.create(
-        {role: [public(made[name].identity.public) for name in names if name.startswith(role)] for role in KEYS},
-        public(made[ONLINE].identity.public),
-    )
-    try:
-        keys.mkdir(mode=0o700, parents=True, exist_ok=True)
-        for name, secrets in made.items():
-            durable.create(keys / f"{name}.key", seal_vault(secrets, phrase))
-    except OSError as error:
-        raise UnavailableError(f"{error.filename} cannot be written: {reason(error)}") from error
-    folder.sign([signer(one.identity_seed) for one in made.values()])
-    console.say(f"{folder.path} is ready for releases. Its {len(made)} signing keys are in {keys}.")
+    count = create_repository(folder, keys, phrase)
+    console.say(f"{folder.path} is ready for releases. Its {count} signing keys are in {keys}.")
     console.say(
         "Distribute the keys now: one root key and one targets key to each of three people. Keep online.key here."
     )
@@ -65,78 +54,31 @@ def init_repository(args: argparse.Namespace, _home: Home, console: Console) -> 
 def key(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """Generate a signing key and print its public key."""
     phrase = new_passphrase(args.passphrase_file, f"the key {args.file}")
-    secrets = Secrets.generate()
-    try:
-        durable.create(Path(args.file), seal_vault(secrets, phrase))
-    except OSError as error:
-        raise UnavailableError(f"{args.file} cannot be written: {reason(error)}") from error
+    public_key = create_signing_key(Path(args.file), phrase)
     console.say(f"Wrote a new key to {args.file}. Its public key, for `lucid-node release replace-key DIR OLD NEW`:")
-    console.say(f"  {secrets.identity.public.hex()}")
-    console.result({"file": args.file, "public": secrets.identity.public})
+    console.say(f"  {public_key.hex()}")
+    console.result({"file": args.file, "public": public_key})
     return DONE
 
 
 def publish(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """Build a release from this checkout and add it to the repository."""
-    checkout = Path(consensus.__file__ or "").parent.parent
     folder = ReleaseRepository(Path(args.folder))
-    version = build.version_of(checkout)
-    before = folder.releases()
-    if any(one.version == version for one in before) or folder.was_released(version):
-        raise UsageError(
-            f"version {version} was already published in {folder.path}, and nodes may be running it: "
-            "raise the version in pyproject.toml"
-        )
-    signers = _signers(args)
-    kept = checkout / ".run" / "wheels"
-    kept.mkdir(parents=True, exist_ok=True)
-    own = build.own_wheel(checkout, kept)
-    houses = dict[str, list[Path]]()
-    packages = list[Path]()
-    for python in args.python or ["3.11"]:
-        for machine in args.platform or ["x86_64", "aarch64"]:
-            where = platform_of(python, machine)
-            console.say(f"Wheels for {where} …")
-            progress = console.progress("wheels")
-            try:
-                found = build.wheelhouse(
-                    checkout / "requirements.lock",
-                    python,
-                    machine,
-                    kept / where,
-                    lambda done, most: progress.show(f"wheels: {done} of {most}"),  # noqa: B023 - it is called at once
-                )
-            finally:
-                progress.end()
-            houses[where] = [own, *found]
-            if args.debian:
-                manual = man_pages.render(args.full_parser())
-                packages.append(
-                    debian.package(version, python, machine, houses[where], Path(args.debian), man_pages=manual)
-                )
-                console.say(f"Wrote {packages[-1]}.")
-    stages = tuple(RolloutStage(hours, percent) for hours, percent in args.stages or STAGES)
-    now = Millis(time.time_ns() // 1_000_000)
-    number = max(now, *(1 + one.number for one in before), 0)  # also higher than the numbers of withdrawn releases
-    made = Release(version, number, now, stages, build.to_wheelhouses(houses))
-    viewer = build.extract_viewer(own, kept / made.viewer)
-    folder.list_releases(lambda known: (made, *known), {viewer, *(file for files in houses.values() for file in files)})
-    folder.sign(signers)
+    request = PublishRequest(
+        pythons=args.python or ("3.11",),
+        machines=args.platform or tuple(debian.ARCHITECTURES),
+        stages=args.stages or STAGES,
+        debian=Path(args.debian) if args.debian else None,
+        man_pages=man_pages.render(args.full_parser()) if args.debian else {},
+    )
+    packages = publish_release(folder, request, partial(_signers, args), console.say, partial(wheel_progress, console))
     return _print_repository(folder, console, debian=[str(file) for file in packages])
 
 
 def copy_viewer(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """Check a release's standalone viewer against the publishers' signatures, and write it to a file."""
     root = read_input(args.root, ROOT_BYTES_MAX, "root.json")
-    with tempfile.TemporaryDirectory() as trusted:
-        source = ReleaseSource(str(Path(args.folder).absolute()), Path(trusted), root, None)
-        release = next((each for each in source.releases() if args.release in {None, each.version}), None)
-        page = None if release is None else source.viewer(release)
-    if release is None or page is None:
-        which = f"release {args.release}" if args.release else "its newest release"
-        raise UnavailableError(
-            f"{args.folder} has no signed viewer for {which}: `lucid-node release show DIR` lists the viewers"
-        )
+    release, page = verified_viewer(args.folder, root, args.release)
     with output(args.out, len(page), 0o644) as out:
         out.write(page)
     digest = sha256(page).hexdigest()
@@ -171,9 +113,7 @@ def renew(args: argparse.Namespace, _home: Home, console: Console) -> int:
 def withdraw(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """Remove a release from the repository's list."""
     folder = ReleaseRepository(Path(args.folder))
-    if all(one.version != args.version for one in folder.releases()):
-        raise UsageError(f"{folder.path} has no release {args.version}: `lucid-node release show DIR` lists them")
-    folder.list_releases(lambda known: tuple(one for one in known if one.version != args.version))
+    withdraw_release(folder, args.version)
     folder.sign(_signers(args))
     return _print_repository(folder, console)
 

@@ -2,7 +2,6 @@
 
 import argparse
 from functools import partial
-from typing import Any
 
 import trio
 
@@ -79,7 +78,7 @@ async def _run(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _announce(daemon: Daemon | StandaloneDaemon, console: Console) -> None:
-    facts: dict[str, Any] = {"node": daemon.me, "network": None, "addresses": []}
+    facts: dict[str, object] = {"node": daemon.me, "network": None, "addresses": []}
     if isinstance(daemon, StandaloneDaemon):
         console.say(f"Node {daemon.me.hex()} runs standalone, because it has no network yet. Ctrl-C stops it.")
         console.say("To join one, use the web UI or run `lucid-node network join FILE`.")

@@ -11,13 +11,9 @@ from node.commands.recover import run_guarded
 from node.commands.tier import define_claim_chunks
 from node.config import Home
 from node.console import Console, Progress, format_count
-from node.control.client import answers
 from node.exits import DONE, NO, UsageError
+from node.health.store_status import store_status
 from node.sessions import store_location
-from node.sessions.read_home import open_for_reading
-from node.sessions.tiers import chunks_of
-from node.store.integrity import RECOVER_HINT, is_behind
-from node.store.reading import has_store
 
 _URL_HELP = "a replica set or a mongos, such as mongodb://127.0.0.1:27017/DATABASE?replicaSet=NAME"
 
@@ -30,15 +26,8 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
     del args
     home.check()
     config = home.config()
-    move = store_location.pending_move(home)
-    rows = 0
-    is_outdated = False
-    elsewhere = sum(1 for _ in chunks_of(home).offloaded_digests())
-    if has_store(home.store) or home.redo.exists():
-        with open_for_reading(home.records) as reader:
-            rows = reader.rows()
-            # a running node may be in the middle of a commit
-            is_outdated = is_behind(reader.get, home.redo) and not answers(home.path)
+    state = store_status(home)
+    rows, elsewhere, undeleted, move = state.rows, state.offloaded, state.awaiting_removal, state.move
     console.say(
         f"{format_count(rows, 'record is', 'records are')} in {home.store}"
         + (f", and in {config.store_at}" if config.store_at else "")
@@ -48,21 +37,16 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
             f"{format_count(elsewhere, 'chunk')} of recordings at "
             f"{config.store_chunks_to or 'an earlier store.chunks_to location'}."
         )
-    if undeleted := sum(1 for _ in chunks_of(home).awaiting_removal()):
+    if undeleted:
         console.say(
             f"{format_count(undeleted, 'deleted chunk is', 'deleted chunks are')} still there. "
             "A running node removes them, "
             "or logs `chunks.not_removed` with the reason."
         )
-    try:
-        trouble = trio.run(store_location.problem, home)
-        if not trouble and is_outdated:
-            trouble = f"{home.store} is older than {home.redo}: {RECOVER_HINT}"
-        if trouble:
-            console.say(f"Problem: {trouble}.")
-    except OSError as error:
-        trouble = error.strerror or str(error)
-        console.say(f"{trouble}. Existing recordings can still be read, and new records are queued.")
+    if state.is_unreachable:
+        console.say(f"{state.problem}. Existing recordings can still be read, and new records are queued.")
+    elif state.problem:
+        console.say(f"Problem: {state.problem}.")
     if move is not None:
         console.say(
             f"A move {'from' if move.is_back else 'to'} {move.url} is unfinished: {store_location.FINISH_MOVE}."
@@ -73,12 +57,12 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
             "at": config.store_at,
             "rows": rows,
             "moving": moving,
-            "trouble": trouble,
+            "trouble": state.problem,
             "chunks_elsewhere": elsewhere,
             "chunks_to_remove": undeleted,
         }
     )
-    return NO if move is not None or trouble else DONE
+    return NO if move is not None or state.problem else DONE
 
 
 def move(args: argparse.Namespace, home: Home, console: Console) -> int:

@@ -3,38 +3,26 @@
 import argparse
 import os
 import shutil
-import time
-from dataclasses import replace
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Final
 
-from consensus.ids import Millis
 from node import value_parsers
 from node.appliance import service
-from node.appliance.installed_versions import UpdateState, Versions
-from node.appliance.unit import EMPTIED, unit
+from node.appliance.installed_versions import Versions
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, format_time
 from node.control.client import ask
-from node.exits import DONE, NO, CommandError, UnavailableError, UsageError
+from node.exits import DONE, NO
 from node.health.calls import STATUS
 from node.input_files import read_input
-from node.transport_setup import onion_socks_endpoint
-from node.updates import systemd_units
-from node.updates.health_check import HEALTHY_S, ServedNode
-from node.updates.preferences import UpdatePreferences, load_preferences, store_preferences
-from node.updates.rollback import ProgramCheck
-from node.updates.status import update_status
-from pipeline import durable
+from node.updates.control import UpdateControl, can_manage_units, check_source, installed_versions
+from node.updates.preferences import unpin_version
+from node.updates.status import UpdateStatus, update_status
 
-if TYPE_CHECKING:
-    from node.updates.updater import NodeUpdater
-
-POLL_INTERVAL_S: Final = 1.0
-START_TIMEOUT_S: Final = 30.0
-"""How long systemd may take to start acting on the owner's request."""
 ROOT_BYTES_MAX: Final = 512_000
 
 
@@ -46,86 +34,56 @@ def status(_args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def check(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Refresh the list of releases without installing one."""
-    home = _service_home(home)
-    versions = _installed_versions()
-    if not os.access(versions.path, os.W_OK):
-        raise UnavailableError(
-            "only root can check for releases: run the command with sudo, or use `lucid-node update status`"
-        )
-    with versions.lock():
-        _updater(home, versions).check(_now())
-    _print_status(update_status(home, versions), console)
+    _print_status(_control(home).check(), console)
     return DONE
 
 
 def now(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Install the newest release now. Exit with 1 if it is not running afterwards."""
-    home = _service_home(home)
-    home.check()
-    return _request_update(home, console, replace(load_preferences(home.updates), now=_now()))
+    _service_home(home).check()
+    return _request_update(home, console, None)
 
 
 def pin(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Switch to a given version and stay on it. Exit with 1 if that version is not running afterwards."""
-    home = _service_home(home)
-    version = args.version or _installed_versions().running
-    return _request_update(home, console, replace(load_preferences(home.updates), pinned=version, now=_now()))
+    return _request_update(home, console, args.version or installed_versions().running)
 
 
 def unpin(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Stop holding the node at one version, so that the next release is installed when it is due."""
     home = _service_home(home)
     home.check()
-    store_preferences(home.updates, replace(load_preferences(home.updates), pinned=""))
+    unpin_version(home.updates)
     console.say(
         "Automatic updates are enabled again. Each release is installed when its staged rollout reaches this node."
     )
-    console.result(update_status(home, _installed_versions()))
+    console.result(update_status(home, installed_versions()))
     return DONE
 
 
 def run(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Install a release that is due, or roll back. lucid-update.service runs this."""
-    return _run(home, _installed_versions(), console, args.well)
+    control = UpdateControl(home, installed_versions(), partial(ask, home.path, STATUS))
+    with wheel_progress(console) as progress:
+        outcome = control.run(progress, args.well)
+    return _report_outcome(outcome, console)
 
 
 def follow(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Install the newest release alongside this program, switch the service to it, and enable automatic updates."""
-    from node.updates.tuf_client import parse_source
-    from node.updates.updater import NodeUpdater
-
     home = _service_home(home)
     home.check()
-    source = parse_source(args.source)
-    if service.BOOTED.exists() and any(Path(source).is_relative_to(folder) for folder in EMPTIED):
-        raise UsageError(
-            f"{source} is a temporary directory, which is cleaned periodically and is not visible to the service: "
-            "choose another directory"
-        )
+    source = check_source(args.source)
     root = read_input(args.root, ROOT_BYTES_MAX, "root.json")
     versions = Versions(Path(args.into).absolute()) if args.into else Versions.ours()
-    before = versions.running
-    with versions.lock():
-        durable.replace(versions.root, root, 0o644)
-        # the installed version's Python may have been removed
-        known = versions.state() if versions.has(versions.running) else UpdateState()
-        versions.store_state(replace(known, source=source))
-        node = NodeUpdater(home, versions, ProgramCheck(versions), _socks(home, source), lambda: _node(home))
-        progress = console.progress("wheels")
-        try:
-            node.run(_now(), lambda done, all_of_it: progress.show(f"wheels: {done} of {all_of_it}"))
-        finally:
-            progress.end()
+    control = UpdateControl(home, versions, partial(ask, home.path, STATUS))
+    with wheel_progress(console) as progress:
+        has_service = control.follow(source, root, progress, args.well)
     program = versions.current / "bin" / "lucid-node"
-    if service.BOOTED.exists() and os.geteuid() == 0:
-        systemd_units.install(systemd_units.units(versions, home, _socks(home, source), args.well))
-        if service.UNIT.exists():
-            made = service.describe_service(home, None, closed=service.SEALED.exists(), versions=versions)
-            if versions.running != before or service.UNIT.read_text() != unit(made):  # this restarts the node
-                service.install(made, None)
-            console.say("The service now runs this release, and installs later releases when they are due.")
-        else:
-            console.say(f"To start it on boot, run `sudo {program} service install --home {home.path}`.")
+    if has_service:
+        console.say("The service now runs this release, and installs later releases when they are due.")
+    elif can_manage_units():
+        console.say(f"To start it on boot, run `sudo {program} service install --home {home.path}`.")
     typed = shutil.which("lucid-node")
     if typed is not None and os.path.realpath(typed) != os.path.realpath(program):
         console.say(f"To make `lucid-node` run the same version, run `sudo ln -sfn {program} /usr/local/bin/`.")
@@ -133,49 +91,32 @@ def follow(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
-def _request_update(home: Home, console: Console, wanted: UpdatePreferences) -> int:
-    """Save the owner's update request, then carry it out if permitted, or else wait for root's update service."""
-    versions = _installed_versions()
-    store_preferences(home.updates, wanted)
-    if os.access(versions.path, os.W_OK):
-        return _run(home, versions, console)
-    if not (systemd_units.UNITS / f"{systemd_units.NAME}.path").exists():
-        raise UnavailableError("only root can switch versions here: run the command with sudo")
-    console.say("Ctrl-C only stops the wait: the update continues, and `lucid-node update status` shows its progress.")
-    end = time.monotonic() + START_TIMEOUT_S
-    while (state := versions.state()).looked < wanted.now:
-        if time.monotonic() > end:
-            raise UnavailableError("lucid-update.service did not start: see `systemctl status lucid-update.path`")
-        time.sleep(POLL_INTERVAL_S)
-    while state.trial is not None or not (state.asked >= wanted.now or state.waits or state.trouble):
-        time.sleep(POLL_INTERVAL_S)
-        state = versions.state()
-    return _report_outcome(home, versions, console)
+def _request_update(home: Home, console: Console, version: str | None) -> int:
+    notice = "Ctrl-C only stops the wait: the update continues, and `lucid-node update status` shows its progress."
+    with wheel_progress(console) as progress:
+        outcome = _control(home).request(version, progress, partial(console.say, notice))
+    return _report_outcome(outcome, console)
 
 
-def _run(home: Home, versions: Versions, console: Console, well_s: float = HEALTHY_S) -> int:
-    progress = console.progress("wheels")
-    with versions.lock():
-        try:
-            _updater(home, versions, well_s).run(_now(), lambda done, most: progress.show(f"wheels: {done} of {most}"))
-        finally:
-            progress.end()
-    return _report_outcome(home, versions, console)
+@contextmanager
+def wheel_progress(console: Console) -> Iterator[Callable[[int, int], None]]:
+    """Yield a callback that shows how many wheels have been fetched."""
+    line = console.progress("wheels")
+    try:
+        yield lambda done, total: line.show(f"wheels: {done} of {total}")
+    finally:
+        line.end()
 
 
-def _report_outcome(home: Home, versions: Versions, console: Console) -> int:
+def _report_outcome(outcome: UpdateStatus, console: Console) -> int:
     """Print the outcome, and return exit code 1 unless the requested version is running."""
-    facts = update_status(home, versions)
-    _print_status(facts, console)
-    return DONE if facts["running"] == (facts["pinned"] or facts["newest"]) else NO
+    _print_status(outcome, console)
+    return DONE if outcome["running"] == (outcome["pinned"] or outcome["newest"]) else NO
 
 
-def _updater(home: Home, versions: Versions, well_s: float = HEALTHY_S) -> "NodeUpdater":
-    from node.updates.updater import NodeUpdater
-
-    served = service.BOOTED.exists() and os.geteuid() == 0 and service.state().get("UnitFileState") == "enabled"
-    judged = ServedNode(partial(ask, home.path, STATUS), versions, well_s) if served else ProgramCheck(versions)
-    return NodeUpdater(home, versions, judged, _socks(home, versions.state().source), lambda: _node(home))
+def _control(home: Home) -> UpdateControl:
+    home = _service_home(home)
+    return UpdateControl(home, installed_versions(), partial(ask, home.path, STATUS))
 
 
 def _service_home(home: Home) -> Home:
@@ -184,32 +125,7 @@ def _service_home(home: Home) -> Home:
     return home if served is None else Home(served)
 
 
-def _installed_versions() -> Versions:
-    versions = Versions.ours()
-    if not versions.running:
-        raise UsageError(
-            "automatic updates are not enabled: run `sudo lucid-node update follow SOURCE --root FILE`, "
-            "or update through apt or the checkout that you installed from"
-        )
-    return versions
-
-
-def _socks(home: Home, source: str) -> Any:
-    return None if source.startswith("/") else onion_socks_endpoint(home, home.config())
-
-
-def _node(home: Home) -> bytes:
-    try:
-        return bytes.fromhex(ask(home.path, STATUS)["node"])
-    except (CommandError, OSError):
-        return b""
-
-
-def _now() -> Millis:
-    return Millis(time.time_ns() // 1_000_000)
-
-
-def _print_status(facts: dict[str, Any], console: Console) -> None:
+def _print_status(facts: UpdateStatus, console: Console) -> None:
     if facts["follows"] is None:
         console.say("Automatic updates are not enabled: run `sudo lucid-node update follow SOURCE --root FILE`.")
     else:
@@ -218,9 +134,9 @@ def _print_status(facts: dict[str, Any], console: Console) -> None:
         console.say(f"newest     {facts['newest'] or 'unknown'}{turn}")
         seen = f", last checked {format_time(facts['looked'])}" if facts["looked"] else ""
         console.say(f"releases   {facts['follows']}{seen}")
-    for name, label in (("under_way", "installing"), ("waits", "waiting"), ("trouble", "error")):
-        if facts[name]:
-            console.say(f"{label:<10} {facts[name]}")
+    for label, text in (("installing", facts["under_way"]), ("waiting", facts["waits"]), ("error", facts["trouble"])):
+        if text:
+            console.say(f"{label:<10} {text}")
     for one in facts["history"]:
         failed = f"; {', '.join(one['failed'])} failed the health check: {one['why']}" if one["why"] else ""
         console.say(f"{format_time(one['at'])}  {one['before'] or 'nothing'} → {one['after']}{failed}")

@@ -34,17 +34,21 @@ def session_alerts(home: Home, before: Mapping[str, int], now: Millis) -> tuple[
         figures["ended"] = max([before.get("ended", 0), *(one.ended for one in past)])
         if "ended" not in before:
             return [], figures
-        many = None
-        if abs(now - before.get("abandoned", 0)) > DAY_MS and check_aborted(past, now):
-            # On a busy machine the newest sessions do not cover the whole baseline period.
-            month = takewhile(lambda one: one.started > now - COMPARED_DAYS * DAY_MS, newest(reader))
-            many = check_aborted([_past(one) for one in month if one.ended is not None], now)
+        many = _check_abandoned(reader, past, now) if abs(now - before.get("abandoned", 0)) > DAY_MS else None
     if many:
         figures["abandoned"] = now
     fresh = [at for at, one in enumerate(past) if one.ended > before["ended"]]
     odd = [check_length(past[at], past[:at]) for at in fresh]
     odd += [check_interrupted([past[at] for at in fresh]), many]
     return [one for one in odd if one is not None], figures
+
+
+def _check_abandoned(reader: RowSource, past: list[PastSession], now: Millis) -> Alert | None:
+    if not check_aborted(past, now):
+        return None
+    # On a busy machine the newest sessions do not cover the whole baseline period.
+    baseline = takewhile(lambda summary: summary.started > now - COMPARED_DAYS * DAY_MS, newest(reader))
+    return check_aborted([_past(summary) for summary in baseline if summary.ended is not None], now)
 
 
 def held_bytes(reader: RowSource) -> tuple[int, int]:

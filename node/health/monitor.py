@@ -99,23 +99,7 @@ def check_once(home: Home, now: Millis) -> HealthState:
     status = None
     with suppress(CommandError):  # for example a damaged store, which its own check reports
         status = status_of(home)
-    checks: dict[str, Check] = {
-        "home": at_home.folder,
-        "permissions": check_exposure.readonly,
-        "records": at_home.records,
-        "restore drill": at_home.check_restore_test,
-        "backup": at_home.check_backup,
-        "administrative log": at_home.check_admin_log,
-        "updates": updates,
-        "disk": check_system.disk,
-        "clock": check_system.clock,
-    }
-    if status is not None:
-        checks |= {"holds": check_holds, "daemon": partial(_daemon, status, before.figures, now)}
-    found: dict[str, str] = {}
-    for _, findings in doctor.run_checks(home, checks):
-        for finding in findings:
-            found[finding.code] = f"{found[finding.code]}; {finding.mend}" if finding.code in found else finding.mend
+    found = _problems(home, status, before, now)
     if status is not None and status["running"]:
         with suppress(CommandError, OSError):  # the checks above report the cause, and the charts show a gap
             record_sample(home.history, now, _sample(home, status))
@@ -145,6 +129,30 @@ def check_once(home: Home, now: Millis) -> HealthState:
         raise AlertWriteError(lost, status["node"] if status is not None and status["running"] else "")
     store_health_state(home, after := HealthState(now, found, held, figures))
     return after
+
+
+def _problems(home: Home, status: NodeStatus | None, before: HealthState, now: Millis) -> dict[str, str]:
+    """Run the checks, and return the message for each code that they report."""
+    checks: dict[str, Check] = {
+        "home": at_home.folder,
+        "permissions": check_exposure.readonly,
+        "records": at_home.records,
+        "restore drill": at_home.check_restore_test,
+        "backup": at_home.check_backup,
+        "administrative log": at_home.check_admin_log,
+        "updates": updates,
+        "disk": check_system.disk,
+        "clock": check_system.clock,
+    }
+    if status is not None:
+        checks |= {"holds": check_holds, "daemon": partial(_daemon, status, before.figures, now)}
+    problems: dict[str, str] = {}
+    for _, findings in doctor.run_checks(home, checks):
+        for finding in findings:
+            problems[finding.code] = (
+                f"{problems[finding.code]}; {finding.mend}" if finding.code in problems else finding.mend
+            )
+    return problems
 
 
 def _sample(home: Home, status: RunningStatus) -> Measures:

@@ -175,7 +175,7 @@ def _payouts(home: Home) -> _WaitingPayouts:
     return {"payouts_unattested": unattested, "payouts_unsigned": unsigned}
 
 
-def _backup(home: Home) -> BackupSummary | None:
+def backup_summary(home: Home) -> BackupSummary | None:
     """Return the backup status, or None if no backup is configured and none was ever attempted."""
     account = load_backup_status(home.backups)
     now = Millis(time.time_ns() // 1_000_000)
@@ -200,7 +200,7 @@ def stored_status(home: Home) -> StoredStatus:
         "ledgers": ledger_spans(joined_network(home)),
         **_payouts(home),
         "payout_problems": [{"month": month, "problem": why} for month, why in read_problems(home.payrolls).items()],
-        "backup": _backup(home),
+        "backup": backup_summary(home),
         "alerts": [*load_health_state(home).firing],
     }
 

@@ -14,7 +14,7 @@ from typing import Final
 from node.appliance.desktop_entry import install_entry
 from node.appliance.release_info import platform_of
 from node.appliance.venv import make_environment, reuse_bytecode
-from node.exits import UnavailableError
+from node.exits import UnavailableError, UsageError
 from node.updates import build
 
 PLACE: Final = Path("/usr/lib/lucid-node")
@@ -118,3 +118,20 @@ def _add_man_pages(root: Path, pages: Mapping[str, str]) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         # Debian policy 12.1 asks for maximum compression. Without a timestamp the result is reproducible.
         (directory / f"{name}.gz").write_bytes(gzip.compress(text.encode(), mtime=0))
+
+
+def control_fields(name: str) -> dict[str, str]:
+    """Return a Debian package's control fields. Raise UsageError if it is not lucid-node."""
+    if shutil.which("dpkg-deb") is None:
+        raise UnavailableError(
+            "dpkg-deb is needed to read the package but is not installed: run this on Debian or Ubuntu"
+        )
+    command = ["dpkg-deb", "-f", name, "Package", "Version", "Architecture"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    fields = dict(row.partition(": ")[::2] for row in done.stdout.splitlines())
+    if done.returncode or fields.get("Package") != "lucid-node":
+        raise UsageError(
+            f"{name} is not a Debian package of lucid-node: `./lucid release publish DIR --debian OUT --key FILE` "
+            "builds one"
+        )
+    return fields

@@ -4,15 +4,18 @@ A node that cannot reconnect could never download the release that fixes it, so 
 """
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from node.appliance import service
 from node.appliance.installed_versions import Versions
 from node.appliance.unit import NAME
 from node.exits import CommandError, UnavailableError
 from node.updates.rollback import OFFLINE, ProgramCheck
+
+if TYPE_CHECKING:
+    from node.health.calls import DaemonStatus
 
 POLL_S: Final = 2.0
 HEALTHY_S: Final = 60.0
@@ -26,7 +29,7 @@ class ServedNode(ProgramCheck):
 
     def __init__(
         self,
-        status: Callable[[], Mapping[str, Any]],
+        status: Callable[[], "DaemonStatus"],
         versions: Versions,
         well_s: float = HEALTHY_S,
         tor_s: float = TOR_S,
@@ -49,7 +52,7 @@ class ServedNode(ProgramCheck):
             service.state, self._answer, self._well_s, self._tor_s, time.monotonic, time.sleep
         )
 
-    def _answer(self) -> Mapping[str, Any] | None:
+    def _answer(self) -> "DaemonStatus | None":
         try:
             return self._status()
         except (CommandError, OSError):
@@ -58,7 +61,7 @@ class ServedNode(ProgramCheck):
 
 def watch_service(
     state: Callable[[], dict[str, str]],
-    answer: Callable[[], Mapping[str, Any] | None],
+    answer: Callable[[], "DaemonStatus | None"],
     well_s: float,
     tor_s: float,
     now: Callable[[], float],

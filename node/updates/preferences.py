@@ -1,8 +1,7 @@
-"""The owner's update preferences. They are stored in the data directory, where the updater, running as root, reads
-them.
-"""
+"""The owner's update preferences. The updater, which runs as root, reads them from the data directory."""
 
-from dataclasses import dataclass
+import time
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated, ClassVar
 
@@ -42,3 +41,16 @@ def store_preferences(file: Path, wanted: UpdatePreferences) -> None:
             durable.replace(file, pack(wanted), 0o644)
     except OSError as error:
         raise UnavailableError(f"cannot write {file}: {reason(error)}") from error
+
+
+def request_update(file: Path, pinned: str | None = None) -> Millis:
+    """Ask the updater to run now, and to stay at `pinned` if it is given. Return the time of the request."""
+    known = load_preferences(file)
+    now = Millis(time.time_ns() // 1_000_000)
+    store_preferences(file, UpdatePreferences(pinned or known.pinned, now))
+    return now
+
+
+def unpin_version(file: Path) -> None:
+    """Let the updater install the next release when it is due."""
+    store_preferences(file, replace(load_preferences(file), pinned=""))

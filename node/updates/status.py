@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import Final, TypedDict
 
 from node.alerts.findings import Finding
 from node.appliance.installed_versions import Versions
@@ -14,7 +14,35 @@ REPORTED_MS: Final = 14 * 24 * HOUR_MS
 """How long a failed update is reported."""
 
 
-def update_status(home: Home, versions: Versions) -> dict[str, Any]:
+class VersionChange(TypedDict):
+    """A past update. `why` is the reason for a rollback, or empty."""
+
+    at: int
+    before: str
+    after: str
+    failed: list[str]
+    why: str
+
+
+class UpdateStatus(TypedDict):
+    """The state of automatic updates."""
+
+    follows: str | None
+    running: str | None
+    newest: str | None
+    is_newest: bool
+    turn: int | None
+    looked: int | None
+    trouble: str | None
+    waits: str | None
+    pinned: str | None
+    asked: bool
+    under_way: str | None
+    bad: list[str]
+    history: list[VersionChange]
+
+
+def update_status(home: Home, versions: Versions) -> UpdateStatus:
     """Return the update status, as `update status --json` prints it."""
     state = versions.state()
     wish = load_preferences(home.updates)

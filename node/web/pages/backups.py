@@ -2,7 +2,7 @@
 
 import time
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
@@ -23,7 +23,7 @@ router: Final = APIRouter()
 RELOAD_S: Final = 5
 
 
-def backups(home: Home) -> dict[str, Any]:
+def backups(home: Home) -> dict[str, object]:
     """Return the locally cached state of the backups. The destination may be slow, so it is not contacted."""
     account = load_backup_status(home.backups)
     config = home.config()

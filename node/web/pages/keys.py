@@ -2,7 +2,7 @@
 
 import time
 from base64 import b64decode
-from typing import Any, Final
+from typing import Final
 
 from fastapi import APIRouter, Depends, Request
 from fastapi.responses import Response
@@ -29,7 +29,7 @@ from node.web.rendering import restart_page, see_other
 router: Final = APIRouter()
 
 
-def keys(home: Home) -> dict[str, Any]:
+def keys(home: Home) -> dict[str, object]:
     """Return the node's public keys and any problems that `doctor` finds with them, without opening the vault.
     Blocks.
     """

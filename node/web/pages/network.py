@@ -1,6 +1,6 @@
 """The network page: peers, chain state and this node's credited work."""
 
-from typing import Any, Final
+from typing import Final
 
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
@@ -26,7 +26,7 @@ from node.web.settings.network import standalone_facts
 router: Final = APIRouter()
 
 
-def network(home: Home) -> dict[str, Any]:
+def network(home: Home) -> dict[str, object]:
     """Return the data of `status` and `explain`. Blocks."""
     status = ask(home.path, STATUS)
     try:

@@ -4,20 +4,19 @@ import json
 import os
 import re
 from collections.abc import Mapping
-from contextlib import ExitStack, closing, suppress
+from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
-from node import mounts
 from node.backup.calls import BACKUPS, BackupsArguments
+from node.backup.connection import create_directory, destination_warnings, open_destination, probe_destination
 from node.config import Home
 from node.control.client import memory_file
 from node.exits import CommandError, UnavailableError, UsageError, reason
-from node.objectstore.backends import ObjectStore, place_at, warnings_of
-from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
 from node.settings import Config
 from node.settings_file import SettingsEdit, parse_setting
 from node.transport_setup import open_exit_socks
@@ -33,8 +32,6 @@ from pipeline import durable
 
 router: Final = APIRouter(prefix="/settings/backups", dependencies=OPERATOR)
 TEMPLATE: Final = "settings_backups.html"
-PROBE: Final = "lucid-connection-test"
-"""The name of the object that a test writes."""
 
 
 def _facts(home: Home, sent: Mapping[str, str]) -> dict[str, Any]:
@@ -84,9 +81,9 @@ def _test_and_save(home: Home, edit: SettingsEdit, keys: bytes) -> None:
     """Save a destination if it works. Until then, the previous credentials stay in place. Blocks."""
     config = edit.config
     if config.backup_to.startswith("/"):
-        _create_directory(Path(config.backup_to))
+        create_directory(Path(config.backup_to))
     with memory_file(keys) as fd:
-        _test(home, config, f"/proc/self/fd/{fd}" if keys else config.backup_keys_file)
+        _test(home, replace(config, backup_keys_file=f"/proc/self/fd/{fd}") if keys else config)
     if not keys:
         edit.save()
         return
@@ -103,48 +100,11 @@ def _test_and_save(home: Home, edit: SettingsEdit, keys: bytes) -> None:
         raise UnavailableError(f"{home.backup_keys} cannot be written: {reason(error)}") from error
 
 
-def _create_directory(directory: Path) -> None:
-    """Create only the last part of a path: a missing parent is usually a disk that is not connected."""
-    if (point := mounts.missing_mount(directory)) is not None:
-        raise UnavailableError(mounts.unmounted_message(directory, point))
-    try:
-        directory.mkdir(mode=0o700, exist_ok=True)
-    except FileNotFoundError:
-        raise UsageError(f"there is no directory {directory.parent}: connect its disk, or check the path") from None
-    except OSError as error:
-        raise UnavailableError(f"cannot create {directory}: {reason(error)}") from error
-
-
-def _test(home: Home, config: Config, keys_file: str) -> list[str]:
+def _test(home: Home, config: Config) -> list[str]:
     """Check that a destination can hold backups, and return warnings about it. Blocks; raises CommandError."""
-    with ExitStack() as stack:
-        place = place_at(
-            config.backup_to,
-            keys_file,
-            lambda: stack.enter_context(open_exit_socks(home, config, lambda _progress: None)),
-            region=config.backup_region,
-            addressing=config.backup_addressing,
-        )
-        with closing(place):
-            _probe(place, append_only=config.backup_append_only)
-            return warnings_of(place)
-
-
-def _probe(place: ObjectStore, *, append_only: bool) -> None:
-    """Write, list, read and delete an object, as a backup does."""
-    name = f"{PROBE}-{os.urandom(8).hex()}"
-    data = os.urandom(32)
-    place.put(name, data)
-    is_stored = False
-    with suppress(ObjectNotFoundError):
-        is_stored = name in place.names(name) and place.get(name) == data
-    if not is_stored:
-        raise UnavailableError(f"{place.title} did not return what was written to it: choose another destination")
-    if not append_only:
-        try:
-            place.remove(name)
-        except DeleteRefusedError as error:
-            raise UsageError(f"{error}: allow deleting, or choose never to delete anything there") from error
+    with open_destination(config, lambda: open_exit_socks(home, config, lambda _progress: None)) as store:
+        probe_destination(store, append_only=config.backup_append_only)
+        return destination_warnings(store, home.path)
 
 
 @router.get("")
@@ -174,7 +134,7 @@ async def test_backup_destination(request: Request, ask: DaemonClientDep) -> Res
     facts = await ask.run_in_thread(_facts, {})
     config = await ask.run_in_thread(Home.config)
     try:
-        warnings = await ask.run_in_thread(_test, config, config.backup_keys_file)
+        warnings = await ask.run_in_thread(_test, config)
     except CommandError as error:
         return form_page(request, TEMPLATE, error, tested=None, **facts)
     return form_page(request, TEMPLATE, tested=warnings, **facts)

@@ -1,0 +1,132 @@
+"""The publishers' actions on a release repository, and reading a release's viewer from one."""
+
+import tempfile
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from securesystemslib.signer import CryptoSigner
+
+import consensus
+from consensus.ids import Millis
+from node.appliance.release_info import Release, RolloutStage, platform_of
+from node.exits import UnavailableError, UsageError, reason
+from node.updates import build, debian
+from node.updates.tuf_client import ReleaseSource
+from node.updates.tuf_repository import KEYS, ReleaseRepository, public, signer
+from node.wallet.vault import Secrets, seal_vault
+from pipeline import durable
+
+STAGES: Final = ((0, 5), (24, 25), (72, 100))
+"""The default rollout, as hours after publication and percent of nodes."""
+ONLINE: Final = "online"
+
+
+def create_repository(folder: ReleaseRepository, keys: Path, phrase: bytes) -> int:
+    """Generate signing keys in `keys`, create a repository signed by them, and return their number."""
+    names = [*(f"{role}-{number + 1}" for role, (count, _) in KEYS.items() for number in range(count)), ONLINE]
+    generated = {name: Secrets.generate() for name in names}
+    folder.create(
+        {role: [public(generated[name].identity.public) for name in names if name.startswith(role)] for role in KEYS},
+        public(generated[ONLINE].identity.public),
+    )
+    try:
+        keys.mkdir(mode=0o700, parents=True, exist_ok=True)
+        for name, secrets in generated.items():
+            durable.create(keys / f"{name}.key", seal_vault(secrets, phrase))
+    except OSError as error:
+        raise UnavailableError(f"{error.filename} cannot be written: {reason(error)}") from error
+    folder.sign([signer(secrets.identity_seed) for secrets in generated.values()])
+    return len(generated)
+
+
+def create_signing_key(file: Path, phrase: bytes) -> bytes:
+    """Write a new signing key, and return its public key. Raises UnavailableError."""
+    secrets = Secrets.generate()
+    try:
+        durable.create(file, seal_vault(secrets, phrase))
+    except OSError as error:
+        raise UnavailableError(f"{file} cannot be written: {reason(error)}") from error
+    return secrets.identity.public
+
+
+@dataclass(frozen=True, slots=True)
+class PublishRequest:
+    """The platforms and the rollout of a release."""
+
+    pythons: Sequence[str]
+    machines: Sequence[str]
+    stages: Sequence[tuple[int, int]]
+    debian: Path | None
+    """The directory for Debian packages, if they are wanted."""
+    man_pages: Mapping[str, str]
+
+
+def publish_release(
+    folder: ReleaseRepository,
+    request: PublishRequest,
+    unlock_signers: Callable[[], list[CryptoSigner]],
+    report: Callable[[str], None],
+    wheel_progress: Callable[[], AbstractContextManager[Callable[[int, int], None]]],
+) -> list[Path]:
+    """Build a release from this checkout, add it to the repository, and return its Debian packages."""
+    checkout = Path(consensus.__file__ or "").parent.parent
+    version = build.version_of(checkout)
+    before = folder.releases()
+    if any(release.version == version for release in before) or folder.was_released(version):
+        raise UsageError(
+            f"version {version} was already published in {folder.path}, and nodes may be running it: "
+            "raise the version in pyproject.toml"
+        )
+    signers = unlock_signers()
+    cache = checkout / ".run" / "wheels"
+    cache.mkdir(parents=True, exist_ok=True)
+    own = build.own_wheel(checkout, cache)
+    houses = dict[str, list[Path]]()
+    packages = list[Path]()
+    for python in request.pythons:
+        for machine in request.machines:
+            platform = platform_of(python, machine)
+            report(f"Wheels for {platform} …")
+            with wheel_progress() as progress:
+                wheels = build.wheelhouse(checkout / "requirements.lock", python, machine, cache / platform, progress)
+            houses[platform] = [own, *wheels]
+            if request.debian is not None:
+                packages.append(
+                    debian.package(
+                        version, python, machine, houses[platform], request.debian, man_pages=request.man_pages
+                    )
+                )
+                report(f"Wrote {packages[-1]}.")
+    stages = tuple(RolloutStage(hours, percent) for hours, percent in request.stages)
+    now = Millis(time.time_ns() // 1_000_000)
+    number = max(now, *(1 + release.number for release in before), 0)  # also above those of withdrawn releases
+    new = Release(version, number, now, stages, build.to_wheelhouses(houses))
+    viewer = build.extract_viewer(own, cache / new.viewer)
+    folder.list_releases(lambda known: (new, *known), {viewer, *(file for files in houses.values() for file in files)})
+    folder.sign(signers)
+    return packages
+
+
+def withdraw_release(folder: ReleaseRepository, version: str) -> None:
+    """Remove a release from the list, which must then be signed. Raises UsageError."""
+    if all(release.version != version for release in folder.releases()):
+        raise UsageError(f"{folder.path} has no release {version}: `lucid-node release show DIR` lists them")
+    folder.list_releases(lambda known: tuple(release for release in known if release.version != version))
+
+
+def verified_viewer(folder: str, root: bytes, version: str | None) -> tuple[Release, bytes]:
+    """Return a release, by default the newest, and its signed standalone viewer. Raises CommandError."""
+    with tempfile.TemporaryDirectory() as trusted:
+        source = ReleaseSource(str(Path(folder).absolute()), Path(trusted), root, None)
+        release = next((each for each in source.releases() if version in {None, each.version}), None)
+        page = None if release is None else source.viewer(release)
+    if release is None or page is None:
+        which = f"release {version}" if version else "its newest release"
+        raise UnavailableError(
+            f"{folder} has no signed viewer for {which}: `lucid-node release show DIR` lists the viewers"
+        )
+    return release, page
