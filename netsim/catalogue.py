@@ -6,7 +6,6 @@ scenario is listed in netsim.scenario_kinds.
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from difflib import get_close_matches
 from random import Random
 from typing import Final
 
@@ -26,6 +25,7 @@ from netsim.peers.adversaries import (
 )
 from netsim.peers.desktops import Desktops
 from netsim.peers.metrics import OverlayMetrics
+from node.value_parsers import suggest
 
 MINUTE: Final = 60_000
 WEEK: Final = 7 * 24 * 60
@@ -511,9 +511,9 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
 def named(name: str) -> Scenario:
     """Return the scenario with the given name, or raise UnknownScenarioError."""
     if name not in SCENARIOS:
-        if closest := get_close_matches(name.lower(), SCENARIOS, n=1):
+        if suggestion := suggest(name, SCENARIOS):
             raise UnknownScenarioError(
-                f"there is no scenario {name}: did you mean `{closest[0]}`? `lucid-netsim list` shows all scenarios"
+                f"there is no scenario {name}{suggestion} `lucid-netsim list` shows all scenarios"
             )
         raise UnknownScenarioError(
             f"there is no scenario {name}: choose one of {', '.join(SCENARIOS)}, or a scenario file ending in .toml"

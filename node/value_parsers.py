@@ -10,7 +10,7 @@ import unicodedata
 from argparse import ArgumentTypeError
 from base64 import b32decode
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
 from itertools import dropwhile
@@ -526,3 +526,11 @@ NORMALISERS: Final[Mapping[object, Callable[[str], str]]] = {
     "NODE": key,
 }
 """The normaliser for each metavar. It is applied to an argument before the argument's `type`."""
+
+
+def suggest(typed: str, known: Iterable[str]) -> str:
+    """Return a question that names the known word closest to a mistyped one, or "" if none is close."""
+    from difflib import get_close_matches  # only needed after a mistake
+
+    closest = get_close_matches(typed.lower(), known, n=1)
+    return f": did you mean `{closest[0]}`?" if closest else ""

@@ -88,6 +88,14 @@ def rules(uid: int, reach: Reach) -> str:
     return _RULES.format(nft=NFT, table=TABLE, uid=uid, refused=_REFUSED, tor=tor)
 
 
+def install_service(home: Home, user: str | None, passphrase: bytes | None) -> tuple[Service, str]:
+    """Install and start the node's service behind its firewall. Also return why there is no firewall, if so."""
+    made = service.describe_service(home, user, closed=passphrase is not None)
+    obstacle = install(made, home.config().tor_bridges)
+    service.install(made, passphrase)
+    return made, obstacle
+
+
 def install(made: Service, bridges: str = "") -> str:
     """Load the rules now and at every boot. Return a notice if no firewall is possible, else an empty string.
 

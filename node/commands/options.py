@@ -148,7 +148,7 @@ class CommandParser(argparse.ArgumentParser):
         if unknown and self._join_wrapped_link(parsed, unknown):
             return parsed, []
         if unknown:  # argparse would leave this to the top-level parser, which does not know this command's options
-            suggestion = _suggest(unknown[0].partition("=")[0], [*self._option_string_actions])
+            suggestion = value_parsers.suggest(unknown[0].partition("=")[0], [*self._option_string_actions])
             self.error(f"unrecognized arguments: {' '.join(unknown)}{suggestion if unknown[0].startswith('-') else ''}")
         return parsed, unknown
 
@@ -180,7 +180,7 @@ class CommandParser(argparse.ArgumentParser):
         if action.choices is None or value in action.choices:
             return
         choices = [str(choice) for choice in action.choices]
-        suggestion = _suggest(str(value), choices)
+        suggestion = value_parsers.suggest(str(value), choices)
         if action is self._command_action:
             raise argparse.ArgumentError(None, f"unknown command {value!r}{suggestion}")
         raise argparse.ArgumentError(action, f"{value!r} is not one of {', '.join(choices)}{suggestion}")
@@ -244,14 +244,6 @@ class CommandParser(argparse.ArgumentParser):
         blocks.append("\n  ".join(["examples:", *self.examples()]))
         blocks.append("\n  ".join(["exit codes:", *(f"{code}  {text}" for code, text in MEANINGS.items())]))
         return "\n\n".join(blocks) + "\n"
-
-
-def _suggest(typed: str, known: Sequence[str]) -> str:
-    """Return a question that names the known word closest to a mistyped one, or "" if none is close."""
-    from difflib import get_close_matches  # only needed after a mistake
-
-    closest = get_close_matches(typed.lower(), known, n=1)
-    return f": did you mean `{closest[0]}`?" if closest else ""
 
 
 def _term(action: argparse.Action) -> str:

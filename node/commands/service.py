@@ -12,7 +12,7 @@ from node.console import Console
 from node.exits import DONE, NO, UnavailableError
 from node.updates import systemd_units
 from node.wallet.passphrases import passphrase_of, vault_bytes
-from node.wallet.vault import needs_passphrase, open_vault
+from node.wallet.vault import needs_passphrase
 
 
 def install(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -25,13 +25,8 @@ def install(args: argparse.Namespace, home: Home, console: Console) -> int:
         return DONE
     service.require_systemd()
     home.check()
-    data = vault_bytes(home)
-    phrase = passphrase_of(data, args.passphrase_file, str(home.vault), home.tpm)
-    if phrase is not None:
-        open_vault(data, phrase)  # report a wrong passphrase now instead of at the next boot
-    made = service.describe_service(home, args.user, closed=phrase is not None)
-    unbound = firewall.install(made, home.config().tor_bridges)
-    service.install(made, phrase)
+    phrase = passphrase_of(vault_bytes(home), args.passphrase_file, str(home.vault), home.tpm)
+    made, unbound = firewall.install_service(home, args.user, phrase)
     console.say(f"Wrote {service.UNIT}: the node in {made.home} runs as {made.user}, now and after each boot.")
     if phrase is not None:
         console.say(f"The vault's passphrase is in {service.SEALED}, which only this machine can decrypt.")

@@ -44,7 +44,7 @@ def invite(home: Home, address: str, console: Console, role: str = "operator") -
     from node.web.process import web_urls
 
     secret = Accounts(home.web).create_link(role)
-    urls = [f"{place}link/{secret}" for place in web_urls(home, address)]
+    urls = [f"{url}link/{secret}" for url in web_urls(home, address)]
     console.say(f"Open this link within {LINK_S // 60} minutes to sign in one browser as {role}:")
     for url in urls:
         console.say(f"  {url}")

@@ -11,7 +11,10 @@ from consensus.ids import NO_NETWORK
 from node.cli import main
 from node.config import Home
 from node.control.server import ControlServer
+from node.exits import UnavailableError
+from node.joining.enrolment import public_node_id
 from node.sessions.index.catalog_rows import CATALOG
+from node.sessions.key_export import import_export
 from node.sessions.records import load
 from node.store import Put
 from node.store.files import ChunkFiles
@@ -19,6 +22,7 @@ from node.store.lmdb import LmdbStore
 from node.store.reading import read_only
 from node.tor.onion import reader_key
 from node.wallet.eras import EraKeyFiles
+from node.wallet.new_home import create_home, unlock_home
 from node.wallet.vault import open_vault, seal_vault
 from tests.node.backup.machines import Machine, disk, machine
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed
@@ -255,3 +259,13 @@ def test_refused_passphrase_change_leaves_the_vault_unchanged(typed, home, passp
         assert result == code
         assert message in facts["error"]
         assert (home / "vault").read_bytes() == before
+
+
+def test_program_creates_unlocks_and_imports_a_data_directory(tmp_path: Path) -> None:
+    first, second = Home(tmp_path / "first"), Home(tmp_path / "second")
+    secrets = create_home(first, b"correct horse")
+    assert unlock_home(first, b"correct horse") == secrets
+    with pytest.raises(UnavailableError, match="passphrase"):
+        unlock_home(first, b"wrong horse")
+    assert not import_export(second, secrets, b"another phrase").has_voting_keys
+    assert public_node_id(second) == public_node_id(first) == secrets.identity.public

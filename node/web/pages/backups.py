@@ -2,7 +2,7 @@
 
 import time
 from contextlib import suppress
-from typing import Final
+from typing import Final, TypedDict
 
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
@@ -10,7 +10,8 @@ from fastapi.responses import Response
 from consensus.ids import Millis
 from node.backup.cache import read_cached_snapshots
 from node.backup.calls import BACKUPS, BackupsArguments
-from node.backup.last_run import load_backup_status, overdue_warning
+from node.backup.last_run import BackupAccount, load_backup_status, overdue_warning
+from node.backup.repository import HomeCopy
 from node.config import Home
 from node.control.client import ask
 from node.exits import CommandError
@@ -23,7 +24,15 @@ router: Final = APIRouter()
 RELOAD_S: Final = 5
 
 
-def backups(home: Home) -> dict[str, object]:
+class _BackupsView(TypedDict):
+    to: str
+    late: str | None
+    account: BackupAccount
+    copies: list[HomeCopy]
+    doing: str | None
+
+
+def backups(home: Home) -> _BackupsView:
     """Return the locally cached state of the backups. The destination may be slow, so it is not contacted."""
     account = load_backup_status(home.backups)
     config = home.config()

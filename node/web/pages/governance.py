@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any
 
 from consensus.errors import LucidError
 from node.chain.governance_calls import GOVERN, GOVERNANCE, GovernArguments
@@ -10,7 +9,7 @@ from node.config import Home
 from node.control.client import ask
 
 
-def governance(home: Home) -> dict[str, Any]:
+def governance(home: Home) -> dict[str, object]:
     """Return the parameters, signers and proposals. Blocks; raises UnavailableError in a network without a chain."""
     facts = ask(home.path, GOVERNANCE)
     return {**facts, "values": {parameter["name"]: parameter["in_force"] for parameter in facts["parameters"]}}
@@ -25,7 +24,7 @@ class _InBlockError(LucidError):
 def vote(home: Home, proposal: str, support: str) -> None:
     """Vote on a proposal and wait until the vote is in a block. Raises CommandError."""
 
-    def stop_when_included(facts: Mapping[str, Any]) -> None:
+    def stop_when_included(facts: Mapping[str, object]) -> None:
         if facts["block"] is not None:
             raise _InBlockError
 

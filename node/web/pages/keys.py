@@ -30,9 +30,7 @@ router: Final = APIRouter()
 
 
 def keys(home: Home) -> dict[str, object]:
-    """Return the node's public keys and any problems that `doctor` finds with them, without opening the vault.
-    Blocks.
-    """
+    """Return the public keys and the problems that `doctor` finds with them, without opening the vault. Blocks."""
     status = ask(home.path, STATUS)
     return {
         "node": status["node"],
@@ -57,7 +55,8 @@ async def export_keys(ask: DaemonClientDep, sent: Form) -> Response:
     made = await ask(
         EXPORT_KEYS, ExportKeysArguments(vault=sent["vault"], passphrase=sent["passphrase"], again=sent["again"])
     )
-    name = f"lucid-keys-{time.strftime('%Y-%m-%d')}.backup"
+    mark = "-without-voting-keys" if made["lacks"] else ""  # a download has no page for the warning
+    name = f"lucid-keys-{time.strftime('%Y-%m-%d')}{mark}.backup"
     headers = {"content-disposition": f'attachment; filename="{name}"'}
     return Response(b64decode(made["export"]), media_type="application/octet-stream", headers=headers)
 

@@ -1,6 +1,7 @@
 """The network page: peers, chain state and this node's credited work."""
 
-from typing import Final
+from collections.abc import Callable
+from typing import Final, TypedDict
 
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
@@ -8,14 +9,14 @@ from fastapi.responses import Response
 from node.config import Home
 from node.control.client import ask
 from node.exits import CommandError, UsageError
-from node.health.calls import STATUS
+from node.health.calls import STATUS, DaemonStatus
 from node.joining.enrolment import join_network
 from node.joining.fetch import network_from
 from node.joining.link import read_link
-from node.network_spec.calls import EXPLAIN
+from node.network_spec.calls import EXPLAIN, CreditBreakdown
 from node.network_spec.membership import joined_network
 from node.network_spec.timeline import calendar_of
-from node.sessions.calls import DEVICES
+from node.sessions.calls import DEVICES, DeviceRow
 from node.web.accounts import Scope
 from node.web.auth import Authenticated, Form, needs
 from node.web.daemon_client import DaemonClientDep
@@ -26,7 +27,14 @@ from node.web.settings.network import standalone_facts
 router: Final = APIRouter()
 
 
-def network(home: Home) -> dict[str, object]:
+class _NetworkView(TypedDict):
+    facts: DaemonStatus
+    work: CreditBreakdown | None
+    devices: list[DeviceRow]
+    epoch_start: Callable[[int], int] | None
+
+
+def network(home: Home) -> _NetworkView:
     """Return the data of `status` and `explain`. Blocks."""
     status = ask(home.path, STATUS)
     try:
@@ -58,7 +66,7 @@ async def show_network(request: Request, ask: DaemonClientDep, who: Authenticate
     if ask.home.network.exists():
         return page(request, "network.html", **await ask.run_in_thread(network))
     if who.csrf and Scope.OPERATE in who.scopes:
-        return page(request, "settings_standalone.html", wrong="", **await ask.run_in_thread(standalone_facts, {}))
+        return form_page(request, "settings_standalone.html", **await ask.run_in_thread(standalone_facts, {}))
     return page(request, "no_network.html")
 
 

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 import trio
 from fastapi import APIRouter, Request
@@ -29,7 +29,7 @@ def authenticator_facts(name: str, sent: Mapping[str, str]) -> dict[str, str]:
 
 def _page(request: Request, sent: Mapping[str, str], error: CommandError | None = None) -> Response:
     known = accounts(request)
-    facts: dict[str, Any] = {
+    facts: dict[str, object] = {
         "accounts": [account | {"codes": known.recovery_codes_left(account["name"])} for account in known.all()],
         "is_first": not known.operators(),
         "roles": list(ROLES),

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
@@ -23,13 +23,13 @@ router: Final = APIRouter(prefix="/settings/alerts", dependencies=OPERATOR)
 TEMPLATE: Final = "settings_alerts.html"
 
 
-def _facts(home: Home, sent: Mapping[str, str]) -> dict[str, Any]:
+def _facts(home: Home, sent: Mapping[str, str]) -> dict[str, object]:
     facts = section_forms(home, sent)
     config = home.config()
     return facts | {"has_channel": bool(config.alerts_file or config.alerts_webhook), "alerts": load_alerts(home)[::-1]}
 
 
-def _send_test(home: Home) -> dict[str, dict[str, Any]]:
+def _send_test(home: Home) -> dict[str, dict[str, object]]:
     config = home.config()
     channels = channels_of(config, partial(onion_socks_endpoint, home, config))
     if not channels:

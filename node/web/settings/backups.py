@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
@@ -34,7 +34,7 @@ router: Final = APIRouter(prefix="/settings/backups", dependencies=OPERATOR)
 TEMPLATE: Final = "settings_backups.html"
 
 
-def _facts(home: Home, sent: Mapping[str, str]) -> dict[str, Any]:
+def _facts(home: Home, sent: Mapping[str, str]) -> dict[str, object]:
     facts = file_facts(home)
     config = home.config()
     is_directory = config.backup_to.startswith("/")

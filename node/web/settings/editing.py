@@ -25,12 +25,12 @@ LOCKED: Final = frozenset({"store_at"})
 _ALERT_SUFFIXES: Final = (".jsonl", ".log")
 
 
-def changes_in(home: Home, section: str, sent: Mapping[str, str]) -> dict[str, Any]:
+def changes_in(home: Home, section: str, sent: Mapping[str, str]) -> dict[str, object]:
     """Return the settings that a section's form changes. Raises one UsageError that lists every invalid field."""
     if section not in SECTIONS:
         raise UsageError(f"the section must be one of {', '.join(SECTIONS)}")
     config = home.config()
-    changes = dict[str, Any]()
+    changes = dict[str, object]()
     errors = list[str]()
     for key in SECTIONS[section].values():
         if (text := _submitted(key, sent)) is None:
@@ -47,7 +47,7 @@ def changes_in(home: Home, section: str, sent: Mapping[str, str]) -> dict[str, A
     return changes
 
 
-def describe_changes(changes: Mapping[str, Any]) -> str:
+def describe_changes(changes: Mapping[str, object]) -> str:
     """Name changed settings for the administrative log, with their new values unless those may hold a secret."""
     return " ".join(
         SETTINGS[key].path if key in SECRET | LOCKED or "@" in str(value) else f"{SETTINGS[key].path}={value}"
@@ -64,7 +64,7 @@ def _submitted(key: str, sent: Mapping[str, str]) -> str | None:
     return sent.get(key)
 
 
-def prepare_edit(home: Home, changes: Mapping[str, Any], version: str) -> SettingsEdit:
+def prepare_edit(home: Home, changes: Mapping[str, object], version: str) -> SettingsEdit:
     """Validate changes that come from a browser. Raises UsageError or UnavailableError."""
     for key, value in changes.items():
         if (refusal := _refusal(home, key, value)) is not None:

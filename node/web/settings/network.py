@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 
 from fastapi import APIRouter, Query, Request
 from fastapi.responses import Response
@@ -39,12 +39,12 @@ MEMBERS_SHOWN: Final = 100
 """The number of members on one page."""
 
 
-def standalone_facts(home: Home, sent: Mapping[str, str]) -> dict[str, Any]:
+def standalone_facts(home: Home, sent: Mapping[str, str]) -> dict[str, object]:
     """Return the data of the forms that create and join a network. Blocks."""
     return {"offer_gb": default_offer_gb(home), "is_loopback": home.config().transport == "loopback", "sent": sent}
 
 
-def _member_facts(home: Home, start: int) -> dict[str, Any] | None:
+def _member_facts(home: Home, start: int) -> dict[str, object] | None:
     """Return the invitation and one page of members, or None if this node has no network. Blocks."""
     if (terms := joined_network(home)) is None:
         return None

@@ -1,7 +1,7 @@
 """The forms for the sections of config.toml, which are generated from the declarations in node/settings.py."""
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
@@ -21,7 +21,7 @@ from node.web.settings.forms import OPERATOR, form_page
 router: Final = APIRouter()
 
 
-def file_facts(home: Home) -> dict[str, Any]:
+def file_facts(home: Home) -> dict[str, object]:
     """Return what every form that edits config.toml needs to know about the file. Call this before reading it."""
     return {
         "file": str(home.settings),
@@ -31,7 +31,7 @@ def file_facts(home: Home) -> dict[str, Any]:
     }
 
 
-def section_forms(home: Home, sent: Mapping[str, str]) -> dict[str, Any]:
+def section_forms(home: Home, sent: Mapping[str, str]) -> dict[str, object]:
     """Return the fields of every section. A refused form keeps its values, unless the file has changed. Blocks."""
     facts = file_facts(home)
     config = home.config()
@@ -43,7 +43,7 @@ def section_forms(home: Home, sent: Mapping[str, str]) -> dict[str, Any]:
     return facts | {"sections": sections}
 
 
-def _field(key: str, config: Config, sent: Mapping[str, str] | None) -> dict[str, Any]:
+def _field(key: str, config: Config, sent: Mapping[str, str] | None) -> dict[str, object]:
     spec = SETTINGS[key]
     saved = getattr(config, key)
     value = saved

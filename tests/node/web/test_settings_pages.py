@@ -14,6 +14,7 @@ import pytest
 from node.admin_log.files import LogFiles
 from node.config import Home
 from node.objectstore.s3_keys import read_keys
+from node.sessions.key_calls import EXPORT_KEYS
 from node.settings import SETTINGS
 from node.settings_file import settings_version
 from node.web.accounts import ROLES, STEP_S, Accounts, Scope, code_at
@@ -137,6 +138,17 @@ async def test_alert_is_sent_to_a_saved_channel(ann: Operator, tmp_path: Path) -
     file.parent.mkdir()
     assert (await ann.post("/settings/alerts/test", {}))[0] == 200
     assert json.loads(file.read_text())["alert"] == "Test"
+
+
+@pytest.mark.parametrize("warning", ["", "the export cannot restore this node's consensus voting keys"])
+async def test_incomplete_key_export_is_marked_in_its_file_name(ann: Operator, warning: str) -> None:
+    async def export(_request):
+        return {"export": "a2V5cw==", "lacks": warning}
+
+    ann.node.control.register(EXPORT_KEYS, export)
+    form = {"csrf": csrf_of(await ann.client.get("/settings/account")), "code": new_code(ann.home, ann.secret)}
+    answer = await ann.client.post("/keys/export", data=form | dict.fromkeys(("vault", "passphrase", "again"), PHRASE))
+    assert (answer.content, "without-voting-keys" in answer.headers["content-disposition"]) == (b"keys", bool(warning))
 
 
 async def test_backup_destination_is_saved_only_if_it_works(ann: Operator, tmp_path: Path) -> None:
