@@ -3,7 +3,8 @@
 `COMMIT.tar.zst` contains an owner's data directory with four sessions (one a screen recording), a label, a note and a
 legal hold, plus bundles, exported keys and each session's playback digest. It also contains the data directories of
 three nodes with their chain. From 7bd35fb on it adds a backup, a deleted session, a policy, an API token, a playable
-bundle and a guest's receipts. `offered.txt` lists the released settings, metrics, `status --json` fields and API
+bundle and a guest's receipts. From c0da4dcd on it adds a node without a network, with timestamps, tiles, a search index,
+names and the administrative log. `offered.txt` lists the released settings, metrics, `status --json` fields and API
 routes.
 """
 
@@ -39,6 +40,7 @@ OFFERED: Final = (Path(__file__).parent / "offered.txt").read_text().splitlines(
 FIRST: Final = "b870cf2"
 """The release that had no backups, policies or API yet."""
 LATER: Final = [path for path in DATA if not path.name.startswith(FIRST)]
+WITH_STANDALONE_NODE: Final = [path for path in LATER if not path.name.startswith("7bd35fb")]
 
 
 def release_of(path: Path) -> str:
@@ -123,6 +125,22 @@ def test_released_backup_is_continued_and_survives_key_rotation(stored: Path) ->
     run_cli(*ours, "backup", "restore", stored / "restored", *to)
     session, digest = (owner / "played.txt").read_text().split()[:2]
     assert played_digest(stored, ("--home", stored / "restored", *ours[2:]), session) == digest
+
+
+@pytest.mark.parametrize("stored", WITH_STANDALONE_NODE, ids=release_of, indirect=True)
+def test_released_timestamps_tiles_search_index_names_and_log_open(stored: Path) -> None:
+    solo = stored / "solo"
+    ours = ("--home", solo / "home", "--passphrase-file", stored / "owner" / "passphrase")
+    for subject in ("last", solo / "auditor.html"):
+        assert run_cli(*ours, "verify", subject, "--timestamp-root", solo / "roots.pem", "--require", "timestamped")
+    run_cli(*ours, "verify", "log")
+    session = run_cli(*ours, "sessions")["sessions"][0]["session"]
+    run_cli(*ours, "search", "--index")
+    assert session in str(run_cli(*ours, "search", "marmalade", "--kind", "screen"))
+    assert "Front desk" in str(run_cli(*ours, "name"))
+    run_cli(*ours, "extract", "last", "--sharp", "--out", stored / "sharp.mp4")
+    assert (stored / "sharp.mp4").stat().st_size
+    assert run_cli(*ours, "verify", stored / "owner" / "visit.mp4")["valid"]
 
 
 async def test_released_nodes_resume_their_chain_an_hour_later(stored: Path) -> None:
