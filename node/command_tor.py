@@ -9,7 +9,6 @@ from contextlib import ExitStack, asynccontextmanager, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Final
 
 import trio
 
@@ -19,13 +18,11 @@ from node.file_lock import file_lock
 from node.net.endpoints import PATH_BYTES_MAX, BadEndpointError, Endpoint
 from node.net.nursery import bare_nursery
 from node.settings import Config
-from node.tor.blocking import BOOTSTRAP_TIMEOUT_S
+from node.tor.blocking import wait_bootstrapped
 from node.tor.dials import OnionDialer
-from node.tor.interface import ExternalOnion, ManagedTor, Tor, TorOutdatedError, TorState
-from node.tor.supervisor import NOT_STARTED, open_tor
+from node.tor.interface import ExternalOnion, ManagedTor, Tor, TorOutdatedError
+from node.tor.supervisor import open_tor
 from node.transport_setup import exit_socks_endpoint, is_listening, read_extra_torrc, tor_limits, tor_mode
-
-FAILURE_CHECK_S: Final = 0.5
 
 
 class CommandTor:
@@ -51,17 +48,7 @@ class CommandTor:
     async def connected(self, report: Callable[[str], None] = lambda _line: None) -> Tor:
         """Return the tor once it has bootstrapped, passing progress to `report`. Raises UnavailableError."""
         tor = await self.start()
-        reported = -1
-        while (status := tor.status()).progress < 100:
-            if self._failure:
-                raise UnavailableError(self._failure)
-            if status.state is TorState.DOWN and status.reason != NOT_STARTED:
-                raise UnavailableError(f"cannot connect to the Tor network: {status.reason}")
-            if status.state is not TorState.DOWN and status.progress != reported:
-                reported = status.progress
-                report(f"tor: {status.progress} %, {status.reason}")
-            with trio.move_on_after(FAILURE_CHECK_S):
-                await tor.changed(status)
+        await wait_bootstrapped(tor, report, lambda: self._failure)
         return tor
 
     async def exit_socks(self, report: Callable[[str], None] = lambda _line: None) -> Endpoint:
@@ -69,10 +56,8 @@ class CommandTor:
         daemons = exit_socks_endpoint(self._home, self._config)
         if self._config.tor_mode != "managed" or (self._tor is None and await is_listening(daemons)):
             return daemons
-        with trio.move_on_after(BOOTSTRAP_TIMEOUT_S):
-            await self.connected(report)
-            return self._exit
-        raise UnavailableError(f"cannot connect to the Tor network: {(await self.start()).status().reason}")
+        await self.connected(report)
+        return self._exit
 
     async def onion_dialer(self, report: Callable[[str], None]) -> OnionDialer:
         """Return a dialer that uses new circuits for each attempt, on any tor. Raises UnavailableError."""

@@ -25,12 +25,17 @@ _ALPHABETS_MAX: Final = 4
 SCREEN_MAX: Final = 8192
 
 
+def compact(text: str) -> str:
+    """Return a text in lower case, without the spaces, line breaks and quote marks that an email adds."""
+    return "".join(text.replace(">", " ").split()).lower()
+
+
 def decode_base32(prefix: str, text: str, most: int) -> bytes:
     """Decode the base32 text after a prefix, even if an email wrapped or quoted it.
 
     Raise ValueError if the text is invalid or longer than `most` characters.
     """
-    letters = "".join(text.replace(">", " ").split()).lower()
+    letters = compact(text)
     if not letters.startswith(prefix) or len(letters) > most:
         raise ValueError(f"the text does not start with {prefix}, or is too long")
     coded = letters.removeprefix(prefix).upper().encode("ascii")

@@ -7,9 +7,9 @@ Neither side buffers more than the data in flight. A broken connection is re-est
 
 import json
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 from urllib.parse import parse_qsl, quote, unquote
 
 import trio
@@ -137,7 +137,7 @@ class GuestFiles:
     def __init__(
         self,
         way: Callable[[], AbstractAsyncContextManager[trio.abc.Stream]],
-        report: Callable[[bytes, dict[str, Any]], Awaitable[None]],
+        report: Callable[[bytes, Mapping[str, object]], Awaitable[None]],
     ) -> None:
         """Create the handler. `way` opens a new stream to the desktop, and `report` reports progress to the page."""
         self._way = way
@@ -162,10 +162,10 @@ class GuestFiles:
                 return await self._fetch(connection, unquote(ident), more)
         return await connection.answer(404, b"there is no such page\n")
 
-    async def _send(self, connection: HttpConnection, offer: dict[str, Any]) -> bool:
+    async def _send(self, connection: HttpConnection, offer: dict[str, object]) -> bool:
         body = _BrowserUpload(connection)
 
-        async def attempt(line: TransferStream) -> dict[str, Any]:
+        async def attempt(line: TransferStream) -> Mapping[str, object]:
             await line.send_json(SharingMessageKind.OFFER, offer)
             return await send_file(line, body, (await line.receive_json(SharingMessageKind.GO, at=int))["at"])
 
@@ -186,7 +186,7 @@ class GuestFiles:
         more = () if body.has_ended else ((b"connection", b"close"),)
         return await connection.answer(409 if "error" in became else 200, json.dumps(became).encode(), more)
 
-    async def _fetch(self, connection: HttpConnection, name: str, more: dict[str, Any]) -> bool:
+    async def _fetch(self, connection: HttpConnection, name: str, more: dict[str, object]) -> bool:
         page = _BrowserDownload(connection, name)
 
         async def attempt(line: TransferStream) -> None:

@@ -13,6 +13,7 @@ from typing import Final
 from node.exits import UsageError
 from node.sharing.admission import SECRET_BYTES
 from node.tor.onion import BadOnionError, Onion, parse_onion
+from node.value_parsers import compact
 
 PORT: Final = 80
 FINGERPRINT_BYTES: Final = 16
@@ -40,12 +41,12 @@ class Link:
 
 def is_link(text: str) -> bool:
     """Return whether a text is meant to be a link, and not an invitation."""
-    return ".onion" in _compact(text) or _compact(text).startswith("http")
+    return ".onion" in compact(text) or compact(text).startswith("http")
 
 
 def read_link(text: str) -> Link:
     """Parse a link, even if an email wrapped or quoted it. Raises UsageError."""
-    if (found := _LINK.search(_compact(text))) is None:
+    if (found := _LINK.search(compact(text))) is None:
         raise UsageError("this is not a complete link: copy all of it, including the 52 characters after #")
     try:
         onion = parse_onion(found[1])
@@ -53,7 +54,3 @@ def read_link(text: str) -> Link:
         raise UsageError("the link's onion address contains a typo: copy the link again") from None
     fragment = b32decode(found[2].upper() + "====")
     return Link(f"{onion}.onion", fragment[:SECRET_BYTES], fragment[SECRET_BYTES:])
-
-
-def _compact(text: str) -> str:
-    return "".join(text.replace(">", " ").split()).lower()

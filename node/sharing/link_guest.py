@@ -3,7 +3,7 @@
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from typing import Any, Final, NoReturn
+from typing import Final, NoReturn
 
 import trio
 from trio_websocket import HandshakeError, wrap_client_stream
@@ -12,11 +12,13 @@ from consensus.ids import Millis, Network
 from consensus.signing import KeyPair
 from node.exits import CheckFailedError, UnavailableError
 from node.net.nursery import bare_nursery
+from node.sharing.calls import ConsentArguments
 from node.sharing.invitation import Invitation
 from node.sharing.link import Link
 from node.sharing.link_handshake import GuestHandshake, LinkedDesktop
 from node.sharing.protocol import BadMessageError, SharingMessageKind
 from node.sharing.viewer import Visit
+from node.sharing.visit_file import VisitFile
 from node.sharing.websocket_stream import WebSocketStream
 from node.tor.socks import DialFailedError
 from pipeline.proofs.delivery import ReceiptClaim, SeenFrames, receipt_message
@@ -73,9 +75,17 @@ class LinkVisit(Visit):
 
     advice = f"{ADVICE} The viewer keeps retrying."
 
-    def __init__(self, connector: LinkConnector, desktop: LinkedDesktop, print_line: Callable[..., None]) -> None:
+    def __init__(
+        self,
+        connector: LinkConnector,
+        desktop: LinkedDesktop,
+        print_line: Callable[..., None],
+        *,
+        name: str = "",
+        file: VisitFile | None = None,
+    ) -> None:
         invitation = Invitation(desktop.owner, (), desktop.session, connector.link.secret, Millis(0))
-        super().__init__(_no_daemon, invitation, print_line, _no_daemon)
+        super().__init__(_no_daemon, invitation, print_line, _no_daemon, name=name, file=file)
         self._connector = connector
         self.code = desktop.code
 
@@ -83,10 +93,10 @@ class LinkVisit(Visit):
         """Open a stream through the link."""
         return _stream_of(self._connector)
 
-    async def sign_consent(self, facts: dict[str, Any]) -> bytes:
+    async def sign_consent(self, terms: ConsentArguments) -> bytes:
         """Sign the recording notice with this node's key."""
-        notice = consent(self._invitation.session, bytes.fromhex(facts["policy"]), Millis(facts["started"]))
-        return self._connector.identity.sign("consent", Network(bytes.fromhex(facts["network"])), notice)
+        notice = consent(self._invitation.session, bytes.fromhex(terms["policy"]), Millis(terms["started"]))
+        return self._connector.identity.sign("consent", Network(bytes.fromhex(terms["network"])), notice)
 
     async def sign_receipt(self, seen: SeenFrames, claim: ReceiptClaim) -> bytes:
         """Sign a view receipt with this node's key."""

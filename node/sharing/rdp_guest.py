@@ -11,13 +11,13 @@ import shutil
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import trio
 
 from node.exits import CheckFailedError, CommandError
 from node.sharing.protocol import BY_RDP, READ_BYTES, BadMessageError, SharingMessageKind
-from node.sharing.viewer import DECLINED, NOTICE, Page, Visit
+from node.sharing.viewer import DECLINED, NOTICE, Page, RightsMessage, Visit
 
 SOCKETS: Final = Path("/proc/net/tcp")
 PATIENCE_S: Final = 8.0
@@ -44,16 +44,16 @@ class RdpVisit(Visit):
         self._print(f"  remmina -c rdp://guest:guest@{place}")
         self._print(NOTICE)
 
-    def _rights(self, facts: dict[str, Any]) -> None:
+    def _rights(self, rights: RightsMessage) -> None:
         """Print each change of the guest's rights, since an RDP client cannot show it."""
-        self._is_paused = bool(facts.get("paused"))
-        state = f"You may use: {', '.join(facts['allowed']) or 'nothing'}."
+        self._is_paused = bool(rights.get("paused"))
+        state = f"You may use: {', '.join(rights['allowed']) or 'nothing'}."
         if self._is_paused:
             state = (
                 "The owner has paused the recording, so your client is disconnected. It can reconnect once they resume."
             )
-        elif "suspended" in facts:
-            state = f"Your input is blocked: {facts['suspended']}."
+        elif "suspended" in rights:
+            state = f"Your input is blocked: {rights['suspended']}."
         if state != self._state:
             self._print(state)
         self._state = state

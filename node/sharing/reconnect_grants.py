@@ -9,12 +9,13 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Annotated, ClassVar, Final
+from typing import Annotated, ClassVar, Final, NamedTuple
 
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, Network, NodeId, SessionId
 from consensus.records import Most, Size, pack, unpack
 from consensus.signing import digest, verify
+from node.exits import UsageError
 from node.file_lock import file_lock
 from pipeline import durable
 from pipeline.proofs.manifest import Role
@@ -150,3 +151,42 @@ def _read(path: Path) -> SignedAgreement | None:
     with suppress(OSError, MalformedError):
         return unpack(SignedAgreement, path.read_bytes())
     return None
+
+
+class RevokedGrant(NamedTuple):
+    """The result of `revoke_grant`."""
+
+    revoked: SignedAgreement
+    remaining: list[SignedAgreement]
+    """The other grants between the same host and guest."""
+
+
+def list_grants(agreements: Agreements, now: Millis) -> list[SignedAgreement]:
+    """Return the valid grants, starting with those that let this node connect to others."""
+    return sorted(agreements.list_valid(now), key=lambda grant: not grant.key)
+
+
+def select_grant(grants: Sequence[SignedAgreement], text: str) -> SignedAgreement:
+    """Select a grant by its number or by a prefix of the other node's ID. Raises UsageError unless one matches."""
+    wanted = text.strip().lower()
+    if wanted.isdecimal() and 0 < int(wanted) <= len(grants):
+        return grants[int(wanted) - 1]
+    others = [(grant.agreement.host if grant.key else grant.agreement.guest).hex() for grant in grants]
+    matches = [grant for grant, other in zip(grants, others, strict=True) if other.startswith(wanted)]
+    if len(matches) != 1:
+        count = f"{len(matches)} grants match" if matches else "no grant matches"
+        raise UsageError(
+            f"{count} {text or 'this request'}: give a number from the list that `lucid-node grants` prints"
+        )
+    return matches[0]
+
+
+def revoke_grant(agreements: Agreements, text: str, now: Millis) -> RevokedGrant:
+    """Revoke the grant that `text` selects. An empty text selects none. Raises UsageError."""
+    revoked = select_grant(list_grants(agreements, now), text.strip() or "nobody")
+    agreements.end(revoked)
+    parties = revoked.agreement.host, revoked.agreement.guest
+    remaining = list_grants(agreements, now)
+    return RevokedGrant(
+        revoked, [grant for grant in remaining if (grant.agreement.host, grant.agreement.guest) == parties]
+    )

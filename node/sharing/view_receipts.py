@@ -17,7 +17,6 @@ from blake3 import blake3
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, Network, NodeId, SessionId
 from consensus.records import pack, unpack
-from consensus.signing import verify
 from node.sessions.playback import Recording
 from pipeline.proofs.delivery import ReceiptClaim, SeenFrames, ViewReceipt
 from pipeline.proofs.manifest import Opening
@@ -93,7 +92,7 @@ class GuestReceipt(NamedTuple):
 
     def is_signed(self, network: Network) -> bool:
         """Return whether the node's signature is valid."""
-        return verify(self.node, self.signature, self.claim.domain, network, pack(self.seen))
+        return ViewReceipt(Stream.VIDEO, self.claim, self.seen, self.signature).is_signed(self.node, network)
 
 
 def verify_view_receipt(node: NodeId, opening: Opening, fields: Any) -> ViewReceipt | None:

@@ -10,9 +10,9 @@ page initiates the reconnect.
 import json
 import secrets
 import webbrowser
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
-from typing import Any, Final, Protocol, cast
+from typing import Final, NotRequired, Protocol, TypedDict
 
 import trio
 from trio_websocket import ConnectionClosed, ConnectionRejected, HandshakeError, wrap_server_stream
@@ -75,6 +75,28 @@ Agree = Callable[[], Awaitable[str]]
 """Makes a reconnect agreement for this node, and returns the instructions to show to the guest."""
 
 
+class TermsMessage(ConsentArguments):
+    """The notice that a desktop asks its guest to sign."""
+
+    signed: NotRequired[str]
+    """The signed policy, in hex."""
+
+
+class WelcomeMessage(TypedDict):
+    """The fields of a desktop's admission that the guest's node reads."""
+
+    network: str
+    features: NotRequired[list[str]]
+
+
+class RightsMessage(TypedDict):
+    """The fields of a change of rights that the guest's node reads."""
+
+    allowed: list[str]
+    paused: NotRequired[bool]
+    suspended: NotRequired[str]
+
+
 class Page(Protocol):
     """The connection to a guest's viewer."""
 
@@ -93,7 +115,14 @@ class Visit:
     advice = UNREACHABLE_ADVICE
 
     def __init__(
-        self, ask: DaemonCaller, invitation: Invitation, print_line: Callable[..., None], agree: Agree
+        self,
+        ask: DaemonCaller,
+        invitation: Invitation,
+        print_line: Callable[..., None],
+        agree: Agree,
+        *,
+        name: str = "",
+        file: VisitFile | None = None,
     ) -> None:
         self._ask = ask
         self._invitation = invitation
@@ -107,11 +136,11 @@ class Visit:
         self._sending = trio.Lock()
         self._page: Page | None = None
         self._files = GuestFiles(self.open_stream, self._send_to_page)
-        self.name = ""
+        self.name = name
         """The display name that the owner sees."""
         self.code = ""
         """The verification code, for a visit through a link."""
-        self.file: VisitFile | None = None
+        self.file = file
         """Where the signed frames are saved, if anywhere."""
         self._claim = ReceiptClaim.SHOWN
         self._newest = trio.CancelScope()
@@ -143,9 +172,9 @@ class Visit:
         """Open a stream to the desktop. Raises CommandError."""
         return open_tunnel(self._ask, tunnel_target(self._invitation))
 
-    async def sign_consent(self, facts: dict[str, Any]) -> bytes:
+    async def sign_consent(self, terms: ConsentArguments) -> bytes:
         """Sign the recording notice with this node's key."""
-        return bytes.fromhex((await self._call_daemon(CONSENT, cast(ConsentArguments, facts)))["signature"])
+        return bytes.fromhex((await self._call_daemon(CONSENT, terms))["signature"])
 
     async def sign_receipt(self, seen: SeenFrames, claim: ReceiptClaim) -> bytes:
         """Sign a view receipt with this node's key."""
@@ -290,18 +319,18 @@ class Visit:
         self._save(message)
         match message.kind:
             case SharingMessageKind.TERMS:
-                facts = json.loads(message.content)
-                if facts["session"] != self._invitation.session.hex():
+                terms: TermsMessage = json.loads(message.content)
+                if terms["session"] != self._invitation.session.hex():
                     raise CheckFailedError(
                         "this desktop asks for a signature for another session: ask its owner for a new invitation"
                     )
-                if any(bytes.fromhex(facts["policy"])) and facts["policy"] != self._agreed_policy:
-                    words, self.agreed = self._policy(facts), trio.Event()
+                if any(bytes.fromhex(terms["policy"])) and terms["policy"] != self._agreed_policy:
+                    words, self.agreed = self._policy(terms), trio.Event()
                     self._print("\n  ".join(("This desktop has a policy:", *words)))
                     await self.consent(words, page)
                     await self.agreed.wait()
-                    self._agreed_policy = facts["policy"]
-                signature = await self.sign_consent(facts)
+                    self._agreed_policy = terms["policy"]
+                signature = await self.sign_consent(terms)
                 await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.CONSENT, signature))
                 return
             case SharingMessageKind.WELCOME:
@@ -315,8 +344,8 @@ class Visit:
                 pass
         await page.send_message(bytes((message.kind,)) + message.content)
 
-    async def _welcomed(self, facts: dict[str, Any], page: Page, desktop: trio.abc.Stream) -> None:
-        self._network = facts["network"]
+    async def _welcomed(self, welcome: WelcomeMessage, page: Page, desktop: trio.abc.Stream) -> None:
+        self._network = welcome["network"]
         self._reports_failure = False
         self._print("Connected. The session is recorded, and your node has signed the notice.")
         if self.name:
@@ -324,7 +353,7 @@ class Visit:
         if self.code:
             await page.send_message(bytes((SharingMessageKind.KEY,)) + json.dumps({"code": self.code}).encode())
         if self.file:
-            if "delivery" not in facts.get("features", ()):
+            if "delivery" not in welcome.get("features", ()):
                 raise CheckFailedError(NO_STATEMENTS)
             await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.OPTIONS, b'["delivery"]'))
 
@@ -335,7 +364,7 @@ class Visit:
         except OSError as error:
             raise CheckFailedError(f"your copy cannot be written ({error.strerror}), so it ends here") from error
 
-    def _rights(self, facts: dict[str, Any]) -> None:
+    def _rights(self, rights: RightsMessage) -> None:
         """Handle a change of rights. This does nothing here, because the page shows them itself."""
 
     async def _accept_reconnect_offer(self, page: Page) -> None:
@@ -353,12 +382,12 @@ class Visit:
         """Ask the guest to accept the policy. `agreed` is set on acceptance."""
         await page.send_message(bytes((SharingMessageKind.TERMS,)) + json.dumps(words, ensure_ascii=False).encode())
 
-    def _policy(self, facts: dict[str, Any]) -> Sequence[str]:
+    def _policy(self, terms: TermsMessage) -> Sequence[str]:
         """Describe the policy for the guest. Raises CheckFailedError if it is not the one that the node would sign."""
-        named = bytes.fromhex(facts["policy"])
-        network = Network(bytes.fromhex(facts["network"]))
+        named = bytes.fromhex(terms["policy"])
+        network = Network(bytes.fromhex(terms["network"]))
         try:
-            policy = verify_policy(bytes.fromhex(facts["signed"]), named, self._invitation.host, network)
+            policy = verify_policy(bytes.fromhex(terms["signed"]), named, self._invitation.host, network)
         except (KeyError, ValueError, MalformedError):
             raise CheckFailedError(UNKNOWN) from None
         return [*describe_policy(policy)]
@@ -369,11 +398,11 @@ class Visit:
         await page.send_message(bytes((SharingMessageKind.NO,)) + json.dumps(why).encode())
         self.ended.set()
 
-    async def _send_to_page(self, kind: bytes, facts: dict[str, Any]) -> None:
+    async def _send_to_page(self, kind: bytes, status: Mapping[str, object]) -> None:
         """Send a file transfer's status to the current page."""
         with suppress(ConnectionClosed):
             if self._page is not None:
-                await self._page.send_message(kind + json.dumps(facts).encode())
+                await self._page.send_message(kind + json.dumps(status).encode())
 
     async def _send_to_desktop(self, desktop: trio.abc.Stream, message: SharingMessage) -> None:
         async with self._sending:
@@ -382,8 +411,8 @@ class Visit:
     async def _sign(self, seen: SeenFrames, desktop: trio.abc.Stream) -> None:
         """Sign a receipt for frames that the viewer displayed, and send it to the desktop."""
         claim = self._claim
-        facts = receipt_fields(seen, await self.sign_receipt(seen, claim)) | {"claim": claim.name.lower()}
-        receipt = SharingMessage(SharingMessageKind.RECEIPT, json.dumps(facts).encode())
+        fields = receipt_fields(seen, await self.sign_receipt(seen, claim)) | {"claim": claim.name.lower()}
+        receipt = SharingMessage(SharingMessageKind.RECEIPT, json.dumps(fields).encode())
         with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
             await self._send_to_desktop(desktop, receipt)
 

@@ -8,12 +8,9 @@ from blake3 import blake3
 
 from consensus.encoding import MalformedError
 from consensus.ids import NodeId, SessionId
-from consensus.records import unpack
-from consensus.signing import verify
 from node.exits import CheckFailedError
 from node.sharing.protocol import SharingMessage, SharingMessageKind
-from pipeline.proofs.delivery import CHAT_TAG, DOMAIN, STATEMENT_TAG, Delivery, tagged_box
-from pipeline.proofs.manifest import Signed
+from pipeline.proofs.delivery import CHAT_TAG, STATEMENT_TAG, Delivery, open_statement, tagged_box
 
 UNSIGNED_BYTES_MAX: Final = 256 << 20
 """The most data that waits in memory for the owner's signature."""
@@ -93,11 +90,9 @@ class VisitFile:
 
     def _open(self, statement: bytes) -> Delivery:
         try:
-            signed = unpack(Signed, statement)
-            delivery = unpack(Delivery, signed.body)
+            delivery = open_statement(statement)
         except MalformedError:
             raise CheckFailedError(FALSE_STATEMENT) from None
-        is_signed = verify(self._owner, signed.signature, DOMAIN, delivery.network, signed.body)
-        if not is_signed or (delivery.owner, delivery.session) != (self._owner, self._session):
+        if (delivery.owner, delivery.session) != (self._owner, self._session):
             raise CheckFailedError(FALSE_STATEMENT)
         return delivery

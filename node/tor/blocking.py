@@ -1,4 +1,4 @@
-"""A managed tor for synchronous commands. A background thread supervises it until the command ends."""
+"""Waiting for tor to bootstrap, and a managed tor that a background thread supervises for a synchronous command."""
 
 from collections.abc import Callable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
@@ -10,11 +10,32 @@ import trio
 
 from node.exits import UnavailableError
 from node.net.nursery import bare_nursery
-from node.tor.interface import ManagedTor, TorLimits, TorOutdatedError, TorState
-from node.tor.supervisor import open_tor
+from node.tor.interface import ManagedTor, Tor, TorLimits, TorOutdatedError, TorState
+from node.tor.supervisor import NOT_STARTED, open_tor
 
 BOOTSTRAP_TIMEOUT_S: Final = 300.0
 """Bootstrap timeout. A new tor must first download the relay list, which takes minutes over a bridge."""
+FAILURE_CHECK_S: Final = 0.5
+
+
+async def wait_bootstrapped(tor: Tor, report: Callable[[str], None], failure: Callable[[], str] = lambda: "") -> None:
+    """Wait until tor has bootstrapped, passing progress to `report`. Raises UnavailableError.
+
+    `failure` returns the reason why tor's supervisor has given up, if it has.
+    """
+    deadline = trio.current_time() + BOOTSTRAP_TIMEOUT_S
+    reported = -1
+    while (status := tor.status()).progress < 100:
+        is_down = status.state is TorState.DOWN
+        if reason := failure():
+            raise UnavailableError(reason)
+        if (is_down and status.reason != NOT_STARTED) or trio.current_time() >= deadline:
+            raise UnavailableError(f"cannot connect to the Tor network: {status.reason}")
+        if not is_down and status.progress != reported:
+            reported = status.progress
+            report(f"tor: {status.progress} %, {status.reason}")
+        with trio.move_on_after(FAILURE_CHECK_S):
+            await tor.changed(status)
 
 
 @contextmanager
@@ -25,14 +46,7 @@ def run_tor_in_thread(mode: ManagedTor, limits: TorLimits, report: Callable[[str
 
     async def keep() -> None:
         async with open_tor(mode, limits) as tor:
-            status = await tor.changed(tor.status())
-            deadline = trio.current_time() + BOOTSTRAP_TIMEOUT_S
-            while status.progress < 100:
-                if status.state is TorState.DOWN or trio.current_time() >= deadline:
-                    raise UnavailableError(f"cannot connect to the Tor network: {status.reason}")
-                report(f"tor: {status.progress} %, {status.reason}")
-                with trio.move_on_at(deadline):
-                    status = await tor.changed(status)
+            await wait_bootstrapped(tor, report)
             arrived.set_result(None)
             await trio.sleep_forever()
 

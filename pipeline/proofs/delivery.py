@@ -16,8 +16,9 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Annotated, ClassVar, Final
 
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, Network, NodeId, SessionId
-from consensus.records import Between, Most, Size, pack
+from consensus.records import Between, Most, Size, pack, unpack
 from consensus.signing import KeyPair, verify
 from pipeline.proofs.manifest import Bytes64, Signed
 from pipeline.stream import Stream
@@ -114,3 +115,15 @@ def sign_delivery(delivery: Delivery, owner: KeyPair) -> bytes:
 def tagged_box(tag: bytes, content: bytes) -> bytes:
     """Wrap a statement, or an item that is not a frame, in a box that players skip."""
     return box(b"free", tag, content)
+
+
+def open_statement(content: bytes) -> Delivery:
+    """Decode a statement and verify its signature. Raises MalformedError."""
+    try:
+        signed = unpack(Signed, content)
+        statement = unpack(Delivery, signed.body)
+    except MalformedError as error:
+        raise MalformedError(f"a statement cannot be read: {error}") from None
+    if not verify(statement.owner, signed.signature, DOMAIN, statement.network, signed.body):
+        raise MalformedError("a statement's signature is invalid")
+    return statement

@@ -5,7 +5,6 @@ A token covers the SHA-256 of one signed record as it is encoded in the bundle. 
 imported only if there are tokens, to keep `verify` and `record` quick to start.
 """
 
-import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import IntEnum
@@ -14,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any, ClassVar, Final, Literal, Name
 from consensus.encoding import MalformedError
 from consensus.records import Most, pack, unpack
 from pipeline.proofs.manifest import CHUNKS_MAX, Signed
+from pipeline.proofs.visit_verdict import format_utc
 
 if TYPE_CHECKING:
     from pipeline.proofs.rfc3161 import Certificate
@@ -137,7 +137,8 @@ class TimestampVerdict:
             parts[max(heads)] = f"the recording up to {max(heads).name}"
         parts[MANIFEST] = "the whole recording"
         return tuple(
-            f"that {part} existed no later than {_format_time(earliest[subject])}, according to a timestamp authority"
+            f"that {part} existed no later than {format_utc(earliest[subject] * 1000)}, "
+            "according to a timestamp authority"
             for subject, part in parts.items()
             if subject in earliest
         )
@@ -151,10 +152,6 @@ class TimestampVerdict:
         if unknown := len(self.checked) - trusted:
             found.append(f"anything by the timestamps that lead to no trusted root certificate ({unknown})")
         return tuple(found)
-
-
-def _format_time(seconds: int) -> str:
-    return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(seconds))
 
 
 def verify_timestamps(

@@ -12,11 +12,8 @@ from typing import BinaryIO, Final
 from blake3 import blake3
 
 from consensus.encoding import MalformedError
-from consensus.records import unpack
-from consensus.signing import verify
 from pipeline.proofs.bundle import Fault
-from pipeline.proofs.delivery import CHAT_TAG, DOMAIN, STATEMENT_TAG, Delivery, ReceiptClaim
-from pipeline.proofs.manifest import Signed
+from pipeline.proofs.delivery import CHAT_TAG, STATEMENT_TAG, Delivery, ReceiptClaim, open_statement
 from pipeline.proofs.visit_verdict import TIME_MAX, VisitGap, VisitVerdict, read_chat_line
 from pipeline.stream import Stream
 from pipeline.video.boxes import time_of
@@ -172,7 +169,7 @@ class _Verifier:
         if tag == STATEMENT_TAG:
             if not is_whole:
                 raise MalformedError("a statement is too large")
-            self._close_block(_open_statement(content))
+            self._close_block(open_statement(content))
             return
         self._add_item(hasher.digest())
         line = read_chat_line(content) if tag == CHAT_TAG and is_whole else None
@@ -235,18 +232,6 @@ class _Verifier:
                 self._verdict.shown += receipt.seen.frames
             else:
                 self._verdict.received += receipt.seen.frames
-
-
-def _open_statement(content: bytes) -> Delivery:
-    """Decode a statement and verify its signature."""
-    try:
-        signed = unpack(Signed, content)
-        statement = unpack(Delivery, signed.body)
-    except MalformedError as error:
-        raise MalformedError(f"a statement cannot be read: {error}") from None
-    if not verify(statement.owner, signed.signature, DOMAIN, statement.network, signed.body):
-        raise MalformedError("a statement's signature is invalid")
-    return statement
 
 
 def _visit_of(statement: Delivery) -> tuple[object, ...]:

@@ -5,13 +5,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import trio
 
 from consensus.ids import Millis, Network, NodeId, SessionId
 from consensus.signing import KeyPair
-from node.commands.grants import redeem_grant
+from node.commands import connect
 from node.config import Home
 from node.exits import CheckFailedError, CommandError, UsageError
 from node.sessions.recording.recovery import now
+from node.sharing.guest.standing_access import redeem_grant
 from node.sharing.reconnect_grants import DAY_MS, Agreements, GuestAgreement, SignedAgreement
 from node.wallet.reconnect_phrase import pair
 from pipeline.proofs.manifest import Role
@@ -57,8 +59,11 @@ def test_agreements_are_listed_and_revoked_by_number_or_peer_id(home: Path, type
     assert typed("again")[1]["agreements"] == []
 
 
-def test_nothing_is_sent_without_correct_phrase_and_unique_host(home: Path, tmp_path: Path) -> None:
+def test_nothing_is_sent_without_correct_phrase_and_unique_host(
+    home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     written = tmp_path / "phrase"
+    monkeypatch.setattr(connect, "require_daemon", lambda _home: None)
 
     def refused(text: str, host: str = "") -> CommandError:
         def ask(*_: Any) -> dict[str, Any]:
@@ -66,7 +71,11 @@ def test_nothing_is_sent_without_correct_phrase_and_unique_host(home: Path, tmp_
 
         written.write_text(text)
         with pytest.raises(CommandError) as caught:
-            redeem_grant(Namespace(again=host, passphrase_file=str(written)), Home(home), ask)
+            trio.run(
+                redeem_grant,
+                connect._ask_for_grant(Namespace(again=host, passphrase_file=str(written)), Home(home)),
+                ask,
+            )
         return caught.value
 
     store_agreement(home, "aa")

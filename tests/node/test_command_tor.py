@@ -19,9 +19,10 @@ class BlockedTor:
         await trio.sleep_forever()
 
 
-async def test_tor_that_never_connects_is_given_up(tmp_path, nursery, autojump_clock):
+@pytest.mark.parametrize("wait", [CommandTor.exit_socks, CommandTor.connected])
+async def test_tor_that_never_connects_is_given_up(wait, tmp_path, nursery, autojump_clock):
     tor = CommandTor(Home(tmp_path), Config(), nursery)
     tor._tor = BlockedTor()
     with pytest.raises(UnavailableError, match="cannot connect to the Tor network: connected to a relay"):
-        await tor.exit_socks()
+        await wait(tor)
     assert trio.current_time() == BOOTSTRAP_TIMEOUT_S

@@ -1,0 +1,180 @@
+"""The `connect` action: visit a shared desktop by a link, an invitation or a reconnect grant."""
+
+import os
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from functools import partial
+
+import trio
+
+from consensus.ids import NodeId, SessionId
+from node.command_tor import open_command_tor
+from node.config import Home, display
+from node.control.client import NoDaemonError, answers, ask, start_hint
+from node.control.declaration import DaemonCall
+from node.exits import UnavailableError, UsageError
+from node.net.nursery import bare_nursery
+from node.network_spec.membership import no_network_error
+from node.sharing.guest.request import ConnectRequest, GrantAccess
+from node.sharing.guest.standing_access import accept_grant, redeem_grant, wait_until_ended
+from node.sharing.invitation import Invitation
+from node.sharing.link import PORT, Link
+from node.sharing.link_guest import ADVICE, LinkConnector, LinkVisit
+from node.sharing.rdp_guest import RdpVisit
+from node.sharing.reconnect_grants import Agreements, GuestAgreement
+from node.sharing.tunnel import Arguments, Result
+from node.sharing.viewer import Visit, visit
+from node.sharing.visit_file import VisitFile
+from node.wallet.vault import Secrets
+
+
+@dataclass(frozen=True, slots=True)
+class ConnectResult:
+    """The desktop of a visit, and the local address at which it is served."""
+
+    owner: NodeId
+    session: SessionId
+    code: str = ""
+    """The verification code, for a visit through a link."""
+    url: str = ""
+    """The viewer's URL, or the host and port for an RDP client."""
+
+
+class ConnectObserver:
+    """An observer that ignores everything. Override the methods that you need."""
+
+    def on_wait(self, message: str) -> None:
+        """Receive what the visit is waiting for, such as tor."""
+
+    def on_code(self, code: str) -> None:
+        """Receive the verification code of a link, which the guest reads to the owner."""
+
+    def on_ready(self, message: str, result: ConnectResult) -> None:
+        """Receive the address at which the desktop can be opened."""
+
+    def on_message(self, message: str) -> None:
+        """Receive an event or an instruction for the guest."""
+
+    async def attend(self, stop: trio.Event) -> None:
+        """Run while the desktop is served. Setting `stop` ends the visit."""
+
+    def on_saved(self, name: str, *, is_kept: bool) -> None:
+        """Receive the outcome of `save`. The file is removed if no signed video has arrived."""
+
+
+async def connect(
+    home: Home,
+    target: Link | Invitation | GrantAccess,
+    request: ConnectRequest,
+    *,
+    secrets: Secrets | None = None,
+    observer: ConnectObserver | None = None,
+    stop: trio.Event | None = None,
+) -> ConnectResult:
+    """Serve a desktop on this machine until `stop` is set. Only a link needs `secrets`; otherwise the daemon signs.
+
+    Raises CommandError: CheckFailedError if the owner refuses or ends the visit.
+    """
+    request.check(target)
+    guest = _Guest(home, request, observer or ConnectObserver(), stop or trio.Event())
+    if not isinstance(target, Link):
+        return await guest.through_daemon(target)
+    if secrets is None:
+        raise UsageError("a visit through a link is signed with this node's key: pass `secrets`")
+    return await guest.by_link(target, secrets)
+
+
+def require_daemon(home: Home) -> None:
+    """Raise CommandError unless this node is running in a network, as an invitation or a grant requires."""
+    home.check()
+    if not home.network.exists():
+        raise no_network_error("connecting without a link")
+    if not answers(home.path):
+        raise UnavailableError(f"connecting requires your own node, which is not running: {start_hint(home)}")
+
+
+@dataclass(frozen=True, slots=True)
+class _Guest:
+    home: Home
+    request: ConnectRequest
+    observer: ConnectObserver
+    stop: trio.Event
+
+    async def by_link(self, link: Link, secrets: Secrets) -> ConnectResult:
+        async with open_command_tor(self.home, self.home.config()) as tor:
+            dialer = await tor.onion_dialer(self.observer.on_wait)
+            self.observer.on_wait("Connecting to the link.")
+            connector = LinkConnector(link, secrets.identity, partial(dialer.dial, link.onion, PORT, link.address))
+            try:
+                async with connector.open() as (_, desktop):
+                    self.observer.on_code(desktop.code)
+            except UnavailableError as error:
+                raise UnavailableError(f"{error}. {ADVICE}") from error
+            result = ConnectResult(desktop.owner, desktop.session, desktop.code)
+            return await self._stay(partial(LinkVisit, connector, desktop), result, None)
+
+    async def through_daemon(self, target: Invitation | GrantAccess) -> ConnectResult:
+        await trio.to_thread.run_sync(require_daemon, self.home)
+        if isinstance(target, GrantAccess):
+            invitation, grant = await redeem_grant(target, self._ask), target.grant.agreement
+        else:
+            invitation, grant = target, None
+        accept = partial(accept_grant, Agreements(self.home.agreements), self._ask, invitation)
+        create = partial(RdpVisit if self.request.rdp else Visit, self._ask, invitation, agree=accept)
+        return await self._stay(create, ConnectResult(invitation.host, invitation.session), grant)
+
+    def _ask(self, call: DaemonCall[Arguments, Result], args: Arguments, fd: int | None) -> Result:
+        try:
+            return ask(self.home.path, call, args, fd=fd)
+        except NoDaemonError as error:
+            raise UnavailableError(str(error)) from error
+
+    async def _stay(
+        self, create: Callable[..., Visit], result: ConnectResult, grant: GuestAgreement | None
+    ) -> ConnectResult:
+        """Run a visit until it is stopped, the owner ends it, or its grant ends."""
+
+        def announce(message: str, url: str = "") -> None:
+            nonlocal result
+            if url:
+                result = replace(result, url=url)
+                self.observer.on_ready(message, result)
+            else:
+                self.observer.on_message(message)
+
+        opens_browser = self.request.browser and display() is not None and not self.request.rdp
+        with self._saving(result) as file:
+            current = create(announce, name=self.request.name or "", file=file)
+            async with bare_nursery() as nursery:
+                nursery.start_soon(self.observer.attend, self.stop)
+                if grant is not None:
+                    nursery.start_soon(self._leave_when_ended, grant, current)
+                await visit(current, browser=opens_browser, stop=self.stop)
+                nursery.cancel_scope.cancel()
+        return result
+
+    async def _leave_when_ended(self, grant: GuestAgreement, current: Visit) -> None:
+        reason = await wait_until_ended(Agreements(self.home.agreements), grant)
+        current.refusal = current.refusal or reason
+        current.ended.set()
+
+    @contextmanager
+    def _saving(self, desktop: ConnectResult) -> Iterator[VisitFile | None]:
+        """Create the visit file, if one is wanted, and remove it again if it stays empty."""
+        if (name := self.request.save) is None:
+            yield None
+            return
+        try:
+            descriptor = os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        except OSError as error:
+            raise UnavailableError(f"{name} cannot be created ({error.strerror}): choose another for --save") from error
+        with open(descriptor, "wb", buffering=0) as file:
+            try:
+                yield VisitFile(file, desktop.owner, desktop.session)
+            finally:
+                if is_kept := file.tell() > 0:
+                    os.fsync(descriptor)
+                else:
+                    os.unlink(name)
+                self.observer.on_saved(name, is_kept=is_kept)

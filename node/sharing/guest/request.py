@@ -1,0 +1,48 @@
+"""Which desktop to connect to, and how."""
+
+import os
+from dataclasses import dataclass, field
+from typing import Final
+
+from node.exits import UsageError
+from node.sharing.invitation import Invitation, read
+from node.sharing.link import Link, is_link, read_link
+from node.sharing.reconnect_grants import SignedAgreement
+
+NAME_CHARACTERS_MAX: Final = 40
+
+
+@dataclass(frozen=True, slots=True)
+class GrantAccess:
+    """A reconnect grant, with the phrase that the guest wrote down."""
+
+    grant: SignedAgreement
+    phrase: str = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ConnectRequest:
+    """The options of `lucid-node connect`, apart from the desktop."""
+
+    name: str | None = None
+    """The name that the owner sees, as unverified text."""
+    rdp: bool = False
+    """Whether to open a local port for an RDP client instead of serving the viewer."""
+    browser: bool = False
+    """Whether to open the viewer in a browser."""
+    save: str | None = None
+    """A new MP4 file for the frames that are shown, with the owner's signatures."""
+
+    def check(self, target: Link | Invitation | GrantAccess | None = None) -> None:
+        """Raise UsageError if the options conflict with each other, or with the way to the desktop."""
+        if self.save and self.rdp:
+            raise UsageError("an RDP client does not receive the recorded frames: leave --save or --rdp out")
+        if self.save and os.path.lexists(self.save):
+            raise UsageError(f"{self.save} already exists: choose another name for --save")
+        if self.rdp and isinstance(target, Link):
+            raise UsageError("an RDP client needs an invitation within a network: leave --rdp out to use the link")
+
+
+def read_target(text: str) -> Link | Invitation:
+    """Parse a link or an invitation. Raises UsageError."""
+    return read_link(text) if is_link(text) else read(text)
