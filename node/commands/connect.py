@@ -15,7 +15,6 @@ from node.config import Home
 from node.console import Console, shell_word
 from node.exits import DONE, UsageError
 from node.input_files import read_input
-from node.sessions.recording.recovery import now
 from node.sharing.guest.connect import ConnectObserver, ConnectResult, connect, require_daemon
 from node.sharing.guest.request import NAME_CHARACTERS_MAX, ConnectRequest, GrantAccess, read_target
 from node.sharing.invitation import TEXT_CHARACTERS_MAX, Invitation
@@ -23,6 +22,7 @@ from node.sharing.link import Link
 from node.sharing.reconnect_grants import Agreements, list_grants, select_grant
 from node.wallet.passphrases import passphrase_from_others
 from node.wallet.vault import Secrets
+from pipeline.clock import wall_ms
 
 
 def run_connect(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -90,7 +90,9 @@ class _GuestTerminal(ConnectObserver):
 def _ask_for_grant(args: argparse.Namespace, home: Home) -> GrantAccess:
     """Select the grant that --grant names, and ask for its phrase."""
     require_daemon(home)
-    grant = select_grant([grant for grant in list_grants(Agreements(home.agreements), now()) if grant.key], args.again)
+    grant = select_grant(
+        [grant for grant in list_grants(Agreements(home.agreements), wall_ms()) if grant.key], args.again
+    )
     phrase = passphrase_from_others(args.passphrase_file, f"your grant from {grant.agreement.host.hex()[:12]}")
     return GrantAccess(grant, phrase.decode(errors="replace"))
 

@@ -7,8 +7,8 @@ from node.config import Home
 from node.console import Console, format_time
 from node.exits import DONE
 from node.peer_names import PeerNames
-from node.sessions.recording.recovery import now
 from node.sharing.reconnect_grants import Agreements, SignedAgreement, list_grants, revoke_grant
+from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Role
 
 
@@ -18,13 +18,13 @@ def grants(args: argparse.Namespace, home: Home, console: Console) -> int:
     agreements = Agreements(home.agreements)
     names = PeerNames(home.names)
     if args.end is not None:
-        revoked, remaining = revoke_grant(agreements, args.end, now())
+        revoked, remaining = revoke_grant(agreements, args.end, wall_ms())
         console.say(f"Revoked: {_line(revoked, names)}")
         for other in remaining:
             console.warn(f"Another grant still applies: {_line(other, names)}. `lucid-node grants` lists its number.")
         console.result({"ended": revoked.agreement.name})
         return DONE
-    valid = list_grants(agreements, now())
+    valid = list_grants(agreements, wall_ms())
     for number, grant in enumerate(valid, 1):
         console.say(f"{number:>3}  {_line(grant, names)}")
     if not valid:

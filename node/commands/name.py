@@ -12,9 +12,9 @@ from node.control.client import ask
 from node.exits import DONE, CommandError, UsageError
 from node.network_spec.calls import MEMBERS
 from node.peer_names import PeerNames
-from node.sessions.recording.recovery import now
 from node.sharing.calls import DESKS
 from node.sharing.reconnect_grants import Agreements
+from pipeline.clock import wall_ms
 
 
 def name(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -51,7 +51,7 @@ def _find_node(home: Home, prefix: str) -> str:
 def _known_nodes(home: Home) -> Iterator[str]:
     """Yield the nodes that have a name or a grant and, if the daemon is running, its members and guests."""
     yield from PeerNames(home.names).all()
-    for grant in Agreements(home.agreements).list_valid(now()):
+    for grant in Agreements(home.agreements).list_valid(wall_ms()):
         yield from (grant.agreement.host.hex(), grant.agreement.guest.hex())
     with suppress(CommandError):
         yield from (guest["node"] for desktop in ask(home.path, DESKS)["desks"] for guest in desktop.get("guests", ()))

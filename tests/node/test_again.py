@@ -12,10 +12,10 @@ from consensus.signing import KeyPair
 from node.commands import connect
 from node.config import Home
 from node.exits import CheckFailedError, CommandError, UsageError
-from node.sessions.recording.recovery import now
 from node.sharing.guest.standing_access import redeem_grant
 from node.sharing.reconnect_grants import DAY_MS, Agreements, GuestAgreement, SignedAgreement
 from node.wallet.reconnect_phrase import pair
+from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Role
 from tests.node.test_cli import Typed, home, passphrase, typed
 
@@ -29,7 +29,7 @@ def store_agreement(home: Path, host: str, *, entry: KeyPair | None = None, role
     node, public = NodeId(bytes.fromhex(host) * 32), entry.public if entry else bytes(32)
     who = (node, NodeId(b"me" * 16)) if entry else (NodeId(b"me" * 16), node)
     agreement = GuestAgreement(
-        Network(bytes(32)), *who, SessionId(bytes(32)), bytes(32), role, public, Millis(now() + DAY_MS)
+        Network(bytes(32)), *who, SessionId(bytes(32)), bytes(32), role, public, Millis(wall_ms() + DAY_MS)
     )
     Agreements(Home(home).agreements).save(
         SignedAgreement(agreement, bytes(64), bytes(64), KEY if entry else b""), Millis(0)

@@ -1,13 +1,12 @@
 """The `recover` action, and the part of it that also precedes a recording."""
 
-import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 import trio
 
-from consensus.ids import Millis, SessionId
+from consensus.ids import SessionId
 from node.config import Home
 from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.retention import Retention, RetentionResult
@@ -18,6 +17,7 @@ from node.sessions.orphans import OrphanFile
 from node.sessions.recording.failures import explained_failures
 from node.store.lmdb import set_damaged_aside
 from node.wallet.vault import Secrets
+from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Manifest
 
 
@@ -58,11 +58,6 @@ class RecoverResult:
         return not self.lost and (self.damaged_store is None or self.damaged_store.can_rebuild)
 
 
-def now() -> Millis:
-    """Return the wall clock time in Unix milliseconds."""
-    return Millis(time.time_ns() // 1_000_000)
-
-
 async def recover(
     home: Home,
     secrets: Secrets,
@@ -86,9 +81,9 @@ async def recover(
 
 async def clean_up(opened: OpenHome, on_closed: Callable[[Manifest], None]) -> Cleanup:
     """Close interrupted sessions, reclaim orphaned chunks, and apply the retention period."""
-    closed = [manifest.session for manifest in await close_interrupted(opened.library, now, on_closed)]
+    closed = [manifest.session for manifest in await close_interrupted(opened.library, wall_ms, on_closed)]
     reclaimed, orphans = await reclaim(opened.library)
-    deletions = SessionDeleter(opened.library, Annotations(opened.store, opened.chunks, opened.secrets), now)
+    deletions = SessionDeleter(opened.library, Annotations(opened.store, opened.chunks, opened.secrets), wall_ms)
     await deletions.finish()
-    retention = await Retention(deletions, lambda: opened.config.retention_s, now).apply()
+    retention = await Retention(deletions, lambda: opened.config.retention_s, wall_ms).apply()
     return Cleanup(closed, opened.restored, reclaimed, orphans, retention, opened.config.retention)

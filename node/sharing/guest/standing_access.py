@@ -7,7 +7,6 @@ import trio
 from consensus.records import pack
 from node.console import format_time
 from node.exits import CheckFailedError
-from node.sessions.recording.recovery import now
 from node.sharing.calls import AGREE, AgreeArguments
 from node.sharing.guest.request import GrantAccess
 from node.sharing.invitation import Invitation
@@ -15,6 +14,7 @@ from node.sharing.reconnect import ASK_ANOTHER, agree, redeem_agreement
 from node.sharing.reconnect_grants import CHECK_INTERVAL_S, Agreements, GuestAgreement
 from node.sharing.tunnel import DaemonCaller, open_tunnel, tunnel_target
 from node.wallet.reconnect_phrase import new_phrase, pair
+from pipeline.clock import wall_ms
 
 
 async def accept_grant(agreements: Agreements, ask: DaemonCaller, invitation: Invitation) -> str:
@@ -29,7 +29,7 @@ async def accept_grant(agreements: Agreements, ask: DaemonCaller, invitation: In
     keys = await trio.to_thread.run_sync(pair, key, phrase)
     async with open_tunnel(ask, tunnel_target(invitation) | {"again": True}) as stream:
         signed = await agree(stream, invitation.host, keys.public, key, sign)
-    agreements.save(signed, now())
+    agreements.save(signed, wall_ms())
     until = format_time(signed.agreement.until)
     return f"You may reconnect until {until} with `lucid-node connect --grant` and this phrase; write it down: {phrase}"
 
@@ -48,8 +48,8 @@ async def redeem_grant(access: GrantAccess, ask: DaemonCaller) -> Invitation:
 
 async def wait_until_ended(agreements: Agreements, agreement: GuestAgreement) -> str:
     """Wait until a reconnect grant is revoked on this node or expires, and return the reason to show to the guest."""
-    while agreements.is_valid(agreement.name, now()):  # noqa: ASYNC110 - another process removes the file
+    while agreements.is_valid(agreement.name, wall_ms()):  # noqa: ASYNC110 - another process removes the file
         await trio.sleep(CHECK_INTERVAL_S)
-    if now() > agreement.until:
+    if wall_ms() > agreement.until:
         return f"this grant expired on {format_time(agreement.until)}: {ASK_ANOTHER}"
     return f"you have revoked this grant: {ASK_ANOTHER}"
