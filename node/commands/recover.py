@@ -49,7 +49,7 @@ def run_recover(args: argparse.Namespace, home: Home, console: Console) -> int:
             "unknown": orphans_json(cleanup.orphans),
             "lost": result.lost,
             "damaged_store": result.damaged_store and str(result.damaged_store.path),
-            "retention": {"deleted": cleanup.retention.deleted, "due": cleanup.retention.coming},
+            "retention": {"deleted": cleanup.deleted, "due": cleanup.due},
         }
     )
     return DONE if result.is_complete else NO
@@ -66,9 +66,9 @@ def print_cleanup(console: Console, cleanup: Cleanup) -> None:
         console.say(f"Sessions recovered from the metadata archives among the chunks: {len(cleanup.reclaimed)}.")
     if cleanup.orphans:
         console.say(format_orphan_notice(len(cleanup.orphans), sum(orphan.size for orphan in cleanup.orphans)))
-    if deleted := cleanup.retention.deleted:
+    if deleted := cleanup.deleted:
         console.say(f"Deleted {format_count(len(deleted), 'session')} older than {cleanup.retention_setting}.")
-    if due := cleanup.retention.coming:
+    if due := cleanup.due:
         console.say(
             f"{format_count(len(due), 'session is', 'sessions are')} older than {cleanup.retention_setting} "
             "(store.retention) and will be deleted one day after the first notice; `lucid-node hold SESSION` keeps one."

@@ -58,7 +58,7 @@ from pipeline.sources.capture import (
 )
 from pipeline.sources.display import NoDisplayError
 from pipeline.sources.encoders import BASELINE
-from pipeline.sources.redaction import RedactionRules
+from pipeline.sources.ownership import RedactionRules
 from pipeline.stream import Fragment, Piece, Stream
 
 if TYPE_CHECKING:

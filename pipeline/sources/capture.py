@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -36,10 +36,12 @@ from pipeline.sources.messages import (
 )
 from pipeline.sources.portal.feed import feed
 from pipeline.sources.portal.link import FIRST_PICTURE_S
-from pipeline.sources.portal.session import PortalSession
 from pipeline.stream import Fragment, Gap, Piece
 from pipeline.video.boxes import STILL_MS, frame
 from pipeline.video.fmp4 import MalformedVideoError
+
+if TYPE_CHECKING:
+    from pipeline.sources.portal.session import PortalSession
 
 PROBE_S: Final = 15.0
 READ_BYTES: Final = 1 << 18
@@ -127,7 +129,7 @@ class CaptureView:
     """Called with the frame rate and the reason when the machine's state lowers it, and without a reason afterwards."""
     is_live: bool = False
     """Whether guests watch the frames as they are recorded."""
-    portal: PortalSession | None = None
+    portal: "PortalSession | None" = None
     """The portal session whose streams are recorded instead of a monitor or window of the display."""
 
 

@@ -13,7 +13,7 @@ owner's other devices learn of the deletion through the session index.
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 import trio
 
@@ -21,7 +21,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, NodeId, SessionId
 from node.admin_log.entries import NODE, SUCCEEDED, AdminEvent
 from node.exits import CheckFailedError, NotFoundError, UnavailableError
-from node.sessions.deletions.queries import DELETIONS, LEAVING
+from node.sessions.deletions.queries import DELETING, DELETIONS, LEAVING
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.index.editions import editions_of
@@ -36,8 +36,6 @@ from pipeline.durable import sync
 from pipeline.proofs.deletion import Cause, Deletion, read_deletion, sign_deletion, verify_deletion
 from pipeline.proofs.manifest import identity
 from pipeline.sealing.journal import DAMAGED
-
-DELETING: Final = "deleting"
 
 
 class DeletionPlan(NamedTuple):

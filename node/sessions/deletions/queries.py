@@ -13,6 +13,8 @@ from node.sessions.records import RowSource
 from pipeline.proofs.deletion import Deletion, read_deletion
 
 DELETIONS: Final = "deletions"
+DELETING: Final = "deleting"
+"""The deleted sessions whose files are still to be removed."""
 LEAVING: Final = "leaving"
 """The files whose replicas are to be withdrawn."""
 UNKNOWN: Final = "unknown"

@@ -8,9 +8,7 @@ import trio
 
 from consensus.ids import SessionId
 from node.config import Home
-from node.sessions.deletions.deletion import SessionDeleter
-from node.sessions.deletions.retention import Retention, RetentionResult
-from node.sessions.index.annotations import Annotations
+from node.sessions.deletions.queries import DELETING, DUE
 from node.sessions.library import close_interrupted, reclaim
 from node.sessions.open_home import OpenHome, open_for_writing
 from node.sessions.orphans import OrphanFile
@@ -31,7 +29,10 @@ class Cleanup:
     reclaimed: Sequence[SessionId]
     """The sessions that were recovered from metadata archives."""
     orphans: Sequence[OrphanFile]
-    retention: RetentionResult
+    deleted: Sequence[SessionId]
+    """The sessions that were past the retention period."""
+    due: Sequence[SessionId]
+    """The sessions whose deletion is announced."""
     retention_setting: str
 
 
@@ -83,7 +84,19 @@ async def clean_up(opened: OpenHome, on_closed: Callable[[Manifest], None]) -> C
     """Close interrupted sessions, reclaim orphaned chunks, and apply the retention period."""
     closed = [manifest.session for manifest in await close_interrupted(opened.library, wall_ms, on_closed)]
     reclaimed, orphans = await reclaim(opened.library)
+    deleted, due = await _apply_retention(opened)
+    return Cleanup(closed, opened.restored, reclaimed, orphans, deleted, due, opened.config.retention)
+
+
+async def _apply_retention(opened: OpenHome) -> tuple[list[SessionId], list[SessionId]]:
+    """Finish interrupted deletions, and return the sessions that retention has deleted and those that are due."""
+    if not (opened.config.retention_s or opened.store.count(DELETING) or opened.store.count(DUE)):
+        return [], []
+    # The session index is slow to load, and most recordings have nothing to delete.
+    from node.sessions.deletions.deletion import SessionDeleter
+    from node.sessions.deletions.retention import Retention
+    from node.sessions.index.annotations import Annotations
+
     deletions = SessionDeleter(opened.library, Annotations(opened.store, opened.chunks, opened.secrets), wall_ms)
     await deletions.finish()
-    retention = await Retention(deletions, lambda: opened.config.retention_s, wall_ms).apply()
-    return Cleanup(closed, opened.restored, reclaimed, orphans, retention, opened.config.retention)
+    return await Retention(deletions, lambda: opened.config.retention_s, wall_ms).apply()

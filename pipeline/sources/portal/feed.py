@@ -5,20 +5,21 @@ import json
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import trio
 
-from pipeline.sources.portal.bus import PortalError
 from pipeline.sources.portal.link import PACKET_BYTES
-from pipeline.sources.portal.session import PortalSession
 from pipeline.sources.rectangles import Rect
+
+if TYPE_CHECKING:
+    from pipeline.sources.portal.session import PortalSession
 
 
 class _Feed:
     """Gives one screen process the streams of a portal session, and passes on what it reports."""
 
-    def __init__(self, portal: PortalSession, connection: trio.socket.SocketType) -> None:
+    def __init__(self, portal: "PortalSession", connection: trio.socket.SocketType) -> None:
         self._portal = portal
         self._connection = connection
         self._request = 0
@@ -49,6 +50,8 @@ class _Feed:
             await changed.wait()
 
     async def _offer(self, request: int) -> None:
+        from pipeline.sources.portal.bus import PortalError  # a recording without a portal does not load D-Bus
+
         portal = self._portal
         self._request, self._generation, generation = request, None, portal.generation
         try:
@@ -72,7 +75,7 @@ class _Feed:
 
 
 @asynccontextmanager
-async def feed(portal: PortalSession | None) -> AsyncIterator[tuple[int, ...]]:
+async def feed(portal: "PortalSession | None") -> AsyncIterator[tuple[int, ...]]:
     """Serve one screen process, and yield the descriptors to pass to it: one, or none without a portal."""
     if portal is None:
         yield ()
