@@ -100,9 +100,7 @@ class RewardsApi:
         return [] if first > last else [*map(_reward_from_event, await self._rpc("eth_getLogs", wanted))]
 
     def _known_from(self, begins: int) -> int:
-        """Return the first block from which all rewards are known: the start of the archive, or `begins` if there is
-        none.
-        """
+        """Return the first block from which all rewards are known: the start of the archive, or else `begins`."""
         row = self._store.peek(EARNED, ("begins",))
         return begins if row is None else int.from_bytes(row, "big")
 

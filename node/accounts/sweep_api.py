@@ -66,9 +66,7 @@ class SweepApi:
         return account, wei, await self._chain.executor.lucid(self._chain.head, account)
 
     async def _sweep(self, former: Outbox) -> int | None:
-        """Move a former account's funds to the current one. Return the last transfer's block, or None if there was
-        none.
-        """
+        """Move a former account's funds to the current one. Return the last transfer's block, if any."""
         to = self._present.address
         block = None
         _, wei, lucid = await self._balances(former.address)

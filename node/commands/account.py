@@ -3,31 +3,25 @@
 import argparse
 import os
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Any
 
 from node import value_parsers
 from node.accounts.calls import COLLECT, SEND_COINS, CollectArguments, SendCoinsArguments
 from node.amounts import format_coins
 from node.commands.confirming import add_yes, confirm_irreversible
-from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
 from node.control.client import answers, ask
 from node.exits import DONE, NO
-from node.wallet.keystore import keystore
+from node.wallet.keystore import create_account
 from node.wallet.passphrases import new_passphrase
 
 
 def create(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Create and fund an account that wallets can import. The node never signs with it."""
-    from node.secp256k1 import address_of
-
     phrase = new_passphrase(args.export_passphrase_file or args.passphrase_file, "the new account")
-    secret = os.urandom(32)
-    address = address_of(secret)
-    write_new_file(Path(args.out), keystore(secret, address, phrase))
+    address = create_account(args.out, phrase)
     console.say(f"Wrote the account 0x{address.hex()} to {args.out}. Wallets can import it with its passphrase.")
     facts: dict[str, object] = {"account": address, "file": args.out, "block": None}
     if args.coins and home.network.exists() and answers(home.path):

@@ -1,22 +1,16 @@
 """The `payout` commands: pay a payroll from the 2-of-3 multisig treasury. Each signer recalculates what it signs."""
 
 import argparse
-import time
-from base64 import b64decode
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from functools import partial
-from pathlib import Path
 from typing import Final
 
-from consensus.encoding import MalformedError
 from consensus.ids import Address
 from consensus.records import pack
 from node import value_parsers
 from node.amounts import format_amount
 from node.commands import payout_stages
 from node.commands.confirming import add_yes, confirm_irreversible, explain_interruption
-from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
 from node.commands.payout_progress import SendingDisplay
 from node.commands.payout_requests import define_requests, define_set_address, define_set_fee_share
@@ -24,46 +18,36 @@ from node.commands.payout_setup import define_setup
 from node.config import Home
 from node.console import Console, format_count, format_time, shell_word
 from node.control.client import ask, memory_file
-from node.exits import DONE, NO, CheckFailedError, CommandError, UsageError
+from node.exits import DONE, NO
 from node.input_files import read_input
-from node.network_spec.membership import current_payouts, joined_network
 from node.network_spec.payout_config import Payouts
-from node.payouts.batch import (
-    BATCH_BYTES_MAX,
-    Approval,
-    BatchFile,
-    PayrollOrder,
-    check_payable,
-    is_ready,
-    merge_batches,
-    net,
-    read_batch,
-    transactions,
+from node.payouts.batch import BatchFile, PayrollOrder, is_ready, net
+from node.payouts.batch_files import (
+    AttestRequest,
+    attest_batch,
+    join_batches,
+    load_batch,
+    prepare_batch,
+    review_batch,
+    save_batch,
+    sign_batch,
 )
 from node.payouts.calls import (
     PASS_BATCH,
     PAUSE_PAYOUTS,
-    PAYOUT_DUTIES,
-    PREPARE_BATCH,
-    REVIEW_BATCH,
     SEND_BATCH,
     PausePayoutsArguments,
     PrepareBatchArguments,
     SendBatchArguments,
     StoredBatch,
 )
-from node.payouts.inbox import list_batches
-from node.payouts.kyc import attest_payments, check_not_withdrawn
-from node.payouts.kyc_list import decode_list, read_kyc_list
 from node.tron.addresses import format_address
 from node.tron.transactions import txid
-from node.wallet.signers import device_notice, parse_signer, sign_all, signer
-from pipeline import durable
+from node.wallet.signers import SignerChoice, device_notice, parse_signer
 
 _BATCH_HELP: Final = "the batch file (default: the next batch that was distributed to this node)"
 
 SHOWN: Final = 40
-APPROVED_BYTES_MAX: Final = 4 << 20
 
 
 def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -71,11 +55,9 @@ def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     wishes = [read_input(one, 1_000, "payout address override").hex() for one in args.elsewhere or ()]
     asked = PrepareBatchArguments(month=args.month, trx_price=args.trx_price, elsewhere=wishes, skip=args.skip)
-    made = ask(home.path, PREPARE_BATCH, asked)
-    file = read_batch(b64decode(made["batch"]))
-    batch = file.batch
     out = args.out or f"payouts-{args.month}.batch"
-    write_new_file(Path(out), pack(file))
+    file, made = prepare_batch(home, asked, out)
+    batch = file.batch
     workers = sum(not is_ready(payment) for payment in batch.payments)
     console.say(
         f"Wrote {out}: {format_count(len(batch.payments), 'payment')} for payout period {args.month}, "
@@ -110,57 +92,33 @@ def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def attest(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Sign, with the compliance key, that the recipients in a payment batch have passed the identity check (KYC)."""
-    name = _next(args.file, home)
-    file, payouts = _read_batch_file(name, home)
-    data = read_input(args.approved, APPROVED_BYTES_MAX, "list of approved accounts")
-    found = read_kyc_list(decode_list(data, args.approved), args.approved)
-    check_not_withdrawn(file, found)
-    seen = found.approved
-    expires_s = int(time.time()) + args.days * 86_400
-    compliance = _compliance_key(home, payouts, console)
-    with signer(home, args.by, args.passphrase_file, [compliance]) as key:
-        if key.address != compliance:
-            raise CheckFailedError(
-                f"this node does not have the compliance key {format_address(compliance)}: "
-                f"its account is {format_address(key.address)}; name a token or a Ledger with --by"
-            )
-        made = attest_payments(file, payouts, seen, key, expires_s)
-    name = _save_batch(args.file, made, home, console)
-    lacking = [payment.account for payment in made.batch.payments if not is_ready(payment)]
-    count = sum(payment.is_worker and payment.account in seen for payment in made.batch.payments)
-    console.say(f"Attested {format_count(count, 'payment')} in {name}.")
+    key = SignerChoice(args.by, args.passphrase_file)
+    request = AttestRequest(load_batch(home, args.file), args.approved, args.days, key)
+    attested = attest_batch(home, request, console.warn)
+    name = _save_batch(args.file, attested.file, home, console)
+    lacking = [payment.account for payment in attested.file.batch.payments if not is_ready(payment)]
+    console.say(f"Attested {format_count(attested.count, 'payment')} in {name}.")
     for account in lacking[:SHOWN]:
-        why = f"not approved ({found.withheld[account]})" if account in found.withheld else f"not in {args.approved}"
+        doubt = attested.withheld.get(account)
+        why = f"not in {args.approved}" if doubt is None else f"not approved ({doubt})"
         console.say(f"  {format_address(account)} is {why}, and is not paid by this batch. The amount remains due.")
     if len(lacking) > SHOWN:
         console.say(f"  and {len(lacking) - SHOWN} more: --json lists all")
-    withheld = {account.hex(): why for account, why in found.withheld.items()}
-    console.result({"file": name, "attested": count, "waiting": lacking, "withheld": withheld})
+    withheld = {account.hex(): why for account, why in attested.withheld.items()}
+    console.result({"file": name, "attested": attested.count, "waiting": lacking, "withheld": withheld})
     return DONE
-
-
-def _compliance_key(home: Home, payouts: Payouts, console: Console) -> Address:
-    """Return the key that the routers require. The treasury can replace it, which only a running node sees."""
-    try:
-        return Address(bytes.fromhex(ask(home.path, PAYOUT_DUTIES)["compliance"]))
-    except CommandError as error:
-        console.warn(f"Warning: assuming that the network file's compliance key was not replaced ({error}).")
-        return payouts.compliance
 
 
 def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Recalculate a payment batch on this node, show its payments, and sign it after confirmation."""
-    name = _next(args.file, home)
-    file, payouts = _read_batch_file(name, home)
-    with memory_file(pack(file)) as fd:  # review the bytes that will be signed, because the file could change
-        found = ask(home.path, REVIEW_BATCH, fd=fd)
-    check_payable(file.batch)
-    orders = transactions(file.network, payouts, file.batch)
+    loaded = load_batch(home, args.file)
+    reviewed = review_batch(home, loaded)
+    file, orders = reviewed.file, reviewed.orders
     console.say(f"This node calculates the same payments for payout period {file.batch.month}:")
-    for line in _format_orders(payouts, file, orders):
+    for line in _format_orders(loaded.payouts, file, orders):
         console.say(f"  {line}")
-    if found["waiting"]:
-        console.say(f"  {len(found['waiting'])} more are waiting for KYC attestation, and are not paid by this batch.")
+    if reviewed.waiting:
+        console.say(f"  {reviewed.waiting} more are waiting for KYC attestation, and are not paid by this batch.")
     if (notice := device_notice(args.by, [order.raw for order in orders])) is not None:
         console.say(notice)
     if parse_signer(args.by)[0] == "ledger-blind":
@@ -168,33 +126,22 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
             console.say(f"  {txid(order.raw).hex().upper()}  {_format_payment(order.to, order.amount)}")
     if not console.confirm("Sign this?", "nothing was signed", yes=args.yes):
         return NO
-    signing = [Address(bytes.fromhex(signer)) for signer in found["signers"]]
-    with signer(home, args.by, args.passphrase_file, signing) as key:
-        if key.address not in signing:
-            raise CheckFailedError(
-                f"{format_address(key.address)} is not one of the three signers of the treasury: "
-                f"{', '.join(map(format_address, signing))}"
-            )
-        progress = console.progress("Signing", "", len(orders))
-        signatures = sign_all(key, [order.raw for order in orders], progress.update)
-        progress.end()
-        made = Approval(key.address, signatures)
-    whole = merge_batches([file, BatchFile(file.network, file.batch, (made,))])
+    progress = console.progress("Signing", "", len(orders))
+    whole, signer = sign_batch(home, reviewed, SignerChoice(args.by, args.passphrase_file), progress.update)
+    progress.end()
     name = _save_batch(args.file, whole, home, console)
     signed = len(whole.approvals)
     next_step = (
         f"To pay, run `lucid-node payout send {shell_word(name)}`." if signed > 1 else "One more signer is needed."
     )
-    console.say(f"Signed {len(orders)} transactions with {format_address(made.signer)}. {next_step}")
-    console.result({"file": name, "signer": made.signer, "signatures": signed, "transactions": len(orders)})
+    console.say(f"Signed {len(orders)} transactions with {format_address(signer)}. {next_step}")
+    console.result({"file": name, "signer": signer, "signatures": signed, "transactions": len(orders)})
     return DONE
 
 
 def distribute(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Send a payment batch to the nodes that approve its recipients (KYC) and sign it. Exit with 1 if it reached
-    none.
-    """
-    found = _distribute_batch(_read_batch_file(args.file, home)[0], home, console)
+    """Send a payment batch to the nodes that attest and sign it. Exit with 1 if it reached none."""
+    found = _distribute_batch(load_batch(home, args.file).file, home, console)
     has_gone = any(node["problem"] is None for node in found["nodes"])
     if has_gone:
         console.say("On those nodes, `lucid-node payout sign` finds the batch without a file name.")
@@ -203,14 +150,8 @@ def distribute(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def send(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Broadcast a signed payment batch on TRON and wait until it is final. Exit with 1 if some payments were not
-    made.
-    """
-    home.check()
-    try:
-        whole = merge_batches([_read_batch_file(one, home)[0] for one in args.file or [_next(None, home)]])
-    except MalformedError as error:
-        raise UsageError(str(error)) from error
+    """Broadcast a signed payment batch and wait until it is final. Exit with 1 if some payments were not made."""
+    whole = join_batches(home, args.file or [None])
     lines = _describe_sending(whole, home, with_cost=console.is_interactive and not args.yes)
     if not confirm_irreversible(console, lines, "Send them?", "nothing was sent", yes=args.yes):
         return NO
@@ -242,52 +183,11 @@ def pause(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
-# Batch files
-
-
-def _read_batch_file(name: str, home: Home) -> tuple[BatchFile, Payouts]:
-    """Read a payment batch of this node's network, and return it with the network's payout configuration."""
-    home.check()
-    terms = joined_network(home)
-    payouts = current_payouts(terms)
-    if terms is None or payouts is None:
-        raise UsageError(
-            f"the network of {home.path} has no payouts: `lucid-node payout setup --help` shows how its author sets "
-            "them up"
-        )
-    try:
-        file = read_batch(read_input(name, BATCH_BYTES_MAX, "batch of payments"))
-    except MalformedError as error:
-        raise UsageError(
-            f"{name} is not a batch of payments, or was changed in transit ({error}): "
-            "ask for it to be sent again unchanged, for example in a ZIP archive"
-        ) from error
-    if file.network != terms.network:
-        raise UsageError(f"{name} belongs to a different network than this node")
-    return file, payouts
-
-
-def _next(name: str | None, home: Home) -> str:
-    """Return the named file, or else the next payment batch that other nodes distributed to this one."""
-    home.check()
-    if name is not None:
-        return name
-    found = list_batches(home.inbox)
-    if not found:
-        raise UsageError(
-            "no batch is waiting on this node: name its FILE, or ask the person who prepared it to run `lucid-node "
-            "payout distribute FILE`"
-        )
-    return str(found[0].place)
-
-
 def _save_batch(name: str | None, file: BatchFile, home: Home, console: Console) -> str:
     """Save a payment batch to the named file, or distribute it to the signers if none was named. Return its path."""
     if name is None:
         return str(_distribute_batch(file, home, console)["file"])
-    with suppress(MalformedError, CommandError):  # another signer may have signed the same file in the meantime
-        file = merge_batches([file, read_batch(read_input(name, BATCH_BYTES_MAX, "batch of payments"))])
-    durable.replace(Path(name), pack(file), 0o600)
+    save_batch(name, file)
     return name
 
 
@@ -308,9 +208,6 @@ def _distribute_batch(file: BatchFile, home: Home, console: Console) -> StoredBa
             "or send the file yourself."
         )
     return found
-
-
-# Formatting
 
 
 def _format_orders(payouts: Payouts, file: BatchFile, orders: Sequence[PayrollOrder]) -> Iterator[str]:

@@ -1,46 +1,30 @@
 """The commands with which a recipient chooses where to be paid, and how much fees may take."""
 
 import argparse
-import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-from consensus.encoding import MalformedError
-from consensus.ids import Address, Millis
-from consensus.records import pack
 from consensus.rewards.revenue import FEE_SHARE
 from node import value_parsers
 from node.amounts import format_amount
-from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
-from node.control.client import DaemonStartingError, NoDaemonError, ask
+from node.control.client import ask
 from node.exits import DONE, NO, CommandError, UsageError
-from node.input_files import read_input
-from node.network_spec.membership import current_payouts, joined_network, network_of
-from node.payouts.batch import read_address
-from node.payouts.recipients import known_accounts, read_recipient
+from node.network_spec.membership import current_payouts, joined_network
+from node.payouts.address_change import DEFAULT_FILE, AddressChange, change_address
 from node.payouts.request_calls import (
     PAYOUT_REQUESTS,
     PERIOD_REQUESTS,
     SET_FEE_SHARE,
-    SET_PAYOUT_ADDRESS,
     OwnRequests,
     PeriodRequestsArguments,
     SetFeeShareArguments,
-    SetPayoutAddressArguments,
 )
-from node.payouts.request_files import load_request, next_date, store_request
-from node.payouts.request_slots import sign_address
-from node.secp256k1 import address_of
 from node.tron.addresses import format_address
-from node.wallet.passphrases import unlock
-from pipeline import durable
 
-DEFAULT_FILE: Final = "elsewhere.wish"
 EXCHANGE_ADVICE: Final = (
     "Moving USDT out of this node's account costs TRX. To avoid that, be paid straight to your USDT (TRC-20) deposit "
     "address at an exchange: `lucid-node payout set-address ADDRESS`"
@@ -51,32 +35,11 @@ def set_address(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Request that this node's USDT be paid to another address, or withdraw that request."""
     if (args.account is None) is not args.withdraw:
         raise UsageError("give either the TRON address to be paid at, or `--withdraw`")
-    home.check()
-    secrets = unlock(home, args.passphrase_file)
-    payouts = current_payouts(joined_network(home))
-    to = secrets.address if args.withdraw else read_recipient(args.account, known_accounts(payouts))
-    replaces = args.out == DEFAULT_FILE and _is_own_request(home, secrets.address)
-    if not replaces:
-        if Path(args.out).exists():
-            raise UsageError(f"{args.out} already exists: name another file with --out; nothing was changed")
-        write_new_file(Path(args.out), b"")  # fail on an unusable name before anything is requested
-        Path(args.out).unlink()
-    found = None
-    if payouts is not None:
-        with suppress(NoDaemonError, DaemonStartingError), _waiting(console) as progress:
-            found = ask(
-                home.path, SET_PAYOUT_ADDRESS, SetPayoutAddressArguments(to=format_address(to)), progress=progress
-            )
-    if found is None:
-        data = _sign_offline(home, secrets.account_key, 0 if payouts is None else payouts.books, to)
-    else:
-        data = bytes.fromhex(found["request"])
-    if replaces:
-        durable.replace(Path(args.out), data, 0o600)
-    else:
-        write_new_file(Path(args.out), data)
+    request = AddressChange(args.account, args.out, args.passphrase_file)
+    with _waiting(console) as progress:
+        account, to, found = change_address(home, request, progress)
     is_recorded = found is not None and not found["pending"]
-    own = "its own account, " if to == secrets.address else ""
+    own = "its own account, " if to == account else ""
     console.say(f"This node's USDT will go to {own}{format_address(to)}.")
     if is_recorded:
         console.say(f"The request is on the chain, where every signer sees it. {args.out} is a copy.")
@@ -84,33 +47,16 @@ def set_address(args: argparse.Namespace, home: Home, console: Console) -> int:
         later = "The daemon records the request on the chain when it runs in a network with payouts."
         console.say(later if found is None else _pending(found))
         console.say(f"Wrote {args.out}. If payouts are prepared before then, give it to the person who does that.")
-    console.result({"file": args.out, "account": secrets.address, "to": to, "recorded": is_recorded})
+    console.result({"file": args.out, "account": account, "to": to, "recorded": is_recorded})
     return DONE
-
-
-def _sign_offline(home: Home, secret: bytes, books: int, to: Address) -> bytes:
-    """Sign a request, store it for the daemon to record, and return its encoding."""
-    network = network_of(home)
-    earlier = load_request(home.payout_requests, network, books, address_of(secret))
-    request = sign_address(secret, network, books, to, next_date(Millis(time.time_ns() // 1_000_000), earlier))
-    store_request(home.payout_requests, request)
-    return pack(request)
-
-
-def _is_own_request(home: Home, account: Address) -> bool:
-    """Return whether the default file holds an earlier request of this account, which a new one may replace."""
-    try:
-        data = read_input(DEFAULT_FILE, 1_000, "payout address request")
-        return read_address(network_of(home), data).account == account
-    except (CommandError, MalformedError):
-        return False
 
 
 def set_fee_share(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Choose how much of a payment fees may take. Exit with 1 if the choice is queued but not on the chain yet."""
     home.check()
+    share = SetFeeShareArguments(percent=args.percent)
     with _waiting(console) as progress:
-        found = ask(home.path, SET_FEE_SHARE, SetFeeShareArguments(percent=args.percent), progress=progress)
+        found = ask(home.path, SET_FEE_SHARE, share, progress=lambda update: progress(update["doing"]))
     for line in format_requests(found):
         console.say(line)
     console.result(found)
@@ -170,10 +116,10 @@ def _pending(found: OwnRequests) -> str:
 
 
 @contextmanager
-def _waiting(console: Console) -> Iterator[Callable[[Mapping[str, Any]], None]]:
+def _waiting(console: Console) -> Iterator[Callable[[str], None]]:
     progress = console.progress("Recording")
     try:
-        yield lambda update: progress.show(update["doing"])
+        yield progress.show
     finally:
         progress.end()
 

@@ -1,12 +1,9 @@
 """The `payout setup` command: create a network's treasury and routers on TRON, after showing what was understood."""
 
 import argparse
-import time
 from collections.abc import Iterator
 from typing import Final
 
-from consensus.ids import Millis
-from consensus.records import unpack
 from consensus.rewards.revenue import USDT
 from node import value_parsers
 from node.amounts import format_amount
@@ -16,13 +13,10 @@ from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
 from node.control.client import ask
-from node.exits import NO, CheckFailedError
-from node.network_spec.membership import joined_network
-from node.network_spec.network_file import PayingTerms, payouts_of
-from node.network_spec.payout_config import Payouts
-from node.payouts.calls import FOUND_PAYOUTS, REVIEW_SETUP, FoundPayoutsArguments, SetupReview
+from node.exits import NO
+from node.payouts.authoring import set_up_payouts, terms_to_set_up
+from node.payouts.calls import REVIEW_SETUP, FoundPayoutsArguments, SetupReview
 from node.tron.addresses import format_address, is_ethereum
-from node.wallet.passphrases import unlock
 
 _USUAL_CAP: Final = 1_000 * USDT
 """The limit per payment below which an ordinary payment may not fit."""
@@ -30,14 +24,7 @@ _USUAL_CAP: Final = 1_000 * USDT
 
 def setup(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Create the treasury and the routers on TRON, and write a network file that names them."""
-    home.check()
-    terms = joined_network(home)
-    if terms is None or terms.genesis.author != unlock(home, args.passphrase_file).identity.public:
-        raise CheckFailedError("only the network's author can set up payouts, and this node is not the author")
-    if payouts_of(terms) is not None:
-        raise CheckFailedError(
-            "payouts are already set up for this network: `lucid-node network show FILE` lists the accounts"
-        )
+    terms = terms_to_set_up(home, args.passphrase_file)
     asked = FoundPayoutsArguments(
         usdt=args.usdt,
         signers=args.signer,
@@ -55,14 +42,9 @@ def setup(args: argparse.Namespace, home: Home, console: Console) -> int:
         return NO
     progress = console.progress("Setting up")
     with explain_interruption("repeat the command with the same options to continue"):
-        made = ask(home.path, FOUND_PAYOUTS, asked, progress=lambda update: progress.show(update["doing"]))
+        later = set_up_payouts(home, terms, asked, progress.show)
     progress.end()
-    payouts = unpack(Payouts, bytes.fromhex(made["payouts"]))
-    now = Millis(time.time_ns() // 1_000_000)
-    later = PayingTerms(
-        terms.genesis, terms.sequence + 1, now, terms.bootstrap, payouts, adoption_era=terms.adoption_era
-    )
-    console.say(f"The treasury is {format_address(payouts.treasury)}. USDT sent to it is this network's income.")
+    console.say(f"The treasury is {format_address(later.payouts.treasury)}. USDT sent to it is this network's income.")
     return write_terms(later, args, home, console)
 
 

@@ -1,7 +1,6 @@
 """The commands that change a network's payouts with a signed revision: `payout go-live`, `migrate` and `upgrade`."""
 
 import argparse
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, cast
@@ -18,8 +17,8 @@ from node.network_spec.calls import RELOAD_NETWORK
 from node.network_spec.membership import load
 from node.network_spec.network_file import NetworkTerms, stages_of
 from node.network_spec.stage_revisions import advise_on_nodes, describe_stages
-from node.output_files import output
-from node.payouts.stage_calls import ADD_STAGE, GO_LIVE, MIGRATE, REVIEW_STAGE, UPGRADE, StageArguments, StageReview
+from node.payouts import authoring
+from node.payouts.stage_calls import GO_LIVE, MIGRATE, REVIEW_STAGE, UPGRADE, StageArguments, StageReview
 from node.wallet.passphrases import unlock
 
 _WHO: Final = (
@@ -41,14 +40,10 @@ def add_stage(args: argparse.Namespace, home: Home, console: Console) -> int:
         return NO
     understood = review["understood"]
     out = Path(args.out or f"{load(home.network)[1].genesis.name}-{understood['sequence'] + 1}.network")
-    with output(out, mode=0o644) as file:  # opened first, so that a wrong name costs nothing
-        progress = console.progress("Changing the payouts")
-        with explain_interruption("repeat the command with the same options to continue"):
-            ask(home.path, ADD_STAGE, understood, progress=lambda update: progress.show(update["doing"]))
-        progress.end()
-        with home.network.open("rb") as installed:
-            shutil.copyfileobj(installed, file)
-    _, terms = load(out)
+    progress = console.progress("Changing the payouts")
+    with explain_interruption("repeat the command with the same options to continue"):
+        terms = authoring.add_stage(home, understood, out, progress.show)
+    progress.end()
     _say_stages(terms, len(stages_of(terms)) - 1, console)
     when = "Now" if args.change == MIGRATE else f"Before {format_time(review['begins'])}"
     console.say(f"Wrote {out}. {when}, every member must update Lucid and run this, the three signers first:")

@@ -15,7 +15,6 @@ from node.exits import DONE, CommandError, UsageError
 from node.sandbox.blocks import FAUCET
 from node.testbed.faucet import Faucet, open_faucet
 from node.tron.addresses import format_address, parse_recipient
-from node.tron.transactions import TrxTransfer
 from pipeline.session import cause
 
 _Result = TypeVar("_Result")
@@ -23,7 +22,7 @@ _Result = TypeVar("_Result")
 
 def create_token(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """Deploy a test token that behaves like USDT."""
-    token = format_address(_with_faucet(args, console, Faucet.usdt))
+    token = format_address(_with_faucet(args.port, console, Faucet.usdt))
     console.say(f"The test token is {token}. Give it as --usdt when you set up the treasury.")
     console.result({"token": token})
     return DONE
@@ -37,22 +36,15 @@ def fund(args: argparse.Namespace, _home: Home, console: Console) -> int:
     if args.usdt and args.token is None:
         raise UsageError("--usdt requires --token: `lucid-node sandbox token` creates one")
     token = parse_recipient(args.token) if args.usdt else None
-
-    async def send(faucet: Faucet) -> None:
-        if args.trx:
-            await faucet.execute(TrxTransfer(faucet.address, to, args.trx))
-        if token is not None:
-            await faucet.pay(token, to, args.usdt)
-
-    _with_faucet(args, console, send)
+    _with_faucet(args.port, console, lambda faucet: faucet.fund(to, args.trx, token, args.usdt))
     console.say(f"Sent {format_amount(args.trx)} TRX and {format_amount(args.usdt)} USDT to {format_address(to)}.")
     console.result({"to": format_address(to), "sun": args.trx, "usdt": args.usdt})
     return DONE
 
 
-def _with_faucet(args: argparse.Namespace, console: Console, use: Callable[[Faucet], Awaitable[_Result]]) -> _Result:
+def _with_faucet(port: int, console: Console, use: Callable[[Faucet], Awaitable[_Result]]) -> _Result:
     async def run() -> _Result:
-        async with open_faucet(f"http://127.0.0.1:{args.port}", FAUCET) as faucet:
+        async with open_faucet(f"http://127.0.0.1:{port}", FAUCET) as faucet:
             return await use(faucet)
 
     console.say("Each transaction takes 19 blocks to become final.")

@@ -1,46 +1,40 @@
 """The `treasury` commands that create, sign and send orders. An order is a JSON file that the signers pass around."""
 
 import argparse
-import json
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
-from pathlib import Path
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
-from consensus.ids import Address
 from node import value_parsers
 from node.amounts import format_amount
 from node.commands.confirming import add_yes, explain_interruption
-from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
 from node.commands.wallet_multisig import print_transaction
 from node.config import Home
 from node.console import Console, format_count, format_time, shell_word
 from node.control.client import ask
-from node.exits import DONE, NO, CheckFailedError, CommandError, UnavailableError, UsageError, reason
-from node.input_files import read_input
-from node.network_spec.membership import current_payouts, joined_network, network_of
+from node.exits import DONE, NO
 from node.payouts.batch import NEEDED
-from node.payouts.kyc import kyc_hash
-from node.payouts.order_api import read_transactions, write_transactions
 from node.payouts.order_calls import (
-    PREPARE_TREASURY_ORDER,
-    REVIEW_TREASURY_ORDER,
     SEND_TREASURY_ORDER,
     TREASURY_ROUTERS,
     OrderReview,
     RouterKeysAndCaps,
-    TreasuryOrder,
     TreasuryRequest,
 )
+from node.payouts.order_files import (
+    ReviewedOrder,
+    check_treasury,
+    create_order,
+    join_orders,
+    manual_payment,
+    review_order,
+    sign_order,
+)
 from node.payouts.purposes import Purpose
-from node.tron.addresses import format_address, parse
-from node.tron.transactions import SignedTransaction, signer_of
-from node.value_parsers import decode_text
-from node.wallet.signers import device_notice, sign_all, signer
-from pipeline import durable
+from node.tron.addresses import format_address
+from node.wallet.signers import SignerChoice, device_notice
 
-ORDER_BYTES_MAX: Final = 256 << 10
 _NEXT: Final = "This writes an order to a file. Nothing happens until two signers have signed it and someone sends it."
 
 
@@ -52,13 +46,7 @@ def move(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def pay(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write an order that pays what one holder is due for a period."""
-    request = TreasuryRequest(action="pay", month=args.month, account=args.account)
-    if args.kyc is not None:
-        _check_network(home)
-        if not args.kyc.strip():
-            raise UsageError("--kyc is empty: give your reference for the person's identity documents")
-        request["kyc"] = kyc_hash(network_of(home), parse(args.account), args.kyc.strip()).hex()
-    return _create(request, args, home, console)
+    return _create(manual_payment(home, args.month, args.account, args.kyc), args, home, console)
 
 
 def reclaim(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -89,11 +77,9 @@ def cancel(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _create(request: TreasuryRequest, args: argparse.Namespace, home: Home, console: Console) -> int:
-    _check_network(home)
-    with _reading_books(console):
-        found = ask(home.path, PREPARE_TREASURY_ORDER, request)
     out = args.out or f"{request['action']}.order"
-    write_new_file(Path(out), _encode(found["order"]))
+    with _reading_books(console):
+        found = create_order(home, request, out)
     _print_review(found, console)
     console.say(f"Wrote {out}. Two of the three signers must run `lucid-node treasury sign {shell_word(out)}`")
     console.result({**found, "file": out})
@@ -112,57 +98,35 @@ def _reading_books(console: Console) -> Iterator[None]:
 
 def read(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Check an order on this node, and show what it does."""
-    console.result(_review(args.file, home, console)[0])
+    console.result(_review(args.file, home, console).review)
     return DONE
 
 
 def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Check an order on this node, show what it does, and add a signature to its file after confirmation."""
-    found, transactions = _review(args.file, home, console)
-    raws = [signed.raw for signed in transactions]
-    if (notice := device_notice(args.by, raws)) is not None:
+    order = _review(args.file, home, console)
+    if (notice := device_notice(args.by, [signed.raw for signed in order.transactions])) is not None:
         console.say(notice)
     if not console.confirm("Sign it?", "nothing was signed", yes=args.yes):
         return NO
-    allowed = [Address(bytes.fromhex(one)) for one in found["signers"]]
-    with signer(home, args.by, args.passphrase_file, allowed) as key:
-        name = format_address(key.address)
-        if key.address not in allowed:
-            raise CheckFailedError(
-                f"{name} is not one of the three signers of the treasury: {', '.join(map(format_address, allowed))}"
-            )
-        if key.address in _signers(transactions):
-            raise CheckFailedError(f"{name} has already signed this order: pass it to the next signer")
-        progress = console.progress("Signing", "", len(raws))
-        signatures = sign_all(key, raws, progress.update)
-        progress.end()
-    added = [SignedTransaction(raw, (signature,)) for raw, signature in zip(raws, signatures, strict=True)]
-    whole = _merge([transactions, added])
-    with suppress(CommandError):  # another signer may have signed the same file in the meantime
-        whole = _merge([whole, read_transactions(_read_order(args.file))])
-    order = TreasuryOrder(request=found["order"]["request"], transactions=write_transactions(whole))
-    try:
-        durable.replace(Path(args.file), _encode(order))
-    except OSError as error:
-        raise UnavailableError(f"{args.file} cannot be written: {reason(error)}") from error
-    signed = len(_signers(whole) & set(allowed))
+    progress = console.progress("Signing", "", len(order.transactions))
+    account, signed = sign_order(home, order, SignerChoice(args.by, args.passphrase_file), progress.update)
+    progress.end()
     ready = f"To carry it out, run `lucid-node treasury send {shell_word(args.file)}`"
-    console.say(f"Signed by {name}. {ready if signed >= NEEDED else 'One more signer is needed.'}")
-    console.result({"file": args.file, "signer": parse(name), "signatures": signed})
+    console.say(f"Signed by {format_address(account)}. {ready if signed >= NEEDED else 'One more signer is needed.'}")
+    console.result({"file": args.file, "signer": account, "signatures": signed})
     return DONE
 
 
 def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Broadcast an order that has two signatures, and wait until it is final."""
-    _check_network(home)
-    copies = [_read_order(name) for name in args.file]
-    whole = _merge([read_transactions(copy) for copy in copies])
-    order = TreasuryOrder(request=copies[0]["request"], transactions=write_transactions(whole))
-    progress = console.progress("Sending", "", len(whole))
+    order = join_orders(home, args.file)
+    count = len(order["transactions"])
+    progress = console.progress("Sending", "", count)
     with explain_interruption("repeat the command to continue; nothing is sent twice"):
         found = ask(home.path, SEND_TREASURY_ORDER, order, progress=lambda update: progress.update(update["done"]))
     progress.end()
-    done = f"The order is final on TRON, in {format_count(len(whole), 'transaction')}:"
+    done = f"The order is final on TRON, in {format_count(count, 'transaction')}:"
     console.say(done if found["sent"] else "This order was carried out before, and nothing was sent now:")
     for name in found["txids"]:
         console.say(f"  {name}")
@@ -174,7 +138,7 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def routers(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Show the routers with their balances, keys and caps, and any pending change."""
-    _check_network(home)
+    check_treasury(home)
     found = ask(home.path, TREASURY_ROUTERS)
     for router in found["routers"]:
         states = ["KYC" if router["kyc"] else "plain", f"version {router['version']}"]
@@ -204,28 +168,16 @@ def _format_settings(settings: RouterKeysAndCaps) -> dict[str, str]:
     }
 
 
-# Order files
-
-
-def _check_network(home: Home) -> None:
-    home.check()
-    if current_payouts(joined_network(home)) is None:
-        raise UsageError(f"the network of {home.path} has no treasury: see `lucid-node payout setup --help`")
-
-
-def _review(name: str, home: Home, console: Console) -> tuple[OrderReview, list[SignedTransaction]]:
+def _review(name: str, home: Home, console: Console) -> ReviewedOrder:
     """Have the node check an order, and print its findings and the decoded bytes that are signed."""
-    _check_network(home)
-    order = _read_order(name)
-    transactions = read_transactions(order)
     with _reading_books(console):
-        found = ask(home.path, REVIEW_TREASURY_ORDER, order)
-    console.say(f"This node builds the same {format_count(len(transactions), 'transaction')}:")
-    for signed in transactions:
+        order = review_order(home, name)
+    console.say(f"This node builds the same {format_count(len(order.transactions), 'transaction')}:")
+    for signed in order.transactions:
         print_transaction(home, signed, console)
     console.say("")
-    _print_review(found, console)
-    return found, transactions
+    _print_review(order.review, console)
+    return order
 
 
 def _print_review(found: OrderReview, console: Console) -> None:
@@ -237,36 +189,6 @@ def _print_review(found: OrderReview, console: Console) -> None:
         f"It burns up to {format_amount(found['sun'])} of the treasury's TRX, "
         f"and must be sent by {format_time(found['expires'])}."
     )
-
-
-def _read_order(name: str) -> TreasuryOrder:
-    """Read an order's file. The daemon checks the fields of its request."""
-    data = read_input(name, ORDER_BYTES_MAX, "treasury order")
-    with suppress(ValueError, KeyError, TypeError, RecursionError):
-        document = json.loads(decode_text(data))
-        order = TreasuryOrder(request=document["request"], transactions=document["transactions"])
-        if isinstance(document["request"], dict):
-            return order
-    raise UsageError(f"{name} is not a treasury order: `lucid-node treasury --help` lists the commands that write one")
-
-
-def _encode(order: TreasuryOrder) -> bytes:
-    return json.dumps(order, indent=1).encode() + b"\n"
-
-
-def _signers(transactions: Sequence[SignedTransaction]) -> set[Address]:
-    """Return the accounts that have signed every transaction."""
-    return set.intersection(*({signer_of(raw, one) for one in signatures} for raw, signatures in transactions))
-
-
-def _merge(copies: Sequence[Sequence[SignedTransaction]]) -> list[SignedTransaction]:
-    """Join the signatures of several copies of one order. Raises UsageError for different orders."""
-    if len({tuple(signed.raw for signed in copy) for copy in copies}) > 1:
-        raise UsageError("these files contain different orders: send one order at a time")
-    return [
-        SignedTransaction(same[0].raw, tuple(dict.fromkeys(one for signed in same for one in signed.signatures)))
-        for same in zip(*copies, strict=True)
-    ]
 
 
 def add_commands(parser: CommandParser) -> None:

@@ -16,7 +16,14 @@ from node.config import Home
 from node.console import Console, format_time
 from node.control.client import ask
 from node.exits import DONE, NO, UsageError
-from node.payouts.calls import TRON_ACCOUNT, TRON_ORDER, TronAccountSummary, TronOrderArguments, TronOrderResult
+from node.payouts.calls import (
+    TRON_ACCOUNT,
+    TRON_ORDER,
+    TronAccountSummary,
+    TronOrderArguments,
+    TronOrderResult,
+    accepted_fee,
+)
 from node.tron.addresses import format_address, parse, parse_recipient
 from node.value_parsers import withdrawal
 
@@ -77,46 +84,54 @@ def withdraw(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Send USDT or TRX to an address. Exit with 1 if the user declines."""
     to = format_address(parse_recipient(args.to))
     try:
-        coin, args.amount = withdrawal(" ".join(args.amount))
+        coin, amount = withdrawal(" ".join(args.amount))
     except argparse.ArgumentTypeError as error:
         raise UsageError(str(error)) from None
     action = "send_trx" if coin == "trx" else "withdraw"
-    return _confirm_and_send(args, home, console, action, f"{{amount}} {coin.upper()} will be sent to {to}.", to=to)
+    return _confirm_and_send(
+        args, home, console, action, f"{{amount}} {coin.upper()} will be sent to {to}.", amount, to
+    )
 
 
 def stake(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Stake TRX to obtain energy, the TRON resource that pays for contract calls such as USDT transfers."""
     gives = "Staking {amount} TRX gives {energy_a_day} energy per day, which saves up to {saves} TRX per day."
-    return _confirm_and_send(
-        args, home, console, "stake", f"{gives} The TRX can be claimed {{unfreeze_days}} days after `wallet unstake`."
-    )
+    summary = f"{gives} The TRX can be claimed {{unfreeze_days}} days after `wallet unstake`."
+    return _confirm_and_send(args, home, console, "stake", summary, args.amount)
 
 
 def unstake(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Start to release staked TRX, which can be claimed after TRON's waiting period."""
     summary = "{amount} TRX will stop giving energy, and can be claimed in {unfreeze_days} days."
-    return _confirm_and_send(args, home, console, "unstake", summary)
+    return _confirm_and_send(args, home, console, "unstake", summary, args.amount)
 
 
 def claim(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Return unstaked TRX to the spendable balance once its waiting period has ended."""
-    args.amount = None
-    return _confirm_and_send(args, home, console, "claim", "{amount} TRX will return to the balance.")
+    return _confirm_and_send(args, home, console, "claim", "{amount} TRX will return to the balance.", None)
 
 
 def lend(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Delegate energy (TRON's resource for contract calls) to another account, or end the delegation."""
     to = format_address(parse(args.to) if args.back else parse_recipient(args.to))
     action, summary = ("take_back", "will be taken back from") if args.back else ("lend", "will be lent to")
-    return _confirm_and_send(args, home, console, action, f"The energy of {{amount}} TRX {summary} {to}.", to=to)
+    return _confirm_and_send(
+        args, home, console, action, f"The energy of {{amount}} TRX {summary} {to}.", args.amount, to
+    )
 
 
 def _confirm_and_send(
-    args: argparse.Namespace, home: Home, console: Console, action: str, summary: str, to: str | None = None
+    args: argparse.Namespace,
+    home: Home,
+    console: Console,
+    action: str,
+    summary: str,
+    amount: int | None,
+    to: str | None = None,
 ) -> int:
     """Show a transaction's effect and fee, ask for confirmation, send it, and wait until it is final."""
     home.check()
-    order = TronOrderArguments(do=action, amount=args.amount)
+    order = TronOrderArguments(do=action, amount=amount)
     if to is not None:
         order["to"] = to
     if args.account is not None:
@@ -154,7 +169,7 @@ def _confirm_and_send(
         **order,
         "amount": quote["amount"],
         "name": os.urandom(16).hex(),
-        "most": quote["sun"] + quote["sun"] // 10,
+        "most": accepted_fee(quote),
     }
     try:
         with explain_interruption("wait ten minutes and check `lucid-node wallet` before you repeat it"):

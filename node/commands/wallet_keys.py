@@ -1,17 +1,13 @@
 """The `wallet keys` commands: list this machine's TRON signing keys, and generate one in a PKCS#11 token."""
 
 import argparse
-from collections.abc import Iterator
 
-from consensus.ids import Address
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
-from node.exits import DONE, CommandError, UnavailableError, UsageError
-from node.secp256k1 import address_of
+from node.exits import DONE, CommandError
 from node.tron.addresses import format_address
-from node.wallet.passphrases import unlock
-from node.wallet.signers import DeviceSigner, parse_signer, signer
+from node.wallet.signers import create_token_key, list_signers
 
 
 def show(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -21,7 +17,7 @@ def show(args: argparse.Namespace, home: Home, console: Console) -> int:
     absent = list[dict[str, str]]()
     for kind in ("vault", "pkcs11", "ledger"):
         try:
-            for name, address in _signers(home, kind, args.passphrase_file):
+            for name, address in list_signers(home, kind, args.passphrase_file):
                 found.append({"signer": name, "account": address, "tron": format_address(address)})
                 console.say(f"{name}\n  on this network 0x{address.hex()}\n  on TRON         {format_address(address)}")
         except CommandError as error:
@@ -34,45 +30,13 @@ def show(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
-def _signers(home: Home, kind: str, passphrase_file: str | None) -> Iterator[tuple[str, Address]]:
-    if kind == "pkcs11":
-        from node.wallet import pkcs11_token
-
-        found = pkcs11_token.accounts(home.config())
-        if not found:
-            raise UnavailableError(
-                "no PKCS#11 token has a key that is visible without its PIN: "
-                "`lucid-node wallet keys new --in pkcs11:TOKEN` creates one"
-            )
-        for name, public in found.items():
-            yield f"pkcs11:{name}", DeviceSigner(public, bytes).address
-    elif kind == "vault":
-        secrets = unlock(home, passphrase_file)
-        yield kind, secrets.address
-        for key in secrets.former:
-            yield f"vault:{format_address(address_of(key))}", address_of(key)
-    else:
-        with signer(home, kind) as one:
-            yield kind, one.address
-
-
 def new(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Generate a non-exportable signing key in a PKCS#11 token."""
-    from node.wallet import pkcs11_token
-
     home.check()
-    kind, name = parse_signer(args.place)
-    place, _, label = name.partition("/")
-    if kind != "pkcs11" or not place:
-        raise UsageError(f"{args.place} does not name a PKCS#11 token: write pkcs11:TOKEN or pkcs11:TOKEN/KEY")
-    with pkcs11_token.token(home.config(), place, writes=True) as session:
-        made = pkcs11_token.generate_key(session, label or pkcs11_token.LABEL)
-    address = DeviceSigner(made.public, bytes).address
-    console.say(
-        f"Created the key pkcs11:{place}/{made.label}. It cannot be copied: if the token is lost, so is the key."
-    )
+    name, address = create_token_key(home, args.place)
+    console.say(f"Created the key {name}. It cannot be copied: if the token is lost, so is the key.")
     console.say(f"  on this network 0x{address.hex()}\n  on TRON         {format_address(address)}")
-    console.result({"signer": f"pkcs11:{place}/{made.label}", "account": address, "tron": format_address(address)})
+    console.result({"signer": name, "account": address, "tron": format_address(address)})
     return DONE
 
 

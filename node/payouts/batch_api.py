@@ -133,9 +133,7 @@ class PayoutPauseApi:
 
 
 class BatchApi:
-    """The daemon calls that prepare, review and send payout batches. `signers` returns the treasury's current
-    signers.
-    """
+    """The daemon calls that prepare, review and send batches. `signers` returns the treasury's current signers."""
 
     def __init__(
         self,

@@ -518,3 +518,8 @@ class TronCheckResult(TypedDict):
 TRON_CHECK: Final = DaemonCall(
     "tron_check", NoFields, TronCheckResult, "Check each TRON node against what payouts need from it."
 )
+
+
+def accepted_fee(quote: TronOrderResult) -> int:
+    """Return the highest fee, in sun, that a user accepts by confirming a quote. Prices can rise in the meantime."""
+    return quote["sun"] + quote["sun"] // 10

@@ -241,9 +241,7 @@ class PayoutSender:
         return Counter(row.state.name.lower() for row in rows if row is not None)
 
     async def _check_approvals(self, file: BatchFile) -> tuple[list[PayrollOrder], list[Approval]]:
-        """Return a batch's transactions and the current signers' approvals. Raises CheckFailedError if there are too
-        few.
-        """
+        """Return a batch's transactions and the current signers' approvals. Raises CheckFailedError if too few."""
         orders = transactions(file.network, self._payouts, file.batch)
         now = await self._signers()
         approvals = [approval for approval in file.approvals if approval.signer in now]

@@ -100,9 +100,7 @@ class BatchInbox:
         self._one = trio.Lock()
 
     async def take(self, file: BatchFile) -> WaitingBatch:
-        """Store a batch, merging its signatures with those already here. Raises CheckFailedError or
-        UnavailableError.
-        """
+        """Store a batch, merged with the signatures already here. Raises CheckFailedError or UnavailableError."""
         if file.network != self._network:
             raise CheckFailedError("this batch belongs to another network")
         if file.batch.expires <= self._now():

@@ -45,9 +45,7 @@ class PayrollApi:
         control.register(calls.PAYOUTS, self._payouts)
 
     async def _payroll(self, request: Request[PayrollArguments]) -> PayrollResult:
-        """Calculate a payout period's payroll, by default the last finished one; return its totals and its file's
-        path.
-        """
+        """Calculate a period's payroll (default: the last finished one); return its totals and its file's path."""
         month = request.args.get("month")
         last = self._closing.last
         if month is None:

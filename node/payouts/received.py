@@ -20,9 +20,7 @@ from node.tron.routers import PayoutReason, parse_paid_event
 from pipeline import durable
 
 STEP_MS: Final = 30 * 86_400_000
-"""Progress is stored after this much TRON time, because scanning a year takes 4,000 requests and one is likely to
-fail.
-"""
+"""The TRON time after which progress is stored. Scanning a year takes 4,000 requests, and one is likely to fail."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from consensus.encoding import MalformedError
 from consensus.ids import Address
 from node.amounts import format_amount
-from node.exits import UnavailableError
+from node.exits import CheckFailedError, UnavailableError
 from node.payouts.batch import NEEDED
 from node.tron.addresses import format_address
 from node.tron.transactions import (
@@ -96,3 +96,12 @@ async def missing_signers(tron: Tron, signed: SignedTransaction) -> tuple[Addres
 def _plain(permission: TronPermission) -> tuple[int, frozenset[tuple[Address, int]], bytes]:
     """Return a permission in a form that ignores its name and the order of its keys."""
     return permission.threshold, frozenset(permission.keys), permission.operations
+
+
+def check_is_signer(account: Address, signers: Collection[Address]) -> None:
+    """Raise CheckFailedError unless an account is one of the treasury's signers."""
+    if account not in signers:
+        raise CheckFailedError(
+            f"{format_address(account)} is not one of the three signers of the treasury: "
+            f"{', '.join(map(format_address, signers))}"
+        )

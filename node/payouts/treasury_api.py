@@ -27,9 +27,7 @@ SIGNED: Final = "signed"
 
 
 class TreasuryApi:
-    """The daemon calls that change the treasury's signers. `signing` returns the accounts that should be the
-    signers.
-    """
+    """The daemon calls that change the treasury's signers. `signing` returns the accounts that should sign."""
 
     def __init__(
         self,

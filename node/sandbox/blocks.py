@@ -295,9 +295,7 @@ class Sandbox:
         self.blocks.append(SandboxBlock(number, name, ms, parent, root, tuple(transactions), tuple(receipts), price))
 
     def fork(self, blocks: int) -> None:
-        """Simulate a fork by reverting the last blocks and their transactions. Raises ValueError if one of them is
-        final.
-        """
+        """Simulate a fork by reverting the last blocks and their transactions. Raises ValueError for a final one."""
         if not 0 < blocks <= (most := self.head.number - self.solid.number):
             raise ValueError(f"cannot revert {blocks} blocks: only {most} are not solid yet")
         self._do("undo", blocks)
@@ -320,9 +318,7 @@ class Sandbox:
         self._next = None
 
     def set_factor(self, contract: Address, factor: int) -> None:
-        """Set the surcharge on a heavily used contract's energy cost, in units of 1/10,000. USDT's is at most
-        34,000.
-        """
+        """Set the surcharge on a busy contract's energy cost, in units of 1/10,000. USDT's is at most 34,000."""
         self._do("factor", contract.hex(), factor)
 
     def _factor(self, contract: str, factor: int) -> None:

@@ -54,9 +54,7 @@ class CodeRun(NamedTuple):
 
 
 class _Priced:
-    """Prices a call: sending value costs extra, more so to a new account. All but 1/64 of the remaining energy can be
-    forwarded.
-    """
+    """Prices a call. Sending value costs extra, more so to a new account; 63/64 of the energy can be forwarded."""
 
     has_value = False
     """Whether this kind of call can send value."""

@@ -21,6 +21,7 @@ from node.tron.transactions import (
     Deploy,
     Operation,
     SignedTransaction,
+    TrxTransfer,
     deployed_at,
     draft,
     txid,
@@ -61,6 +62,13 @@ class Faucet:
     async def pay(self, usdt: Address, to: Address, amount: int) -> None:
         """Transfer test tokens to an account."""
         await self.execute(ContractCall(self.address, usdt, routers.call("transfer(address,uint256)", to, amount)))
+
+    async def fund(self, to: Address, sun: int, token: Address | None, amount: int) -> None:
+        """Send an account TRX, test tokens or both."""
+        if sun:
+            await self.execute(TrxTransfer(self.address, to, sun))
+        if token is not None:
+            await self.pay(token, to, amount)
 
 
 @asynccontextmanager

@@ -94,9 +94,7 @@ class TronNodes:
         compared: Callable[[Found], Any] = lambda found: found,
         tries: int = TRIES,
     ) -> Found:
-        """Return the result on which two nodes agree. Raises UnavailableError, naming both, if they keep
-        disagreeing.
-        """
+        """Return the result on which two nodes agree. Raises UnavailableError, naming both, if they never do."""
         while True:
             (first, one), *others = await self._collect(ask)
             differing = [(node, other) for node, other in others if compared(other) != compared(one)]

@@ -80,9 +80,7 @@ class RouterSettings(NamedTuple):
 
 
 class Attestation(NamedTuple):
-    """The compliance key's statement that it has identified a payment's recipient, with a KYC hash and an expiry in
-    seconds.
-    """
+    """The compliance key's statement that it has identified a recipient, with a KYC hash and an expiry in seconds."""
 
     kyc: Digest
     expires_s: int

@@ -172,9 +172,7 @@ class Tron(WorkerClient):
         return Prices(*await self._ask("prices"))
 
     async def send(self, signed: SignedTransaction) -> None:
-        """Broadcast a transaction that the caller has stored; repeating this is harmless. Raises
-        BroadcastRefusedError.
-        """
+        """Broadcast a transaction that the caller has stored; repeating is harmless. Raises BroadcastRefusedError."""
         await self._ask("send", *signed)
 
     async def outcome(self, name: Digest, expires_ms: int) -> Outcome:

@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
 from consensus.ids import Address, keccak256
+from node.output_files import output
 
 WORK: Final = {"n": 1 << 17, "r": 8, "p": 1}
 """The scrypt parameters: 128 MiB, like the vault. ethers uses the same, and MetaMask accepts them."""
@@ -43,3 +44,14 @@ def keystore(secret: bytes, address: Address, passphrase: bytes) -> bytes:
         },
         indent=2,
     ).encode()
+
+
+def create_account(out: str, passphrase: bytes) -> Address:
+    """Generate an account, write its key to a new keystore file, and return its address."""
+    from node.secp256k1 import address_of  # slow to load, and the other account commands do not need it
+
+    secret = os.urandom(32)
+    address = address_of(secret)
+    with output(out) as file:
+        file.write(keystore(secret, address, passphrase))
+    return address

@@ -86,9 +86,7 @@ class LedgerDevice:
         """The uncompressed public key: 4 ‖ x 32 ‖ y 32."""
 
     def sign(self, raw: bytes) -> bytes:
-        """Show a transaction for confirmation, and return r 32 ‖ s 32 ‖ v 1. Raises CheckFailedError if it is
-        rejected.
-        """
+        """Show a transaction for confirmation, and return r 32 ‖ s 32 ‖ v 1. Raises CheckFailedError on rejection."""
         parts = [self._path]
         answer = b""
         decoded = RAW.FromString(raw)

@@ -1,6 +1,4 @@
-"""Reading passphrases from a file, a file named in the environment or the terminal, and unlocking the vault with
-them.
-"""
+"""Reads passphrases from a file, a file named in the environment or the terminal, and unlocks the vault."""
 
 import getpass
 import os
@@ -67,9 +65,7 @@ def _in_file(name: str, what: str = "passphrase") -> list[bytes]:
 
 
 def _read(name: str, what: str) -> bytes:
-    """Read a small file. The contents of a pipe are cached, because it can be read only once but may be needed
-    twice.
-    """
+    """Read a small file. A pipe's contents are cached, because it can be read only once but may be needed twice."""
     if name in _PIPED:
         return _PIPED[name]
     try:

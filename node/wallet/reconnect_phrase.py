@@ -22,7 +22,6 @@ from node.exits import UsageError
 from node.wallet.vault import MEMORY_BYTES, OPS
 
 WORDS: Final = 5
-KEY_BYTES: Final = 32
 _CONSONANTS = "bdfghjklmnprstvz"
 _VOWELS = "aiou"
 _PLACES: Final = ((12, _CONSONANTS), (10, _VOWELS), (6, _CONSONANTS), (4, _VOWELS), (0, _CONSONANTS))

@@ -139,6 +139,14 @@ def device_notice(spec: str, raws: Iterable[bytes]) -> str | None:
     return None
 
 
+@dataclass(frozen=True, slots=True)
+class SignerChoice:
+    """The key to sign with: its specifier, and the file with the vault's passphrase (default: prompt)."""
+
+    spec: str = "vault"
+    passphrase_file: str | None = None
+
+
 @contextmanager
 def signer(
     home: Home, spec: str = "vault", passphrase_file: str | None = None, wanted: Collection[Address] = ()
@@ -182,3 +190,39 @@ def signer(
             "`pkcs11:TOKEN/KEY` for a key in a token, `ledger` for the first account of a Ledger, "
             "or `ledger:1` for its second"
         )
+
+
+def list_signers(home: Home, kind: str, passphrase_file: str | None) -> Iterator[tuple[str, Address]]:
+    """Yield the specifier and account of each key of a kind: vault, pkcs11 or ledger. Raises CommandError."""
+    if kind == "pkcs11":
+        from node.wallet import pkcs11_token
+
+        accounts = pkcs11_token.accounts(home.config())
+        if not accounts:
+            raise UnavailableError(
+                "no PKCS#11 token has a key that is visible without its PIN: "
+                "`lucid-node wallet keys new --in pkcs11:TOKEN` creates one"
+            )
+        for name, public in accounts.items():
+            yield f"pkcs11:{name}", DeviceSigner(public, bytes).address
+    elif kind == "vault":
+        secrets = unlock(home, passphrase_file)
+        yield kind, secrets.address
+        for key in secrets.former:
+            yield f"vault:{format_address(address_of(key))}", address_of(key)
+    else:
+        with signer(home, kind) as device:
+            yield kind, device.address
+
+
+def create_token_key(home: Home, spec: str) -> tuple[str, Address]:
+    """Generate a non-exportable key in a PKCS#11 token, and return its specifier and account."""
+    from node.wallet import pkcs11_token
+
+    kind, name = parse_signer(spec)
+    token, _, label = name.partition("/")
+    if kind != "pkcs11" or not token:
+        raise UsageError(f"{spec} does not name a PKCS#11 token: write pkcs11:TOKEN or pkcs11:TOKEN/KEY")
+    with pkcs11_token.token(home.config(), token, writes=True) as session:
+        key = pkcs11_token.generate_key(session, label or pkcs11_token.LABEL)
+    return f"pkcs11:{token}/{key.label}", DeviceSigner(key.public, bytes).address

@@ -3,7 +3,7 @@
 import secrets
 from argparse import ArgumentTypeError
 from base64 import b64decode
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final, TypeVar
 
@@ -39,6 +39,7 @@ from node.payouts.calls import (
     SendBatchArguments,
     TronOrderArguments,
     WaitArguments,
+    accepted_fee,
 )
 from node.payouts.inbox import batch_id, list_batches
 from node.payouts.send_problems import read_problems
@@ -90,7 +91,7 @@ def payouts(home: Home) -> dict[str, Any]:
     return facts
 
 
-def _describe_batch(home: Home, file: BatchFile, duties: PayoutDuties | None) -> dict[str, Any]:
+def _describe_batch(home: Home, file: BatchFile, duties: PayoutDuties | None) -> dict[str, object]:
     """Describe a payment batch, including whether this node calculates the same payments."""
     batch = file.batch
     signed = {approval.signer.hex() for approval in file.approvals}
@@ -185,9 +186,7 @@ async def preview_withdrawal(request: Request, ask: DaemonClientDep, sent: Form)
     if (amount := _read(dollars_or_all, sent["amount"] or "all")) is not None:
         order["amount"] = amount
     quote = await ask(TRON_ORDER, order)
-    return page(
-        request, "withdrawal.html", quote=quote, name=secrets.token_hex(16), most=quote["sun"] + quote["sun"] // 10
-    )
+    return page(request, "withdrawal.html", quote=quote, name=secrets.token_hex(16), most=accepted_fee(quote))
 
 
 @router.post("/withdraw/yes", dependencies=PAYS)
@@ -209,7 +208,7 @@ class _SubmittedError(LucidError):
 
 
 def _submit_order(home: Home, order: TronOrderArguments) -> None:
-    def stop_waiting(_facts: Mapping[str, Any]) -> None:
+    def stop_waiting(_facts: object) -> None:
         raise _SubmittedError
 
     with suppress(_SubmittedError):

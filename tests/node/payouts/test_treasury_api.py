@@ -14,12 +14,12 @@ from hypothesis import strategies as st
 
 from consensus.ids import Address, Digest
 from node.cli import main
-from node.commands.wallet_multisig import _read_transaction
 from node.config import Home
 from node.control.server import ControlServer
 from node.exits import UsageError
 from node.log import EventLog
 from node.network_spec.payout_config import Payouts
+from node.payouts.transaction_files import read_transaction
 from node.payouts.treasury import multisig_permissions
 from node.payouts.treasury_api import TreasuryApi
 from node.sandbox.blocks import FAUCET, FAUCET_ADDRESS
@@ -142,4 +142,4 @@ def test_file_without_a_transaction_is_rejected(data: bytes) -> None:
         file.write(data)
         file.flush()
         with pytest.raises(UsageError, match="do not sign it"):
-            _read_transaction(file.name)
+            read_transaction(file.name)

@@ -13,19 +13,18 @@ import trio
 from consensus.ids import Address, Digest, Millis
 from consensus.rewards.revenue import USDT
 from node.cli import main
-from node.commands.payout import _compliance_key
-from node.commands.treasury_orders import ORDER_BYTES_MAX
 from node.config import Home
-from node.console import Console
 from node.control.client import ask
 from node.control.server import ControlServer
 from node.exits import CheckFailedError, UnavailableError
 from node.log import EventLog
 from node.network_spec.payout_config import Payouts
+from node.payouts.batch_files import compliance_key
 from node.payouts.calls import PAYOUT_DUTIES
 from node.payouts.income import ignore_progress
 from node.payouts.month_close import PayrollCalculator
 from node.payouts.order_api import TreasuryOrderApi, read_transactions
+from node.payouts.order_files import ORDER_BYTES_MAX
 from node.payouts.order_plans import PARTS_MAX, OrderPlanner
 from node.payouts.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll, payment_id
 from node.payouts.payroll_api import _receipt
@@ -306,7 +305,7 @@ async def test_keys_are_replaced_while_paused_and_nodes_follow(
         for home, has_keys in zip(nodes.homes[:2], (False, True), strict=True):
             duties = await trio.to_thread.run_sync(ask, home.path, PAYOUT_DUTIES)
             assert (duties["attests"], duties["pauses"]) == (has_keys, has_keys)
-        attesting = await trio.to_thread.run_sync(_compliance_key, nodes.homes[1], stage.payouts, Console())
+        attesting = await trio.to_thread.run_sync(compliance_key, nodes.homes[1], stage.payouts, pytest.fail)
         assert attesting == address_of(new_key)
         assert len(await stage.pause(new_key, pause=False)) == 2
 
