@@ -1,6 +1,5 @@
 """Changes the address at which this node is paid, through the daemon or without it."""
 
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -8,7 +7,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from consensus.encoding import MalformedError
-from consensus.ids import Address, Millis
+from consensus.ids import Address
 from consensus.records import pack
 from node.config import Home
 from node.control.client import DaemonStartingError, NoDaemonError, ask
@@ -25,6 +24,7 @@ from node.secp256k1 import address_of
 from node.tron.addresses import format_address
 from node.wallet.passphrases import unlock
 from pipeline import durable
+from pipeline.clock import wall_ms
 
 DEFAULT_FILE: Final = "elsewhere.wish"
 
@@ -84,7 +84,7 @@ def _sign_offline(home: Home, secret: bytes, books: int, to: Address) -> bytes:
     """Sign a request, store it for the daemon to record, and return its encoding."""
     network = network_of(home)
     earlier = load_request(home.payout_requests, network, books, address_of(secret))
-    request = sign_address(secret, network, books, to, next_date(Millis(time.time_ns() // 1_000_000), earlier))
+    request = sign_address(secret, network, books, to, next_date(wall_ms(), earlier))
     store_request(home.payout_requests, request)
     return pack(request)
 

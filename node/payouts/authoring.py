@@ -1,11 +1,9 @@
 """The actions of a network's author: setting up payouts, and adding a stage to them."""
 
 import shutil
-import time
 from collections.abc import Callable
 from pathlib import Path
 
-from consensus.ids import Millis
 from consensus.records import unpack
 from node.config import Home
 from node.control.client import ask
@@ -17,6 +15,7 @@ from node.output_files import output
 from node.payouts.calls import FOUND_PAYOUTS, FoundPayoutsArguments
 from node.payouts.stage_calls import ADD_STAGE, StageArguments
 from node.wallet.passphrases import unlock
+from pipeline.clock import wall_ms
 
 
 def terms_to_set_up(home: Home, passphrase_file: str | None) -> NetworkTerms:
@@ -38,7 +37,7 @@ def set_up_payouts(
     """Create the treasury and the routers on TRON, and return the unsigned revision that names them."""
     created = ask(home.path, FOUND_PAYOUTS, request, progress=lambda update: progress(update["doing"]))
     payouts = unpack(Payouts, bytes.fromhex(created["payouts"]))
-    now = Millis(time.time_ns() // 1_000_000)
+    now = wall_ms()
     return PayingTerms(
         terms.genesis, terms.sequence + 1, now, terms.bootstrap, payouts, adoption_era=terms.adoption_era
     )

@@ -7,7 +7,6 @@
 import json
 import os
 import socket
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from functools import partial
@@ -29,6 +28,7 @@ from node.sandbox.fronts import CLOSED, HISTORY_QUERIES, KEY_HEADER, SOLID_ENDPO
 from node.sandbox.wallet_api import WalletApi
 from node.tron.addresses import parse
 from node.tron.messages import UNREADABLE
+from pipeline.clock import wall_ms
 
 BODY_BYTES_MAX: Final = 2 << 20
 BRACKETS_MAX: Final = 20_000
@@ -289,7 +289,7 @@ async def serve_sandbox(
     Raises UnavailableError if a port or the directory is in use.
     """
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with closing(Sandbox(folder / "blocks", lambda: time.time_ns() // 1_000_000, lag, height)) as sandbox:
+    with closing(Sandbox(folder / "blocks", wall_ms, lag, height)) as sandbox:
         async with trio.open_nursery() as nursery:
             server = SandboxServer(sandbox, block_ms, nursery)
             failure: UnavailableError | None = None

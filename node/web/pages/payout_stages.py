@@ -11,6 +11,8 @@ from node.amounts import format_amount
 from node.config import Home
 from node.control.client import NoDaemonError, ask
 from node.exits import CommandError, UsageError
+from node.joining.enrolment import FoundNetwork
+from node.joining.revisions import install_revision
 from node.network_spec.calls import EXPLAIN, RELOAD_NETWORK
 from node.network_spec.description import text_of
 from node.network_spec.membership import (
@@ -19,7 +21,6 @@ from node.network_spec.membership import (
     load,
     no_network_error,
     parse_network_file,
-    save_network_file,
 )
 from node.network_spec.network_file import NetworkTerms, newer, qr_text, stages_of
 from node.network_spec.payout_config import ledger_mode
@@ -101,7 +102,7 @@ def _read_revision(home: Home, text: str) -> tuple[NetworkTerms, Signed, Network
 
 def _install(home: Home, text: str) -> None:
     _, signed, terms = _read_revision(home, text)
-    save_network_file(home, text_of(signed, terms), first=False)
+    install_revision(home, FoundNetwork(signed, terms), "this file")
     with suppress(NoDaemonError):  # it reads the file when it starts
         ask(home.path, RELOAD_NETWORK)
 
