@@ -9,7 +9,7 @@ import urllib.request
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypedDict
 
 import trio
 
@@ -19,6 +19,15 @@ from pipeline.child import Child, child
 
 START_S: Final = 60.0
 ANSWER_S: Final = 60.0
+
+
+class RequestCounts(TypedDict):
+    """A front's numbers of requests, of refused ones, of bans, and of requests by path."""
+
+    requests: int
+    refused: int
+    bans: int
+    paths: dict[str, int]
 
 
 class RunningSandbox(NamedTuple):
@@ -76,9 +85,10 @@ class RunningSandbox(NamedTuple):
         """Change a chain parameter, such as "getEnergyFee"."""
         await self.ask("sandbox/parameter", name=name, value=value)
 
-    async def counts(self, front: int = 0) -> dict[str, object]:
-        """Return the numbers of `requests`, of `refused` ones, of `bans`, and of requests by path (`paths`)."""
-        return dict(await self.ask("sandbox/counts", front=front))
+    async def counts(self, front: int = 0) -> RequestCounts:
+        """Return a front's counts of requests."""
+        counts: RequestCounts = await self.ask("sandbox/counts", front=front)
+        return counts
 
     async def front(self, kind: str, **settings: Any) -> "RunningFront":
         """Serve the chain also as a "lite", "provider" or "full" node. The keywords are `fronts.FrontSettings`."""
@@ -99,7 +109,7 @@ class RunningFront(NamedTuple):
         """Change some of the front's `fronts.FrontSettings`."""
         await self.sandbox.ask("sandbox/change", front=self.number, settings=settings)
 
-    async def counts(self) -> dict[str, object]:
+    async def counts(self) -> RequestCounts:
         """Return the front's counts of requests, as `RunningSandbox.counts` does."""
         return await self.sandbox.counts(self.number)
 

@@ -188,7 +188,7 @@ class WalletApi:
         address, holding = self._holding(asked)
         if holding is None:
             return {}
-        response = {
+        response: dict[str, object] = {
             "freeNetLimit": self._world.parameters["getFreeNetLimit"],
             "TotalNetLimit": self._world.parameters["getTotalNetLimit"],
             "TotalNetWeight": self._world.staked[BANDWIDTH] // TRX,

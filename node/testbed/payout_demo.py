@@ -130,7 +130,7 @@ class Payday:
         """Print how many requests each TRON node has received."""
         for name, fronts in self._fronts.items():
             counts = [await front.counts() for front in fronts]
-            requests, bans = (sum(count[what] for count in counts) for what in ("requests", "bans"))
+            requests, bans = sum(count["requests"] for count in counts), sum(count["bans"] for count in counts)
             if not requests:
                 raise CheckFailedError(f"no node has asked {name}: check tron.nodes in {self._homes[0].settings}")
             self._console.say(f"The nodes sent {requests:,} requests to {name}; bans: {bans}.")

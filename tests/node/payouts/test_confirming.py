@@ -1,10 +1,11 @@
-"""`payout setup`, `attest` and `send` as they are typed: what they show, and that a refusal changes nothing."""
+"""`payout setup`, `attest`, `sign` and `send` as they are typed: what they show, and that a refusal changes nothing."""
 
 import os
 import sys
 from dataclasses import replace
 from io import StringIO
 from pathlib import Path
+from typing import Any
 
 import pytest
 import trio
@@ -15,12 +16,12 @@ from node.commands.confirming import describe_cost, explain_interruption
 from node.config import Home
 from node.console import Console
 from node.control.server import ControlServer, Request
-from node.exits import UnavailableError, UsageError
+from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.network_spec.membership import current_payouts, joined_network, network_of
 from node.network_spec.network_file import TIMINGS, Carrier, Mode
 from node.payouts.batch import BatchFile, read_batch
 from node.payouts.batch_api import PayoutSetupApi
-from node.payouts.calls import SEND_BATCH, SendBatchArguments, SendBatchResult
+from node.payouts.calls import REVIEW_BATCH, SEND_BATCH, SendBatchArguments, SendBatchResult
 from node.testbed.devnet import create_nodes
 from node.tron.addresses import format_address
 from node.tron.transactions import TrxTransfer
@@ -81,10 +82,24 @@ async def test_person_is_asked_and_a_script_is_not(tmp_path: Path, monkeypatch: 
         assert request.args.get("look"), "the batch was sent without a yes"
         return {"month": 3, "transactions": [], "sun": 42 * TRX}
 
+    signers = [OTHER]
+
+    async def review(request: Request[Any]) -> Any:
+        os.close(request.take_fd())
+        return {"waiting": [], "signers": [signer.hex() for signer in signers]}
+
     async with trio.open_nursery() as nursery:
         control = ControlServer(home.path)
         control.register(SEND_BATCH, quote)
+        control.register(REVIEW_BATCH, review)
         await nursery.start(control.serve)
+        with pytest.raises(CheckFailedError, match="is not one of the three signers"):
+            await run("payout", "sign", batch, "--yes")
+        signers.append(unlock(home, None).address)
+        assert (await run("payout", "sign", batch, answer="n\n"))[0] == 1
+        assert not read_batch(batch.read_bytes()).approvals
+        assert "One more signer is needed" in (await run("payout", "sign", batch, "--yes"))[1]
+        assert [approval.signer for approval in read_batch(batch.read_bytes()).approvals] == signers[1:]
         code, said = await run("payout", "send", batch, answer="\n")
         nursery.cancel_scope.cancel()
     assert code == 1
