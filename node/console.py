@@ -28,6 +28,8 @@ class Console:
     """Whether the output has suggested a `lucid-node` command line that does not include --home."""
     last_result: Mapping[str, object] = field(default_factory=dict, init=False, repr=False)
     """The most recent result, whether or not it was printed."""
+    typed_reason: str | None = field(default=None, init=False, repr=False)
+    """The answer to `ask_reason`, for the administrative log."""
     _on_failure: Callable[[OSError], None] | None = field(default=None, init=False, repr=False)
 
     @contextmanager
@@ -124,10 +126,11 @@ class Console:
 
     def ask_reason(self, question: str) -> str:
         """Ask a person at a terminal for a reason. Scripts are not asked, and the answer may be empty."""
-        if not self.is_interactive:
-            return ""
-        self.say(f"{question} Type a reason, or press Enter to give none.")
-        return sys.stdin.readline().strip()
+        self.typed_reason = ""
+        if self.is_interactive:
+            self.say(f"{question} Type a reason, or press Enter to give none.")
+            self.typed_reason = sys.stdin.readline().strip()
+        return self.typed_reason
 
     def draw(self, picture: Callable[[int], str | None]) -> None:
         """Print a graphic that is rendered for the terminal's width. Print nothing to a pipe or a file."""

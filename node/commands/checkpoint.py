@@ -8,12 +8,12 @@ from consensus.history.checkpoint_sync import (
 )
 from consensus.history.proof import HEADER_ALONE
 from node.commands.epochs import epoch_formatter
-from node.commands.finality_advice import finality_obstacle
 from node.commands.finality_text import describe_trust, plain_statement
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, shell_word, size
 from node.exits import DONE, UnavailableError
+from node.health.finality_advice import finality_obstacle
 from node.joining.checkpoint import (
     CheckpointFile,
     NoCheckpointError,

@@ -35,12 +35,9 @@ def delete(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(line)
     if new and not console.confirm("Delete?", "nothing was deleted", yes=args.yes):
         return NO
-    if new and not args.yes:
-        args.reason = args.reason or console.ask_reason("Why is it deleted?")
+    reason = console.ask_reason("Why is it deleted?") if new and not (args.yes or args.reason) else args.reason
     done = [
-        ask_or_run_locally(
-            home, DELETE, DeleteArguments(session=plan["session"], reason=args.reason), args.passphrase_file
-        )
+        ask_or_run_locally(home, DELETE, DeleteArguments(session=plan["session"], reason=reason), args.passphrase_file)
         for plan in new
     ]
     if done:

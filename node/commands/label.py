@@ -39,9 +39,8 @@ def note(args: argparse.Namespace, home: Home, console: Console) -> int:
 def hold(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Place a legal hold on a session, or with --release remove it."""
     if args.release:
-        if args.reason is None:
-            args.reason = console.ask_reason("Why is the hold released?")
-        release = ReleaseArguments(session=args.session, reason=args.reason, actor=args.actor)
+        reason = console.ask_reason("Why is the hold released?") if args.reason is None else args.reason
+        release = ReleaseArguments(session=args.session, reason=reason, actor=args.actor)
         facts = ask_or_run_locally(home, RELEASE, release, args.passphrase_file)
     else:
         facts = ask_or_run_locally(

@@ -1,41 +1,15 @@
-"""The administrative log, or an export of it, as the argument of `verify`."""
+"""The output of `verify` for the administrative log, or for an export of it."""
 
-import argparse
-import os
-from typing import TYPE_CHECKING, Final
-
+from node.admin_log.files import LogPosition
+from node.admin_log.verification import AdminLogVerdict
 from node.commands.visit_files import headline
-from node.config import Home
 from node.console import Console, format_count, format_time, span
-from node.exits import DONE, NO, UnavailableError, UsageError
-from node.input_files import open_input
-
-if TYPE_CHECKING:
-    from node.admin_log.verification import AdminLogVerdict
-
-OWN_LOG: Final = "log"
-_PROBE_BYTES: Final = 64 << 10
+from node.proofs.verify import LogVerification, VerifyRequest
 
 
-def names_admin_log(name: str) -> bool:
-    """Return whether an argument is the word `log`, or names a file that starts like an export of a log."""
-    if name == OWN_LOG or not os.path.isfile(name):
-        return name == OWN_LOG
-    with open_input(name, "file") as file:
-        start = file.read(_PROBE_BYTES)
-    return start.removeprefix(b"\xef\xbb\xbf").startswith(b"{") and b'"actor"' in start and b'"seq"' in start
-
-
-def run_verify_log(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Verify a log. Exit with 0 if it is intact, has a signature and meets --require, else with 1."""
-    from node.admin_log.files import LogPosition
-
-    if args.seen or args.network or args.checkpoint or args.from_network or {*args.require} - {"signer"}:
-        raise UsageError("an administrative log has no chunks or anchors: use only --signer and --require signer")
-    verdict = _verify(args.what, home)
-    is_valid = not verdict.fault_count and verdict.signer is not None
-    is_trusted = args.signer is not None and verdict.signer == args.signer.lower()
-    is_met = not args.require or (is_trusted and not verdict.unsigned)
+def print_log_verdict(request: VerifyRequest, result: LogVerification, console: Console) -> None:
+    """Print the verdict on a log, as text or JSON."""
+    verdict = result.verdict
     if verdict.fault_count:
         console.say(f"NOT VALID: {format_count(verdict.fault_count, 'fault')}")
         for fault in verdict.faults:
@@ -46,44 +20,31 @@ def run_verify_log(args: argparse.Namespace, home: Home, console: Console) -> in
         console.say("NOT SIGNED: no entry has a signature, so anyone could have written them all.")
         console.say("  A node signs its log while it runs, and after each logged command that unlocks its keys.")
     else:
-        for line in headline(args, is_trusted=is_trusted, failure=None if is_met else "--require signer is not met"):
+        failure = None if result.ok else "--require signer is not met"
+        for line in headline(request, is_trusted=result.is_trusted, failure=failure):
             console.say(line)
-        _print_verdict(verdict, console)
-        if not is_met:
+        _print_details(verdict, console)
+        if not result.ok:
             console.say("Required: a signature by the key in --signer that covers every entry.")
     console.result(
         {
             "kind": "log",
-            "valid": is_valid,
+            "valid": result.valid,
             "entries": verdict.entries,
             "first": None if verdict.first is None else verdict.first["seq"],
             "cursor": LogPosition.of(verdict.last).cursor,
             "signer": verdict.signer,
-            "signer_trusted": is_trusted,
+            "signer_trusted": result.is_trusted,
             "unsigned": verdict.unsigned,
             "longest_unsigned_ms": verdict.longest_unsigned_ms,
             "faults": verdict.faults,
             "fault_count": verdict.fault_count,
-            "ok": is_valid and is_met,
+            "ok": result.ok,
         }
     )
-    return DONE if is_valid and is_met else NO
 
 
-def _verify(name: str, home: Home) -> "AdminLogVerdict":
-    from node.admin_log.verification import verify_folder, verify_lines
-
-    if name != OWN_LOG:
-        with open_input(name, "file") as file:
-            return verify_lines(file)
-    home.check()
-    verdict = verify_folder(home.admin_log, home.node_id)
-    if not verdict.entries and not verdict.fault_count:
-        raise UnavailableError(f"{home.admin_log} has no entries: either nothing was logged yet, or it was deleted")
-    return verdict
-
-
-def _print_verdict(verdict: "AdminLogVerdict", console: Console) -> None:
+def _print_details(verdict: AdminLogVerdict, console: Console) -> None:
     first, last = verdict.first, verdict.last
     assert first is not None
     assert last is not None

@@ -79,7 +79,8 @@ def run_logged(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise
     finally:
         # The command may have asked for a reason, and its result has the full ID of its session.
-        details = loggable(vars(args)) | loggable({"session": console.last_result.get("session")})
+        details = loggable(vars(args))
+        details |= loggable({"session": console.last_result.get("session"), "reason": console.typed_reason})
         if code:
             details["exit_code"] = str(code)
         outcome = SUCCEEDED if code == DONE else REFUSED if code == NO else FAILED

@@ -2,7 +2,7 @@
 
 import argparse
 from collections.abc import Iterator, Mapping
-from typing import Any, Final
+from typing import Final
 
 from node.commands.options import CommandParser
 from node.config import Home
@@ -56,7 +56,7 @@ def _ask(home: Home, console: Console, arguments: RestoreArguments) -> RestoreRe
         line.end()
 
 
-def _progress(facts: Mapping[str, Any]) -> str:
+def _progress(facts: Mapping[str, int]) -> str:
     if facts["checked"]:
         return (
             f"chunks: {format_count(facts['checked'], 'session')} checked, "

@@ -5,53 +5,43 @@ available. The command never prompts, because listing sessions needs no keys. Th
 """
 
 import argparse
-import contextlib
-import typing
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator
 from functools import partial
 from itertools import chain
+from typing import TYPE_CHECKING, Final
 
-from consensus.ids import Millis, SessionId
+from consensus.ids import Millis
 from node import value_parsers
 from node.commands.options import CommandParser
 from node.config import Home, passphrase_file
 from node.console import Console, format_count, format_time, size
-from node.control.client import PATIENCE_S, DaemonUnresponsiveError, NoDaemonError, ask
-from node.exits import DONE, CommandError, UnavailableError, UsageError
+from node.control.client import NoDaemonError, ask
+from node.exits import DONE, UnavailableError, UsageError
 from node.sessions.calls import (
-    ANCHORS,
     CHAIN_SESSIONS,
-    AnchorsArguments,
     ChainSessionsArguments,
     ChainStorage,
     SessionAnchors,
-    SessionAnnotations,
     SessionHoldRelease,
 )
-from node.sessions.index.entry_view import INDEX
-from node.sessions.index.lookup_client import annotations_of
-from node.sessions.listing import STATES, Selection, fold_text
-from node.sessions.listing import list_sessions as listed
+from node.sessions.listing import STATES, ListedSession, Selection, fold_text, list_sessions
 from node.sessions.local import LocalSessions
-from node.sessions.read_home import open_for_reading
-from node.store.reading import Reader, has_store
 
-PAGE: typing.Final = 20
+if TYPE_CHECKING:
+    from node.wallet.vault import Secrets
+
+PAGE: Final = 20
 """The default number of sessions shown on a terminal."""
-ASKED_MAX: typing.Final = 500
-"""The most sessions to request from the daemon by ID. For more, all sessions are requested."""
 
 
-def list_sessions(args: argparse.Namespace, home: Home, console: Console) -> int:
+def run_sessions(args: argparse.Namespace, home: Home, console: Console) -> int:
     """List the sessions that match the filters."""
     home.check()
     if args.chain:
         return _list_chain(args, home, console)
     wanted = _selection(args, is_live=console.is_live)
-    with _reading(home) as reader:
-        lookup = partial(_annotations, args, home, reader, wanted)
-        rows, more, annotated = listed(LocalSessions.of(home), reader, lookup, wanted, partial(_anchors, home))
-        is_empty = reader is None or not reader.count("sessions")
+    unlock = partial(_keys_without_prompt, home, args.passphrase_file)
+    rows, more, annotated, has_local = list_sessions(LocalSessions.of(home), wanted, unlock)
     if rows:
         console.say(f"{'session':<14}{'started':<25}{'state':<11}{'chunks':>7}{'copies':>7}{'sealed':>12}  chain")
     if not console.as_json:
@@ -60,7 +50,7 @@ def list_sessions(args: argparse.Namespace, home: Home, console: Console) -> int
     if not rows:
         console.say(
             "No sessions yet: `lucid-node record` creates one."
-            if is_empty
+            if not has_local
             else "No session matches: `lucid-node sessions` lists all."
         )
     if more:
@@ -90,65 +80,14 @@ def _selection(args: argparse.Namespace, *, is_live: bool) -> Selection:
     )
 
 
-@contextlib.contextmanager
-def _reading(home: Home) -> Iterator[Reader | None]:
-    """Open the record store for reading. Yield None if nothing has been recorded yet."""
-    if not has_store(home.store) and not home.redo.exists():
-        yield None
-        return
-    with open_for_reading(home.records) as reader:
-        yield reader
-
-
-def _annotations(
-    args: argparse.Namespace, home: Home, reader: Reader | None, wanted: Selection, sessions: Sequence[str] | None
-) -> dict[str, SessionAnnotations] | None:
-    """Return the annotations of the given sessions or of all, or None if they cannot be decrypted.
-
-    Raise UnavailableError instead if a filter needs them.
-    """
-    try:
-        return annotations_of(home.path, sessions)
-    except (NoDaemonError, DaemonUnresponsiveError):
-        annotations = _read_index(args, home, reader, sessions)
-    if annotations is None and wanted.needs_annotations:
-        raise UnavailableError(
-            "labels and notes are encrypted: use --passphrase-file FILE or start the node to search them"
-        )
-    return annotations
-
-
-def _read_index(
-    args: argparse.Namespace, home: Home, reader: Reader | None, sessions: Sequence[str] | None
-) -> dict[str, SessionAnnotations] | None:
-    if reader is None or not reader.count(INDEX):
-        return {}
+def _keys_without_prompt(home: Home, option: str | None) -> "Secrets | None":
     from node.wallet.passphrases import open_data, vault_bytes
     from node.wallet.vault import needs_passphrase
 
     data = vault_bytes(home)
-    if needs_passphrase(data) and passphrase_file(args.passphrase_file) is None:
+    if needs_passphrase(data) and passphrase_file(option) is None:
         return None
-    from node.sessions.index.entry_json import entry_json
-    from node.sessions.index.entry_rows import read_entries
-
-    masters = open_data(data, args.passphrase_file, str(home.vault)).masters
-    named = None if sessions is None else [SessionId(bytes.fromhex(session)) for session in sessions]
-    entries = read_entries(reader, masters, named)
-    if entries is None:
-        from node.sessions.index.annotations import read_index
-
-        entries = [*read_index(masters, [piece for _, piece in reader.scan(INDEX)]).entries().values()]
-    return {entry.session.hex(): entry_json(entry) for entry in entries}
-
-
-def _anchors(home: Home, rows: Sequence[Mapping[str, typing.Any]]) -> Mapping[str, SessionAnchors]:
-    """Return the sessions' state on the chain from the running daemon, or nothing if it is unavailable."""
-    some = AnchorsArguments(sessions=[row["session"] for row in rows]) if len(rows) <= ASKED_MAX else None
-    try:
-        return ask(home.path, ANCHORS, some, patience_s=PATIENCE_S / 2)["sessions"]
-    except (NoDaemonError, CommandError, TimeoutError):  # includes a daemon of an earlier release
-        return {}
+    return open_data(data, option, str(home.vault))
 
 
 def _on_chain(chain: SessionAnchors | None) -> str:
@@ -202,12 +141,12 @@ def _format_storage(storage: ChainStorage) -> str:
     return ", ".join(parts)
 
 
-def _lines(row: Mapping[str, typing.Any]) -> Iterator[str]:
+def _lines(row: ListedSession) -> Iterator[str]:
     """Yield a session's table row, followed by its annotations."""
     started = "" if row["started"] is None else format_time(row["started"])
     figures = ""
     if row["chunks"] is not None:
-        figures = f"{row['chunks']:>7}{row['copies']:>5}/{row['copies_wanted']}{size(row['bytes_out']):>12}"
+        figures = f"{row['chunks']:>7}{row['copies']:>5}/{row['copies_wanted']}{size(row['bytes_out'] or 0):>12}"
     yield (
         f"{row['session'][:12]:<14}{started:<25}{row.get('recorder') or row['state']:<11}{figures:<26}  "
         f"{_on_chain(row['chain'])}"
@@ -216,9 +155,13 @@ def _lines(row: Mapping[str, typing.Any]) -> Iterator[str]:
         why = f": {gone['reason']}" if gone["reason"] else ""
         yield f"  deleted at {format_time(gone['at'])} by its {gone['cause']}{why}"
     if row["missing"]:
-        yield f"  {row['missing']} of {format_count(row['chunks'], 'chunk')} not on this disk"
+        yield f"  {row['missing']} of {format_count(row['chunks'] or 0, 'chunk')} not on this disk"
     if row["owed"] and row["copies"]:
         yield f"  {format_count(row['owed'], 'replica is', 'replicas are')} waiting for storage nodes"
+    yield from _annotation_lines(row)
+
+
+def _annotation_lines(row: ListedSession) -> Iterator[str]:
     if row["label"]:
         yield f"  label {row['label']}"
     reasons = [hold["reason"] for hold in row["holds"] or () if hold["reason"]]
@@ -241,7 +184,7 @@ def _format_released_hold(hold: SessionHoldRelease) -> str:
 def define_sessions(parser: CommandParser) -> None:
     """Define `lucid-node sessions`."""
     parser.describe(
-        list_sessions,
+        run_sessions,
         "Shows each session's state, its number of replicas and its state on the chain. A terminal shows the newest "
         "20 sessions; a pipe and `--json` get all of them. A session must match every filter that you give. "
         "Dates are in UTC.",

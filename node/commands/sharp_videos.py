@@ -1,43 +1,7 @@
-"""The part of `extract` that concerns tiles: the conversion for `--sharp`, and its report."""
-
-import contextlib
-import os
-import tempfile
-from collections.abc import Iterator
-from pathlib import Path
-from typing import Final
+"""The report of `extract --sharp` on the tiles."""
 
 from node.console import Console, clock, format_count
-from node.exits import UnavailableError, reason
-from pipeline.video.sharp import SharpExport, TileReport
-from pipeline.video.spool import Spool, SpoolError
-
-SHARP_HINT: Final = "Players ignore this video's lossless tiles: add --sharp to make small coloured text legible."
-
-
-@contextlib.contextmanager
-def sharp_export(out: str, console: Console) -> Iterator[SharpExport]:
-    """Provide a conversion whose temporary file is beside the output file. Raises UnavailableError."""
-    progress = console.progress("sharpened")
-
-    def advance(done: int, total: int) -> None:
-        progress.total = total
-        progress.update(done)
-
-    try:
-        with contextlib.closing(Spool(_temporary_directory() if out == "-" else Path(out).parent)) as spool:
-            yield SharpExport(spool, advance)
-    except SpoolError as error:
-        fix = "; TMPDIR selects the directory" if out == "-" else ""
-        raise UnavailableError(f"{error}: {reason(error.cause)}{fix}") from error
-    finally:
-        progress.end()
-
-
-def _temporary_directory() -> Path:
-    """Return the directory for a large temporary file. /tmp is often kept in memory."""
-    usual = tempfile.gettempdir()
-    return Path("/var/tmp" if usual == "/tmp" and os.access("/var/tmp", os.W_OK) else usual)  # noqa: S108
+from pipeline.video.sharp import TileReport
 
 
 def report_tiles(report: TileReport, console: Console, *, is_gap: bool) -> dict[str, object]:

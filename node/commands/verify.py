@@ -1,33 +1,35 @@
 """The `verify` command: check a session or a proof bundle and its anchors, offline and without keys."""
 
 import argparse
-import contextlib
-from dataclasses import replace
-from pathlib import Path
-from typing import TYPE_CHECKING, Final
+import os
+from typing import TYPE_CHECKING, Final, get_args
 
-from consensus.ids import SessionId
 from node import value_parsers
-from node.commands.bundle_files import check_bundle_exists, open_bundle_file, starts_as_bundle
+from node.commands.bundle_files import progress_lines
 from node.commands.finality_text import describe_trust, plain_statement
-from node.commands.log_verdict import names_admin_log, run_verify_log
 from node.commands.options import CommandParser
 from node.commands.restore import fetch_session
-from node.commands.visit_files import headline, names_visit_file, run_verify_visit
+from node.commands.visit_files import headline, print_visit_verdict
 from node.config import Home
 from node.console import Console, format_count, format_time, size
-from node.exits import DONE, NO, UnavailableError, UsageError
-from node.input_files import open_input
-from node.network_spec.membership import load
-from node.sessions.local import LocalSessions
+from node.exits import DONE, NO, UsageError
+from node.proofs.inputs import names_admin_log, names_visit_file
+from node.proofs.verify import (
+    Packaging,
+    Requirement,
+    VerifyRequest,
+    VerifyResult,
+    check_session_name,
+    verify,
+    verify_log,
+    verify_visit_file,
+)
 from node.sessions.onchain.verdict import AnchorLevel
-from node.sessions.onchain.voter_list import load_trusted_voters
-from node.sessions.read_home import open_for_reading, resolve_session
-from node.sessions.verification import VerificationResult, verify_session_or_bundle
+from node.sessions.verification import VerificationResult
 from node.sharing.policy import describe_policy
-from node.sharing.view_receipts import count_guest_views
+from pipeline.proofs.bundle import Verdict
 from pipeline.proofs.link_guests import LINK_CAVEAT, event_incidents
-from pipeline.proofs.packaging import EMPTY_PAGE, Unpacked
+from pipeline.proofs.packaging import EMPTY_PAGE
 from pipeline.proofs.timestamps import TimestampVerdict
 
 if TYPE_CHECKING:
@@ -41,108 +43,106 @@ _CONTAINERS: Final = {"zip": "a ZIP file", "gzip": "a gzip file", "tar": "anothe
 
 
 def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Verify a session, a bundle or a visit file. Exit with 0 if it is intact and meets --require, else with 1."""
+    """Verify a session, a bundle, a visit file or a log. Exit with 0 if it is intact and meets --require, or with 1."""
+    request = VerifyRequest(
+        args.what,
+        signer=args.signer,
+        require=tuple(args.require),
+        network=args.network,
+        checkpoint=args.checkpoint,
+        trusted_voters=args.trusted_voters,
+        timestamp_roots=tuple(args.timestamp_root or ()),
+        seen=args.seen,
+        passphrase_file=args.passphrase_file,
+    )
+    needs_session = request.needs_session or args.from_network
     if names_admin_log(args.what):
-        return run_verify_log(args, home, console)
+        from node.commands.log_verdict import print_log_verdict  # only a log needs the log's modules
+
+        if needs_session:
+            raise UsageError("an administrative log has no chunks or anchors: use only --signer and --require signer")
+        log = verify_log(request, home)
+        print_log_verdict(request, log, console)
+        return DONE if log.ok else NO
     if names_visit_file(args.what):
-        return run_verify_visit(args, console)
-    # Report a bad --network or --checkpoint file even if there are no anchors to check with it.
-    network = load(Path(args.network))[1] if args.network else None
-    if args.checkpoint:
-        with open_input(args.checkpoint, "checkpoint"):
-            pass
-    trusted_voters = load_trusted_voters(args.trusted_voters) if args.trusted_voters is not None else None
-    with contextlib.ExitStack() as stack:
-        name, file = args.what, None
-        if Path(name).is_file():
-            name, file = stack.enter_context(open_bundle_file(name))
-        of = _session(args, home, console) if file is None else file
-        progress = console.progress("verified")
-        stack.callback(progress.end)
+        if needs_session:
+            raise UsageError(
+                f"{args.what} is a visit file, which has no chunks or anchors: use only --signer and --require signer"
+            )
+        with progress_lines(console) as progress:
+            visit = verify_visit_file(request, progress=progress)
+        print_visit_verdict(request, visit, console)
+        return DONE if visit.ok else NO
+    if args.from_network and not os.path.isfile(args.what):
+        check_session_name(args.what, home)
+        fetch_session(args.what, home, console)
+    with progress_lines(console) as progress:
+        result = verify(request, home, progress=progress)
+    _print_result(request, result, console)
+    console.result(_to_json(result))
+    return DONE if result.ok else NO
 
-        def show(done: int, total: int) -> None:
-            progress.total = total
-            progress.update(done)
 
-        found = verify_session_or_bundle(
-            of,
-            LocalSessions.of(home),
-            network=network,
-            checkpoint=args.checkpoint,
-            trusted_voters=trusted_voters,
-            signer=args.signer,
-            timestamp_roots=args.timestamp_root or (),
-            progress=show,
-        )
-        is_bundle = file is None or found.verdict.valid or starts_as_bundle(file)
-    found = _with_requirements(found, args.require)
-    for warning in found.warnings:
+def _print_result(request: VerifyRequest, result: VerifyResult, console: Console) -> None:
+    checks, packaging = result.checks, result.packaging
+    for warning in result.warnings:
         console.warn(warning)
-    seen = _count_views(args, home) if args.seen and found.verdict.valid else None
-    is_as_seen = seen is None or all(sight.signed == sight.same for sight in seen.values())
-    if file is not None and file.problem == EMPTY_PAGE:
-        console.say(f"Nothing to verify in {name}: {file.problem}.")
-    elif file is not None and file.problem is not None:
-        console.say(f"NOT CHECKED: {name} cannot be unpacked: {file.problem}.")
+    if packaging is None:
+        _print_verdict(request, result, console)
+        if any(fault.chunk and fault.reason == "missing" for fault in result.faults):
+            console.say(
+                "Missing chunks can be restored from a backup that includes them (`lucid-node backup restore DIR`), "
+                "or fetched from storage nodes while the node is running (--from-network)."
+            )
+    elif packaging.problem == EMPTY_PAGE:
+        console.say(f"Nothing to verify in {packaging.file}: {packaging.problem}.")
+    elif packaging.problem is not None:
+        console.say(f"NOT CHECKED: {packaging.file} cannot be unpacked: {packaging.problem}.")
         console.say("  This is a problem of the packaging. It says nothing about the recording.")
-    elif not is_bundle:
-        console.say(f"NOT VALID: {name} is not a proof bundle, or its start is damaged.")
+    elif not packaging.is_bundle:
+        console.say(f"NOT VALID: {packaging.file} is not a proof bundle, or its start is damaged.")
         console.say("  A bundle is the tar file that `lucid-node export SESSION --out FILE` writes.")
     else:
-        _print_verdict(found, args, console, is_as_seen=is_as_seen)
-        if file is not None:
-            _print_packaging(args.what, name, file, console)
-    if file is None and any(fault.chunk and fault.reason == "missing" for fault in found.verdict.faults):
-        console.say(
-            "Missing chunks can be restored from a backup that includes them (`lucid-node backup restore DIR`), "
-            "or fetched from storage nodes while the node is running (--from-network)."
-        )
-    if found.anchored.is_untrusted:
-        console.say(f"The anchors are NOT VERIFIED: {found.anchored.why}.")
-    elif found.verdict.valid and not found.is_met:
-        console.say(_unmet(found))
-    policy = found.verdict.policy
-    facts = {**found.to_json(), "policy": None if policy is None else [*describe_policy(policy)]}
-    facts["packaging"] = [] if file is None else file.layers
-    facts["ok"] = found.is_good and is_as_seen
-    if seen is not None:
-        by_link = found.verdict.link_guests
-        _print_views(seen, by_link, console)
-        facts["seen"] = {node.hex(): {**sight._asdict(), "by_link": node in by_link} for node, sight in seen.items()}
-    console.result(facts)
-    return DONE if facts["ok"] else NO
+        _print_verdict(request, result, console)
+        _print_packaging(request.name, packaging, console)
+    if checks.anchored.is_untrusted:
+        console.say(f"The anchors are NOT VERIFIED: {checks.anchored.why}.")
+    elif result.valid and not checks.is_met:
+        console.say(_unmet(checks))
+    if result.views is not None:
+        _print_views(result.views, checks.verdict.link_guests, console)
 
 
-def _print_packaging(given: str, name: str, file: Unpacked, console: Console) -> None:
+def _to_json(result: VerifyResult) -> dict[str, object]:
+    verdict = result.checks.verdict
+    fields = {
+        **result.checks.to_json(),
+        "policy": None if verdict.policy is None else [*describe_policy(verdict.policy)],
+        "packaging": [] if result.packaging is None else result.packaging.layers,
+        "ok": result.ok,
+    }
+    if result.views is not None:
+        fields["seen"] = {
+            node.hex(): {**count._asdict(), "by_link": node in verdict.link_guests}
+            for node, count in result.views.items()
+        }
+    return fields
+
+
+def _print_packaging(given: str, packaging: Packaging, console: Console) -> None:
     """State where the bundle was found, because the verdict does not cover what was around it."""
+    name = packaging.file
     caution = console.warn if console.as_json else console.say
     if name != given:
         caution(f"{given} contains no bundle. The bundle beside it, {name}, was checked, but not the page's code.")
-    if "page" in file.layers:
+    if "page" in packaging.layers:
         caution(
             f"Only the bundle inside {name} was checked, not the page's code, "
             "which could show something else in a browser."
         )
-    elif file.layers:
-        containers = " in ".join([_CONTAINERS[layer] for layer in reversed(file.layers)])
+    elif packaging.layers:
+        containers = " in ".join([_CONTAINERS[layer] for layer in reversed(packaging.layers)])
         console.say(f"The bundle was unpacked from {containers}. Nothing else in {name} was checked.")
-
-
-def _with_requirements(found: VerificationResult, requirements: list[str]) -> VerificationResult:
-    """Return the result for the first requirement that is not met, or else for the last one."""
-    for required in requirements:
-        found = replace(found, required=required)
-        if not found.is_met:
-            break
-    return found
-
-
-def _count_views(args: argparse.Namespace, home: Home) -> "Mapping[NodeId, ViewCount]":
-    """Compare the guests' view receipts with the recording, which must be decrypted for this."""
-    from node.commands.extract import open_recording  # loads the key handling, which only --seen needs
-
-    with contextlib.ExitStack() as stack:
-        return count_guest_views(open_recording(args.what, home, args.passphrase_file, stack))
 
 
 def _print_views(found: "Mapping[NodeId, ViewCount]", by_link: "list[NodeId]", console: Console) -> None:
@@ -162,21 +162,6 @@ def _print_views(found: "Mapping[NodeId, ViewCount]", by_link: "list[NodeId]", c
         console.say("  seen     no guest signed for any frame")
 
 
-def _session(args: argparse.Namespace, home: Home, console: Console) -> SessionId:
-    """Resolve an argument that is not a regular file to a session ID."""
-    if Path(args.what).is_dir():
-        raise UsageError(f"{args.what} is a directory: name a session or a bundle file")
-    if Path(args.what).exists():
-        raise UnavailableError(f"{args.what} is a pipe or a device: save the bundle to a file first")
-    if "/" in args.what or "." in args.what:
-        raise UnavailableError(f"{args.what} does not exist: name a bundle file or a local session")
-    check_bundle_exists(args.what, home)
-    if args.from_network:
-        fetch_session(args.what, home, console)
-    with open_for_reading(home.records) as reader:
-        return resolve_session(reader, args.what)
-
-
 def _unmet(found: VerificationResult) -> str:
     match found.required:
         case "signer":
@@ -191,44 +176,20 @@ def _unmet(found: VerificationResult) -> str:
             return f"Required: anchored as {level}. It is not: {why}."
 
 
-def _print_verdict(found: VerificationResult, args: argparse.Namespace, console: Console, *, is_as_seen: bool) -> None:
-    verdict = found.verdict
-    opening = found.verdict.opening
-    manifest = found.verdict.manifest
+def _print_verdict(request: VerifyRequest, result: VerifyResult, console: Console) -> None:
+    checks = result.checks
+    verdict = checks.verdict
     if not verdict.valid:
         console.say(f"NOT VALID: {format_count(len(verdict.faults), 'fault')}")
         for fault in verdict.faults[:50]:
             console.say(f"  {fault.chunk or fault.part}: {fault.reason}")
         return
-    if not is_as_seen:
+    if not result.is_as_seen:
         console.say("NOT ACCEPTED: a guest signed for frames that do not match the recording.")
-    failure = "the anchors are not verified" if found.is_met else f"--require {found.required} is not met"
-    for line in headline(args, is_trusted=found.is_trusted, failure=None if found.is_good else failure):
+    failure = "the anchors are not verified" if checks.is_met else f"--require {checks.required} is not met"
+    for line in headline(request, is_trusted=checks.is_trusted, failure=None if checks.is_good else failure):
         console.say(line)
-    if opening and manifest:
-        console.say(f"  session  {opening.session.hex()}")
-        console.say(f"  signer   {opening.identity.hex()}")
-        console.say(
-            f"  time     {format_time(opening.started)} to {format_time(manifest.ended)}, by the recorder's own clock"
-        )
-        console.say(f"  chunks   {len(verdict.chunks)}, {size(verdict.bytes_checked)} checked")
-        console.say(f"  root     {manifest.root.hex()}")
-        for key in dict.fromkeys(guest.key for guest in manifest.participants):
-            console.say(f"  guest    {key.hex()}, by {'link' if key in verdict.link_guests else 'node'}")
-        if (gone := verdict.deletion) is not None:
-            why = f": {gone.reason}" if gone.reason else ""
-            console.say(
-                f"  DELETED  at {format_time(gone.at)} by its {gone.cause.name.lower()}{why}; the signed records remain"
-            )
-        if not manifest.complete:
-            console.say(f"  ended early: {manifest.reason}")
-        for gap in manifest.gaps:
-            console.say(
-                f"  gap of {(gap.last - gap.first) / 1000:.1f} s in the {gap.stream.name.lower()}: {gap.reason}"
-            )
-        for incident in event_incidents(manifest):
-            if not incident.damaging and incident.what != manifest.reason:
-                console.say(f"  noted: {incident.what}")
+    _print_session(verdict, console)
     if verdict.policy is not None:
         console.say("  policy   signed by the owner before the first guest connected:")
         for sentence in describe_policy(verdict.policy):
@@ -237,13 +198,40 @@ def _print_verdict(found: VerificationResult, args: argparse.Namespace, console:
         names = [recipient.key.hex() for recipient in verdict.handover.recipients if recipient.key]
         who = f"by the owner of {' or '.join(names)}" if names else "with the passphrase that was chosen for it"
         console.say(f"  can be played {who}")
-    _print_anchors(found.anchored, console)
-    _print_timestamps(found.timestamps, console)
+    _print_anchors(checks.anchored, console)
+    _print_timestamps(checks.timestamps, console)
     subject = "the session's anchors"
-    for shown in found.proven:
+    for shown in checks.proven:
         console.say(f"  proven: {plain_statement(shown, subject)}")
-    for missing in found.not_proven:
+    for missing in checks.not_proven:
         console.say(f"  not proven: {plain_statement(missing, subject)}")
+
+
+def _print_session(verdict: Verdict, console: Console) -> None:
+    opening, manifest = verdict.opening, verdict.manifest
+    if opening is None or manifest is None:
+        return
+    console.say(f"  session  {opening.session.hex()}")
+    console.say(f"  signer   {opening.identity.hex()}")
+    console.say(
+        f"  time     {format_time(opening.started)} to {format_time(manifest.ended)}, by the recorder's own clock"
+    )
+    console.say(f"  chunks   {len(verdict.chunks)}, {size(verdict.bytes_checked)} checked")
+    console.say(f"  root     {manifest.root.hex()}")
+    for key in dict.fromkeys(guest.key for guest in manifest.participants):
+        console.say(f"  guest    {key.hex()}, by {'link' if key in verdict.link_guests else 'node'}")
+    if (gone := verdict.deletion) is not None:
+        why = f": {gone.reason}" if gone.reason else ""
+        console.say(
+            f"  DELETED  at {format_time(gone.at)} by its {gone.cause.name.lower()}{why}; the signed records remain"
+        )
+    if not manifest.complete:
+        console.say(f"  ended early: {manifest.reason}")
+    for gap in manifest.gaps:
+        console.say(f"  gap of {(gap.last - gap.first) / 1000:.1f} s in the {gap.stream.name.lower()}: {gap.reason}")
+    for incident in event_incidents(manifest):
+        if not incident.damaging and incident.what != manifest.reason:
+            console.say(f"  noted: {incident.what}")
 
 
 def _print_anchors(found: AnchorLevel, console: Console) -> None:
@@ -325,7 +313,7 @@ def define_verify(parser: CommandParser) -> None:
     )
     parser.add_argument(
         "--require",
-        choices=("signer", "chunks", "timestamped", "witnessed", "final"),
+        choices=get_args(Requirement),
         action="append",
         default=[],
         help="also require a trusted signer, the chunks, a trusted timestamp of the end, an anchored start, "

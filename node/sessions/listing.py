@@ -1,59 +1,105 @@
 """Session listings: the selection of sessions, their replication status, and their annotations."""
 
 import heapq
+import sys
 import unicodedata
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
-from itertools import takewhile
-from typing import Any, Final, NamedTuple
+from itertools import islice, takewhile
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple, TypedDict, cast
 
 from consensus.ids import Millis, SessionId
+from node.control.client import PATIENCE_S, DaemonUnresponsiveError, NoDaemonError, ask
+from node.exits import CommandError, UnavailableError
 from node.layout import Journals
-from node.sessions.calls import SessionAnchors, SessionAnnotations
+from node.sessions.calls import (
+    ANCHORS,
+    AnchorsArguments,
+    SessionAnchors,
+    SessionAnnotations,
+    SessionHold,
+    SessionHoldRelease,
+    SessionNote,
+)
 from node.sessions.deletions.queries import adjust_for_deletion, deletion_of
 from node.sessions.index import entry_view
+from node.sessions.index.lookup_client import annotations_of
 from node.sessions.journal_lock import is_recording
 from node.sessions.local import LocalSessions
+from node.sessions.read_home import open_for_reading
 from node.sessions.records import HOLDS, newest
 from node.sessions.replicas.placement import stored_replication
 from node.sessions.summaries import Summary
 from node.store.files import ChunkFiles
-from node.store.reading import Reader
+from node.store.reading import Reader, has_store
 from pipeline.clock import wall_ms
-from pipeline.proofs.deletion import deletion_to_json
+from pipeline.proofs.deletion import DeletionJson, deletion_to_json
+
+if TYPE_CHECKING:
+    from node.wallet.vault import Secrets
 
 _UNANNOTATED: Final = SessionAnnotations(
     session="", started=None, label="", notes=[], holds=[], released_holds=[], legal_hold=False, deleted=False
 )
-_COUNTS: Final = ("chunks", "here", "missing", "replicated", "copies", "copies_wanted", "owed")
-_ABSENT: Final = (
-    "ended",
-    "bytes_in",
-    "bytes_out",
-    "root",
-    "gaps",
-    "codec",
-    "complete",
-    "filed",
-    "deletion",
-    *_COUNTS,
-)
 STATES: Final = ("open", "sealed", "incomplete", "replicated", "deleted", "elsewhere")
 LOOKUP_MAX: Final = 500
 """A page of up to this many sessions looks up their entries by ID; a longer list reads the whole index."""
+ASKED_MAX: Final = 500
+"""The most sessions to request from the daemon by ID. For more, all sessions are requested."""
 
+Unlock = Callable[[], "Secrets | None"]
+"""A function that returns the node's keys, or None if they are locked."""
 Lookup = Callable[[Sequence[str] | None], Mapping[str, SessionAnnotations] | None]
 """A function that returns the annotations of the given sessions (None: all) by ID, or None if they are unreadable."""
+
+
+class ListedSession(TypedDict):
+    """A row of a listing. The fields of `SessionRow` and the sizes are None for a session on another device."""
+
+    session: str
+    started: int | None
+    state: str
+    complete: bool | None
+    chunks: int | None
+    here: int | None
+    missing: int | None
+    replicated: int | None
+    copies: int | None
+    copies_wanted: int | None
+    owed: int | None
+    filed: bool | None
+    deletion: DeletionJson | None
+    ended: int | None
+    bytes_in: int | None
+    bytes_out: int | None
+    root: str | None
+    gaps: int | None
+    codec: str | None
+    label: str | None
+    """None, like the notes and the holds, if the annotations cannot be decrypted."""
+    notes: list[SessionNote] | None
+    holds: list[SessionHold] | None
+    released_holds: list[SessionHoldRelease] | None
+    legal_hold: bool
+    chain: SessionAnchors | None
+    recorder: str | None
+
+
+_BLANK: Final = cast("ListedSession", dict.fromkeys(ListedSession.__annotations__) | {"legal_hold": False})
 
 
 class SessionList(NamedTuple):
     """The sessions that a list shows, the newest last."""
 
-    rows: list[dict[str, Any]]
+    rows: list[ListedSession]
     more: bool
     """Whether older ones match as well."""
     annotated: bool
     """Whether their labels and notes could be read."""
+    has_local: bool
+    """Whether this node stores any session, matching or not."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +135,11 @@ class Selection:
         """Whether the filter depends on labels or notes."""
         return bool(self.label or self.search)
 
+    @property
+    def is_plain_page(self) -> bool:
+        """Whether it selects a short page without looking at labels, notes or holds."""
+        return self.last is not None and self.last <= LOOKUP_MAX and not (self.needs_annotations or self.held)
+
     def matches_summary(self, of: Summary, now: Millis) -> bool:
         """Return whether a local session matches the time and duration filters."""
         length_s = ((of.ended or now) - of.started) / 1000
@@ -111,7 +162,7 @@ class Selection:
         is_found = session.startswith(self.search) or any(self.search in fold_text(text) for text in words)
         return is_found and self.label in fold_text(entry["label"])
 
-    def matches_row(self, row: Mapping[str, Any]) -> bool:
+    def matches_row(self, row: ListedSession) -> bool:
         """Return whether a row matches the state filter and, for a session on another device, the time filter."""
         return (
             (self.end is None or (row["started"] or 0) < self.end)
@@ -120,67 +171,125 @@ class Selection:
         )
 
 
-def list_sessions(
-    local: LocalSessions,
-    reader: Reader | None,
-    lookup: Lookup,
-    wanted: Selection,
-    on_chain: Callable[[Sequence[dict[str, Any]]], Mapping[str, SessionAnchors]],
-) -> SessionList:
-    """Return the matching sessions. `reader` is None if there is no store; `on_chain` returns their anchors."""
-    files = local.open_chunks()
-    now = wall_ms()
+def list_sessions(local: LocalSessions, wanted: Selection, unlock: Unlock | None = None) -> SessionList:
+    """Return the matching sessions with their annotations and anchors. Blocks; raises CommandError.
+
+    The daemon supplies the annotations. If none answers, they are decrypted with the keys from `unlock`, if given.
+    """
+    paths = local.records
+    with open_for_reading(paths) if has_store(paths.store) or paths.redo.exists() else nullcontext() as reader:
+
+        def lookup(sessions: Sequence[str] | None) -> Mapping[str, SessionAnnotations] | None:
+            try:
+                return annotations_of(paths.root, sessions)
+            except (NoDaemonError, DaemonUnresponsiveError):
+                if unlock is None:
+                    raise
+            annotations = _read_annotations(reader, unlock, sessions)
+            if annotations is None and wanted.needs_annotations:
+                raise UnavailableError(
+                    "labels and notes are encrypted: use --passphrase-file FILE or start the node to search them"
+                )
+            return annotations
+
+        return _list(local, reader, lookup, wanted)
+
+
+def _list(local: LocalSessions, reader: Reader | None, lookup: Lookup, wanted: Selection) -> SessionList:
+    """Return the matching sessions. `reader` is None if there is no store."""
     held = set() if reader is None else {bytes(key[0]).hex() for key, _ in reader.scan(HOLDS)}  # type: ignore[arg-type]
-    is_page = wanted.last is not None and wanted.last <= LOOKUP_MAX and not (wanted.needs_annotations or wanted.held)
     # A page that does not depend on labels is chosen by the index's view, and only its own entries are opened.
-    by_view = reader is not None and is_page and entry_view.is_fresh(reader)
-    annotations_by_session = None if by_view else lookup(None)
+    by_view = reader is not None and wanted.is_plain_page and entry_view.is_fresh(reader)
+    annotations = None if by_view else lookup(None)
 
     def fits(session: str) -> bool:
         return not (wanted.needs_annotations or wanted.held) or wanted.matches_annotations(
-            session, (annotations_by_session or {}).get(session, _UNANNOTATED), session in held
+            session, (annotations or {}).get(session, _UNANNOTATED), session in held
         )
 
-    rows = list[dict[str, Any]]()
     in_index = (
         _from_view(reader, wanted.started_before)
         if reader is not None and by_view
-        else _from_annotations(annotations_by_session or {}, fits)
+        else _from_annotations(annotations or {}, fits)
     )
     in_range = takewhile(lambda entry: entry[0] >= wanted.begin and not wanted.is_local, in_index)
     # A session can last any time, so one that started long before the range may still reach into it.
-    for started, session, of in _candidates(reader, in_range, wanted.started_before, fits):
-        if wanted.before is not None and (started, session) >= wanted.before:
-            continue
-        if reader is not None and of is not None:
-            if not wanted.matches_summary(of, now):
-                continue
-            row = _row(reader, of, files)
-        else:
-            is_deleted = (
-                annotations_by_session[session]["deleted"]
-                if annotations_by_session
-                else reader is not None and entry_view.is_deleted(reader, _id(session))
-            )
-            row = _remote_row(session, started, is_deleted=is_deleted)
-        if wanted.matches_row(row):
-            rows.append(row)
-            if len(rows) - 1 == wanted.last:
-                break
+    candidates = _candidates(reader, in_range, wanted.started_before, fits)
+    matching = filter(wanted.matches_row, _rows(reader, local.open_chunks(), candidates, annotations, wanted))
+    rows = list(islice(matching, None if wanted.last is None else min(wanted.last + 1, sys.maxsize)))
     shown = rows[: wanted.last][::-1]
-    annotations_by_session = lookup([row["session"] for row in shown]) if by_view else annotations_by_session
-    anchors = on_chain(shown)
+    ids = [row["session"] for row in shown]
+    annotations = lookup(ids) if by_view else annotations
+    anchors = _anchors(local.records.root, ids)
     for row in shown:
-        if annotations_by_session is None:
-            row.update(label=None, notes=None, holds=None, released_holds=None)
-        else:
-            entry = annotations_by_session.get(row["session"], _UNANNOTATED)
-            row.update(label=entry["label"], notes=entry["notes"], holds=entry["holds"])
-            row["released_holds"] = entry.get("released_holds", [])  # the daemon may be of an earlier release
+        if annotations is not None:
+            _annotate(row, annotations.get(row["session"], _UNANNOTATED))
         row["legal_hold"] = row["session"] in held or bool(row["holds"])
         row["chain"] = anchors.get(row["session"])
         row["recorder"] = recorder_of(local.journals, row["session"]) if row["state"] == "open" else None
-    return SessionList(shown, len(rows) > len(shown), annotations_by_session is not None)
+    has_local = reader is not None and reader.count("sessions") > 0
+    return SessionList(shown, len(rows) > len(shown), annotations is not None, has_local)
+
+
+def _rows(
+    reader: Reader | None,
+    files: ChunkFiles,
+    candidates: Iterator[tuple[int, str, Summary | None]],
+    annotations: Mapping[str, SessionAnnotations] | None,
+    wanted: Selection,
+) -> Iterator[ListedSession]:
+    """Yield the rows of the candidates that belong on the page and match the time filters."""
+    now = wall_ms()
+    for started, session, summary in candidates:
+        if wanted.before is not None and (started, session) >= wanted.before:
+            continue
+        if reader is None or summary is None:
+            is_deleted = (
+                annotations[session]["deleted"]
+                if annotations
+                else reader is not None and entry_view.is_deleted(reader, _id(session))
+            )
+            state = "deleted" if is_deleted else "elsewhere"
+            yield {**_BLANK, "session": session, "started": started or None, "state": state}
+        elif wanted.matches_summary(summary, now):
+            yield _row(reader, summary, files)
+
+
+def _annotate(row: ListedSession, entry: SessionAnnotations) -> None:
+    row["label"] = entry["label"]
+    row["notes"] = entry["notes"]
+    row["holds"] = entry["holds"]
+    row["released_holds"] = entry.get("released_holds", [])  # the daemon may be of an earlier release
+
+
+def _read_annotations(
+    reader: Reader | None, unlock: Unlock, sessions: Sequence[str] | None
+) -> dict[str, SessionAnnotations] | None:
+    """Decrypt the annotations of the given sessions or of all, without a daemon."""
+    if reader is None or not reader.count(entry_view.INDEX):
+        return {}
+    if (secrets := unlock()) is None:
+        return None
+    from node.sessions.index.entry_json import entry_json
+    from node.sessions.index.entry_rows import read_entries
+
+    masters = secrets.masters
+    named = None if sessions is None else [_id(session) for session in sessions]
+    entries = read_entries(reader, masters, named)
+    if entries is None:
+        from node.sessions.index.annotations import read_index
+
+        entries = [*read_index(masters, [piece for _, piece in reader.scan(entry_view.INDEX)]).entries().values()]
+    return {entry.session.hex(): entry_json(entry) for entry in entries}
+
+
+def _anchors(root: Path, sessions: list[str]) -> Mapping[str, SessionAnchors]:
+    """Return the sessions' state on the chain from the running daemon, or nothing if it is unavailable."""
+    some = AnchorsArguments(sessions=sessions) if len(sessions) <= ASKED_MAX else None
+    try:
+        return ask(root, ANCHORS, some, patience_s=PATIENCE_S / 2)["sessions"]
+    except (NoDaemonError, CommandError, TimeoutError):  # includes a daemon of an earlier release
+        return {}
 
 
 def _id(session: str) -> SessionId:
@@ -225,9 +334,10 @@ def recorder_of(journals: Journals, session: str) -> str | None:
     return (is_recording(folder) and recorder_state(folder)) or None
 
 
-def _row(reader: Reader, of: Summary, files: ChunkFiles) -> dict[str, Any]:
+def _row(reader: Reader, of: Summary, files: ChunkFiles) -> ListedSession:
     deletion = deletion_of(reader, of.session)
     return {
+        **_BLANK,
         **adjust_for_deletion(stored_replication(reader.get, of, files.has), deletion),
         "deletion": None if deletion is None else deletion_to_json(deletion),
         "ended": of.ended,
@@ -237,12 +347,6 @@ def _row(reader: Reader, of: Summary, files: ChunkFiles) -> dict[str, Any]:
         "gaps": of.gaps,
         "codec": of.codec,
     }
-
-
-def _remote_row(session: str, started: int, *, is_deleted: bool) -> dict[str, Any]:
-    """Return the row for a session whose records are not stored locally."""
-    state = "deleted" if is_deleted else "elsewhere"
-    return {**dict.fromkeys(_ABSENT), "session": session, "started": started or None, "state": state}
 
 
 def fold_text(text: str) -> str:

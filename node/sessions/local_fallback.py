@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Final, TypeVar, cast
 
 from node.config import Home
 from node.control.client import DaemonStartingError, NoDaemonError, ask
@@ -66,8 +66,8 @@ def _unlock(home: Home, passphrase_file: str | None) -> "Secrets":
 
 
 def _run_without_daemon(
-    home: Home, secrets: "Secrets", call: str, asked: Mapping[str, Any], register: _Register
-) -> dict[str, Any]:
+    home: Home, secrets: "Secrets", call: str, asked: Mapping[str, object], register: _Register
+) -> dict[str, object]:
     import trio
 
     from node.control.server import ControlServer
@@ -78,7 +78,7 @@ def _run_without_daemon(
     from node.sessions.open_home import open_for_writing
     from pipeline.stores import NoSpaceError
 
-    async def run_call() -> dict[str, Any]:
+    async def run_call() -> dict[str, object]:
         async with open_for_writing(home, home.config(), secrets) as opened:
             annotations = Annotations(opened.store, opened.chunks, secrets)
             control = ControlServer(home.path)  # only its table of handlers is used

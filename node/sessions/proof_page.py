@@ -10,12 +10,11 @@ from typing import Final
 
 from node.console import size
 from node.exits import UsageError
+from pipeline.proofs.packaging import BESIDE_MARK, EMBEDDED_MARK
 
 PAGE: Final = files("pipeline.proofs") / "page" / "verify.html"
 EMBEDDED_BYTES_MAX: Final = 50_000_000
 """The size limit of an embedded bundle. A browser holds several copies of it in memory."""
-_INSIDE: Final = b'<template id="carried">'
-_BESIDE: Final = b'<template id="beside">'
 
 
 def fits_in_page(bundle_bytes: int) -> bool:
@@ -38,8 +37,8 @@ def page_with(parts: Iterable[bytes]) -> bytes:
 
 def stream_page_with(parts: Iterable[bytes]) -> Iterator[bytes]:
     """Yield the page with a bundle that is known to fit, without holding the bundle in memory."""
-    before, _, after = PAGE.read_bytes().partition(_INSIDE)
-    yield before + _INSIDE
+    before, _, after = PAGE.read_bytes().partition(EMBEDDED_MARK)
+    yield before + EMBEDDED_MARK
     rest = b""
     for part in parts:
         rest += part
@@ -51,7 +50,7 @@ def stream_page_with(parts: Iterable[bytes]) -> Iterator[bytes]:
 
 def page_beside(name: str) -> bytes:
     """Return a page that asks for the bundle with this file name. Browsers let no page open a file by itself."""
-    return PAGE.read_bytes().replace(_BESIDE, _BESIDE + html.escape(name).encode(errors="replace"), 1)
+    return PAGE.read_bytes().replace(BESIDE_MARK, BESIDE_MARK + html.escape(name).encode(errors="replace"), 1)
 
 
 def zip_with_page(stem: str, parts: Iterable[bytes]) -> Iterator[bytes]:

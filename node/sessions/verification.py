@@ -1,6 +1,4 @@
-"""Offline verification of a local session or a proof bundle: its integrity and its anchoring times. It needs no
-secret.
-"""
+"""Offline verification of a local session or a proof bundle: its integrity and its times. It needs no secret."""
 
 import os
 import threading
@@ -8,7 +6,7 @@ from collections.abc import Callable, Container, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, SessionId
@@ -22,7 +20,6 @@ from node.sessions.timestamps.files import StoredTimestamps
 from node.sessions.timestamps.roots import load_roots
 from node.store.files import ChunkFiles
 from node.store.reading import StoreDamagedError
-from pipeline.proofs.archive import TIMESTAMPS, entries
 from pipeline.proofs.bundle import NO_SIGNER, NO_TIME, Fault, Read, Verdict, verify, verify_bundle, with_deletion
 from pipeline.proofs.deletion import deletion_to_json
 from pipeline.proofs.link_guests import event_incidents
@@ -88,7 +85,7 @@ class VerificationResult:
         rest = tuple(statement for statement in self.verdict.not_proven if statement not in settled)
         return rest + (chain.not_proven if chain else ()) + self.timestamps.not_proven
 
-    def to_json(self) -> dict[str, Any]:
+    def to_json(self) -> dict[str, object]:
         """Return the fields of `verify --json`. Byte strings are not converted."""
         verdict = self.verdict
         opening = self.verdict.opening
@@ -147,32 +144,23 @@ def verify_session_or_bundle(
             verdict = verify_bundle(file.data, check_in_parallel)
         else:
             verdict = Verdict((Fault("packaging", file.problem),))
-        missing = "the bundle contains no anchors"
-        stamps = _timestamps_in(file.data, verdict)
+        missing, warnings = "the bundle contains no anchors", list[str]()
     else:
-        verdict, missing, stamps = _verify_session(of, local, progress)
+        verdict, missing, warnings = _verify_session(of, local, progress)
     if network is None and verdict.valid and verdict.anchors is not None:
         network = terms_in(local.network_file)
     found = anchored_level(verdict, network, checkpoint, missing, trusted_voters)
     if found.fault is not None:
         verdict = replace(verdict, faults=(*verdict.faults, found.fault))
     timestamps = TimestampVerdict()
-    if verdict.valid and stamps.encoded is not None and stamps.records is not None:
+    if verdict.valid and verdict.timestamps is not None:
+        opening, manifest = verdict.signed
         try:
-            timestamps = verify_timestamps(stamps.encoded, stamps.records, roots)
+            timestamps = verify_timestamps(verdict.timestamps, SignedRecords(opening, verdict.heads, manifest), roots)
         except MalformedError as error:
             verdict = replace(verdict, faults=(Fault("timestamps", f"a timestamp was changed or is damaged: {error}"),))
     is_trusted = signer is not None and verdict.opening is not None and verdict.opening.identity.hex() == signer.lower()
-    return VerificationResult(verdict, found, is_trusted, require, timestamps, tuple(stamps.warnings()))
-
-
-def _timestamps_in(bundle: memoryview, verdict: Verdict) -> StoredTimestamps:
-    """Return the unverified timestamps of a bundle, if it is otherwise valid."""
-    files = {entry.name: entry.data for entry in entries(bundle)} if verdict.valid else {}
-    if TIMESTAMPS not in files:
-        return StoredTimestamps()
-    records = SignedRecords(bytes(files["opening.cbor"]), verdict.heads, bytes(files["manifest.cbor"]))
-    return StoredTimestamps(bytes(files[TIMESTAMPS]), records)
+    return VerificationResult(verdict, found, is_trusted, require, timestamps, tuple(warnings))
 
 
 def check_in_parallel(check: Callable[[Chunk], Fault | None], chunks: Iterable[Chunk]) -> Iterable[Fault | None]:
@@ -181,10 +169,8 @@ def check_in_parallel(check: Callable[[Chunk], Fault | None], chunks: Iterable[C
         return list(pool.map(check, chunks))
 
 
-def _verify_session(
-    session: SessionId, local: LocalSessions, progress: Progress
-) -> tuple[Verdict, str, StoredTimestamps]:
-    """Return the verdict with the local anchors, the reason if there are no anchors, and the timestamps."""
+def _verify_session(session: SessionId, local: LocalSessions, progress: Progress) -> tuple[Verdict, str, list[str]]:
+    """Return the verdict with the local anchors and timestamps, the reason if there are no anchors, and warnings."""
     with open_for_reading(local.records) as reader:
         try:
             kept = closed_session(reader, session)
@@ -192,20 +178,19 @@ def _verify_session(
             total = sum(chunk.size for chunk in kept.chunks)
         except (MalformedError, StoreDamagedError) as error:
             fault = Fault("store", f"the records of session {session.hex()} are damaged: {error}")
-            return Verdict((fault,)), "", StoredTimestamps()
+            return Verdict((fault,)), "", []
         anchors, missing = anchors_of(local, session, reader, from_genesis=True)
         deletion = reader.get(DELETIONS, (session,))
     if deletion is not None:  # the chunks are gone, so only the records can be checked
-        return with_deletion(replace(verify(evidence), anchors=anchors), deletion), missing, StoredTimestamps()
+        return with_deletion(replace(verify(evidence), anchors=anchors), deletion), missing, []
     read = _reader(local.open_chunks(), lambda done: progress(done, total))
     verdict = replace(verify(replace(evidence, read=read), check_in_parallel), anchors=anchors)
-    return verdict, missing, local.timestamps.load(kept) if verdict.valid else StoredTimestamps()
+    stamps = local.timestamps.load(kept) if verdict.valid else StoredTimestamps()
+    return replace(verdict, timestamps=stamps.encoded), missing, stamps.warnings()
 
 
 def _reader(files: ChunkFiles, progress: Callable[[int], None]) -> Read:
-    """Return a chunk reader that reuses one buffer per thread: allocating for each chunk would cost more than
-    hashing.
-    """
+    """Return a chunk reader that reuses one buffer per thread, because allocating costs more than hashing."""
     local = threading.local()
     done = [0]
 

@@ -26,7 +26,8 @@ from node.exits import CheckFailedError, UsageError
 from node.health.calls import STATUS
 from node.health.metrics import format_metrics
 from node.sessions.calls import SESSIONS, SessionRow, SessionsArguments
-from node.sessions.listing import Selection
+from node.sessions.listing import Selection, list_sessions
+from node.sessions.local import LocalSessions
 from node.sessions.proof_page import page_with
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import opened_at
@@ -37,7 +38,7 @@ from node.web.daemon_client import DaemonClientDep
 from node.web.events import KINDS, ChangeFeed, EventStream
 from node.web.openapi import ERROR_RESPONSES, arguments_model, result_model
 from node.web.pages.search import api_router as search_router
-from node.web.pages.sessions import select_sessions, selection
+from node.web.pages.sessions import selection
 from node.web.proofs import build_bundle
 from node.web.request_log import actor_of
 
@@ -161,8 +162,9 @@ def _matching_rows(home: Home, wanted: Selection, before: str) -> list[SessionRo
         if opening is None:
             raise UsageError("no such session: set before to the `next` of the previous page")
         wanted = replace(wanted, before=(opened_at(opening), before))
-    rows = select_sessions(home, wanted).rows
-    return [cast(SessionRow, {name: row[name] for name in SessionRow.__annotations__}) for row in reversed(rows)]
+    rows = list_sessions(LocalSessions.of(home), wanted).rows
+    fields = SessionRow.__annotations__
+    return [cast(SessionRow, {name: value for name, value in row.items() if name in fields}) for row in reversed(rows)]
 
 
 @router.get(

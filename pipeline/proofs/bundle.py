@@ -26,6 +26,7 @@ from pipeline.proofs.archive import (
     DELETION,
     HANDOVER,
     RECORDS,
+    TIMESTAMPS,
     VERSION_NAME,
     chunk_name,
     entries,
@@ -54,6 +55,7 @@ from pipeline.proofs.manifest import (
 )
 from pipeline.proofs.policy import Policy, extract_policy, verify_policy
 from pipeline.sealing.sealed_file import Flags, parse
+from pipeline.stream import Stream
 
 Read = Callable[[Chunk], "memoryview | bytes | None"]
 Spread = Callable[[Callable[[Chunk], "Fault | None"], Iterable[Chunk]], Iterable["Fault | None"]]
@@ -111,6 +113,10 @@ class Verdict:
     """The recipients who can play the bundle besides its owner."""
     policy: Policy | None = None
     """The policy that limited what guests could be allowed to do."""
+    timestamps: bytes | None = None
+    """The bundle's timestamps, unverified. Verifying them requires trusted roots (pipeline.proofs.timestamps)."""
+    signed: tuple[bytes, bytes] = (b"", b"")
+    """The signed opening and manifest as they were encoded, which is what timestamps cover."""
 
     @property
     def valid(self) -> bool:
@@ -219,32 +225,21 @@ def verify(evidence: Evidence, spread: Spread = in_turn) -> Verdict:
             _check_listing(findings, opening, manifest, listing)
         if listing and heads is not None:
             _check_heads(findings, opening, manifest, heads, chunks)
-        if evidence.rendered is not None and evidence.rendered != render(opening, manifest).encode():
-            findings.add("manifest.json", "manifest.json does not match the signed manifest")
-        if evidence.proofs is not None and listing:
-            _check_proofs(findings, manifest, chunks, evidence.proofs)
+        _check_derived_files(findings, evidence, opening, manifest, listing)
     if opening and evidence.read is not None:
         read = evidence.read
-        for fault in spread(lambda chunk: _check_chunk(opening, chunk, read), chunks):
-            if fault is not None:
-                findings.faults.append(fault)
+        findings.faults += filter(None, spread(lambda chunk: _check_chunk(opening, chunk, read), chunks))
     checked = sum(chunk.size for chunk in chunks) if evidence.read is not None else 0
     with_chunks = evidence.read is not None
     found = tuple(findings.faults)
-    return Verdict(found, opening, manifest, chunks, with_chunks, checked, heads or (), policy=policy)
+    encoded = (evidence.opening, evidence.manifest)
+    return Verdict(found, opening, manifest, chunks, with_chunks, checked, heads or (), policy=policy, signed=encoded)
 
 
 def verify_bundle(archive: memoryview, spread: Spread = in_turn) -> Verdict:
     """Verify a proof bundle like `verify`, and also check every byte of the container."""
     findings = _Findings()
-    found = dict[str, memoryview]()
-    try:
-        for entry in entries(archive):
-            if entry.name in found:
-                findings.add("bundle", f"{entry.name} is in the bundle twice")
-            found[entry.name] = entry.data
-    except MalformedError as error:
-        findings.add("bundle", str(error))
+    found = _read_files(findings, archive)
     version = bytes(found.get(VERSION_NAME, b""))
     added = optional_files(version)
     if added is None:
@@ -268,7 +263,20 @@ def verify_bundle(archive: memoryview, spread: Spread = in_turn) -> Verdict:
     if (of := verdict.opening) and HANDOVER in more:
         handover = findings.try_parse(HANDOVER, lambda: read_handover(more[HANDOVER], of))
         verdict = replace(verdict, handover=handover)
-    return replace(verdict, faults=(*findings.faults, *verdict.faults), anchors=more.get(ANCHORS))
+    faults = (*findings.faults, *verdict.faults)
+    return replace(verdict, faults=faults, anchors=more.get(ANCHORS), timestamps=more.get(TIMESTAMPS))
+
+
+def _read_files(findings: _Findings, archive: memoryview) -> dict[str, memoryview]:
+    files = dict[str, memoryview]()
+    try:
+        for entry in entries(archive):
+            if entry.name in files:
+                findings.add("bundle", f"{entry.name} is in the bundle twice")
+            files[entry.name] = entry.data
+    except MalformedError as error:
+        findings.add("bundle", str(error))
+    return files
 
 
 def with_deletion(verdict: Verdict, signed: bytes) -> Verdict:
@@ -337,19 +345,22 @@ def _check_listing(findings: _Findings, opening: Opening, manifest: Manifest, li
     if list(order(chunks)) != list(chunks):
         findings.add("listing", "the chunks are not in order")
     for stream in opening.streams:
-        line = [chunk for chunk in chunks if chunk.stream is stream]
-        if [chunk.index for chunk in line] != list(range(len(line))):
-            findings.add("listing", f"the {stream.name.lower()} stream has a missing or duplicate chunk")
-        if any(chunk.flags & Flags.LAST for chunk in line[:-1]) or not (line and line[-1].flags & Flags.LAST):
-            findings.add("listing", f"the {stream.name.lower()} stream does not end with its last chunk")
-        counts = [chunk.gaps for chunk in line]
-        noted = sum(gap.stream is stream for gap in manifest.gaps)
-        if counts != sorted(counts) or (counts and counts[-1] != noted):
-            findings.add(
-                "listing", f"the gaps of the {stream.name.lower()} stream do not match the gap counts of its chunks"
-            )
+        _check_stream(findings, manifest, stream, [chunk for chunk in chunks if chunk.stream is stream])
     if any(chunk.stream not in opening.streams for chunk in chunks):
         findings.add("listing", "a chunk belongs to a stream that the session does not have")
+
+
+def _check_stream(findings: _Findings, manifest: Manifest, stream: Stream, chunks: list[Chunk]) -> None:
+    if [chunk.index for chunk in chunks] != list(range(len(chunks))):
+        findings.add("listing", f"the {stream.name.lower()} stream has a missing or duplicate chunk")
+    if any(chunk.flags & Flags.LAST for chunk in chunks[:-1]) or not (chunks and chunks[-1].flags & Flags.LAST):
+        findings.add("listing", f"the {stream.name.lower()} stream does not end with its last chunk")
+    counts = [chunk.gaps for chunk in chunks]
+    noted = sum(gap.stream is stream for gap in manifest.gaps)
+    if counts != sorted(counts) or (counts and counts[-1] != noted):
+        findings.add(
+            "listing", f"the gaps of the {stream.name.lower()} stream do not match the gap counts of its chunks"
+        )
 
 
 def _check_heads(
@@ -388,6 +399,15 @@ def _check_heads(
         findings.add("heads", "the last head does not match the signed manifest")
     if manifest.closer is Closer.EPHEMERAL and sum(headed.values()) != len(chunks):
         findings.add("heads", "the heads do not cover every chunk")
+
+
+def _check_derived_files(
+    findings: _Findings, evidence: Evidence, opening: Opening, manifest: Manifest, listing: Listing | None
+) -> None:
+    if evidence.rendered is not None and evidence.rendered != render(opening, manifest).encode():
+        findings.add("manifest.json", "manifest.json does not match the signed manifest")
+    if evidence.proofs is not None and listing:
+        _check_proofs(findings, manifest, listing.chunks, evidence.proofs)
 
 
 def _check_proofs(findings: _Findings, manifest: Manifest, chunks: tuple[Chunk, ...], proofs: bytes) -> None:

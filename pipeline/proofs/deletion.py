@@ -6,7 +6,7 @@ from them. A bundle stores this record as `deletion.cbor`.
 
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Annotated, Any, ClassVar, Final
+from typing import Annotated, ClassVar, Final, TypedDict
 
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, NodeId, SessionId
@@ -70,7 +70,18 @@ def verify_deletion(signed: bytes, opening: Opening, manifest: Manifest) -> Dele
     return found
 
 
-def deletion_to_json(found: Deletion) -> dict[str, Any]:
+class DeletionJson(TypedDict):
+    """A deletion record as JSON fields."""
+
+    at: int
+    by: str
+    cause: str
+    reason: str
+    chunks: int
+    bytes: int
+
+
+def deletion_to_json(found: Deletion) -> DeletionJson:
     """Return a deletion record as JSON fields."""
     return {
         "at": found.at,

@@ -47,8 +47,10 @@ _SHARED_FLAGS: Final = 0x809
 """The flags of encryption, trailing sizes and UTF-8 names. The two headers may differ in the others."""
 _SIZE_IN_ZIP64: Final = 0xFFFFFFFF
 _DOCTYPE: Final = re.compile(rb"(?:\xef\xbb\xbf)?<!doctype html>", re.IGNORECASE)
-_EMBEDDED: Final = re.compile(rb'<template id="carried">([^<]*)(<?)')
-_BESIDE: Final = re.compile(rb'<template id="beside">([^<]+)<')
+EMBEDDED_MARK: Final = b'<template id="carried">'
+BESIDE_MARK: Final = b'<template id="beside">'
+_EMBEDDED: Final = re.compile(EMBEDDED_MARK + rb"([^<]*)(<?)")
+_BESIDE: Final = re.compile(BESIDE_MARK + rb"([^<]+)<")
 _UNSUPPORTED: Final = {
     b"\xfd7zXZ\0": "xz",
     b"BZh": "bzip2",

@@ -168,20 +168,25 @@ async def _adopt_files(
         else:
             return wrong
         chunk, plain = found
-        gaps = () if book is None else book.gaps
-        if len(gaps) < chunk.gaps - noted:
-            start = sum(before.plain for before in line)
-            lost = GapNote(stream, start, rest.last, rest.last, "the recorder noted a gap; its record was lost")
-            gaps = (*gaps, *[lost] * (chunk.gaps - noted - len(gaps)))
-        if book is None or not book.last:
+        start = sum(before.plain for before in line)
+        lost = GapNote(stream, start, rest.last, rest.last, "the recorder noted a gap; its record was lost")
+        gaps = _padded(() if book is None else book.gaps, chunk.gaps - noted, lost)
+        if book is not None and book.last:
+            first, last = book.first, book.last
+        else:
+            first = last = rest.last
             rest.untimed.append(chunk.name)
-        first, last = (book.first, book.last) if book is not None and book.last else (rest.last, rest.last)
         chunk = replace(chunk, first=first, last=last)
         await places.ledger.sealed(chunk, gaps)
         rest.chunks.append(chunk)
         rest.gaps += gaps
         rest.last = max(rest.last, last)
         wrong += _check_against_heads(heads, journal.Recovered(stream, place, plain, first, last, (), ()), keys, "file")
+
+
+def _padded(gaps: Sequence[GapNote], count: int, lost: GapNote) -> tuple[GapNote, ...]:
+    """Return a journal's gaps, with `lost` for each one that its chunk counts but the journal lacks."""
+    return (*gaps, *[lost] * (count - len(gaps)))
 
 
 def _inspect_file(

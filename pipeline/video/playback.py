@@ -216,6 +216,12 @@ def _mux(take: RecordedStream, samples: Samples) -> Iterator[bytes]:
     return part.read(0, part.size)
 
 
+def frame_size(entry: bytes) -> tuple[int, int]:
+    """Return the width and the height in a visual sample entry."""
+    width, height = struct.unpack_from(">HH", entry, 32)
+    return width, height
+
+
 def _duration(tracks: "Sequence[_Track]", begins: int) -> int:
     return max(track.ms(track.samples.ends) for track in tracks) - begins
 
@@ -327,7 +333,7 @@ class _Track:
         edits = [struct.pack(">QqI", lasts, samples.epochs[0].edit, 1 << 16)]
         if delay > 0:
             edits.insert(0, struct.pack(">QqI", delay, -1, 1 << 16))
-        sides = struct.unpack_from(">HH", self.entries[0], 32) if is_video else (0, 0)
+        sides = frame_size(self.entries[0]) if is_video else (0, 0)
         shape = box(
             b"tkhd",
             1 << 24 | 3,

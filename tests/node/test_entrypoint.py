@@ -57,7 +57,7 @@ import sys
 from node import cli
 from node.commands import scrub
 def crash(*_): raise ZeroDivisionError("planted")
-scrub.scrub = crash
+scrub.run_scrub = crash
 sys.exit(cli.main())
 """
 
@@ -161,7 +161,7 @@ def slow(args, home, console):
 work = globals()[sys.argv.pop(1)]
 if work is stuck_in_thread:
     entrypoint.STOP_GRACE_S = 0
-extract.extract = slow
+extract.run_extract = slow
 sys.exit(cli.main())
 """
 

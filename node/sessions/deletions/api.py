@@ -4,7 +4,6 @@ Commands run them directly when no daemon is running.
 """
 
 from collections.abc import Callable
-from typing import cast
 
 from consensus.ids import SessionId
 from node.control.server import ControlServer, Request
@@ -16,7 +15,6 @@ from node.sessions.calls import (
     DeleteUnknownArguments,
     DeleteUnknownResult,
     DeletionPlanArguments,
-    DeletionSummary,
     PlannedDeletion,
     PlannedDeletions,
 )
@@ -66,7 +64,7 @@ class DeletionApi:
         except (NoSpaceError, OSError) as error:
             raise UnavailableError(str(error)) from error
         self._freed()
-        return {"session": session.hex(), "deletion": cast(DeletionSummary, deletion_to_json(done))}
+        return {"session": session.hex(), "deletion": deletion_to_json(done)}
 
     async def _delete_unknown(self, request: Request[DeleteUnknownArguments]) -> DeleteUnknownResult:
         """Delete the sealed files that no record refers to. With `look`, only report them.
@@ -101,5 +99,5 @@ def _format_plan(plan: DeletionPlan) -> PlannedDeletion:
         "label": plan.label,
         "chunks": plan.chunks,
         "size": plan.size,
-        "deletion": None if plan.deletion is None else cast(DeletionSummary, deletion_to_json(plan.deletion)),
+        "deletion": None if plan.deletion is None else deletion_to_json(plan.deletion),
     }

@@ -7,7 +7,6 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import Any
 
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
@@ -175,11 +174,11 @@ def _started(opening: bytes) -> Millis | None:
 
 
 async def run_locally(
-    call: Callable[[Request], Awaitable[Mapping[str, Any]]], args: Mapping[str, Any]
-) -> dict[str, Any]:
+    call: Callable[[Request], Awaitable[Mapping[str, object]]], args: Mapping[str, object]
+) -> dict[str, object]:
     """Run a handler in this process, without a daemon, and return its result."""
 
-    async def ignore_progress(_facts: Mapping[str, Any]) -> None:
+    async def ignore_progress(_facts: Mapping[str, object]) -> None:
         pass
 
     return dict(await call(Request(args, None, ignore_progress)))

@@ -191,15 +191,19 @@ class Annotations:
             words = [body for body in unseen if self.can_read(body) and not is_known(self._store, body)]
             if not words and not parts:
                 return 0
-            async with self._transaction() as (index, rows):
-                new = [body for body in words if not index.is_redundant(body) and try_merge(index, body)]
-                added = set(new)
-                rows.extend(_rows(TABLE, [*new, *parts]))
-                for body in [*new, *parts]:
-                    rows.extend([known_row(body)] if from_page else spool_rows(body))
-                rows.extend(known_row(body) for body in words if body not in added and index.is_redundant(body))
-                for body, _ in body_parts.join([*await self._pieces(), *parts]) if parts else ():
-                    try_merge(index, body)
+            return await self._store_updates(words, parts, from_page=from_page)
+
+    async def _store_updates(self, updates: list[bytes], parts: list[bytes], *, from_page: bool) -> int:
+        """Merge and commit unknown updates and parts of updates. Return the number that changed the index."""
+        async with self._transaction() as (index, rows):
+            new = [body for body in updates if not index.is_redundant(body) and try_merge(index, body)]
+            added = set(new)
+            rows.extend(_rows(TABLE, [*new, *parts]))
+            for body in [*new, *parts]:
+                rows.extend([known_row(body)] if from_page else spool_rows(body))
+            rows.extend(known_row(body) for body in updates if body not in added and index.is_redundant(body))
+            for body, _ in body_parts.join([*await self._pieces(), *parts]) if parts else ():
+                try_merge(index, body)
         return len(new)
 
     @asynccontextmanager

@@ -9,7 +9,7 @@ final       the close is in a final block too
 from collections.abc import Callable, Container
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from consensus.encoding import MalformedError
 from consensus.history.checkpoint_sync import VerifiedCheckpoint, accept, split
@@ -54,10 +54,12 @@ class AnchorLevel:
     is_untrusted: bool = False
     """Whether the proof starts at voters whom the verifier has no reason to trust."""
 
-    def to_json(self) -> dict[str, Any]:
+    def to_json(self) -> dict[str, object]:
         """Return the fields for machine-readable output. Byte strings are not converted."""
         at = self.verdict
-        none: dict[str, Any] = dict.fromkeys(("trust_point", "opened", "closed", "heads_anchored", "longest_stretch_s"))
+        none: dict[str, object] = dict.fromkeys(
+            ("trust_point", "opened", "closed", "heads_anchored", "longest_stretch_s")
+        )
         anchor_fields = (
             none
             if at is None

@@ -13,7 +13,7 @@ from node.web.auth import Form, check_totp_if_remote, may_be_remote, needs, requ
 from node.web.daemon_client import DaemonClient, DaemonClientDep
 from node.web.pages.session import session_heading
 from node.web.playback.routes import stream_while_allowed, video
-from node.web.proofs import playable_download
+from node.web.proofs import bundle_warnings, playable_download
 from node.web.rendering import page
 
 router: Final = APIRouter(dependencies=[needs(Scope.READ_PROOFS)])
@@ -54,5 +54,6 @@ async def export_video(request: Request, ask: DaemonClientDep, wanted: str) -> R
 
 async def _render_exports(request: Request, ask: DaemonClient, wanted: str, wrong: str = "") -> Response:
     heading = await ask.run_in_thread(session_heading, wanted)
-    status = 409 if wrong else 200
-    return page(request, "export.html", status=status, **heading, wrong=wrong, needs_code=may_be_remote(request))
+    warnings = await ask.run_in_thread(bundle_warnings, heading["session"])
+    context = {"wrong": wrong, "warnings": warnings, "needs_code": may_be_remote(request)}
+    return page(request, "export.html", status=409 if wrong else 200, **heading, **context)

@@ -2,28 +2,33 @@
 
 from argparse import ArgumentTypeError
 from collections.abc import Mapping, Sequence
-from contextlib import nullcontext
 from dataclasses import replace
 from datetime import date, datetime, time, timedelta
-from functools import partial
-from typing import Any, Final
+from typing import Final, TypedDict
 
 from node.config import Home
-from node.control.client import ask
 from node.exits import UsageError
-from node.sessions.calls import ANCHORS, AnchorsArguments, SessionAnchors
 from node.sessions.index.lookup_client import annotations_of
-from node.sessions.listing import STATES, Selection, SessionList, fold_text, list_sessions
+from node.sessions.listing import STATES, ListedSession, Selection, fold_text, list_sessions
 from node.sessions.local import LocalSessions
-from node.sessions.read_home import open_for_reading
-from node.store.reading import has_store
 from node.value_parsers import span
 
 PAGE: Final = 50
 FILTERS: Final = ("search", "state", "held", "from", "to")
 
 
-def sessions(home: Home, asked: Mapping[str, str]) -> dict[str, Any]:
+class SessionsView(TypedDict):
+    """The context of the sessions page."""
+
+    rows: list[ListedSession]
+    asked: dict[str, str]
+    is_chosen: bool
+    wrong: str
+    older: str | None
+    is_first: bool
+
+
+def sessions(home: Home, asked: Mapping[str, str]) -> SessionsView:
     """Return the sessions that match the filter form, newest first. Blocks.
 
     `before` is the last session of the previous page, as `STARTED-ID`.
@@ -35,7 +40,7 @@ def sessions(home: Home, asked: Mapping[str, str]) -> dict[str, Any]:
     wrong = ""
     try:
         wanted = selection(form["from"], form["to"], form["search"], form["state"].split(), held=bool(form["held"]))
-        rows, more, _ = select_sessions(home, replace(wanted, last=PAGE, before=cursor))
+        rows, more, *_ = list_sessions(LocalSessions.of(home), replace(wanted, last=PAGE, before=cursor))
     except UsageError as error:
         rows, more, wrong = [], False, str(error)
     return {
@@ -82,13 +87,3 @@ def _period(text: str) -> tuple[int, int]:
         return span(text)
     except ArgumentTypeError as error:
         raise UsageError(str(error)) from error
-
-
-def select_sessions(home: Home, wanted: Selection) -> SessionList:
-    """List the matching sessions with their labels and anchors. Blocks; raises CommandError."""
-
-    def anchors(rows: Sequence[Mapping[str, Any]]) -> Mapping[str, SessionAnchors]:
-        return ask(home.path, ANCHORS, AnchorsArguments(sessions=[row["session"] for row in rows]))["sessions"]
-
-    with open_for_reading(home.records) if has_store(home.store) or home.redo.exists() else nullcontext() as reader:
-        return list_sessions(LocalSessions.of(home), reader, partial(annotations_of, home.path), wanted, anchors)

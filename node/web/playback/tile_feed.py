@@ -11,7 +11,7 @@ import struct
 from bisect import bisect_right
 from typing import Final
 
-from pipeline.video.playback import SeekableMovie
+from pipeline.video.playback import SeekableMovie, frame_size
 from pipeline.video.tiles import payloads
 
 RESEND_FRAMES: Final = 120
@@ -25,7 +25,6 @@ NEVER: Final = 1 << 52
 
 _BATCH: Final = struct.Struct(">IIQQ")
 _FRAME: Final = struct.Struct(">QHH?H")
-_SIZE_AT: Final = 32  # offset of width and height in a visual sample entry
 
 
 class TileFeed:
@@ -67,5 +66,5 @@ class TileFeed:
         if not updates and not is_key:
             return b""
         segment = segments[bisect_right(segments, number, key=lambda segment: segment.first) - 1]
-        width, height = struct.unpack_from(">HH", segment.entry, _SIZE_AT)
+        width, height = frame_size(segment.entry)
         return b"".join([_FRAME.pack(self._times[number], width, height, is_key, len(updates)), *updates])

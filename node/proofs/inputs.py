@@ -1,0 +1,79 @@
+"""The files that can be verified or extracted: bundles in any packaging, visit files and exported logs."""
+
+import contextlib
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from node.config import Home
+from node.exits import UnavailableError, reason
+from node.input_files import map_input, open_input
+from node.sessions.id_prefix import is_id_prefix
+from pipeline.proofs.archive import VERSION_NAME
+from pipeline.proofs.packaging import EMPTY_PAGE, Unpacked, name_beside, unpack_bundle
+from pipeline.proofs.visit import is_visit_file
+
+OWN_LOG: Final = "log"
+_PROBE_BYTES: Final = 64 << 10
+
+
+def names_visit_file(name: str) -> bool:
+    """Return whether an argument names an MP4 file, which can only be verified as a visit file."""
+    if not os.path.isfile(name):
+        return False
+    with open_input(name, "file") as file:
+        return is_visit_file(file.read(8))
+
+
+def names_admin_log(name: str) -> bool:
+    """Return whether an argument is the word `log`, or names a file that starts like an export of a log."""
+    if name == OWN_LOG or not os.path.isfile(name):
+        return name == OWN_LOG
+    with open_input(name, "file") as file:
+        start = file.read(_PROBE_BYTES)
+    return start.removeprefix(b"\xef\xbb\xbf").startswith(b"{") and b'"actor"' in start and b'"seq"' in start
+
+
+@contextlib.contextmanager
+def open_bundle_file(name: str) -> Iterator[tuple[str, Unpacked]]:
+    """Open a bundle in any packaging, or the bundle beside a page. Yield the name of the file read, and its content.
+
+    Raise UnavailableError if the file cannot be read or there is no space to unpack it.
+    """
+    with contextlib.ExitStack() as stack:
+        view = stack.enter_context(map_input(name))
+        file = _unpack(name, view)
+        beside = name_beside(view) if file.problem == EMPTY_PAGE and not file.layers else None
+        if beside and Path(beside).name == beside and os.path.isfile(path := Path(name).parent / beside):
+            name = str(path)
+            file = _unpack(name, stack.enter_context(map_input(name)))
+        yield name, file
+
+
+def _unpack(name: str, view: memoryview) -> Unpacked:
+    try:
+        return unpack_bundle(view)
+    except OSError as error:
+        raise UnavailableError(
+            f"{name} cannot be unpacked in the temporary directory ({reason(error)}): set TMPDIR to one with more space"
+        ) from error
+
+
+def starts_as_bundle(file: Unpacked) -> bool:
+    """Return whether a file's content starts with the name of a bundle's first file."""
+    return bytes(file.data[: len(VERSION_NAME)]) == VERSION_NAME.encode()
+
+
+def check_bundle_exists(name: str, home: Home) -> None:
+    """Raise UnavailableError if `name` can only be a missing bundle, because there is no data directory.
+
+    Without this check, an auditor who mistypes a file name would be advised to run `init`.
+    """
+    if is_id_prefix(name):
+        return
+    try:
+        home.check()
+    except UnavailableError:
+        problem = "is not a regular file" if os.path.exists(name) else "does not exist"
+        raise UnavailableError(f"{name} {problem}: name a bundle file or a local session") from None

@@ -1,0 +1,103 @@
+"""Opening the recording of a local session or of a bundle, with the secret that decrypts it."""
+
+import contextlib
+import os
+from functools import partial
+
+from node.config import Home
+from node.console import format_time
+from node.exits import CheckFailedError, UnavailableError
+from node.proofs.inputs import open_bundle_file, starts_as_bundle
+from node.sessions.deletions.queries import deletion_of
+from node.sessions.local import LocalSessions
+from node.sessions.playback import Recording
+from node.sessions.read_home import closed_session, open_for_reading, resolve_session
+from node.sessions.repair_client import repair_session
+from node.sessions.tiers import chunks_of
+from node.sessions.verification import check_in_parallel
+from node.wallet.passphrases import passphrase_from_others, unlock
+from pipeline.proofs.archive import chunk_name, entries
+from pipeline.proofs.bundle import Verdict, verify_bundle
+from pipeline.sealing.seal import SessionKeys
+
+
+def open_recording(name: str, home: Home, passphrase_file: str | None, stack: contextlib.ExitStack) -> Recording:
+    """Open a local session or the session in a bundle. It stays readable until `stack` is closed."""
+    if os.path.isfile(name):
+        return _open_bundle(name, home, passphrase_file, stack)
+    with open_for_reading(home.records) as reader:
+        kept = closed_session(reader, resolve_session(reader, name))
+        deletion = deletion_of(reader, kept.opening.session)
+    if deletion is not None:
+        raise CheckFailedError(
+            f"this session was deleted at {format_time(deletion.at)}: {deletion.reason or 'no reason was given'}"
+        )
+    opening = kept.opening
+    manifest = kept.manifest
+    files = chunks_of(home)
+    assert manifest is not None
+    secret = unlock(home, passphrase_file).session_secret(opening.key_generation, opening.session)
+    gaps = manifest.gaps
+    ended = manifest.ended
+    repair = partial(repair_session, LocalSessions.of(home), opening.session)
+    return Recording(
+        opening, gaps, ended, kept.chunks, kept.heads, lambda chunk: files.read(chunk.file), secret, repair
+    )
+
+
+def _open_bundle(name: str, home: Home, passphrase_file: str | None, stack: contextlib.ExitStack) -> Recording:
+    """Verify a bundle and open the session in it."""
+    name, file = stack.enter_context(open_bundle_file(name))
+    if file.problem is not None:
+        raise CheckFailedError(f"{name} cannot be opened: {file.problem}; nothing was written")
+    view = file.data
+    verdict = verify_bundle(view, check_in_parallel)
+    if verdict.faults or verdict.opening is None or verdict.manifest is None:
+        if not starts_as_bundle(file):
+            raise CheckFailedError(f"{name} is not a proof bundle, or its start is damaged; nothing was written")
+        first = verdict.faults[0]
+        raise CheckFailedError(
+            f"{name} was changed or damaged: {first.chunk or first.part}: {first.reason}; nothing was written"
+        )
+    if not verdict.with_chunks:
+        raise UnavailableError(
+            f"{name} contains no recording: ask its owner for a bundle created with `export --playable`"
+        )
+    held = {entry.name: entry.data for entry in entries(view)}
+    return Recording(
+        verdict.opening,
+        verdict.manifest.gaps,
+        verdict.manifest.ended,
+        verdict.chunks,
+        verdict.heads,
+        lambda chunk: held[chunk_name(chunk)],
+        _secret(verdict, name, home, passphrase_file),
+    )
+
+
+def _secret(verdict: Verdict, name: str, home: Home, passphrase_file: str | None) -> bytes:
+    """Return the secret of a bundle's session, either from the bundle or derived from this node's keys."""
+    from node.wallet.handover import open_with_identity, open_with_passphrase
+
+    opening = verdict.opening
+    handover = verdict.handover
+    assert opening is not None
+    if handover is not None and not any(recipient.key for recipient in handover.recipients):
+        return open_with_passphrase(handover, passphrase_from_others(passphrase_file, name))
+    closed = f"only its owner's keys can decrypt {name}: ask for a bundle created with `export --playable`"
+    if not home.vault.exists():
+        names = " or ".join(recipient.key.hex() for recipient in handover.recipients) if handover else ""
+        raise UnavailableError(
+            f"{name} is encrypted for {names}: select that node's data directory with --home" if names else closed
+        )
+    secrets = unlock(home, passphrase_file)
+    if handover is not None and secrets.identity.public != opening.identity:
+        return open_with_identity(handover, secrets.identity)
+    secret = secrets.session_secret(opening.key_generation, opening.session)
+    first = verdict.chunks[0]
+    if (
+        SessionKeys(opening.network, opening.session, secret).chunk(first.stream, first.index).committed
+        != first.commitment
+    ):
+        raise CheckFailedError(closed)
+    return secret

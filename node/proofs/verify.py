@@ -1,0 +1,225 @@
+"""Verification of a session, a bundle, a visit file or an administrative log. It works offline and needs no keys."""
+
+import contextlib
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Literal
+
+from consensus.ids import NodeId, SessionId
+from node import config
+from node.config import Home
+from node.exits import UnavailableError, UsageError
+from node.input_files import open_input
+from node.network_spec.membership import load
+from node.proofs.inputs import OWN_LOG, check_bundle_exists, open_bundle_file, starts_as_bundle
+from node.proofs.progress import StageProgress, no_progress
+from node.sessions.local import LocalSessions
+from node.sessions.onchain.voter_list import load_trusted_voters
+from node.sessions.read_home import open_for_reading, resolve_session
+from node.sessions.verification import VerificationResult, verify_session_or_bundle
+from pipeline.proofs.bundle import NO_SIGNER, Fault
+from pipeline.proofs.visit import verify_visit
+from pipeline.proofs.visit_verdict import VisitVerdict
+
+if TYPE_CHECKING:
+    from node.admin_log.verification import AdminLogVerdict
+    from node.sharing.view_receipts import ViewCount
+
+Requirement = Literal["signer", "chunks", "timestamped", "witnessed", "final"]
+
+
+@dataclass(frozen=True, slots=True)
+class VerifyRequest:
+    """What to verify, and whom to trust."""
+
+    source: Path | SessionId | str
+    """A file, or a local session's ID or ID prefix."""
+    signer: str | None = None
+    """The public key that you expect the signer to have, in hex. Another signer fails only if "signer" is required."""
+    require: tuple[Requirement, ...] = ()
+    network: Path | str | None = None
+    """The network file against which the anchors are checked (default: that of the joined network)."""
+    checkpoint: Path | str | None = None
+    """A checkpoint file whose voters are trusted instead of those of the genesis."""
+    trusted_voters: str | None = None
+    """A file that lists trusted voter sets, or the fingerprint of one set."""
+    timestamp_roots: tuple[str, ...] = ()
+    """PEM files with root certificates to trust besides the pinned ones."""
+    seen: bool = False
+    """Compare the guests' view receipts with the recording, which needs the session's keys."""
+    passphrase_file: str | None = None
+
+    @property
+    def name(self) -> str:
+        """The source as a file name or in hex."""
+        return self.source.hex() if isinstance(self.source, bytes) else str(self.source)
+
+    @property
+    def needs_session(self) -> bool:
+        """Whether it asks for a check that only a session or a bundle can pass."""
+        return bool(self.seen or self.network or self.checkpoint or {*self.require} - {"signer"})
+
+    def trusts(self, signer: object) -> bool:
+        """Return whether a signer's key, in hex, is the expected one."""
+        return self.signer is not None and signer == self.signer.lower()
+
+
+@dataclass(frozen=True, slots=True)
+class Packaging:
+    """Where a bundle was read from."""
+
+    file: str
+    """The file that was checked. For a page without a bundle, it is the bundle beside the page."""
+    layers: tuple[str, ...]
+    """The containers around the bundle, which the verdict does not cover."""
+    problem: str | None
+    """Why the file could not be unpacked."""
+    is_bundle: bool
+
+
+@dataclass(frozen=True, slots=True)
+class VerifyResult:
+    """The outcome of verifying a session or a bundle."""
+
+    checks: VerificationResult
+    """The verdicts on the records, the anchors and the timestamps, with what they do and do not prove."""
+    packaging: Packaging | None
+    """None for a local session."""
+    views: "Mapping[NodeId, ViewCount] | None"
+    """The frames that each guest signed for, if `seen` was requested and the session is valid."""
+
+    @property
+    def valid(self) -> bool:
+        """Whether nothing was changed or damaged. A forger's own recording is valid too, so check the signer."""
+        return self.checks.verdict.valid
+
+    @property
+    def ok(self) -> bool:
+        """Whether it is valid and meets every requirement, so that `lucid-node verify` exits with 0."""
+        return self.checks.is_good and self.is_as_seen
+
+    @property
+    def faults(self) -> tuple[Fault, ...]:
+        """The reasons why it is not valid."""
+        return self.checks.verdict.faults
+
+    @property
+    def warnings(self) -> tuple[str, ...]:
+        """Problems in the data directory that do not affect the verdict."""
+        return self.checks.warnings
+
+    @property
+    def is_as_seen(self) -> bool:
+        """Whether no guest signed for a frame that differs from the recording."""
+        return self.views is None or all(count.signed == count.same for count in self.views.values())
+
+
+@dataclass(frozen=True, slots=True)
+class VisitVerification:
+    """The outcome of verifying a guest's visit file."""
+
+    verdict: VisitVerdict
+    is_trusted: bool
+    ok: bool
+    not_proven: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class LogVerification:
+    """The outcome of verifying an administrative log."""
+
+    verdict: "AdminLogVerdict"
+    is_trusted: bool
+    valid: bool
+    """Whether the log is intact and has a signature."""
+    ok: bool
+
+
+def verify(request: VerifyRequest, home: Home | None = None, *, progress: StageProgress = no_progress) -> VerifyResult:
+    """Verify a bundle in any packaging, or a session in `home` (default: the commands' data directory). Blocks.
+
+    Damage is reported in the result. Raises CommandError if an input cannot be read or trusted.
+    """
+    home = home or config.home(None)
+    # Report a bad network or checkpoint file even if there are no anchors to check with it.
+    network = load(Path(request.network))[1] if request.network else None
+    if request.checkpoint:
+        with open_input(request.checkpoint, "checkpoint"):
+            pass
+    voters = None if request.trusted_voters is None else load_trusted_voters(request.trusted_voters)
+    check = partial(
+        verify_session_or_bundle,
+        local=LocalSessions.of(home),
+        network=network,
+        checkpoint=request.checkpoint,
+        trusted_voters=voters,
+        signer=request.signer,
+        timestamp_roots=request.timestamp_roots,
+        progress=partial(progress, "verified"),
+    )
+    if Path(request.name).is_file():
+        with open_bundle_file(request.name) as (name, file):
+            checks = check(file)
+            packaging = Packaging(name, file.layers, file.problem, checks.verdict.valid or starts_as_bundle(file))
+    else:
+        check_session_name(request.name, home)
+        with open_for_reading(home.records) as reader:
+            session = resolve_session(reader, request.name)
+        checks, packaging = check(session), None
+    for required in request.require:  # the result names the first requirement that is not met
+        checks = replace(checks, required=required)
+        if not checks.is_met:
+            break
+    views = _count_views(request, home) if request.seen and checks.verdict.valid else None
+    return VerifyResult(checks, packaging, views)
+
+
+def check_session_name(name: str, home: Home) -> None:
+    """Raise CommandError if a name that is not a regular file cannot be a session either."""
+    if Path(name).is_dir():
+        raise UsageError(f"{name} is a directory: name a session or a bundle file")
+    if Path(name).exists():
+        raise UnavailableError(f"{name} is a pipe or a device: save the bundle to a file first")
+    if "/" in name or "." in name:
+        raise UnavailableError(f"{name} does not exist: name a bundle file or a local session")
+    check_bundle_exists(name, home)
+
+
+def _count_views(request: VerifyRequest, home: Home) -> "Mapping[NodeId, ViewCount]":
+    from node.proofs.recordings import open_recording  # loads the key handling and the video code
+    from node.sharing.view_receipts import count_guest_views
+
+    with contextlib.ExitStack() as stack:
+        return count_guest_views(open_recording(request.name, home, request.passphrase_file, stack))
+
+
+def verify_visit_file(request: VerifyRequest, *, progress: StageProgress = no_progress) -> VisitVerification:
+    """Verify the MP4 file that a guest saved. Only the request's signer can be required. Raises UnavailableError."""
+    with open_input(request.name, "visit file") as file:
+        total = os.fstat(file.fileno()).st_size
+        verdict = verify_visit(file, lambda done: progress("verified", done, total))
+    is_trusted = request.trusts(verdict.to_json()["signer"])
+    not_proven = tuple(claim for claim in verdict.not_proven if not (is_trusted and claim == NO_SIGNER))
+    is_met = not request.needs_session and (is_trusted or not request.require)
+    return VisitVerification(verdict, is_trusted, verdict.fault is None and is_met, not_proven)
+
+
+def verify_log(request: VerifyRequest, home: Home) -> LogVerification:
+    """Verify an exported log, or the node's own if the source is "log". Raises UnavailableError."""
+    from node.admin_log.verification import verify_folder, verify_lines
+
+    if request.source == OWN_LOG:
+        home.check()
+        verdict = verify_folder(home.admin_log, home.node_id)
+        if not verdict.entries and not verdict.fault_count:
+            raise UnavailableError(f"{home.admin_log} has no entries: either nothing was logged yet, or it was deleted")
+    else:
+        with open_input(request.name, "file") as file:
+            verdict = verify_lines(file)
+    is_valid = not verdict.fault_count and verdict.signer is not None
+    is_trusted = request.trusts(verdict.signer)
+    is_met = not request.needs_session and (not request.require or (is_trusted and not verdict.unsigned))
+    return LogVerification(verdict, is_trusted, is_valid, is_valid and is_met)

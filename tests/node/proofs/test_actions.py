@@ -1,0 +1,71 @@
+"""Export, verification and extraction as Python functions, and the warnings that the web UI shares with them."""
+
+from pathlib import Path
+
+import httpx
+import pytest
+import trio
+
+from node.config import Home
+from node.control.server import ControlServer, Request
+from node.proofs import bundles
+from node.proofs.export import ExportRequest, export
+from node.proofs.extract import ExtractRequest, extract
+from node.proofs.verify import VerifyRequest, verify
+from node.web.accounts import Accounts, Scope
+from node.web.app import make_app
+from tests.node.test_cli import home, passphrase, recorded, typed
+
+__all__ = ["home", "passphrase", "recorded", "typed"]
+pytestmark = pytest.mark.component
+
+
+def test_session_is_exported_verified_and_extracted_silently(recorded, home, tmp_path, capsys):
+    capsys.readouterr()
+    proof = tmp_path / "proof.tar"
+    exported = export(Home(home), ExportRequest(bytes.fromhex(recorded), proof, with_chunks=True))
+    assert (exported.session.hex(), exported.size) == (recorded, proof.stat().st_size)
+    assert "joined no network" in exported.warnings.no_anchors
+    assert verify(VerifyRequest(proof)).ok
+    unanchored = verify(VerifyRequest(exported.session, require=("final", "chunks")), Home(home))
+    assert (unanchored.valid, unanchored.ok, unanchored.checks.required) == (True, False, "final")
+    extract(Home(home), ExtractRequest(proof, tmp_path / "copy", raw=True))
+    assert (tmp_path / "copy").read_bytes() == (tmp_path / "input").read_bytes()
+    changed = bytearray(proof.read_bytes())
+    changed[len(changed) // 2] ^= 1
+    proof.write_bytes(changed)
+    assert not verify(VerifyRequest(proof)).valid
+    assert capsys.readouterr() == ("", "")
+
+
+async def test_web_ui_shows_the_warnings_of_an_export(recorded: str, home: Path, monkeypatch: pytest.MonkeyPatch):
+    async def no_annotations(_request: Request) -> dict[str, object]:
+        return {"sessions": {}, "desks": []}
+
+    control = ControlServer(home)
+    for call in ("annotations", "desks"):
+        control.add(call, no_annotations)
+    headers = {"authorization": f"Bearer {Accounts(Home(home).web).issue_token('all', frozenset(Scope))}"}
+    transport = httpx.ASGITransport(make_app(Home(home)))
+    path = f"/sessions/{recorded}"
+    async with (
+        trio.open_nursery() as nursery,
+        httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1", headers=headers) as client,
+    ):
+        await nursery.start(control.serve)
+        first = (await client.get(f"{path}/export")).text
+        link = (await client.post(f"{path}/link")).text
+        german = (await client.get(f"{path}/export", headers={"accept-language": "de"})).text
+        (Home(home).timestamps / recorded).mkdir(parents=True)
+        (Home(home).timestamps / recorded / "damaged.tsr").write_bytes(b"damaged")
+        monkeypatch.setattr(bundles, "check_records", lambda *_: "witnessed")
+        monkeypatch.setattr(bundles, "finality_obstacle", lambda _home: "two voters are offline")
+        second = (await client.get(f"{path}/export")).text
+        nursery.cancel_scope.cancel()
+    for text in (first, link):
+        assert "This proof has no anchors" in text
+        assert "This node has joined no network" in text
+    assert "Dieser Nachweis enthält keine Anker" in german
+    for warning in ("Damaged timestamps were left out", "is not final on the chain", "Two voters are offline"):
+        assert warning not in first
+        assert warning in second
