@@ -23,6 +23,8 @@ _ORDERS: Final = ("utf-16-le", "utf-16-be")
 _ALPHABETS_MAX: Final = 4
 """The most distinct high bytes that UTF-16 text is expected to have. Random data has many more."""
 SCREEN_MAX: Final = 8192
+InvalidValueError = ArgumentTypeError
+"""The parsers' error, for callers that have no command line."""
 
 
 def compact(text: str) -> str:

@@ -39,7 +39,6 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/cli.py",
         "node/commands/",
         "node/config.py",
-        "node/sharing/policy_file.py",
         "node/value_parsers.py",
         "node/settings.py",
         "node/settings_file.py",

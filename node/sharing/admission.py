@@ -3,12 +3,13 @@
 import json
 import secrets
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 import trio
 
 from consensus.ids import Millis, NodeId
 from consensus.signing import verify
+from node.sharing.calls import UnusedInvitation
 from node.sharing.guests import GuestRefusedError
 from node.sharing.protocol import SharingMessage, SharingMessageKind, SharingMessageReader
 from pipeline.proofs.manifest import Opening, consent
@@ -58,7 +59,7 @@ class Invitations:
         entry.node = node
         return entry.watches
 
-    def unused(self, now: Millis) -> list[dict[str, Any]]:
+    def unused(self, now: Millis) -> list[UnusedInvitation]:
         """Describe the invitations that can still be redeemed."""
         entries = [entry for entry in self._entries.values() if entry.node is None and entry.expires > now]
         return [{"watches": entry.watches, "expires": entry.expires} for entry in entries]

@@ -1,8 +1,9 @@
 """The chat between the owner and the guests of a shared desktop. Every line is recorded in the audit trail."""
 
 from collections import deque
-from collections.abc import Callable, Sequence
-from typing import Any, Final
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Final
 
 from consensus.ids import Millis
 from node.exits import UsageError
@@ -28,10 +29,18 @@ class Chat:
     def __init__(self, guests: Sequence[Guest], now: Callable[[], Millis]) -> None:
         self._guests = guests
         self._now = now
-        self._lines = deque[dict[str, Any]](maxlen=REPLAYED_LINES)
+        self._lines = deque[dict[str, object]](maxlen=REPLAYED_LINES)
         self._count = 0
-        self.on_guest_line: Callable[[Guest, str], None] = lambda _guest, _text: None
-        """Called with each line that a guest writes."""
+        self._listeners = list[Callable[[Guest, str], None]]()
+
+    @contextmanager
+    def listen(self, listener: Callable[[Guest, str], None]) -> Iterator[None]:
+        """Pass on each line that a guest writes, until the context exits."""
+        self._listeners.append(listener)
+        try:
+            yield
+        finally:
+            self._listeners.remove(listener)
 
     def subscribe(self, guest: Guest) -> None:
         """Start sending lines to a guest who has asked for them, beginning with the recent ones."""
@@ -47,7 +56,8 @@ class Chat:
         line = {"n": self._count, "at": self._now(), **author, "text": text}
         self._lines.append(line)
         if sender is not None:
-            self.on_guest_line(sender, text)
+            for listener in self._listeners:
+                listener(sender, text)
         for guest in self._guests:
             if guest.has_chat:
                 guest.enqueue(SharingMessageKind.CHAT, line)

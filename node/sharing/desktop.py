@@ -8,27 +8,22 @@ observer's does not: the observer skips to the next keyframe instead. Input is i
 recorded (grants.py). entrance.py admits guests, and guest_messages.py handles what they send.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, TypeVar
 
 import trio
 
 from consensus.ids import Millis, NodeId
-from consensus.signing import KeyPair
 from node.sharing.admission import Invitations
 from node.sharing.broadcast import Broadcast, FrameControl
 from node.sharing.chat import Chat, chat_text
 from node.sharing.clipboard import Clipboard
-from node.sharing.file_transfer import TransferStream
 from node.sharing.grants import Grants
 from node.sharing.guests import Guest, LinkGuest
 from node.sharing.input_queue import InputInjector
 from node.sharing.policy import UNRESTRICTED, focused_classes, guest_refusal, matches_any
-from node.sharing.protocol import (
-    SharingMessage,
-    SharingMessageKind,
-)
+from node.sharing.protocol import SharingMessageKind
 from pipeline.proofs.manifest import Opening, Participant
 from pipeline.proofs.policy import Policy
 from pipeline.proofs.rights import CONTROL, Right, known_rights
@@ -47,9 +42,7 @@ GAP_PATIENCE_S: Final = 3.0
 
 
 class SharedDesktop:
-    """Tracks the invitations, the connected guests and their rights. Guests may do nothing until the owner allows
-    it.
-    """
+    """The invitations, the connected guests and their rights. Guests may do nothing until the owner allows it."""
 
     def __init__(
         self,
@@ -64,17 +57,22 @@ class SharedDesktop:
         policy: Policy = UNRESTRICTED,
         signed: bytes = b"",
         breach: Callable[[str], None] = lambda _what: None,
+        *,
+        refusals: Mapping[Right, str] | None = None,
+        resize: Callable[[int, int], None] | None = None,
+        on_used_up: Callable[[Right], None] = lambda _right: None,
     ) -> None:
         """Create the state of one shared session, with no guests yet.
 
         `audit` is called with the kind and the fields of each audit event. Admitted guests are appended to
         `participants`. `signed` is the signed policy, as sent to guests. `breach` is called to end the session if the
-        policy is violated.
+        policy is violated. `refusals` explains the rights that the devices cannot provide. `resize` requests a new
+        size without blocking. `on_used_up` is called when a right that was allowed once has ended.
         """
         self.opening = opening
         self.participants = participants
         self.policy = policy
-        self.grants = Grants(policy, audit)
+        self.grants = Grants(policy, audit, refusals or {})
         self.guests = list[Guest]()
         self.allowed = self.grants.allowed
         self.signed = signed
@@ -94,25 +92,11 @@ class SharedDesktop:
         """The monitors, or None if they must be queried again."""
         self.changed = trio.Event()
         """Set, and replaced, when guests, rights or requests change."""
-        self.streams = dict[SharingMessageKind, Callable[[NodeId, TransferStream, SharingMessage], Awaitable[None]]]()
-        """Handlers for streams other than the main one, by the type of their first message."""
         self._one_at_a_time = trio.CapacityLimiter(1)
-        self.by_rdp: Callable[..., Guest] | None = None
-        """Creates the Guest for an RDP client. Raises GuestRefusedError."""
-        self.used_up: Callable[[Right], None] = lambda _right: None
-        """Called when a right that was allowed once has ended."""
-        self.refused_guest: Callable[[], None] = lambda: None
-        """Called whenever a guest is refused."""
-        self.keep_participants: Callable[[Sequence[Participant]], None] | None = None
-        """Persists the participants before a new guest sees anything. Blocks, and raises OSError."""
+        self._on_used_up = on_used_up
         self.link_guests = dict[NodeId, LinkGuest]()
         """The guests whom the gateway has authenticated."""
-        self.mark_link_guest: Callable[[NodeId], None] = lambda _node: None
-        """Records for the manifest that a browser made a guest's key. Blocks, and raises OSError."""
-        self.identity: KeyPair | None = None
-        """The owner's key, which signs what guests are sent."""
-        self.resize: Callable[[int, int], None] | None = None
-        """Requests a new size for the desktop without blocking, if it can be resized."""
+        self.resize = resize
         self.chat = Chat(self.guests, now)
         self._checked_at, self._suspension = 0.0, ""
         """When the guests were last checked, and why their input was suspended then."""
@@ -169,22 +153,6 @@ class SharedDesktop:
             self.grants.missing = missing
             self.send_status()
 
-    def to_json(self) -> dict[str, Any]:
-        """Describe the current state for the owner."""
-        now = self.now()
-        guests = sorted(self.guests, key=lambda guest: guest.since)
-        return {
-            "guests": [guest.to_json() for guest in guests],
-            "asks": [{"node": node, "right": right, "at": at} for (node, right), at in self.grants.asked.items()],
-            "allowed": [right for right in Right if right in self.allowed],
-            "once": [right for right in Right if right in self.grants.once],
-            "possible": list(self.policy.rights),
-            "refused": self.grants.refusals,
-            "invitations": self.invitations.unused(now),
-            "missing": self.grants.missing,
-            "paused": self.grants.is_paused,
-        }
-
     def is_guest(self, node: NodeId) -> bool:
         """Return whether a node is an admitted non-observer whose visit has not ended, even if it is disconnected."""
         return self.invitations.is_guest(node)
@@ -211,7 +179,7 @@ class SharedDesktop:
         """Note that a guest has used a right, and revoke it if it was allowed once."""
         if right in self.grants.once:
             self.allow(right, yes=False)
-            self.used_up(right)
+            self._on_used_up(right)
 
     def process_audit(self, trail: bytes) -> None:
         """Inspect new audit trail lines. The session may end if an application that the policy forbids gets focus."""
@@ -269,9 +237,7 @@ class SharedDesktop:
         self._until_check.cancel()
 
     async def serve_owner(self, send: Callable[[bytes], Awaitable[None]]) -> None:
-        """Send the video to the owner's remote viewer until cancelled. `send` must block while the connection is
-        busy.
-        """
+        """Send the video to the owner's remote viewer until cancelled. `send` must block while it is busy."""
         await self.broadcast.serve_owner(self.opening.identity, self.now(), send)
 
     def sound(self, fragment: Fragment) -> None:
@@ -329,7 +295,7 @@ class SharedDesktop:
                 self.send_status()
             self.broadcast.adapt()
 
-    def _input_state(self) -> dict[str, Any]:
+    def _input_state(self) -> dict[str, object]:
         """Return the desktop state needed by a guest who has keyboard or mouse access."""
         hands = self._hands
         return {
@@ -396,13 +362,12 @@ class SharedDesktop:
         if self.grants.suspension != self._suspension:
             self._until_check.cancel()
         for guest in self.guests:
-            facts = self.rights_of(guest)
-            self.grants.had_control |= not CONTROL.isdisjoint(facts["allowed"])
-            guest.enqueue(SharingMessageKind.RIGHTS, facts)
+            self.grants.had_control |= not guest.watches and any(map(self.grants.may, CONTROL))
+            guest.enqueue(SharingMessageKind.RIGHTS, self.rights_of(guest))
             if self.grants.is_paused and not guest.gets_frames:  # xrdp would keep showing the desktop
                 guest.hang_up()
 
-    def rights_of(self, guest: Guest) -> dict[str, Any]:
+    def rights_of(self, guest: Guest) -> dict[str, object]:
         """Return the content of a RIGHTS message for a guest."""
         grants = self.grants
         refused = {right: why for right, why in grants.withheld.items() if right in grants.allowed} | grants.refusals

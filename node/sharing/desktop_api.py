@@ -10,21 +10,25 @@ from base64 import b64decode
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, cast
+from typing import Final, TypeVar
 
 import trio
 
 from consensus.ids import SessionId
 from node.config import Home
 from node.control.client import short_socket_path
-from node.control.declaration import NoFields
+from node.control.declaration import DaemonCall, NoFields
 from node.control.server import ControlServer, Request
 from node.exits import CODES, CommandError, UnavailableError, UsageError
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sharing import calls
 from node.sharing.calls import DeskArguments, DeskResult, DesktopList, DesktopRow
+from node.sharing.host.calls import DESCRIBE, FILM, OBEY
 from node.sharing.protocol import OWNER, SharingMessageKind, SharingMessageReader
 from pipeline.video.boxes import time_of, with_time
+
+_Arguments = TypeVar("_Arguments", bound=Mapping[str, object])
+_Result = TypeVar("_Result", bound=Mapping[str, object])
 
 ANSWER_S: Final = 3.0
 """The response timeout. A `share` process responds immediately unless it is suspended."""
@@ -49,7 +53,7 @@ class DesktopApi:
 
         async def look(place: Path) -> None:
             try:
-                found.append(cast(DesktopRow, await _call_desktop(place, "desk", {}) | {"answers": True}))
+                found.append({**await _call_desktop(place, DESCRIBE, NoFields()), "answers": True})
             except UsageError:  # the session is just ending
                 pass
             except CommandError:
@@ -67,7 +71,7 @@ class DesktopApi:
             raise UsageError("the session must be given by ID or ID prefix")
         shared = {SessionId(bytes.fromhex(place.parent.name)): place for place in self._sockets()}
         place = shared[resolve_prefix(session, shared, OVER)]
-        return cast(DeskResult, await _call_desktop(place, "obey", request.args))
+        return await _call_desktop(place, OBEY, request.args)
 
     def _sockets(self) -> list[Path]:
         return [folder / OWNER for folder in self._home.journals.directories() if (folder / OWNER).exists()]
@@ -81,7 +85,7 @@ async def stream_live_video(home: Home, session: str) -> AsyncGenerator[bytes, N
         with short_socket_path(place) as path:
             stream = await trio.open_unix_socket(path)
         async with stream:
-            await stream.send_all(b'{"call": "film"}\n')
+            await stream.send_all(json.dumps({"call": FILM.name}).encode() + b"\n")
             lines = bytearray()
 
             async def receive(_most: int) -> bytes:
@@ -102,7 +106,7 @@ async def stream_live_video(home: Home, session: str) -> AsyncGenerator[bytes, N
                     yield with_time(frame, time_of(frame) - began)
 
 
-async def _call_desktop(place: Path, call: str, args: Mapping[str, Any]) -> dict[str, Any]:
+async def _call_desktop(place: Path, call: DaemonCall[_Arguments, _Result], args: _Arguments) -> _Result:
     """Call a `share` process. Raise the call's error, or UsageError if the process has exited."""
     answer = b""
     with trio.move_on_after(ANSWER_S) as patience:
@@ -110,7 +114,7 @@ async def _call_desktop(place: Path, call: str, args: Mapping[str, Any]) -> dict
             with short_socket_path(place) as path:
                 stream = await trio.open_unix_socket(path)
             async with stream:
-                await stream.send_all(json.dumps({"call": call, "args": dict(args)}).encode() + b"\n")
+                await stream.send_all(json.dumps({"call": call.name, "args": dict(args)}).encode() + b"\n")
                 async for part in stream:
                     answer += part
         except (OSError, trio.BrokenResourceError) as error:
@@ -125,5 +129,5 @@ async def _call_desktop(place: Path, call: str, args: Mapping[str, Any]) -> dict
     response = json.loads(answer)
     if "error" in response:
         raise CODES.get(response["code"], UnavailableError)(response["error"])
-    result: dict[str, Any] = response["result"]
+    result: _Result = response["result"]
     return result

@@ -8,7 +8,8 @@ from typing import Final, NamedTuple
 import trio
 
 from node.sharing.clipboard import Clipboard
-from node.sharing.input_queue import InputInjector
+from node.sharing.host.request import WINDOW_ONLY
+from node.sharing.input_queue import InputCounter, InputInjector, ignore_input
 from node.sharing.no_input import NoInputInjector
 from node.sharing.portal_clipboard import PortalClipboard
 from node.sharing.portal_input import PortalInputInjector
@@ -23,7 +24,6 @@ from pipeline.sources.monitors import is_xwayland
 from pipeline.sources.portal.session import PortalSession
 from pipeline.sources.wayland import describe_absent, find_socket
 
-WINDOW_ONLY: Final = "a single window is shared view-only, because keys would follow the focus into unrecorded windows"
 NO_REMOTE_CONTROL: Final = "this desktop's portal offers no remote control: share a separate desktop with --fresh"
 NO_CLIPBOARD: Final = "this desktop's portal gives no access to the clipboard here: use the chat, or transfer a file"
 GNOME: Final = "org.freedesktop.impl.portal.desktop.gnome"
@@ -40,14 +40,19 @@ class Devices(NamedTuple):
 
 @asynccontextmanager
 async def open_devices(
-    display: str, monitor: str = "", *, is_window: bool = False, portal: PortalSession | None = None
+    display: str,
+    monitor: str = "",
+    *,
+    is_window: bool = False,
+    portal: PortalSession | None = None,
+    count: InputCounter = ignore_input,
 ) -> AsyncIterator[Devices]:
     """Open the input injector and the clipboard for what is being recorded. Raises NoDisplayError."""
     async with AsyncExitStack() as stack:
         if portal is None:
-            devices = await _open_direct(stack, display, monitor, is_window=is_window)
+            devices = await _open_direct(stack, display, monitor, count, is_window=is_window)
         else:
-            devices = await _open_portal(stack, display, portal)
+            devices = await _open_portal(stack, display, portal, count)
         try:
             yield devices
         finally:
@@ -55,23 +60,25 @@ async def open_devices(
                 await trio.to_thread.run_sync(devices.injector.close)
 
 
-async def _open_direct(stack: AsyncExitStack, display: str, monitor: str, *, is_window: bool) -> Devices:
+async def _open_direct(
+    stack: AsyncExitStack, display: str, monitor: str, count: InputCounter, *, is_window: bool
+) -> Devices:
     """Open the devices of an X display, or of a compositor with the protocols of wlroots."""
     open_clipboard: Callable[[], Clipboard]
     open_injector: Callable[[], InputInjector]
     if (session := await trio.to_thread.run_sync(session_of, display)) is None:
         open_clipboard = partial(X11Clipboard, display)
-        open_injector = partial(X11InputInjector, display, monitor)
+        open_injector = partial(X11InputInjector, display, monitor, count)
     else:
         open_clipboard = partial(WaylandClipboard, session)
-        open_injector = partial(WaylandInputInjector, session, monitor, display if ":" in display else "")
+        open_injector = partial(WaylandInputInjector, session, monitor, display if ":" in display else "", count)
     clipboard = stack.enter_context(closing(await trio.to_thread.run_sync(open_clipboard)))
     if is_window:
         return Devices(NoInputInjector(), clipboard, dict.fromkeys((Right.KEYBOARD, Right.MOUSE), WINDOW_ONLY))
     return Devices(await trio.to_thread.run_sync(open_injector), clipboard, {})
 
 
-async def _open_portal(stack: AsyncExitStack, display: str, portal: PortalSession) -> Devices:
+async def _open_portal(stack: AsyncExitStack, display: str, portal: PortalSession, count: InputCounter) -> Devices:
     clipboard: Clipboard = PortalClipboard(portal)
     refusals = dict.fromkeys((Right.PASTE, Right.COPY), NO_CLIPBOARD)
     if portal.is_window or not portal.abilities.remote_desktop:
@@ -84,7 +91,7 @@ async def _open_portal(stack: AsyncExitStack, display: str, portal: PortalSessio
         refusals = {}
     stack.callback(clipboard.close)
     keymap = stack.enter_context(closing(await trio.to_thread.run_sync(KeymapWatcher, session)))
-    injector = PortalInputInjector(portal, keymap, is_gnome=await portal.bus.is_running(GNOME))
+    injector = PortalInputInjector(portal, keymap, is_gnome=await portal.bus.is_running(GNOME), count=count)
     return Devices(injector, clipboard, refusals)
 
 

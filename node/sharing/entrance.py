@@ -4,13 +4,15 @@ Before the first frame, the guest's node signs a recording notice, and the signa
 """
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, Final
+from dataclasses import KW_ONLY, dataclass
+from typing import Final
 
 import trio
 
 from consensus.ids import NodeId
+from consensus.signing import KeyPair
 from node.net.nursery import bare_nursery
 from node.sharing.admission import SECRET_BYTES, ask_consent
 from node.sharing.deliveries import Deliveries
@@ -27,6 +29,7 @@ from node.sharing.protocol import (
     SharingMessageKind,
     SharingMessageReader,
 )
+from node.sharing.shared_folder import SharedFiles
 from pipeline.proofs.manifest import Participant, Role
 from pipeline.proofs.policy import policy_digest
 
@@ -39,8 +42,28 @@ GOODBYE_S: Final = 2.0
 """Time allowed for a guest who is being disconnected to send a last view receipt."""
 
 
-async def serve_guest(desktop: SharedDesktop, node: NodeId, stream: trio.abc.Stream) -> None:
+@dataclass(frozen=True, slots=True)
+class Entrance:
+    """A shared desktop, with what is needed to admit its guests."""
+
+    desktop: SharedDesktop
+    _: KW_ONLY
+    files: SharedFiles | None = None
+    identity: KeyPair | None = None
+    """The owner's key, which signs what guests are sent."""
+    admit_rdp: Callable[..., Guest] | None = None
+    """Creates the Guest for an RDP client. Raises GuestRefusedError."""
+    keep_participants: Callable[[Sequence[Participant]], None] | None = None
+    """Persists the participants before a new guest sees anything. Blocks, and raises OSError."""
+    mark_link_guest: Callable[[NodeId], None] = lambda _node: None
+    """Records for the manifest that a browser made a guest's key. Blocks, and raises OSError."""
+    on_refused: Callable[[], None] = lambda: None
+
+
+async def serve_guest(entrance: Entrance, node: NodeId, stream: trio.abc.Stream) -> None:
     """Serve one stream from an authenticated node until it ends."""
+    desktop, files = entrance.desktop, entrance.files
+    transfers = {SharingMessageKind.OFFER: files.receive, SharingMessageKind.FETCH: files.send} if files else {}
     async with stream:
         reader = SharingMessageReader(stream.receive_some, GUEST_BYTES_MAX)
         # These errors mean that the guest disconnected or violated the protocol.
@@ -48,15 +71,15 @@ async def serve_guest(desktop: SharedDesktop, node: NodeId, stream: trio.abc.Str
             try:
                 with trio.fail_after(HELLO_S):
                     first = await reader.next()
-                if (serve := desktop.streams.get(first.kind)) is not None and desktop.is_guest(node):
+                if (serve := transfers.get(first.kind)) is not None and desktop.is_guest(node):
                     await serve(node, TransferStream(stream, reader), first)
                     return
                 if first.kind is not SharingMessageKind.HELLO:
                     raise BadMessageError("the guest's connection did not start with a hello message")
                 with trio.fail_after(READ_S if desktop.signed else HELLO_S):
-                    guest = await _enter(desktop, node, stream, reader, first.content)
+                    guest = await _enter(entrance, node, stream, reader, first.content)
             except (GuestRefusedError, trio.TooSlowError) as error:
-                desktop.refused_guest()
+                entrance.on_refused()
                 why = str(error) or "the desktop timed out waiting for your answer: connect again"
                 await stream.send_all(SharingMessage(SharingMessageKind.NO, json.dumps(why).encode()).pack())
                 return
@@ -65,12 +88,13 @@ async def serve_guest(desktop: SharedDesktop, node: NodeId, stream: trio.abc.Str
 
 
 async def _enter(
-    desktop: SharedDesktop, node: NodeId, stream: trio.abc.Stream, reader: SharingMessageReader, hello: bytes
+    entrance: Entrance, node: NodeId, stream: trio.abc.Stream, reader: SharingMessageReader, hello: bytes
 ) -> Guest | None:
     """Admit a guest. Return None for an RDP client that must retry after a pause. Raises GuestRefusedError."""
+    desktop = entrance.desktop
     secret = hello.removesuffix(BY_RDP) if len(hello) > SECRET_BYTES else hello
     watches = desktop.redeem(secret, node)
-    guest = _guest_factory(desktop, hello)(node, desktop.now(), stream.send_all, watches=watches)
+    guest = _guest_factory(entrance, hello)(node, desktop.now(), stream.send_all, watches=watches)
     guest.link = desktop.link_guests.get(node)
     by_link = guest.link is not None and guest.link.in_browser
     if desktop.grants.is_paused and not guest.gets_frames:
@@ -86,37 +110,38 @@ async def _enter(
             )
         signature = await _consent(desktop, node, stream, reader)
         _check_entry(desktop, secret, node)  # only a guest who is admitted is named in the manifest
-        await _add_participant(desktop, Participant(role, node, signature), by_link=by_link)
+        await _add_participant(entrance, Participant(role, node, signature), by_link=by_link)
     _check_entry(desktop, secret, node)
     for former in [guest for guest in desktop.guests if guest.node == node]:
         # This is not delivered if the earlier connection is broken.
         former.enqueue(SharingMessageKind.NO, "you have connected to this desktop again from somewhere else")
         desktop.leave(former)
     of = desktop.opening
-    if desktop.identity and guest.gets_frames:
-        guest.deliveries = Deliveries(of, desktop.identity, node, guest.since, by_link=by_link)
-    guest.enqueue(SharingMessageKind.WELCOME, _welcome(desktop, guest))
+    if entrance.identity and guest.gets_frames:
+        guest.deliveries = Deliveries(of, entrance.identity, node, guest.since, by_link=by_link)
+    guest.enqueue(SharingMessageKind.WELCOME, _welcome(entrance, guest))
     desktop.join(guest)
     return guest
 
 
-async def _add_participant(desktop: SharedDesktop, participant: Participant, *, by_link: bool) -> None:
+async def _add_participant(entrance: Entrance, participant: Participant, *, by_link: bool) -> None:
     """Name a guest in the manifest, even if the recorder crashes. Raises GuestRefusedError."""
     try:
         if by_link:  # first, and without yielding, so that no manifest presents a browser's key as a node's
-            desktop.mark_link_guest(NodeId(participant.key))
-        desktop.participants.append(participant)
-        if desktop.keep_participants:
-            await trio.to_thread.run_sync(desktop.keep_participants, tuple(desktop.participants))
+            entrance.mark_link_guest(NodeId(participant.key))
+        entrance.desktop.participants.append(participant)
+        if entrance.keep_participants:
+            await trio.to_thread.run_sync(entrance.keep_participants, tuple(entrance.desktop.participants))
     except OSError as error:
         raise GuestRefusedError(
             f"the owner's disk cannot be written to ({error.strerror}): contact the owner"
         ) from error
 
 
-def _welcome(desktop: SharedDesktop, guest: Guest) -> dict[str, Any]:
+def _welcome(entrance: Entrance, guest: Guest) -> dict[str, object]:
+    desktop = entrance.desktop
     of = desktop.opening
-    features = {"delivery": guest.deliveries, "chat": True, "resize": desktop.resize, "folders": desktop.streams}
+    features = {"delivery": guest.deliveries, "chat": True, "resize": desktop.resize, "folders": entrance.files}
     return {
         "watches": guest.watches,
         "network": of.network.hex(),
@@ -136,12 +161,12 @@ def _check_entry(desktop: SharedDesktop, secret: bytes, node: NodeId) -> None:
         raise GuestRefusedError(f"the limit of {GUESTS_MAX} guests has been reached: try again later")
 
 
-def _guest_factory(desktop: SharedDesktop, hello: bytes) -> Callable[..., Guest]:
+def _guest_factory(entrance: Entrance, hello: bytes) -> Callable[..., Guest]:
     if len(hello) == SECRET_BYTES:
         return Guest
-    if desktop.by_rdp is None:
+    if entrance.admit_rdp is None:
         raise GuestRefusedError("this desktop is available only in a browser: run the command again without --rdp")
-    return desktop.by_rdp
+    return entrance.admit_rdp
 
 
 async def _consent(

@@ -8,10 +8,10 @@ Admission, rights and policies are the desktop's business, so they are the same 
 """
 
 import json
-from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 import trio
 from trio_websocket import ConnectionClosed, HandshakeError, wrap_server_stream
@@ -22,8 +22,7 @@ from node.log import EventLog
 from node.net.http import HttpConnection, HttpRequest, NoHttp, PrefixedStream
 from node.net.nursery import bare_nursery
 from node.net.serving import ConnectionServer
-from node.sharing.desktop import SharedDesktop
-from node.sharing.entrance import serve_guest
+from node.sharing.entrance import Entrance, serve_guest
 from node.sharing.gateway_limits import GUEST_CONNECTIONS_MAX, STRANGERS_MAX, GatewayConnection, GatewayConnections
 from node.sharing.guest_files import FILES, GuestFiles
 from node.sharing.guests import GuestRefusedError, LinkGuest
@@ -49,17 +48,25 @@ class Gateway:
     """Serves the connections that arrive through a session's links."""
 
     def __init__(
-        self, address: str, desktop: SharedDesktop, identity: KeyPair, announce: Callable[[LinkGuest], None]
+        self,
+        address: str,
+        entrance: Entrance,
+        identity: KeyPair,
+        announce: Callable[[LinkGuest], None],
+        on_declined: Callable[[NodeId], None] = lambda _guest: None,
     ) -> None:
-        """Create the gateway for the host name `address`. `announce` is called once for each guest."""
-        self._desktop = desktop
+        """Create the gateway for the host name `address`.
+
+        `announce` is called once for each guest, and `on_declined` when a browser leaves before its guest has agreed.
+        """
+        self._entrance = entrance
+        desktop = self._desktop = entrance.desktop
+        self._on_declined = on_declined
         self._announce = announce
         self._handshake = OwnerHandshake(address, desktop.opening, identity, desktop.redeem)
         self._connections = GatewayConnections()
         self._files = dict[str, tuple[NodeId, GuestFiles]]()
         """The file transfers of each open WebSocket, by its token."""
-        self.declined: Callable[[NodeId], None] = lambda _guest: None
-        """Called when a browser leaves before its guest has agreed to the recording."""
 
     async def run(
         self,
@@ -108,7 +115,7 @@ class Gateway:
                     try:
                         await self._admit(connection, socket)
                     except GuestRefusedError as error:
-                        self._desktop.refused_guest()
+                        self._entrance.on_refused()
                         await socket.send(SharingMessageKind.NO, json.dumps(str(error)).encode())
                 nursery.cancel_scope.cancel()
 
@@ -124,21 +131,21 @@ class Gateway:
         files = GuestFiles(partial(self._open_stream, guest.key), partial(_report_transfer, socket))
         self._files[challenge.token] = guest.key, files
         try:
-            await serve_guest(self._desktop, guest.key, socket)
+            await serve_guest(self._entrance, guest.key, socket)
         finally:
             del self._files[challenge.token]
         if guest.in_browser and all(participant.key != guest.key for participant in self._desktop.participants):
-            self.declined(guest.key)
+            self._on_declined(guest.key)
 
     @asynccontextmanager
     async def _open_stream(self, guest: NodeId) -> AsyncIterator[trio.SocketStream]:
         """Open another stream to the desktop on behalf of an authenticated guest."""
         ours, theirs = map(trio.SocketStream, trio.socket.socketpair())
         async with bare_nursery() as nursery, ours:
-            nursery.start_soon(serve_guest, self._desktop, guest, theirs)
+            nursery.start_soon(serve_guest, self._entrance, guest, theirs)
             yield ours
 
 
-async def _report_transfer(socket: WebSocketStream, kind: bytes, facts: dict[str, Any]) -> None:
+async def _report_transfer(socket: WebSocketStream, kind: bytes, state: Mapping[str, object]) -> None:
     with suppress(trio.BrokenResourceError):
-        await socket.send(kind[0], json.dumps(facts).encode())
+        await socket.send(kind[0], json.dumps(state).encode())

@@ -1,6 +1,6 @@
 """The guests' rights (keyboard, mouse and so on), their pending requests, and the conditions that suspend them."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from consensus.ids import Millis, NodeId
@@ -16,15 +16,15 @@ CONFIRMING: Final = "the owner is answering a question"
 class Grants:
     """The rights of all guests of one session. `note` writes a line of the audit trail."""
 
-    def __init__(self, policy: Policy, note: Callable[..., None]) -> None:
-        self.allowed = set(known_rights(policy.begin))
+    def __init__(self, policy: Policy, note: Callable[..., None], refusals: Mapping[Right, str]) -> None:
+        self.allowed = {*known_rights(policy.begin)} - refusals.keys()
         self.once = set[Right]()
         self.asked = dict[tuple[NodeId, Right], Millis]()
         """Open requests, and when each was made."""
         self.is_paused = self.is_confirming = False
         self.is_prompting = False
         """Whether a request is shown with buttons that a guest could press."""
-        self.refusals = dict[Right, str]()
+        self.refusals = dict(refusals)
         """The rights that this session can never give, whatever its policy, each with the reason."""
         self.withheld = dict[Right, str]()
         """The rights that the owner's desktop blocks until the owner consents there too, each with the reason."""

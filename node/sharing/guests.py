@@ -10,6 +10,7 @@ import trio
 
 from consensus.errors import LucidError
 from consensus.ids import Millis, NodeId
+from node.sharing.calls import GuestRow
 from node.sharing.deliveries import Deliveries
 from node.sharing.pacing import FramePacer
 from node.sharing.protocol import SharingMessage, SharingMessageKind
@@ -100,12 +101,17 @@ class Guest:
         code = f"  code {self.link.code}" if self.link else ""
         return f"{self.lag_ms} ms  signed for {self.signed} frames{code}"
 
-    def to_json(self) -> dict[str, Any]:
+    def to_json(self) -> GuestRow:
         """Describe the guest for the owner's web UI and API."""
-        connection: dict[str, Any] = {"ms": self.lag_ms, "signed": self.signed}
-        if self.link:
-            connection |= {"by_link": self.link.in_browser, "code": self.link.code}
-        return {"node": self.node, "name": self.name, "since": self.since, "watches": self.watches, **connection}
+        row = GuestRow(
+            node=self.node.hex(),
+            name=self.name,
+            since=self.since,
+            watches=self.watches,
+            ms=self.lag_ms,
+            signed=self.signed,
+        )
+        return {**row, "by_link": self.link.in_browser, "code": self.link.code} if self.link else row
 
     def enqueue(self, kind: SharingMessageKind, facts: Any) -> None:
         """Queue a JSON message ahead of all waiting frames."""

@@ -4,11 +4,12 @@ terminal ── `parse_command` ────────────────
 web UI ─→ daemon ─→ journals/SESSION/owner ── `command_from_args` ┴─→ `execute` ─→ result shown in the terminal
 """
 
-from collections.abc import Callable, Collection, Mapping
-from typing import Any, Final, NamedTuple
+from collections.abc import Callable, Collection
+from typing import Final, NamedTuple
 
 from node.exits import CheckFailedError, UsageError
 from node.sessions.recorder import Recorder
+from node.sharing.calls import DeskArguments, DeskResult, DesktopRow
 from node.sharing.confirmations import Confirmations
 from node.sharing.desktop import SharedDesktop
 from node.sharing.guests import Guest
@@ -18,13 +19,12 @@ from node.sharing.reconnect import ReconnectEndpoint
 from node.sharing.reconnect_grants import DAYS, DAYS_MAX
 from node.sharing.shared_folder import SharedFiles
 from pipeline.proofs.manifest import Role
-from pipeline.proofs.rights import RIGHT_NAMES, Right
+from pipeline.proofs.rights import RIGHT_NAMES, Right, known_rights
 from pipeline.stream import Stream
 
 ONCE: Final = "once"
 COMMANDS: Final = ("allow", "deny", "invite", "end", "again", "say", "stop", "confirm", "cancel")
 GRANTS: Final = ("allow", "invite", "again")
-_LISTS: Final = {"rights": RIGHT_NAMES, "do": COMMANDS}
 
 
 class HostCommand(NamedTuple):
@@ -64,17 +64,23 @@ def parse_command(line: str) -> HostCommand | None:
             return None
 
 
-def command_from_args(args: Mapping[str, Any]) -> HostCommand:
+def command_from_args(args: DeskArguments) -> HostCommand:
     """Build a command from the arguments of a daemon call. Raises UsageError."""
-    usual = HostCommand("")._asdict() | {"rights": []}
-    found = usual | {name: value for name, value in args.items() if name in usual}
-    for name, value in found.items():
-        if type(value) is not type(usual[name]):
-            raise UsageError(f"the argument {name} must be {type(usual[name]).__name__}, not {type(value).__name__}")
-    for name, named in (("do", [found["do"]]), ("rights", found["rights"])):
-        if wrong := [word for word in named if word not in _LISTS[name]]:
-            raise UsageError(f"invalid value {str(wrong[0])[:40]!r} for {name}: choose from {', '.join(_LISTS[name])}")
-    return HostCommand(**found | {"rights": tuple(map(Right, found["rights"]))})
+    rights = args.get("rights", [])
+    for name, words, choices in (("do", [args["do"]], COMMANDS), ("rights", rights, RIGHT_NAMES)):
+        if wrong := [word for word in words if word not in choices]:
+            raise UsageError(f"invalid value {wrong[0][:40]!r} for {name}: choose from {', '.join(choices)}")
+    return HostCommand(
+        args["do"],
+        tuple(map(Right, rights)),
+        once=args.get("once", False),
+        watch=args.get("watch", False),
+        node=args.get("node", ""),
+        days=args.get("days", DAYS),
+        interactive=args.get("interactive", False),
+        code=args.get("code", ""),
+        text=args.get("text", ""),
+    )
 
 
 class HostCommandHandler:
@@ -88,21 +94,26 @@ class HostCommandHandler:
         recorder: Recorder,
         invite: Callable[[Role], str],
         say: Callable[[str], None],
+        *,
+        on_allow: Callable[[Collection[Right]], None] = lambda _rights: None,
+        on_executed: Callable[[HostCommand, bool], None] = lambda _order, _has_succeeded: None,
     ) -> None:
-        """Create the handler. `invite` creates an invitation and prints it, and `say` prints a message."""
+        """Create the handler. `invite` creates an invitation, and `say` tells the owner something.
+
+        `on_allow` receives the rights that the owner allows, even if they were allowed already. `on_executed` receives
+        each command from the terminal or the indicator that changes access, and whether it succeeded.
+        """
         self.desktop = desktop
         self._door = door
         self._files = files
         self._recorder = recorder
         self._invite = invite
         self._say = say
-        self.on_allow: Callable[[Collection[Right]], None] = lambda _rights: None
-        """Called with the rights that the owner has allowed, even if they were allowed already."""
-        self.on_executed: Callable[[HostCommand, bool], None] = lambda _order, _has_succeeded: None
-        """Called with each command from the terminal or the indicator that changes access, and whether it succeeded."""
+        self._on_allow = on_allow
+        self._on_executed = on_executed
         self.confirmations = Confirmations[HostCommand](desktop)
 
-    async def execute(self, order: HostCommand, *, is_relayed: bool = False) -> dict[str, Any]:
+    async def execute(self, order: HostCommand, *, is_relayed: bool = False) -> DeskResult:
         """Execute a command, and return any resulting invitation or confirmation.
 
         `is_relayed` marks a command from the web UI or the API, which log it themselves. Raises CheckFailedError or
@@ -123,10 +134,10 @@ class HostCommandHandler:
             has_succeeded = True
         finally:
             if not is_relayed and order.do not in {"say", "cancel"}:
-                self.on_executed(order, has_succeeded)
+                self._on_executed(order, has_succeeded)
         return result
 
-    async def _carry_out(self, order: HostCommand) -> dict[str, Any]:
+    async def _carry_out(self, order: HostCommand) -> DeskResult:
         match order.do:
             case "cancel":
                 self.confirmations.answer("")
@@ -148,9 +159,7 @@ class HostCommandHandler:
         return {}
 
     def _question(self, order: HostCommand) -> str:
-        """Return the prompt with which the owner confirms a grant. Raises CheckFailedError or UsageError if it is
-        invalid.
-        """
+        """Return the prompt with which the owner confirms a grant. Raises CheckFailedError or UsageError."""
         if order.do == "invite":
             seen = " Everyone who is connected can read and use it if it appears on the shared screen."
             grants = self.desktop.grants
@@ -192,7 +201,7 @@ class HostCommandHandler:
             except PolicyViolationError as error:
                 refusals.append(str(error))
         if is_allowed:
-            self.on_allow(rights)
+            self._on_allow(rights)
         else:
             self.confirmations.answer("")
         await self.desktop.release()
@@ -219,14 +228,24 @@ class HostCommandHandler:
         if self.desktop.allowed & {Right.UPLOAD, Right.DOWNLOAD}:
             self._say(f"Files exchanged with guests are stored in {self._files.ready()}")
 
-    def to_json(self) -> dict[str, Any]:
+    def to_json(self) -> DesktopRow:
         """Describe the desktop for the daemon's `desks` call."""
-        of = self.desktop.opening
+        desktop = self.desktop
+        opening, grants = desktop.opening, desktop.grants
         return {
-            "session": of.session,
-            "since": of.started,
-            **self.desktop.to_json(),
-            "sound": Stream.SOUND in of.streams,
+            "session": opening.session.hex(),
+            "since": opening.started,
+            "answers": True,
+            "guests": [guest.to_json() for guest in sorted(desktop.guests, key=lambda guest: guest.since)],
+            "asks": [{"node": node.hex(), "right": right, "at": at} for (node, right), at in grants.asked.items()],
+            "allowed": [*known_rights(grants.allowed)],
+            "once": [*known_rights(grants.once)],
+            "possible": [*desktop.policy.rights],
+            "refused": {right.value: why for right, why in grants.refusals.items()},
+            "invitations": desktop.invitations.unused(desktop.now()),
+            "missing": grants.missing,
+            "paused": grants.is_paused,
+            "sound": Stream.SOUND in opening.streams,
             "files": str(self._files.folder),
-            "policy": [*describe_policy(self.desktop.policy)] if any(of.policy) else [],
+            "policy": [*describe_policy(desktop.policy)] if any(opening.policy) else [],
         }

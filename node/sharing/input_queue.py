@@ -58,13 +58,21 @@ class _Event(NamedTuple):
         return Right.KEYBOARD if self.kind == "k" else Right.MOUSE
 
 
+InputCounter = Callable[..., None]
+"""`AuditBuffer.count` of an audit trail that cannot observe keys and buttons itself, as on Wayland."""
+
+
+def ignore_input(*_event: object, **_options: object) -> None:
+    """Count nothing."""
+
+
 class InputInjector(ABC):
     """Injects input into one desktop. Its methods are thread-safe, and block briefly."""
 
     needs_video: ClassVar[bool] = False
     """Whether the video can freeze while input still arrives, so that not even a movement may pass during a gap."""
 
-    def __init__(self) -> None:
+    def __init__(self, count: InputCounter = ignore_input) -> None:
         self._lock = threading.RLock()
         self._waiting = deque[_Event]()
         self._worker: threading.Thread | None = None
@@ -73,8 +81,7 @@ class InputInjector(ABC):
         self._aimed_at: int | None = None
         """The window that had the focus when keys began to wait for the owner."""
         self.lost_keys = LostKeys()
-        self.count: Callable[..., None] = lambda *_args, **_options: None
-        """`AuditBuffer.count` of an audit trail that cannot observe keys and buttons itself, as on Wayland."""
+        self._count = count
 
     @property
     def owner_is_active(self) -> bool:
@@ -165,7 +172,7 @@ class InputInjector(ABC):
                 continue  # changing the keymap takes a while, so the right is checked again
             else:
                 keysym, modifiers = event.values
-                self.count("key", key_class(keysym), held=bool(set(modifiers) - {"s"}))
+                self._count("key", key_class(keysym), held=bool(set(modifiers) - {"s"}))
             self._waiting.popleft()
             self._busy_since = None
         self._busy_since = self._aimed_at = None
@@ -215,12 +222,12 @@ class InputInjector(ABC):
             down, right = event.values
             self._roll(down, right)
             for number in wheel_buttons(down, right):
-                self.count("button", str(number))
+                self._count("button", str(number))
         else:
             number, is_down, modifiers = event.values
             self._click(number, modifiers, down=is_down)
             if is_down:
-                self.count("button", str(number))
+                self._count("button", str(number))
 
     def _release_buttons(self) -> None:
         for number in tuple(self._pressed):

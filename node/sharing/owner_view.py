@@ -57,16 +57,16 @@ class OwnerView:
                 self._say(f"{self._desktop.hotkey} revokes all rights at once.")
             if not self._desktop.has_indicator:
                 self._say(NO_INDICATOR)
-            self._shared.chat.on_guest_line = self._announce_chat
             nursery.start_soon(self._announce_guests)
             nursery.start_soon(self._execute_clicks)
-            task_status.started()
-            while True:
-                if self._blocks_input and (request := self._request()):
-                    await self._prompt(request)
-                else:
-                    self._desktop.show(self.view())
-                    await self._shared.changed.wait()
+            with self._shared.chat.listen(self._announce_chat):
+                task_status.started()
+                while True:
+                    if self._blocks_input and (request := self._request()):
+                        await self._prompt(request)
+                    else:
+                        self._desktop.show(self.view())
+                        await self._shared.changed.wait()
 
     async def _announce_guests(self) -> None:
         """Announce the guests who connect and disconnect, until cancelled."""

@@ -1,8 +1,7 @@
 """Parses a policy file, and reports every error and warning with its line number."""
 
 import re
-from argparse import ArgumentTypeError
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
@@ -16,7 +15,7 @@ from node.input_files import read_input
 from node.sharing.policy import UNRESTRICTED, hours_text, quote_pattern
 from node.sharing.policy_hours import read_hours
 from node.sharing.policy_lists import PolicyValueError, Warn, class_patterns, entries, file_patterns, window_patterns
-from node.value_parsers import SCREEN_MAX, decode_text, duration, key, line, settings
+from node.value_parsers import SCREEN_MAX, InvalidValueError, decode_text, duration, key, line, settings
 from node.value_parsers import size as bytes_of
 from pipeline.proofs.policy import BYTES_MAX, ENTRIES_MAX, Hours, Policy, Zone
 from pipeline.proofs.rights import RIGHT_NAMES
@@ -46,7 +45,7 @@ def parse_policy(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
     try:
         text = decode_text(data)
         table = settings(text)
-    except (ValueError, ArgumentTypeError) as error:
+    except (ValueError, InvalidValueError) as error:
         raise UsageError(f"{name}: {error}") from error
     found = dict[str, Any]()
     wrong = list[str]()
@@ -74,7 +73,7 @@ def parse_policy(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
                     found[setting[0]] = _validate(
                         setting[0], value, setting[1](_strip_brackets(value, row), warnings.append)
                     )
-                except (ArgumentTypeError, PolicyValueError) as error:
+                except (InvalidValueError, PolicyValueError) as error:
                     wrong.append(f"{where}{word}: {error}")
                 if setting[0] in {"covered", "no_files"} and re.match(r"[^\"'“„”#]*#\S", row):
                     warnings.append("everything after # is a comment: put the value in quotes if # is part of a name")
@@ -88,6 +87,25 @@ def parse_policy(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
     if len(pack(policy)) > BYTES_MAX:
         raise UsageError(f"{name}: the policy is too large for a session: shorten its lists")
     return policy
+
+
+def narrow_policy(policy: Policy, name: str, nodes: Iterable[NodeId], visit_lasts: float | None) -> Policy:
+    """Restrict the policy of the file `name` to these guests and this visit time, if given. Raises UsageError."""
+    guests = tuple(sorted({*nodes}))
+    if len(guests) > ENTRIES_MAX:
+        raise UsageError(f"--for names {len(guests)} nodes, and the limit is {ENTRIES_MAX}: name fewer")
+    if policy.guests and (others := [guest.hex() for guest in guests if guest not in policy.guests]):
+        raise UsageError(
+            f"the policy {name} does not admit {', '.join(others)}: add them to the policy, or remove --for"
+        )
+    seconds = policy.visit_s if visit_lasts is None else round(visit_lasts)
+    if visit_lasts is not None and not seconds:  # zero would be signed as "no limit"
+        raise UsageError("--visit-lasts is less than a second: give a longer time, such as 30m")
+    if 0 < policy.visit_s < seconds:
+        raise UsageError(
+            f"the policy {name} ends a visit after {clock(policy.visit_s)}: shorten --visit-lasts, or leave it out"
+        )
+    return replace(policy, guests=guests or policy.guests, visit_s=seconds)
 
 
 def parsed_entries(policy: Policy) -> dict[str, list[str]]:

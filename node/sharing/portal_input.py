@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 import trio
 
 from node.sharing.active_layout import active_layout
-from node.sharing.input_queue import InputInjector
+from node.sharing.input_queue import InputCounter, InputInjector, ignore_input
 from node.sharing.layouts import MODIFIERS, Layouts, Stroke
 from node.sharing.wayland_input import BUTTONS, WHEEL
 from node.sharing.wayland_keymap import KeymapWatcher
@@ -48,8 +48,10 @@ class PortalInputInjector(InputInjector):
 
     needs_video = True
 
-    def __init__(self, portal: PortalSession, keymap: KeymapWatcher, *, is_gnome: bool) -> None:
-        super().__init__()
+    def __init__(
+        self, portal: PortalSession, keymap: KeymapWatcher, *, is_gnome: bool, count: InputCounter = ignore_input
+    ) -> None:
+        super().__init__(count)
         self._portal = portal
         self._keymap = keymap
         self._is_gnome = is_gnome

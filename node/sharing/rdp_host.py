@@ -95,6 +95,8 @@ RestrictInboundClipboard=none
 EnableFuseMount=false
 """
 """The configuration of xrdp-chansrv. With any other address it would listen on the network."""
+MessageHandler = Callable[[Guest, SharingMessage], Awaitable[None]]
+"""Passes a guest's message to the desktop, which checks the guest's rights."""
 
 
 class _MoveDevice(rq.Request):  # type: ignore[misc]
@@ -121,8 +123,6 @@ class RdpServer:
         self.display = display
         self.door = place / "door"
         self.clipboard = X11Clipboard(lock)
-        self.hear: Callable[[Guest, SharingMessage], Awaitable[None]]
-        """Passes a guest's message to the desktop, which checks the guest's rights."""
         self.taken = trio.Lock()
         self._guest = NodeId(b"")
         """The lock held by the connected RDP guest, and that guest's node."""
@@ -167,7 +167,9 @@ class RdpServer:
         )
         self._connection.flush()
 
-    def admit(self, node: NodeId, since: Millis, send: Callable[[bytes], Any], *, watches: bool) -> Guest:
+    def admit(
+        self, hear: MessageHandler, node: NodeId, since: Millis, send: Callable[[bytes], Any], *, watches: bool
+    ) -> Guest:
         """Create the Guest for an RDP client. Raises GuestRefusedError."""
         if watches:
             raise GuestRefusedError("view-only guests must use a browser: run the command again without --rdp")
@@ -176,13 +178,15 @@ class RdpServer:
                 "another guest is using the only RDP connection: run the command again without --rdp"
             )
         self._guest = node
-        return RdpGuest(self, node, since, send)
+        return RdpGuest(self, hear, node, since, send)
 
 
 class RdpGuest(Guest):
     """A guest whose client talks to xrdp. The desktop itself sends it only control messages."""
 
-    def __init__(self, server: RdpServer, node: NodeId, since: Millis, send: Callable[[bytes], Any]) -> None:
+    def __init__(
+        self, server: RdpServer, hear: MessageHandler, node: NodeId, since: Millis, send: Callable[[bytes], Any]
+    ) -> None:
         alone = trio.Lock()
 
         async def one_at_a_time(data: bytes) -> None:
@@ -192,6 +196,7 @@ class RdpGuest(Guest):
         super().__init__(node, since, one_at_a_time, watches=False)
         self.gets_frames = False
         self._server = server
+        self._hear = hear
         self._rights = list[Right]()
         self._copied, self._to_copy = trio.open_memory_channel[str](1)
         self._begun = trio.Event()
@@ -251,7 +256,7 @@ class RdpGuest(Guest):
             await self._server.clipboard.put(text)
 
     def _paste(self, nursery: trio.Nursery, text: str) -> None:
-        nursery.start_soon(self._server.hear, self, SharingMessage(SharingMessageKind.PASTE, text.encode()))
+        nursery.start_soon(self._hear, self, SharingMessage(SharingMessageKind.PASTE, text.encode()))
 
     async def _pass_on(self) -> None:
         while data := await self._xrdp.receive_some(READ_BYTES):

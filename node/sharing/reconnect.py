@@ -65,11 +65,13 @@ class ReconnectEndpoint:
         opening: Opening,
         agreements: Agreements,
         sign: Sign,
-        invite: Callable[[Role], Invitation],
+        invite: Callable[[Role, NodeId], Invitation],
         now: Callable[[], Millis],
         audit: Callable[..., None],
+        *,
+        on_refused: Callable[[], None] = lambda: None,
     ) -> None:
-        """Create the endpoint. `audit` is called with the kind and the fields of each audit event."""
+        """Create the endpoint. `invite` creates an invitation that only one node can use."""
         self._opening = opening
         self._agreements = agreements
         self._sign = sign
@@ -77,10 +79,7 @@ class ReconnectEndpoint:
         self._now = now
         self._audit = audit
         self._offers = dict[NodeId, tuple[Role, Millis]]()
-        self.refused_guest: Callable[[], None] = lambda: None
-        """Called whenever a guest is refused."""
-        self.reserve: Callable[[bytes, NodeId], None] = lambda _secret, _node: None
-        """Ties an invitation to a node, so that ending that node's visit also revokes an invitation not used yet."""
+        self._on_refused = on_refused
         self._admitted = dict[Digest, NodeId]()
         """The guest of each agreement that was used to enter this session."""
         self._was_used = trio.Event()
@@ -114,7 +113,7 @@ class ReconnectEndpoint:
                         elif first.kind is SharingMessageKind.HELLO:
                             await self._admit(node, first.content, reader, stream)
                 except (GuestRefusedError, trio.TooSlowError) as error:
-                    self.refused_guest()
+                    self._on_refused()
                     await stream.send_all(SharingMessage(SharingMessageKind.NO, json.dumps(str(error)).encode()).pack())
 
     async def _agree(self, node: NodeId, entry: bytes, reader: SharingMessageReader, stream: trio.abc.Stream) -> None:
@@ -150,8 +149,7 @@ class ReconnectEndpoint:
         if not self._agreements.update(replace(kept, joined=counts), self._now()):
             raise GuestRefusedError(ENDED)
         self._audit("again", node=node.hex(), agreement=name.hex())
-        invitation = self._invite(agreement.role)
-        self.reserve(invitation.secret, node)
+        invitation = self._invite(agreement.role, node)
         self._admitted[agreement.name] = node
         self._was_used.set()
         await stream.send_all(SharingMessage(SharingMessageKind.WELCOME, invitation.text().encode()).pack())

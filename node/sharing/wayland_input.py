@@ -17,7 +17,7 @@ from typing import Final
 
 from Xlib import XK, error
 
-from node.sharing.input_queue import InputInjector
+from node.sharing.input_queue import InputCounter, InputInjector, ignore_input
 from node.sharing.key_readers import KeyReaders
 from node.sharing.keysyms import FUNCTION_KEYS, VOID
 from node.sharing.spare_keys import LEARN_S, Slot, SpareKeys
@@ -169,9 +169,9 @@ class _Input(WaylandSession):
 class WaylandInputInjector(InputInjector):
     """Injects input into one monitor of a Wayland session."""
 
-    def __init__(self, path: str, monitor: str = "", xwayland: str = "") -> None:
+    def __init__(self, path: str, monitor: str = "", xwayland: str = "", count: InputCounter = ignore_input) -> None:
         """Create the devices. `xwayland` is the session's X display, if known. Raises NoDisplayError."""
-        super().__init__()
+        super().__init__(count)
         self._input = _Input(path, monitor)
         # Wayland programs receive each keymap in order with the keys. Only X programs can read a key too late.
         self._display = open_display(xwayland) if xwayland else None

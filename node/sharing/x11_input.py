@@ -12,7 +12,7 @@ from typing import Final
 from Xlib import X
 from Xlib.ext import xtest
 
-from node.sharing.input_queue import RETRY_S, InputInjector, wheel_buttons
+from node.sharing.input_queue import RETRY_S, InputCounter, InputInjector, ignore_input, wheel_buttons
 from node.sharing.key_readers import KeyReaders
 from node.sharing.owner_activity import OwnerActivity
 from node.sharing.x11_keyboard import XKeyboard
@@ -28,9 +28,9 @@ CLOSING_S: Final = 3.0
 class X11InputInjector(InputInjector):
     """Injects input into one X display."""
 
-    def __init__(self, display: str, monitor: str = "") -> None:
+    def __init__(self, display: str, monitor: str = "", count: InputCounter = ignore_input) -> None:
         """Connect to a whole display, or to one of its monitors. Raises NoDisplayError."""
-        super().__init__()
+        super().__init__(count)
         self._name = display
         self._monitor = monitor
         self._display = open_display(display)

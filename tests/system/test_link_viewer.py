@@ -17,8 +17,6 @@ from consensus.records import pack
 from consensus.signing import KeyPair, digest
 from node.sharing.input_queue import LostKeys
 from node.sharing.policy_file import parse_policy
-from node.sharing.protocol import SharingMessageKind
-from node.sharing.shared_folder import Permission, SharedFiles
 from node.testbed.tor_browser import PREFERENCES
 from pipeline.proofs.policy import sign_policy
 from pipeline.proofs.visit import verify_visit
@@ -162,26 +160,26 @@ class Guest:
 
 
 @asynccontextmanager
-async def visiting(folder, settings):
+async def visiting(folder, settings, **options):
     driving = {
         "browser.download.folderList": 2,
         "browser.download.dir": str(folder / "downloads"),
         "browser.download.alwaysOpenPanel": False,
         "dom.disable_beforeunload": True,  # the browser's question would block its driver
     }
-    async with linked_desktop() as stage, windowed("firefox", settings | driving) as window:
+    async with (
+        linked_desktop(shared=folder / "shared", **options) as stage,
+        windowed("firefox", settings | driving) as window,
+    ):
         guest, desk = Guest(TorWindow(window.page, window.display), stage, folder), stage.desk
         for directory in (guest.downloads, guest.shared):
             directory.mkdir(exist_ok=True)
-        permission = Permission(desk.refusal, desk.wait_until_refused, lambda _name, _size: "")
-        files = SharedFiles(guest.shared, permission, lambda *_, **__: None, stage.devices.put)
-        desk.streams |= {SharingMessageKind.OFFER: files.receive, SharingMessageKind.FETCH: files.send}
         for right in ("keyboard", "mouse"):
             desk.allow(right)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(guest.screen.run)
             nursery.start_soon(desk.monitor_guests)
-            nursery.start_soon(files.announce, desk.guests, desk.wait_changed)
+            nursery.start_soon(stage.files.announce, desk.guests, desk.wait_changed)
             yield guest
             nursery.cancel_scope.cancel()
 
@@ -254,9 +252,9 @@ async def check_files(guest):
 
 
 async def test_guest_works_with_webassembly_survives_a_reload_and_saves_the_visit(tmp_path):
-    async with visiting(tmp_path, STANDARD) as guest:
-        window, desk, sizes = guest.window, guest.stage.desk, []
-        desk.resize = lambda *size: sizes.append([*size])
+    sizes = []
+    async with visiting(tmp_path, STANDARD, resize=lambda *size: sizes.append([*size])) as guest:
+        window, desk = guest.window, guest.stage.desk
         await window.page.show(guest.stage.link().text().upper() + ").")
         await window.until("$('policy').open")
         await window.click("#consent-name")

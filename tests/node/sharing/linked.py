@@ -11,6 +11,7 @@ from consensus.signing import KeyPair
 from node.sharing.gateway import Gateway
 from node.sharing.link import FINGERPRINT_BYTES, Link
 from node.sharing.link_guest import LinkConnector
+from node.sharing.shared_folder import Permission, SharedFiles
 from tests.node.sharing.test_desktop import OPENING, DesktopHarness
 
 OWNER = KeyPair.from_seed(b"o" * 32)
@@ -19,15 +20,17 @@ OWNER = KeyPair.from_seed(b"o" * 32)
 class LinkedHarness(DesktopHarness):
     """`desk.show(Fragment(...))` feeds video, `devices.done` lists the input, and `announced` the guests and codes."""
 
-    def __init__(self, nursery, port):
-        super().__init__(nursery)
+    def __init__(self, nursery, port, shared=None, **options):
+        super().__init__(nursery, replace(OPENING, identity=NodeId(OWNER.public)), **options)
         self.port = port
         self.announced = []
         self.marked = []
-        self.desk.opening = replace(OPENING, identity=NodeId(OWNER.public))
-        self.desk.identity = OWNER
-        self.desk.mark_link_guest = self.marked.append
-        self.gateway = Gateway(f"127.0.0.1:{port}", self.desk, OWNER, self.announced.append)
+        permission = Permission(self.desk.refusal, self.desk.wait_until_refused)
+        self.files = shared and SharedFiles(shared, permission, lambda *_, **__: None, self.devices.put)
+        self.gateway = Gateway(f"127.0.0.1:{port}", self.entrance(), OWNER, self.announced.append)
+
+    def entrance(self):
+        return replace(super().entrance(), files=self.files, identity=OWNER, mark_link_guest=self.marked.append)
 
     def link(self, lasts_ms=60_000, *, watches=False):
         secret, _ = self.desk.invite(lasts_ms, watches=watches)
@@ -38,10 +41,10 @@ class LinkedHarness(DesktopHarness):
 
 
 @asynccontextmanager
-async def linked_desktop():
+async def linked_desktop(**options):
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     async with trio.open_nursery() as nursery:
-        stage = LinkedHarness(nursery, listener.socket.getsockname()[1])
+        stage = LinkedHarness(nursery, listener.socket.getsockname()[1], **options)
         await nursery.start(stage.gateway.run, listener)
         yield stage
         nursery.cancel_scope.cancel()

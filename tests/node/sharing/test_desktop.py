@@ -15,7 +15,7 @@ from consensus.signing import KeyPair
 from node.sessions.recorder import Recorder
 from node.sharing.clipboard import Clipboard
 from node.sharing.desktop import SharedDesktop
-from node.sharing.entrance import serve_guest
+from node.sharing.entrance import Entrance, serve_guest
 from node.sharing.guests import GONE_S, NOTES_BURST, SOUNDS_MAX, Guest
 from node.sharing.input_queue import InputInjector, LostKeys
 from node.sharing.protocol import GUESTS_MAX, SharingMessage, SharingMessageKind, SharingMessageReader
@@ -94,12 +94,13 @@ class FakeDevices:
 class DesktopHarness:
     """A shared desktop under test, with in-memory streams for its guests."""
 
-    def __init__(self, nursery: trio.Nursery) -> None:
+    def __init__(self, nursery: trio.Nursery, opening: Opening = OPENING, **options: Any) -> None:
+        self.refused = list[None]()
         self.devices, self.trail, self.now = FakeDevices(), list[tuple[str, dict[str, Any]]](), 5_000
         self.participants = list[Participant]()
         self._nursery = nursery
         self.desk = SharedDesktop(
-            OPENING,
+            opening,
             self.devices,
             cast(InputInjector, self.devices),
             cast(Clipboard, self.devices),
@@ -107,11 +108,15 @@ class DesktopHarness:
             lambda: Millis(self.now),
             lambda kind, **fields: self.trail.append((kind, fields)),
             self.participants,
+            **options,
         )
+
+    def entrance(self) -> Entrance:
+        return Entrance(self.desk, on_refused=lambda: self.refused.append(None))
 
     def connect(self, keys: KeyPair) -> "FakeGuest":
         ours, theirs = memory_stream_pair()
-        self._nursery.start_soon(serve_guest, self.desk, NodeId(keys.public), theirs)
+        self._nursery.start_soon(serve_guest, self.entrance(), NodeId(keys.public), theirs)
         return FakeGuest(keys, ours)
 
     def show_frame(self, number: int, *, key: bool = False, size: int = 0) -> bytes:
@@ -153,9 +158,9 @@ class FakeGuest:
 
 
 @asynccontextmanager
-async def desktop_harness() -> AsyncIterator[DesktopHarness]:
+async def desktop_harness(**options: Any) -> AsyncIterator[DesktopHarness]:
     async with trio.open_nursery() as nursery:
-        yield DesktopHarness(nursery)
+        yield DesktopHarness(nursery, **options)
         nursery.cancel_scope.cancel()
 
 
@@ -248,14 +253,12 @@ async def test_invitation_expires_and_is_bound_to_its_first_guest() -> None:
     async with desktop_harness() as stage:
         secret, expires = stage.desk.invite(1_000)
         late, _ = stage.desk.invite(10)
-        turned_away = list[None]()
-        stage.desk.refused_guest = lambda: turned_away.append(None)
         stage.now = expires
         assert "has expired" in await stage.connect(KEYS[1]).refused(late)
         first, second = stage.connect(KEYS[0]), stage.connect(KEYS[1])
         await first.join(secret)
         assert "already used" in await second.refused(secret), "it is his who came first"
-        assert len(turned_away) == 2
+        assert len(stage.refused) == 2
         stage.now += 3_600_000
         returned = stage.connect(KEYS[0])
         await returned.send(SharingMessageKind.HELLO, secret)
@@ -317,7 +320,7 @@ async def test_owner_preview_starts_at_keyframe_and_is_not_a_guest() -> None:
                 == SharingMessage(SharingMessageKind.EPOCH, EPOCH).pack()
                 + SharingMessage(SharingMessageKind.FRAME, b"\0\0\0\2" + second).pack()
             )
-            assert (stage.trail, stage.desk.to_json()["guests"], stage.participants) == ([], [], [])
+            assert (stage.trail, stage.desk.guests, stage.participants) == ([], [], [])
             nursery.cancel_scope.cancel()
 
 

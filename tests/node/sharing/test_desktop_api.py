@@ -88,7 +88,7 @@ async def test_real_desktop_status_matches_declared_schema(tmp_path: Path) -> No
         await guest.send(SharingMessageKind.ASK, b"mouse")
         while not owner.orders.to_json()["asks"]:
             await guest.expect(SharingMessageKind.RIGHTS)
-        desktop = json.loads(json.dumps(owner.orders.to_json(), default=bytes.hex))
+        desktop = json.loads(json.dumps(owner.orders.to_json()))
         assert all(desktop[name] for name in ("guests", "asks", "invitations"))
-        assert_declared("desks", {"desks": [{**desktop, "answers": True}]})
+        assert_declared("desks", {"desks": [desktop]})
         assert_declared("desk", await owner.execute(do="invite"))

@@ -109,7 +109,7 @@ async def test_display_name_is_one_short_line_without_quotes_or_controls(autojum
         guest = await guest_with_rights(stage)
         await guest.send(SharingMessageKind.HELLO, "Zoë".encode())
         await wait_all_tasks_blocked()
-        assert (stage.desk.to_json()["guests"][0]["name"], stage.trail[-1][0]) == ("Zoë", "name")
+        assert (stage.desk.guests[0].to_json()["name"], stage.trail[-1][0]) == ("Zoë", "name")
 
 
 async def test_guest_removed_before_consent_is_not_in_manifest(autojump_clock):

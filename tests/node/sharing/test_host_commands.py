@@ -14,15 +14,17 @@ from consensus.ids import NodeId
 from node.admin_log.files import LogFiles
 from node.commands.logged import log_host_command
 from node.config import Home
+from node.control.schema import check_arguments
 from node.exits import CheckFailedError, UsageError
 from node.sessions.recorder import Recorder
+from node.sharing.host.calls import OBEY
 from node.sharing.host_commands import HostCommand, HostCommandHandler, command_from_args, parse_command
 from node.sharing.policy import UNRESTRICTED
 from node.sharing.protocol import SharingMessageKind
 from node.sharing.reconnect import ReconnectEndpoint
 from node.sharing.shared_folder import Permission, SharedFiles
 from pipeline.proofs.manifest import Role
-from pipeline.proofs.rights import RIGHT_NAMES
+from pipeline.proofs.rights import CONTROL, RIGHT_NAMES
 from tests.node.sharing.test_desktop import KEYS, OPENING, DesktopHarness, desktop_harness
 from tests.system.waiting import within
 
@@ -51,18 +53,25 @@ def test_invalid_input_is_ignored_or_raises_usage_error() -> None:
     for _ in range(500):
         args = {name: draw.choice(values) for name in draw.sample(HostCommand._fields, draw.randrange(7))}
         with suppress(UsageError):
+            check_arguments(OBEY.arguments, {"session": "", **args})
             assert {*command_from_args(args).rights} <= {*RIGHT_NAMES}
 
 
 class Owner:
     """The owner's command handler for a desktop without a display."""
 
-    def __init__(self, stage: DesktopHarness, folder: Path) -> None:
+    def __init__(self, stage: DesktopHarness, folder: Path, **options: Any) -> None:
         self.output, self.offered, self.recorder = list[str](), list[Any](), Recorder()
         permission = Permission(stage.desk.refusal, stage.desk.wait_until_refused, lambda _name, _length: "")
         files = SharedFiles(folder / "files", permission, lambda *_a, **_b: None, lambda _files: None)
         self.orders = HostCommandHandler(
-            stage.desk, cast(ReconnectEndpoint, self), files, self.recorder, lambda role: role.name, self.output.append
+            stage.desk,
+            cast(ReconnectEndpoint, self),
+            files,
+            self.recorder,
+            lambda role: role.name,
+            self.output.append,
+            **options,
         )
 
     def offer(self, guest: NodeId, role: Role, days: int) -> None:
@@ -83,8 +92,11 @@ async def test_owner_allows_and_denies_requests_and_removes_guest(tmp_path: Path
         while len(stage.trail) < 4:
             await guest.expect(SharingMessageKind.RIGHTS)
         result = owner.orders.to_json()
-        assert [(one["node"], one["right"]) for one in result["asks"]] == [(node, "mouse"), (node, "keyboard")]
-        assert (result["session"], result["allowed"], result["invitations"]) == (OPENING.session, [], [])
+        assert [(one["node"], one["right"]) for one in result["asks"]] == [
+            (node.hex(), "mouse"),
+            (node.hex(), "keyboard"),
+        ]
+        assert (result["session"], result["allowed"], result["invitations"]) == (OPENING.session.hex(), [], [])
         await owner.execute(do="allow", rights=["mouse"], once=True)
         await owner.execute(do="deny", rights=["keyboard"])
         result = owner.orders.to_json()
@@ -125,19 +137,19 @@ async def test_impossible_commands_fail_with_specific_errors(tmp_path: Path) -> 
 
 
 async def test_grant_that_is_refused_entirely_prints_only_the_failure(tmp_path: Path) -> None:
-    async with desktop_harness() as stage:
+    async with desktop_harness(refusals=dict.fromkeys(CONTROL, "view-only")) as stage:
         owner = Owner(stage, tmp_path)
-        stage.desk.grants.refusals = dict.fromkeys(("keyboard", "mouse"), "view-only")
         with pytest.raises(CheckFailedError, match="view-only"):
             await owner.execute(do="allow")
-        assert (owner.output, [*owner.orders.to_json()["refused"]]) == ([], ["keyboard", "mouse"])
+        assert (owner.output, sorted(owner.orders.to_json()["refused"])) == ([], ["keyboard", "mouse"])
 
 
 async def test_commands_of_the_terminal_are_logged_and_relayed_ones_are_not(tmp_path: Path) -> None:
     files = LogFiles(Home(tmp_path).admin_log)
     async with desktop_harness() as stage:
-        owner = Owner(stage, tmp_path)
-        owner.orders.on_executed = partial(log_host_command, Home(tmp_path), "user:ann", OPENING.session)
+        owner = Owner(
+            stage, tmp_path, on_executed=partial(log_host_command, Home(tmp_path), "user:ann", OPENING.session)
+        )
         await owner.orders.execute(HostCommand("deny"), is_relayed=True)
         await owner.execute(do="say", text="hello")
         await owner.execute(do="allow", rights=["mouse"], once=True)

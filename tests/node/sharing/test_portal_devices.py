@@ -74,9 +74,8 @@ async def sharing(
     async with (
         desktop.agreeing(),
         open_portal(options) as portal,
-        open_devices(desktop.env["WAYLAND_DISPLAY"], portal=portal) as devices,
+        open_devices(desktop.env["WAYLAND_DISPLAY"], portal=portal, count=count) as devices,
     ):
-        devices.injector.count = count
         portal.note_pictures(arrange(portal.streams, monitors))
         yield Stage(desktop, portal, devices, counted)
 

@@ -56,6 +56,7 @@ class ReconnectHarness:
 
     def __init__(self, folder: Path, opening: Any = EARLIER) -> None:
         self.now, self.trail, self.roles = 1_000, list[tuple[str, Any]](), list[Role]()
+        self.invited = list[NodeId]()
         self.agreements = Agreements(folder / "agreements")
         self.endpoint = ReconnectEndpoint(
             opening,
@@ -66,7 +67,8 @@ class ReconnectHarness:
             lambda kind, **fields: self.trail.append((kind, fields)),
         )
 
-    def invite(self, role: Role) -> Invitation:
+    def invite(self, role: Role, node: NodeId) -> Invitation:
+        self.invited.append(node)
         self.roles.append(role)
         return INVITATION
 
@@ -240,14 +242,13 @@ def test_invalid_phrase_is_rejected(text: str) -> None:
 @pytest.mark.usefixtures("autojump_clock")
 async def test_guest_is_removed_once_when_agreement_is_revoked_or_expires(how: str, tmp_path: Path) -> None:
     kept = await ReconnectHarness(tmp_path).make_agreement()
-    later, reserved, ended = ReconnectHarness(tmp_path, LATER), dict[bytes, NodeId](), list[NodeId]()
-    later.endpoint.reserve = reserved.__setitem__
+    later, ended = ReconnectHarness(tmp_path, LATER), list[NodeId]()
 
     async def end(node: NodeId) -> None:
         ended.append(node)
 
     await later.redeem(kept.agreement)
-    assert reserved == {INVITATION.secret: GUEST.public}
+    assert later.invited == [GUEST.public]
     async with trio.open_nursery() as nursery:
         nursery.start_soon(later.endpoint.watch, end)
         await trio.sleep(10)

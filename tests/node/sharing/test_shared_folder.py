@@ -20,7 +20,7 @@ from node.net.http import HttpConnection
 from node.sharing import guest_files
 from node.sharing import shared_folder as hosting_files
 from node.sharing.clipboard import FILES, PICTURE, PICTURE_BYTES_MAX
-from node.sharing.entrance import serve_guest
+from node.sharing.entrance import Entrance, serve_guest
 from node.sharing.file_transfer import SendWindow
 from node.sharing.guest_files import GuestFiles
 from node.sharing.policy import UNRESTRICTED, file_refusal
@@ -55,7 +55,6 @@ class TransferHarness:
             lambda right: right in desk.grants.once,
         )
         self.files = SharedFiles(folder, permission, self.audit, self.paste, offers_folders=offers_folders)
-        desk.streams |= {SharingMessageKind.OFFER: self.files.receive, SharingMessageKind.FETCH: self.files.send}
         self.events = list[dict[str, Any]]()
         self.pasted = list[dict[str, bytes]]()
         self.breaks_after: int | None = None
@@ -76,7 +75,9 @@ class TransferHarness:
             await send(data)
 
         ours.send_all = counted  # type: ignore[method-assign]
-        self._nursery.start_soon(serve_guest, self.stage.desk, NodeId(KEYS[0].public), theirs)
+        self._nursery.start_soon(
+            serve_guest, Entrance(self.stage.desk, files=self.files), NodeId(KEYS[0].public), theirs
+        )
         async with ours:
             yield cast(trio.SocketStream, ours)
 

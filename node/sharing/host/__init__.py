@@ -1,0 +1,1 @@
+"""The `share` action: records a desktop and serves it to guests."""

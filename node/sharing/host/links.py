@@ -1,0 +1,48 @@
+"""The part of the host that admits guests by link: the gateway and its onion service."""
+
+import os
+from functools import partial
+
+import trio
+
+from consensus.signing import KeyPair
+from node.command_tor import CommandTor
+from node.config import Home
+from node.net.serving import BACKLOG
+from node.sharing.entrance import Entrance
+from node.sharing.gateway import Gateway
+from node.sharing.host.observer import ShareObserver
+from node.sharing.link import FINGERPRINT_BYTES, Link
+from node.sharing.link_onion import publish_link
+from node.tor.onion import onion_of
+
+
+class LinkSharing:
+    """The links of one session. They share an onion address, whose key exists only in memory."""
+
+    def __init__(self, entrance: Entrance, identity: KeyPair, observer: ShareObserver) -> None:
+        self._identity = identity
+        self._observer = observer
+        self._seed = os.urandom(32)
+        self._address = f"{onion_of(self._seed)}.onion"
+        self._session = entrance.desktop.opening.session
+        self._gateway = Gateway(
+            self._address,
+            entrance,
+            identity,
+            lambda guest: observer.on_link_opened(self._session, guest, entrance.desktop.grants),
+            observer.on_link_declined,
+        )
+
+    def link(self, secret: bytes) -> str:
+        """Return the link for an invitation's secret."""
+        return Link(self._address, secret, self._identity.public[:FINGERPRINT_BYTES]).text()
+
+    async def run(self, home: Home, tor: CommandTor) -> None:
+        """Serve the links until cancelled. Raises UnavailableError if tor cannot be used."""
+        (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1", backlog=BACKLOG)
+        port = listener.socket.getsockname()[1]
+        on_reachable = partial(self._observer.on_link_reachable, self._session)
+        async with trio.open_nursery() as nursery:
+            await nursery.start(self._gateway.run, listener)
+            await publish_link(home.path, tor, self._seed, port, self._observer.on_link_progress, on_reachable)

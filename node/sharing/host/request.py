@@ -1,0 +1,113 @@
+"""What to share, and the conflicts between those choices, the policy and the settings."""
+
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final, Self
+
+from node.config import Home, display
+from node.control.client import answers, start_hint
+from node.exits import UnavailableError, UsageError
+from node.sessions.recording.request import NEEDS_AUDIT
+from node.sharing.policy import UNRESTRICTED
+from pipeline.proofs.policy import Policy
+from pipeline.proofs.rights import CONTROL, Right
+
+FPS: Final = 25
+"""The frame rate if neither the request nor record.fps sets one. It is high enough for guests to see smooth video."""
+INVITATION_S: Final = 3600
+WINDOW_ONLY: Final = "a single window is shared view-only, because keys would follow the focus into unrecorded windows"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ShareRequest:
+    """The options of `lucid-node share`. Times are in seconds."""
+
+    display: str | None = None
+    """The X or Wayland display. The default is that of the environment."""
+    fresh: tuple[int, int] | bool = False
+    """Share a new virtual desktop of this size. With True, its size follows the guest's window."""
+    rdp: bool = False
+    """Share a new virtual desktop that also accepts RDP clients."""
+    monitor: str | None = None
+    window: str | None = None
+    """A title, a part of a title, an ID, or PICK_WINDOW."""
+    link: bool = False
+    """Invite by a link for Tor Browser. A node that has joined no network always does."""
+    allow: tuple[Right, ...] = ()
+    """The rights that guests have from the start."""
+    policy: Policy | None = None
+    files: Path | None = None
+    """The directory for uploads and downloads. The default is a new one in the downloads directory."""
+    invitation_lasts: float = INVITATION_S
+    duration: float | None = None
+    """Counted from the first frame. The default is no limit."""
+    fps: int | None = None
+    sound: str | None = None
+    """One of "desktop", "mic" and "off". The default is that of config.toml."""
+    audit_programs: bool = False
+    audit_files: bool = False
+    alone: bool = False
+    """End all other sessions that this node shares, not only those of the same display."""
+    indicator: bool = False
+    """Show the on-screen indicator even while no guest is connected."""
+    choose_again: bool = False
+    """Ignore the consent that GNOME or KDE Plasma has remembered."""
+
+    @property
+    def is_virtual(self) -> bool:
+        """Whether guests get a new desktop instead of the owner's."""
+        return bool(self.fresh or self.rdp)
+
+    def resolve(self, home: Home) -> Self:
+        """Fill in the display, the frame rate and the kind of invitation. Raises UsageError or UnavailableError.
+
+        This needs no keys, so a command can call it before it asks for the passphrase.
+        """
+        config, policy = home.config(), self.policy or UNRESTRICTED
+        self._check_source(policy)
+        self._check_rights(policy)
+        self._check_audit(policy, has_audit=config.audit)
+        link = self.link or not home.network.exists()
+        if not link:
+            home.check()
+            if not answers(home.path):
+                raise UnavailableError(
+                    f"guests connect through your node, which is not running: {start_hint(home)}, or use --link"
+                )
+        name = None if self.is_virtual else self.display or display()
+        if name is None and not self.is_virtual:
+            raise UsageError("there is no display to share: name one with --display :N, or start one with --fresh")
+        return replace(self, display=name, link=link, fps=self.fps or (FPS if home.is_unset("fps") else config.fps))
+
+    def _check_source(self, policy: Policy) -> None:
+        if self.display and self.is_virtual:
+            option = "--rdp" if self.rdp else "--fresh"
+            raise UsageError(f"{option} always shares a new virtual desktop: leave --display out")
+        if self.rdp and isinstance(self.fresh, tuple):
+            raise UsageError(
+                "the RDP client sets the desktop's size: leave the size out, and give xfreerdp /size:WIDTHxHEIGHT"
+            )
+        if self.rdp and self.monitor:
+            raise UsageError("an RDP client sees the whole desktop: leave --monitor out")
+        if self.rdp and (policy.covered or policy.applications or policy.zones):
+            raise UsageError("windows and zones cannot be hidden from an RDP client: remove [screen] from the policy")
+        if self.window and self.is_virtual:
+            raise UsageError("a new virtual desktop has no window to choose yet: leave --window out")
+
+    def _check_rights(self, policy: Policy) -> None:
+        if beyond := [right for right in self.allow if right not in policy.rights]:
+            raise UsageError(f"the policy never allows {', '.join(beyond)}: leave it out of --allow")
+        if self.window and CONTROL & {*self.allow, *policy.begin}:
+            raise UsageError(f"{WINDOW_ONLY}: allow neither keyboard nor mouse, or leave --window out")
+        if self.files and not {Right.UPLOAD, Right.DOWNLOAD} & {*policy.rights}:
+            raise UsageError("the policy allows no file transfers: leave --files out")
+
+    def _check_audit(self, policy: Policy, *, has_audit: bool) -> None:
+        if self.audit_files and not self.is_virtual:
+            raise UsageError("opened files can only be traced on a new desktop: add --fresh, or use --audit-programs")
+        if (self.audit_programs or self.audit_files) and not has_audit:
+            raise UsageError(NEEDS_AUDIT)
+        if policy.ends and not has_audit:
+            raise UsageError(
+                'others = "end" in the policy needs the audit trail: set audit = true under [record] in config.toml'
+            )

@@ -1,0 +1,299 @@
+"""The host of one shared session: builds its parts, and runs their tasks while the desktop is recorded."""
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+import trio
+
+from consensus.ids import Millis, NodeId
+from consensus.records import pack
+from consensus.signing import KeyPair
+from node.alerts import queue_alert
+from node.alerts.anomalies import RefusedGuests
+from node.command_tor import CommandTor
+from node.config import Home, display, downloads
+from node.control.client import ask
+from node.exits import CommandError
+from node.net.multiaddrs import encode_multiaddr
+from node.overlay.kademlia.rendezvous import REPUBLISH_CHECK_MS
+from node.sessions.recorder import Recorder
+from node.sharing.calls import AGREE, MEET, AgreeArguments, MeetArguments
+from node.sharing.desktop import SharedDesktop
+from node.sharing.devices import Devices
+from node.sharing.entrance import Entrance, serve_guest
+from node.sharing.guest_messages import handle_message
+from node.sharing.host.calls import ADDRESSES
+from node.sharing.host.links import LinkSharing
+from node.sharing.host.observer import IssuedInvitation, ShareObserver
+from node.sharing.host.request import FPS, ShareRequest
+from node.sharing.host.sockets import accept_guests, serve_owner
+from node.sharing.host_commands import HostCommandHandler
+from node.sharing.invitation import Invitation
+from node.sharing.owner_view import OwnerView
+from node.sharing.policy import UNRESTRICTED, file_refusal
+from node.sharing.portal_consent import PortalConsent
+from node.sharing.protocol import AGAIN, GUESTS, OWNER
+from node.sharing.rdp_host import RdpServer
+from node.sharing.reconnect import ReconnectEndpoint
+from node.sharing.reconnect_grants import Agreements, GuestAgreement
+from node.sharing.resizing import DisplayResizer
+from node.sharing.shared_folder import Permission, SharedFiles
+from node.sharing.takeover import take_over_display
+from pipeline.proofs.link_guests import link_guest_incident, link_guests
+from pipeline.proofs.manifest import Opening, Role
+from pipeline.proofs.policy import extract_policy
+from pipeline.proofs.rights import known_rights
+from pipeline.sealing.participants import save_link_guests, save_participants
+from pipeline.sources.audit_trace import DesktopTrace
+
+
+@dataclass(frozen=True, slots=True)
+class SharedDisplay:
+    """The display that is shared, with the services of a virtual one."""
+
+    name: str
+    rdp: RdpServer | None = None
+    resizer: DisplayResizer | None = None
+    trace: DesktopTrace | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class HostContext:
+    """What the host has before the recording starts."""
+
+    home: Home
+    identity: KeyPair
+    request: ShareRequest
+    display: SharedDisplay
+    tor: CommandTor
+    observer: ShareObserver
+    on_invitation: Callable[[IssuedInvitation], object]
+
+
+class SharingHost:
+    """Serves the guests and the owner of one session. `folder` is the session's journal directory."""
+
+    def __init__(
+        self, context: HostContext, recorder: Recorder, opening: Opening, folder: Path, devices: Devices
+    ) -> None:
+        self._context = context
+        self._recorder = recorder
+        self._opening = opening
+        self._folder = folder
+        self._addresses: tuple[bytes, ...] = ()
+        """The daemon's addresses, for invitations."""
+        home, observer, rdp = context.home, context.observer, context.display.rdp
+        desktop = self._desktop = self._create_desktop(devices)
+        self._files = self._create_files()
+        on_refused = RefusedGuests(recorder.now, partial(queue_alert, home)).note
+        self._entrance = Entrance(
+            desktop,
+            files=self._files,
+            identity=context.identity,
+            admit_rdp=partial(rdp.admit, partial(handle_message, desktop)) if rdp else None,
+            keep_participants=partial(save_participants, folder),
+            mark_link_guest=self._mark_link_guest,
+            on_refused=on_refused,
+        )
+        self._links = LinkSharing(self._entrance, context.identity, observer) if context.request.link else None
+        self._reconnect = ReconnectEndpoint(
+            opening,
+            Agreements(home.agreements),
+            self._sign_grant,
+            self._readmit,
+            recorder.now,
+            self._report_event,
+            on_refused=on_refused,
+        )
+        consent = self._consent = recorder.portal and PortalConsent(
+            recorder.portal, desktop, recorder.seen, observer.say
+        )
+        self._commands = HostCommandHandler(
+            desktop,
+            self._reconnect,
+            self._files,
+            recorder,
+            self._invite,
+            observer.say,
+            on_allow=consent.ask_if_needed if consent else lambda _rights: None,
+            on_executed=partial(observer.on_command, opening.session),
+        )
+
+    def _create_desktop(self, devices: Devices) -> SharedDesktop:
+        context, recorder = self._context, self._recorder
+        return SharedDesktop(
+            self._opening,
+            recorder.steering,
+            devices.injector,
+            devices.clipboard,
+            context.request.fps or FPS,
+            recorder.now,
+            self._report_event,
+            recorder.participants,
+            context.request.policy or UNRESTRICTED,
+            extract_policy(recorder.notes) or b"",
+            recorder.breach,
+            refusals=devices.refusals,
+            resize=context.display.resizer.request if context.display.resizer else None,
+            on_used_up=lambda right: context.observer.say(f"`{right}` was allowed once, and has ended."),
+        )
+
+    def _create_files(self) -> SharedFiles:
+        desktop, named = self._desktop, self._context.request.files
+
+        def report_transfer(kind: str, **fields: object) -> None:
+            self._report_event(kind, **fields)
+            for right in known_rights([kind]):
+                desktop.note_use(right)
+
+        return SharedFiles(
+            Path(named or downloads() / f"lucid-{self._opening.session.hex()[:12]}").absolute(),
+            Permission(
+                desktop.refusal,
+                desktop.wait_until_refused,
+                partial(file_refusal, desktop.policy),
+                lambda right: right in desktop.grants.once,
+            ),
+            report_transfer,
+            desktop.clipboard.offer,
+            offers_folders=not named,  # an owner who names a directory does not expect its subdirectories to be shared
+        )
+
+    async def run(self) -> None:
+        """Accept guests' connections and the owner's commands until cancelled."""
+        context, desktop, recorder = self._context, self._desktop, self._recorder
+
+        def show_state() -> None:
+            desktop.set_recording_state(is_paused=bool(recorder.paused), missing=recorder.figures.missing)
+
+        try:
+            with recorder.subscribe(
+                on_frame=desktop.show, on_sound=desktop.sound, on_audit=desktop.process_audit, on_state=show_state
+            ):
+                self._allow_initial_rights()
+                self._addresses, web_address = await trio.to_thread.run_sync(self._ask_addresses)
+                async with trio.open_nursery() as nursery:
+                    await self._start_services(nursery)
+                    await self._take_display(nursery)
+                    self._invite(Role.CLIENT)
+                    if self._links:
+                        nursery.start_soon(self._links.run, context.home, context.tor)
+                    self._commands.print_hints()
+                    nursery.start_soon(context.observer.attend, self._commands, recorder, web_address)
+        finally:
+            (self._folder / "display").unlink(missing_ok=True)
+
+    def _allow_initial_rights(self) -> None:
+        desktop, allowed = self._desktop, self._context.request.allow
+        for right in dict.fromkeys((*allowed, *known_rights(desktop.policy.begin))):
+            if refusal := desktop.grants.refusals.get(right):
+                self._context.observer.warn(f"`{right}` cannot be allowed, because {refusal}")
+            elif right in allowed:
+                desktop.allow(right)
+
+    async def _start_services(self, nursery: trio.Nursery) -> None:
+        context, desktop, folder = self._context, self._desktop, self._folder
+        if self._consent:
+            nursery.start_soon(self._consent.follow)
+        await nursery.start(accept_guests, partial(serve_guest, self._entrance), folder / GUESTS)
+        if self._links is None:
+            await nursery.start(accept_guests, self._reconnect.serve, folder / AGAIN)
+            nursery.start_soon(self._publish_address)
+        is_window = bool(context.request.window)
+        await nursery.start(serve_owner, context.home, self._commands, folder / OWNER, context.display.name, is_window)
+        nursery.start_soon(self._reconnect.watch, desktop.end)
+        nursery.start_soon(desktop.monitor_guests)
+        nursery.start_soon(desktop.share_clipboard, self._files.set_copied_image)
+        nursery.start_soon(self._files.announce, desktop.guests, desktop.wait_changed)
+        nursery.start_soon(desktop.enforce_time_limits)
+        nursery.start_soon(self._commands.confirmations.expire, context.observer.say)
+        nursery.start_soon(self._close_when_stopped)
+
+    async def _take_display(self, nursery: trio.Nursery) -> None:
+        """End the sessions that this one replaces, and show its indicator on the owner's own display."""
+        context = self._context
+        request, observer = context.request, context.observer
+        for older in take_over_display(context.home, self._folder, context.display.name, alone=request.alone):
+            observer.say(f"Ending session {older.hex()[:12]}, which you shared earlier. Its recording is kept.")
+        if name := request.display or display():
+            view = OwnerView(
+                self._commands,
+                name,
+                observer.say,
+                observer.warn,
+                blocks_input=self._recorder.portal is not None,
+                stays=request.indicator,
+            )
+            await nursery.start(view.run)
+
+    async def _close_when_stopped(self) -> None:
+        await self._recorder.stop.wait()
+        portal = self._recorder.portal
+        reason = self._recorder.breached or (portal.interruption if portal and portal.ended.is_set() else "")
+        await (self._desktop.close(f"the session is over: {reason}") if reason else self._desktop.close())
+
+    def _report_event(self, kind: str, **fields: object) -> None:
+        self._recorder.log_event(kind, **fields)
+        self._context.observer.on_event(kind, fields)
+
+    def _mark_link_guest(self, guest: NodeId) -> None:
+        recorder = self._recorder
+        if guest not in (marked := link_guests(recorder.notes)):
+            save_link_guests(self._folder, [*marked, guest])
+            recorder.notes.append(link_guest_incident(guest, recorder.now()))
+
+    # ------------------------------------------------------------------ invitations
+
+    def _invite(self, role: Role) -> str:
+        """Create a link or an invitation for the owner to pass on, and return its text."""
+        secret, expires = self._create_secret(role)
+        text = self._links.link(secret) if self._links else self._invitation(secret, expires).text()
+        is_link, watches = self._links is not None, role is Role.OBSERVER
+        self._context.on_invitation(IssuedInvitation(self._opening.session, text, is_link, watches, expires))
+        return text
+
+    def _readmit(self, role: Role, node: NodeId) -> Invitation:
+        """Create an invitation that is tied to a node, so that ending the node's visit revokes it even if unused."""
+        secret, expires = self._create_secret(role)
+        self._desktop.invitations.reserve(secret, node)
+        return self._invitation(secret, expires)
+
+    def _create_secret(self, role: Role) -> tuple[bytes, Millis]:
+        lasts_ms = round(self._context.request.invitation_lasts * 1000)
+        return self._desktop.invite(lasts_ms, watches=role is Role.OBSERVER)
+
+    def _invitation(self, secret: bytes, expires: Millis) -> Invitation:
+        return Invitation(self._opening.identity, self._addresses, self._opening.session, secret, expires)
+
+    # ------------------------------------------------------------------ the daemon
+
+    def _ask_addresses(self) -> tuple[tuple[bytes, ...], str]:
+        """Return the daemon's addresses and that of its web UI. Links need no daemon."""
+        try:
+            status = ask(self._context.home.path, ADDRESSES)
+        except CommandError:
+            if self._links is None:
+                raise
+            return (), ""
+        web = status.get("web")
+        addresses = () if self._links else tuple(map(encode_multiaddr, status["addresses"]))
+        return addresses, (web["address"] or "") if web else ""
+
+    async def _sign_grant(self, agreement: GuestAgreement) -> bytes:
+        """Ask the daemon to sign a grant that lets a guest join later sessions without an invitation."""
+        arguments = AgreeArguments(agreement=pack(agreement).hex())
+        signed = await trio.to_thread.run_sync(lambda: ask(self._context.home.path, AGREE, arguments))
+        return bytes.fromhex(signed["signature"])
+
+    async def _publish_address(self) -> None:
+        """Keep this session's address in the DHT, even if the daemon restarts or its address changes."""
+        arguments = MeetArguments(session=self._opening.session.hex())
+        while True:
+            with suppress(CommandError):  # the daemon is down at the moment; the recording continues
+                await trio.to_thread.run_sync(
+                    lambda: ask(self._context.home.path, MEET, arguments), abandon_on_cancel=True
+                )
+            await trio.sleep(REPUBLISH_CHECK_MS / 1000)

@@ -1,0 +1,116 @@
+"""The `share` action: starts a virtual desktop if one is wanted, and records while the host serves guests."""
+
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from consensus.ids import NodeId
+from node.command_tor import open_command_tor
+from node.config import Home
+from node.control.client import answers
+from node.sessions.recorder import Recorder
+from node.sessions.recording.failures import explained_failures
+from node.sessions.recording.record import Hosting, record
+from node.sessions.recording.request import RecordRequest
+from node.sharing.devices import open_devices
+from node.sharing.host.observer import IssuedInvitation, ShareObserver, ShareResult
+from node.sharing.host.request import ShareRequest
+from node.sharing.host.session import HostContext, SharedDisplay, SharingHost
+from node.sharing.rdp_host import rdp_server
+from node.sharing.resizing import resizable_display
+from node.sharing.virtual_desktop import fresh_desktop
+from node.wallet.vault import Secrets
+from pipeline.proofs.manifest import Opening
+from pipeline.sources.audit_trace import DesktopTrace
+from pipeline.sources.desktop import virtual_display, virtual_speaker
+
+FRESH_SIZE: Final = (1280, 720)
+
+
+async def share(
+    home: Home,
+    secrets: Secrets,
+    request: ShareRequest,
+    *,
+    on_invitation: Callable[[IssuedInvitation], object] = lambda _invitation: None,
+    observer: ShareObserver | None = None,
+    stop: trio.Event | None = None,
+) -> ShareResult:
+    """Record and share a desktop until its duration is over or `stop` is set. Raises CommandError or OSError.
+
+    `on_invitation` receives the first link or invitation, and each that the owner creates later.
+    """
+    request = await trio.to_thread.run_sync(request.resolve, home)
+    home.check()
+    observer = observer or ShareObserver()
+    with explained_failures():
+        async with AsyncExitStack() as stack:
+            tor = await stack.enter_async_context(open_command_tor(home, home.config()))
+            if request.link and not (home.network.exists() and await trio.to_thread.run_sync(answers, home.path)):
+                await tor.start()  # it connects while the desktop and the recording start
+            display = await _open_display(home, request, observer, stack)
+            context = HostContext(home, secrets.identity, request, display, tor, observer, on_invitation)
+
+            async def host(recorder: Recorder, opening: Opening, folder: Path) -> None:
+                async with open_devices(
+                    display.name,
+                    recorder.monitor,
+                    is_window=bool(request.window),
+                    portal=recorder.portal,
+                    count=recorder.count_input,
+                ) as devices:
+                    await SharingHost(context, recorder, opening, folder, devices).run()
+
+            # Tor Browser has no WebCodecs, and its WebAssembly decoder takes only the baseline profile.
+            hosting = Hosting(
+                host, tor, request.policy, baseline=request.link, audit_files=request.audit_files, trace=display.trace
+            )
+            recording = _recording_of(request, display.name)
+            result = await record(home, secrets, recording, observer=observer, stop=stop, hosting=hosting)
+    guests = (NodeId(guest.key) for guest in result.manifest.participants)
+    return ShareResult(result, tuple(dict.fromkeys(guests)))
+
+
+def _recording_of(request: ShareRequest, display: str) -> RecordRequest:
+    return RecordRequest(
+        display=display,
+        monitor=request.monitor,
+        window=request.window,
+        duration=request.duration,
+        fps=request.fps,
+        audit_programs=request.audit_programs,
+        sound=request.sound,
+        choose_again=request.choose_again,
+    )
+
+
+async def _open_display(
+    home: Home, request: ShareRequest, observer: ShareObserver, stack: AsyncExitStack
+) -> SharedDisplay:
+    """Return the owner's display, or start a virtual desktop that lasts until `stack` closes.
+
+    A policy's zones fix its size, because windows would move out of them.
+    """
+    if request.display:
+        return SharedDisplay(request.display)
+    rdp = resizer = None
+    if request.rdp:
+        rdp = await stack.enter_async_context(rdp_server())
+        name = rdp.display
+    elif isinstance(request.fresh, tuple):
+        name = await stack.enter_async_context(virtual_display(*request.fresh))
+    elif request.monitor or (request.policy and request.policy.zones):
+        name = await stack.enter_async_context(virtual_display(*FRESH_SIZE))
+    else:
+        resizer = await stack.enter_async_context(resizable_display(*FRESH_SIZE, observer.warn))
+        name = resizer.display
+    if (request.sound or home.config().sound) == "desktop":
+        await stack.enter_async_context(virtual_speaker())
+    trace = DesktopTrace(files=request.audit_files) if request.audit_programs or request.audit_files else None
+    desktop = fresh_desktop(name, home.path, observer.warn, maximised=resizer is not None, trace=trace)
+    trace = await stack.enter_async_context(desktop)
+    observer.say("Guests get a separate virtual desktop. Programs on it run as you and can access your files.")
+    return SharedDisplay(name, rdp, resizer, trace)

@@ -1,0 +1,73 @@
+"""The sockets in a session's journal directory, through which the daemon relays guests and the owner's commands."""
+
+from base64 import b64encode
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import trio
+
+from consensus.ids import NodeId
+from node.config import Home
+from node.control.client import short_socket_path
+from node.control.declaration import NoFields
+from node.control.server import ControlServer, Request
+from node.log import EventLog
+from node.net.serving import ConnectionServer
+from node.sharing.calls import DeskArguments, DeskResult, DesktopRow
+from node.sharing.host.calls import DESCRIBE, FILM, OBEY
+from node.sharing.host_commands import HostCommandHandler, command_from_args
+from node.sharing.protocol import GUESTS_MAX
+
+
+async def accept_guests(
+    serve_node: Callable[[NodeId, trio.SocketStream], Awaitable[None]],
+    path: Path,
+    *,
+    task_status: trio.TaskStatus[None],
+) -> None:
+    """Accept the guest connections that the daemon forwards. Each starts with the guest's 32-byte node ID."""
+
+    async def serve(stream: trio.SocketStream) -> None:
+        node = bytearray()
+        while len(node) < 32 and (part := await stream.receive_some(32 - len(node))):
+            node += part
+        if len(node) == 32:
+            await serve_node(NodeId(bytes(node)), stream)
+
+    with trio.socket.socket(trio.socket.AF_UNIX, trio.socket.SOCK_STREAM) as listener:
+        with short_socket_path(path) as name:
+            await listener.bind(name)
+        listener.listen(GUESTS_MAX)
+        server = ConnectionServer(EventLog(), 2 * GUESTS_MAX)  # invalid input ends only that guest's stream
+        try:
+            await server.run(trio.SocketListener(listener), serve, task_status=task_status)
+        finally:
+            path.unlink(missing_ok=True)
+
+
+async def serve_owner(
+    home: Home,
+    commands: HostCommandHandler,
+    path: Path,
+    display: str,
+    is_window: bool,
+    *,
+    task_status: trio.TaskStatus[None],
+) -> None:
+    """Serve the control socket through which the daemon relays the owner's commands from the web UI."""
+
+    async def describe(_request: Request[NoFields]) -> DesktopRow:
+        return {**commands.to_json(), "display": display, "window": is_window}
+
+    async def obey(request: Request[DeskArguments]) -> DeskResult:
+        return await commands.execute(command_from_args(request.args), is_relayed=True)
+
+    async def film(request: Request[NoFields]) -> NoFields:
+        await commands.desktop.serve_owner(lambda data: request.progress({"data": b64encode(data).decode()}))
+        return {}
+
+    control = ControlServer(home.path, place=path)
+    control.register(DESCRIBE, describe)
+    control.register(OBEY, obey)
+    control.register(FILM, film)
+    await control.serve(task_status=task_status)

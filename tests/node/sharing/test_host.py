@@ -1,0 +1,60 @@
+"""The host without a command line: a request's defaults and conflicts, and invitations for returning guests."""
+
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from consensus.ids import NodeId
+from node.config import Home
+from node.exits import UsageError
+from node.sessions.recorder import Recorder
+from node.sharing.devices import Devices
+from node.sharing.guests import GuestRefusedError
+from node.sharing.host.observer import ShareObserver
+from node.sharing.host.request import ShareRequest
+from node.sharing.host.session import HostContext, SharedDisplay, SharingHost
+from node.sharing.no_input import NoInputInjector
+from node.sharing.policy import UNRESTRICTED
+from pipeline.proofs.manifest import Role
+from pipeline.proofs.rights import Right
+from tests.node.sharing.test_desktop import KEYS, OPENING
+
+MOUSE_ONLY = replace(UNRESTRICTED, rights=("mouse",))
+
+
+def test_node_without_a_network_shares_by_link_and_resolving_twice_changes_nothing(tmp_path: Path) -> None:
+    request = ShareRequest(fresh=True).resolve(Home(tmp_path))
+    assert request == ShareRequest(fresh=True, link=True, fps=25) == request.resolve(Home(tmp_path))
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        (ShareRequest(fresh=True, display=":1"), "--fresh always shares a new virtual desktop"),
+        (ShareRequest(rdp=True, fresh=(640, 480)), "the RDP client sets the desktop's size"),
+        (ShareRequest(allow=(Right.KEYBOARD,), policy=MOUSE_ONLY), "never allows keyboard"),
+        (ShareRequest(window="Notes", allow=(Right.MOUSE,)), "view-only"),
+        (ShareRequest(files=Path("in"), policy=MOUSE_ONLY), "no file transfers"),
+        (ShareRequest(audit_files=True), "add --fresh"),
+    ],
+)
+def test_conflicts_are_refused(options: ShareRequest, message: str, tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match=message):
+        options.resolve(Home(tmp_path))
+
+
+async def test_invitation_for_a_returning_guest_is_tied_to_the_node_and_ends_with_its_visit(tmp_path: Path) -> None:
+    unused = cast(Any, SimpleNamespace(offer=None))
+    context = HostContext(Home(tmp_path), KEYS[0], ShareRequest(), SharedDisplay(":1"), unused, ShareObserver(), print)
+    host = SharingHost(context, Recorder(), OPENING, tmp_path, Devices(NoInputInjector(), unused, {}))
+    guest, stranger = NodeId(KEYS[1].public), NodeId(KEYS[2].public)
+    secret = host._readmit(Role.CLIENT, guest).secret
+    assert host._desktop.is_guest(guest)
+    with pytest.raises(GuestRefusedError):
+        host._desktop.redeem(secret, stranger)
+    await host._desktop.end(guest)
+    with pytest.raises(GuestRefusedError):
+        host._desktop.redeem(secret, guest)
