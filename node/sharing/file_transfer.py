@@ -172,14 +172,14 @@ class TransferStream:
                 await self.next()
 
 
-async def send_file(line: TransferStream, what: TransferSource, at: int) -> dict[str, Any]:
+async def send_file(line: TransferStream, what: TransferSource, at: int) -> dict[str, object]:
     """Send a file's content from offset `at` to its end, and return the receiver's final message.
 
     Raises FileRefusedError, ConnectionLostError or BadMessageError.
     """
     pace = SendWindow(at)
     moved = trio.Event()
-    answer = dict[str, Any]()
+    answer = dict[str, object]()
 
     async def send() -> None:
         nonlocal moved

@@ -13,7 +13,7 @@ import json
 import secrets
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from blake3 import blake3
 
@@ -71,7 +71,8 @@ class OwnerHandshake:
         fields = _parse(content, secret=SECRET_BYTES, key=32, commitment=32)
         key = NodeId(fields["key"])
         self._redeem(fields["secret"], key)
-        offered = _Commitment(fields["commitment"], fields.get("node") is not True, secrets.token_bytes(32))
+        in_browser = json.loads(content).get("node") is not True
+        offered = _Commitment(fields["commitment"], in_browser, secrets.token_bytes(32))
         nonce = self._commitments.setdefault(key, offered).nonce  # a later commitment could depend on the nonce
         of = self._opening
         value = secrets.token_bytes(32)
@@ -152,7 +153,7 @@ def _encode(**fields: object) -> bytes:
     return json.dumps(fields, default=bytes.hex).encode()
 
 
-def _parse(content: bytes, **sizes: int) -> dict[str, Any]:
+def _parse(content: bytes, **sizes: int) -> dict[str, bytes]:
     """Parse a JSON object, and decode the named hex fields, which must have these sizes. Raises BadMessageError."""
     if len(content) > MESSAGE_BYTES:
         raise BadMessageError("the link's handshake message is too long")
@@ -163,4 +164,4 @@ def _parse(content: bytes, **sizes: int) -> dict[str, Any]:
         raise BadMessageError("the link's handshake message is malformed") from None
     if any(len(decoded[name]) != size for name, size in sizes.items()):
         raise BadMessageError("a field of the link's handshake message has the wrong size")
-    return {**fields, **decoded}
+    return decoded

@@ -1,7 +1,7 @@
 """Parses a policy file, and reports every error and warning with its line number."""
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
@@ -79,11 +79,11 @@ def parse_policy(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
                     warnings.append("everything after # is a comment: put the value in quotes if # is part of a name")
                 for warning in warnings:
                     warn(f"{where}{word}: {warning}")
-    if wrong := wrong or [*_contradictions(found, text)]:
+    policy = replace(UNRESTRICTED, **found)
+    if wrong := wrong or [*_contradictions(policy, found, text)]:
         raise UsageError(f"{name}: " + "; ".join(wrong))
     if "clock" in found and "hours" not in found:
         warn(f"{_line(text, 'clock', 'visits')[0]}clock: without `hours` guests may connect at all times")
-    policy = replace(UNRESTRICTED, **found)
     if len(pack(policy)) > BYTES_MAX:
         raise UsageError(f"{name}: the policy is too large for a session: shorten its lists")
     return policy
@@ -128,11 +128,10 @@ def parsed_entries(policy: Policy) -> dict[str, list[str]]:
     return {setting: values for setting, values in found.items() if values}
 
 
-def _contradictions(found: Mapping[str, Any], text: str) -> Iterator[str]:
-    rights = found.get("rights", UNRESTRICTED.rights)
-    if beyond := [right for right in found.get("begin", ()) if right not in rights]:
+def _contradictions(policy: Policy, given: Container[str], text: str) -> Iterator[str]:
+    if beyond := [right for right in policy.begin if right not in policy.rights]:
         yield f"{_line(text, 'begin', 'rights')[0]}begin: {', '.join(beyond)} is not among the rights that `may` names"
-    if "ends" in found and "applications" not in found:
+    if "ends" in given and "applications" not in given:
         where, _ = _line(text, "others", "screen")
         yield f"{where}others: this requires `applications`: name the applications to show"
 

@@ -17,7 +17,7 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from io import BytesIO
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import trio
 
@@ -90,6 +90,15 @@ class Permission(NamedTuple):
     """Returns why a file of this name and size may not be transferred, or an empty string if it may."""
     is_once: Callable[[Right], bool] = lambda _right: False
     """Returns whether a right is allowed for only one file."""
+
+
+class _Upload(NamedTuple):
+    """A file that a guest offers. FolderUploads checks `batch` and `directory`."""
+
+    name: str
+    size: int
+    batch: object
+    directory: object
 
 
 class _OpenDownload(NamedTuple):
@@ -285,7 +294,9 @@ class SharedFiles:
             return
         coming = self._coming[key] = _ResumableTransfer(line)
         right = Right.UPLOAD
-        run = partial(self._receive, node, request, coming)
+        run = partial(
+            self._receive, node, _Upload(name, size, request.get("batch", ""), request.get("directory", [])), coming
+        )
         if request.get("as") == PICTURE:
             right = Right.PASTE
             run = partial(self._receive_picture, coming, size)
@@ -304,15 +315,15 @@ class SharedFiles:
             coming.over.set()
 
     async def _receive(
-        self, node: NodeId, request: dict[str, Any], coming: _ResumableTransfer, fields: dict[str, object]
+        self, node: NodeId, upload: _Upload, coming: _ResumableTransfer, fields: dict[str, object]
     ) -> None:
-        name, size = clean(request["name"]), request["size"]
+        name, size = upload.name, upload.size
         self._check_upload(name, size)
         self._promised += size
         self._uploads += 1
         try:
             with ExitStack() as stack:
-                part, parents = await trio.to_thread.run_sync(self._create_upload, node, request, stack)
+                part, parents = await trio.to_thread.run_sync(self._create_upload, node, upload, stack)
                 try:
                     await self._take(coming, part, fields)
                 except BaseException:
@@ -333,16 +344,14 @@ class SharedFiles:
         if self._uploads and self._permission.is_once(Right.UPLOAD):  # two files could finish at the same moment
             raise FileRefusedError(_ONLY_ONE)
 
-    def _create_upload(
-        self, node: NodeId, request: dict[str, Any], stack: ExitStack
-    ) -> tuple[PartialUpload, tuple[str, ...]]:
+    def _create_upload(self, node: NodeId, upload: _Upload, stack: ExitStack) -> tuple[PartialUpload, tuple[str, ...]]:
         """Create an upload's unnamed file. Return it with the names of its directories, which `stack` keeps open."""
-        name, size = clean(request["name"]), request["size"]
+        name, size = upload.name, upload.size
         with _translate_os_errors("written"):
             self.folder.mkdir(parents=True, exist_ok=True)
-            if request.get("directory", []) == []:
+            if upload.directory == []:
                 return PartialUpload(self.folder, name, size), ()
-            directory = self._folder_uploads.open(node, request.get("batch", ""), request["directory"])
+            directory = self._folder_uploads.open(node, upload.batch, upload.directory)
             stack.callback(directory.close)
             return PartialUpload(directory.path, name, size), directory.names
 

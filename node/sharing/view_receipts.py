@@ -108,10 +108,10 @@ def verify_view_receipt(node: NodeId, opening: Opening, fields: Any) -> ViewRece
     return receipt if receipt.stream == Stream.VIDEO and receipt.is_signed(node, opening.network) else None
 
 
-def receipt_fields(seen: SeenFrames, signature: bytes) -> dict[str, Any]:
+def receipt_fields(seen: SeenFrames, signature: bytes) -> dict[str, object]:
     """Return a receipt's fields, as they appear in a guest's message and in the audit trail."""
     span = {"first": seen.first, "last": seen.last, "frames": seen.frames}
-    return span | {"digest": seen.digest.hex(), "signature": signature.hex()}
+    return {**span, "digest": seen.digest.hex(), "signature": signature.hex()}
 
 
 class Frame(NamedTuple):
