@@ -29,9 +29,7 @@ from pipeline.sealing.sealed_file import parse
 from pipeline.stream import Stream
 
 TRIED_MAX: Final = 1000
-"""The number of session secrets tried on one archive, starting with sessions whose chunks were written closest in
-time.
-"""
+"""The number of session secrets tried on one archive, starting with the sessions closest to it in time."""
 
 
 class OrphanFile(NamedTuple):

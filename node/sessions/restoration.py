@@ -244,9 +244,7 @@ class Restoration:
     # Chunks
 
     async def restore_chunks(self, session: SessionId, progress: RestoreProgress, *, read_moved: bool = False) -> None:
-        """Fetch the chunks of a session that are missing or damaged. Raises KeyError for an unknown session,
-        NoSpaceError, OSError.
-        """
+        """Fetch a session's missing or damaged chunks. Raises KeyError (unknown session), NoSpaceError, OSError."""
         kept = await load_one(self._store, session)
         if kept is None:
             raise KeyError(session)

@@ -170,9 +170,7 @@ class SessionReview:
         self._wanted = wanted
 
     async def _load_totals(self) -> None:
-        """Add up the rows, and note the sessions that have none or are unsettled. Reads two short rows for each
-        session.
-        """
+        """Add up the rows, and note the sessions that have none or are unsettled. Reads two rows per session."""
         totals = ReplicationTally()
         async for key, _ in self._store.scan(summaries.TABLE):
             standing = read_standing(self._store.peek(STANDING, ("session", *key)))
@@ -281,9 +279,7 @@ class SessionReview:
         return bodies
 
     async def _retire(self, session: SessionId, current: Collection[Digest], copies: int) -> bool:
-        """Withdraw the session's superseded metadata archives if the current one is as safe; return whether none is
-        left.
-        """
+        """Withdraw superseded metadata archives if the current one is as safe; return whether none is left."""
         older = await editions_of(self._store, session, current)
         if not older:
             return True

@@ -82,9 +82,7 @@ def _note(home: Home, move: StoreMove) -> None:
 
 @asynccontextmanager
 async def cluster(url: str, password_file: str, patience_s: float = 10.0) -> AsyncIterator["MongoRows"]:
-    """Connect to the rows at a URL. Raises UsageError for a URL that is not allowed, and OSError if it is
-    unreachable.
-    """
+    """Connect to the rows at a URL. Raises UsageError if it is not allowed, and OSError if it is unreachable."""
     from node.store.mongorows import MongoRows  # slow to import, and few nodes need it
     from node.store.mongourl import InvalidClusterUrlError
 
@@ -108,9 +106,7 @@ def _mongo() -> "type[MongoStore]":
 
 @asynccontextmanager
 async def engine(home: Home, *, stays: bool = False) -> AsyncIterator[LmdbStore]:
-    """Open the store, wherever its records are. `stays` and the errors are those of LmdbStore.open, plus
-    CommandError.
-    """
+    """Open the store, wherever it is. `stays` and the errors are those of LmdbStore.open, plus CommandError."""
     config = home.config()
     if not config.store_at or home.restoring.exists():
         async with LmdbStore.open(home.store, stays=stays) as store:
@@ -204,9 +200,7 @@ def _occupied(finding: str) -> UsageError:
 async def _upload(
     home: Home, store: LmdbStore, rows: "MongoRows", head: "MongoHead | None", new: bytes, progress: RowProgress
 ) -> int:
-    """Make the database hold the local rows under a new id, and the local store its copy; return how many rows were
-    written.
-    """
+    """Copy the local rows to the database under a new ID, make the local store its copy, and return the count."""
     if is_behind(store.peek, home.redo):
         await LoggedStore.open(store, home.redo)
     await trio.to_thread.run_sync(rows.replace, head, new)
@@ -276,9 +270,7 @@ async def adopt(home: Home, url: str, password_file: str, progress: RowProgress 
 
 
 async def _set_aside(home: Home, store: LmdbStore) -> Path | None:
-    """Copy the data directory's records to a new directory, with the redo log if that has more; None if there are no
-    records.
-    """
+    """Copy the records to a new directory, with the redo log if that has more; None if there are no records."""
     if store.commits() == UNKNOWN_COMMITS:
         return None  # the run that was interrupted has done it
     log_has_more = is_behind(store.peek, home.redo)
@@ -345,9 +337,7 @@ async def _is_redundant(home: Home, rows: "MongoRows", head: "MongoHead | None",
 
 
 def _copy_state(home: Home) -> tuple[bytes | None, int]:
-    """Return the id of the database that the local store is a copy of, and its commit number; works beside a running
-    node.
-    """
+    """Return the ID and commit number of the database that the local store copies; works beside a running node."""
     if not has_store(home.store):
         return None, 0
     with read_only(home.store) as reader:
@@ -355,9 +345,7 @@ def _copy_state(home: Home) -> tuple[bytes | None, int]:
 
 
 def _unchecked_rows(home: Home) -> int | None:
-    """Return the number of rows in a copy that an earlier release left, and that was not compared since; None for any
-    other.
-    """
+    """Return the number of rows in a copy that an earlier release left and nothing has compared, or else None."""
     with read_only(home.store) as reader:
         return reader.rows() if reader.raw(COMPARED) is None else None
 

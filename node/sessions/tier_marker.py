@@ -112,9 +112,7 @@ class TierRegistration:
         self._destination = settings.destination
         self._key = blake3(identity_seed, derive_key_context=_NAME_KEY_CONTEXT).digest()
         self._legacy_id = blake3(b"legacy", key=self._key).hexdigest(16)
-        """Stands for every data directory with this identity that named objects without an ID, as release 7bd35fb
-        does.
-        """
+        """Stands for each data directory of this identity that named objects without an ID (release 7bd35fb)."""
 
     def home_id(self) -> str:
         """Return the ID of this copy of the data directory."""
@@ -127,9 +125,7 @@ class TierRegistration:
         return blake3(file.read_bytes() + f"{status.st_ino}:{status.st_mtime_ns}".encode()).hexdigest(16)
 
     def register(self, *, accept_empty: bool = False) -> TierMarker:
-        """Check that the destination is the right one, and write this data directory's marker there unless it has
-        it.
-        """
+        """Check that the destination is the right one, and write this data directory's marker if it is missing."""
         saved = _saved_marker(self._marker_file)
         uses = dict.fromkeys([self.home_id(), *(saved.uses if saved else ()), self._legacy_id])
         marker = TierMarker(tuple(uses), self._destination)
@@ -184,9 +180,7 @@ class TierRegistration:
         return not any(writer in other.uses for other in copies)
 
     def claim(self, *, accept_empty: bool) -> int:
-        """Declare that no other copy of this data directory uses the destination; return how many markers that
-        removed.
-        """
+        """Declare that no other copy of this data directory uses the destination; count the markers removed."""
         marker = self.register(accept_empty=accept_empty)
         copies = self.copies(marker)
         for other in copies:

@@ -58,9 +58,7 @@ def read_deletion(signed: bytes) -> Deletion:
 
 
 def verify_deletion(signed: bytes, opening: Opening, manifest: Manifest) -> Deletion:
-    """Decode and verify a deletion record. Raises MalformedError unless the session's signer issued it for this
-    session.
-    """
+    """Decode a deletion record. Raises MalformedError unless the session's signer issued it for this session."""
     found = read_deletion(signed)
     outer = unpack(Signed, signed)
     if (found.session, found.manifest) != (opening.session, identity(manifest, opening.network)):

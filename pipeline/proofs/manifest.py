@@ -243,9 +243,7 @@ def unpack_heads(value: Value) -> tuple[Signed, ...]:
 
 
 def render(opening: Opening, manifest: Manifest) -> str:
-    """Render opening and manifest as deterministic, readable JSON, with bytes in lowercase hex and enumerations as
-    numbers.
-    """
+    """Render opening and manifest as deterministic JSON, with bytes in lowercase hex and enums as numbers."""
 
     def plain(value: Value) -> object:
         match value:

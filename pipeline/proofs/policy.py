@@ -120,9 +120,7 @@ def is_policy_part(incident: Incident) -> bool:
 
 
 def extract_policy(incidents: Iterable[Incident]) -> bytes | None:
-    """Reassemble the signed policy from a manifest's incident list, or return None. Raises MalformedError if a part is
-    missing.
-    """
+    """Reassemble the signed policy, if any, from a manifest's incidents. Raises MalformedError if incomplete."""
     parts = [incident.what.split(" ", 2) for incident in incidents if is_policy_part(incident)]
     if not parts:
         return None

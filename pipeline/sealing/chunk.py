@@ -29,9 +29,7 @@ _local = threading.local()
 
 @dataclass(frozen=True, slots=True)
 class Bounds:
-    """Size and age limits of a chunk. Targets are in the lower half of the range, to leave space for a whole
-    fragment.
-    """
+    """Size and age limits of a chunk. Targets are in the range's lower half, to leave space for a fragment."""
 
     low: int = 8 * MB
     high: int = 16 * MB

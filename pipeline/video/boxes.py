@@ -41,9 +41,7 @@ def box(name: bytes, *parts: bytes | int) -> bytes:
 
 
 def segment_header(parameters: Sequence[bytes], width: int, height: int, *, bt709: bool = True) -> bytes:
-    """Return the `ftyp` and `moov` boxes of a segment with these parameter sets. `bt709` declares limited-range
-    BT.709.
-    """
+    """Return a segment's `ftyp` and `moov` boxes for these parameter sets. `bt709` means limited-range BT.709."""
     colours = box(b"colr", b"nclx", b"\0\1\0\1\0\1\0") if bt709 else b""
     # fmt: off
     entry = box(

@@ -394,9 +394,7 @@ def _moov(tracks: Sequence[_Track], begins: int, before: int, marks: bytes) -> b
 
 
 def _chapter_box(chapters: Mapping[int, str]) -> bytes:
-    """Encode chapters as Nero's `chpl` box, which VLC, mpv and FFmpeg read: a time in 100 ns units and a short
-    title.
-    """
+    """Encode chapters as Nero's `chpl` box, which VLC, mpv and FFmpeg read: times in 100 ns, and short titles."""
     if not chapters:
         return b""
     marks = list[bytes]()
@@ -436,8 +434,6 @@ def _parameter_sets(entry: bytes) -> bytes:
 
 
 def join_epochs(parts: Iterable[bytes], starts_ms: Sequence[int]) -> Iterator[bytes]:
-    """Join an in-memory recording into one MP4. `starts_ms` gives each segment's start. Use `movie` to read from
-    disk.
-    """
+    """Join an in-memory recording into one MP4. `starts_ms` gives each segment's start. `movie` reads from disk."""
     held = list(parts)
     return movie([RecordedStream(lambda: held, dict(zip(segment_offsets(held), starts_ms, strict=False)))]).parts

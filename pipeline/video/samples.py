@@ -80,9 +80,7 @@ class Samples:
         return self._last + self.durations[-1] if self.durations else 0
 
     def begin(self, handler: bytes, epoch: VideoSegment, start_ms: int | None) -> None:
-        """Start a segment (one run of the encoder). `start_ms` is the time of its clock's zero, or None to continue
-        from the previous one.
-        """
+        """Start a segment (one encoder run) whose clock starts at `start_ms`, or with None continues the last."""
         if not self.epochs:
             self.handler = handler
             self.scale = epoch.scale

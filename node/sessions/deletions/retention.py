@@ -36,9 +36,7 @@ class RetentionResult(NamedTuple):
 
 
 class Retention:
-    """The retention policy of an open data directory. `setting` returns the maximum age in seconds, or 0 for no
-    limit.
-    """
+    """The retention policy of an open data directory. `setting` returns the maximum age in seconds (0: none)."""
 
     def __init__(self, deletions: SessionDeleter, setting: Callable[[], float], now: Callable[[], Millis]) -> None:
         self._deletions = deletions

@@ -36,9 +36,7 @@ OWED: Final = "owed"
 ROWS_MAX: Final = 256
 """The number of merged bodies that are stored separately; more are joined into one."""
 FOLDED_BYTES: Final = 256 << 10
-"""An index up to this size goes into a snapshot of the log as one body. A larger one is complete only in the
-catalog.
-"""
+"""An index up to this size is one body in a snapshot of the log. A larger one is complete only in the catalog."""
 BATCH: Final = 2048
 """Rows in one commit while the view is rebuilt."""
 

@@ -53,9 +53,7 @@ ANCESTORS: Final = 64
 back its pointers to them.
 """
 SETTLED_SLOTS: Final = 2
-"""The age of the seed that selects a page's storage nodes. Storing a page earns no reward, so it need not wait for a
-new seed.
-"""
+"""The age of the seed that selects a page's storage nodes. A page earns no reward, so it needs no new seed."""
 
 
 class _PageInfo(NamedTuple):

@@ -1,6 +1,4 @@
-"""The metadata archives that were placed for each session. A session gets a new one whenever one of its chunks is
-placed again.
-"""
+"""The metadata archives of each session, which gets a new one whenever one of its chunks is placed again."""
 
 from collections.abc import Collection
 from contextlib import suppress

@@ -1,6 +1,4 @@
-"""Sealing and opening the rows of the index view (entry_view.py). Unlike merging the index, this does not load
-pycrdt.
-"""
+"""Sealing and opening the rows of the index view (entry_view.py), without loading pycrdt."""
 
 from collections.abc import Sequence
 from typing import Final

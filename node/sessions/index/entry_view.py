@@ -39,9 +39,7 @@ def is_fresh(reader: RowSource) -> bool:
 
 
 def newest_first(reader: RowSource, before: int | None) -> Iterator[tuple[int, SessionId]]:
-    """Iterate over the sessions in the index that started before a time, with their start (0 if unknown); needs no
-    keys.
-    """
+    """Yield the indexed sessions that started before a time, with their start (0 if unknown); needs no keys."""
     start = None if before is None else ("order", max(0, before))
     for key, _ in reader.scan(VIEW, ("order",), start, reverse=True):
         yield int(key[1]), SessionId(bytes(key[2]))  # type: ignore[arg-type]

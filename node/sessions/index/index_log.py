@@ -133,9 +133,7 @@ class IndexLog:
 
 
 def newest_that_fit(bodies: Sequence[bytes], size: int) -> list[bytes]:
-    """Return the bodies that a snapshot of this size keeps, in their order: the page pointers first, then the
-    newest.
-    """
+    """Return the bodies that a snapshot of this size keeps, in order: the page pointers, then the newest."""
     kept = set[bytes]()
     newest = bodies[::-1]
     for body in [*(body for body in newest if body.startswith(PAGE_POINTER)), *newest]:

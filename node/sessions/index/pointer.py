@@ -46,9 +46,7 @@ def open_body(kind: bytes, label: bytes, body: bytes, secrets: Secrets) -> bytes
 
 
 def write_pointer(placement: Placement, secrets: Secrets) -> bytes:
-    """Return the body that points to a metadata archive, about 330 bytes. Any export that can play the session can open
-    it.
-    """
+    """Return a metadata archive's pointer, about 330 bytes. Any export that can play the session can open it."""
     return seal_body(KIND, LABEL, pack(placement), placement.generation, secrets)
 
 

@@ -189,9 +189,7 @@ class SessionAnchorer:
         return True
 
     def _fits(self, kept: SessionRecords, call: SessionCall) -> bool:
-        """Return whether a call matches the local records. A copy taken before a session ended has only part of
-        them.
-        """
+        """Return whether a call matches the local records, which are partial in a copy taken mid-session."""
         if call.kind == HEAD:
             return call.number < len(kept.heads) and call.transaction.data == self._head(kept, call.number).data
         if call.kind == CLOSE:
@@ -208,9 +206,7 @@ class SessionAnchorer:
     # Status
 
     def statuses(self, sessions: Iterable[bytes] | None = None) -> dict[str, SessionAnchors]:
-        """Return the anchoring status of the given sessions (default: all), omitting those that are not being
-        anchored.
-        """
+        """Return the status of those of the given sessions (default: all) that are being anchored."""
         if sessions is None:
             subjects = [subject for outbox in self.outboxes.values() for subject in outbox.all_subjects()]
             sessions = [subject for subject in subjects if isinstance(subject, bytes)]
@@ -239,9 +235,7 @@ class SessionAnchorer:
 def anchored_session_json(
     anchored: AnchoredSession, now_s: int, patience_s: int, storage: ChainStorage | None = None
 ) -> ChainSession:
-    """Return the on-chain state of any owner's session: open, closed, or abandoned after `patience_s` without a
-    call.
-    """
+    """Return any session's on-chain state: open, closed, or abandoned after `patience_s` without a call."""
     is_over = now_s - anchored.seen.time_s > patience_s
     return {
         "session": anchored.session.hex(),

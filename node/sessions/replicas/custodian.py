@@ -78,9 +78,7 @@ class Custodian:
                 self._nursery = None  # the host's last commit may still release orders to us
 
     async def sweep(self) -> int:
-        """Discard partial downloads that are no longer expected, and return their number. Complete replicas are
-        kept.
-        """
+        """Discard partial downloads that are not expected any more, and return their number."""
         known = self._inventory.roots()
         names = await trio.to_thread.run_sync(self._files.unfinished)
         given_up = [name for name in names if name not in known and not self._files.has(name)]

@@ -46,9 +46,7 @@ class Placement:
     chunk: Annotated[Digest, Size(32)]
     size: Annotated[int, Between(1, REPLICA_BYTES_MAX)]
     opened: int
-    """The slot in which the chunk was committed on the chain or, failing that, sealed. `seed` is from two slots
-    later.
-    """
+    """The slot in which the chunk was committed on the chain, or else sealed. `seed` is from two slots later."""
     seed: Annotated[Digest, Size(32)]
     roots: Annotated[tuple[Annotated[Digest, Size(32)], ...], Most(REPLICAS)]
 

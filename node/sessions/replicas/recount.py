@@ -18,9 +18,7 @@ ALWAYS_CHUNKS: Final = 2048
 
 
 def follows_older_release(own_entries: Chain) -> bool:
-    """Return whether the previous daemon, according to its peer directory entry, may have left the derived rows
-    stale.
-    """
+    """Return whether the previous daemon's peer directory entry implies that the derived rows may be stale."""
     advert = read_advert(decode_item(own_entries[-1]).body) if own_entries else None
     return advert is None or not advert.is_current
 

@@ -250,9 +250,7 @@ class Replication:
             self.on_placed(later.session)
 
     def _choose_seed(self, placement: Placement) -> PlacementSeed | None:
-        """Return the slot and seed for a placement, a slot without a seed to restart the wait, or None to keep
-        waiting.
-        """
+        """Return a placement's slot and seed, a slot without a seed to restart the wait, or None to keep waiting."""
         chunk = placement.chunk
         now = self._slot()
         if self._is_postdated(placement):

@@ -85,9 +85,7 @@ class ReplicaFetcher:
         """The nodes that have sent any data. A node with one chunk from a period is likely to have others."""
 
     async def fetch(self, sought: FetchTarget, *, search: bool = True) -> bytes:
-        """Return a file from its storage nodes, verified; raises ReplicaNotFoundError. With `search`, any node may be
-        asked.
-        """
+        """Fetch and verify a file from its storage nodes, or with `search` any. Raises ReplicaNotFoundError."""
         order = sought.order
         asked = list(dict.fromkeys([*self._inventory.recorded_holders(order.chunk), *sought.hints]))
         found = await self._gather(sought, asked)
@@ -180,9 +178,7 @@ class ReplicaFetcher:
     async def fetch_missing(
         self, placements: Sequence[Placement], on_fetched: Callable[[int], None], *, read_moved: bool = False
     ) -> list[ReplicaNotFoundError]:
-        """Fetch those files of one session that are missing or damaged; return why any could not be. Raises
-        NoSpaceError, OSError.
-        """
+        """Fetch a session's missing or damaged files; return why any failed. Raises NoSpaceError, OSError."""
         hints = await self.hints(placements[0].session) if placements else {}
         failures: list[ReplicaNotFoundError] = []
         queue = iter(placements)
