@@ -170,6 +170,7 @@ MOVED: Final = {
     "node.commands.checking": "node.commands.doctor",
     "node.commands.checkpoints": "node.commands.checkpoint",
     "node.commands.devnets": "node.commands.devnet",
+    "node.commands.finality_advice": "node.health.finality_advice",
     "node.commands.inspection": "node.sessions.read_home",
     "node.commands.keyring": "node.commands.keys",
     "node.commands.listing": "node.commands.sessions",
