@@ -164,9 +164,7 @@ WantedBy=multi-user.target
 
 
 def script(package: str, quota_gb: int | None, releases: str | None) -> str:
-    """Return the first-boot shell script, given the Debian package's file name, the disk quota and the update
-    source.
-    """
+    """Return the first-boot shell script for a Debian package's file name, a disk quota and an update source."""
     follow = ""
     if releases:
         follow = f"lucid-node update follow {quote(releases)} --root {NETWORK}.root.json --home {HOME}\n"

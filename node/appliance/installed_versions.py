@@ -125,9 +125,7 @@ class Versions:
         return os.readlink(self.current).rpartition("/")[2] if self.current.is_symlink() else ""
 
     def state(self) -> UpdateState:
-        """Load the updater's state, or the default if none is stored. If both copies are damaged, the result reports
-        that.
-        """
+        """Load the updater's state, or else the default. If both copies are damaged, the result reports that."""
         is_damaged = False
         for file in (self._state, self._copy):
             try:
@@ -198,9 +196,7 @@ class Versions:
 
     @contextmanager
     def lock(self) -> Iterator[None]:
-        """Lock the directory, and make new files in it world-readable. Raises UnavailableError if it is already
-        locked.
-        """
+        """Lock the directory, and make new files in it world-readable. Raises UnavailableError if it is locked."""
         mask = os.umask(0o022)  # root's umask may be stricter, and the node does not run as root
         try:
             self.path.mkdir(parents=True, exist_ok=True)

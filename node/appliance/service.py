@@ -42,9 +42,7 @@ class Account(NamedTuple):
 
 
 def account(home: Home, wanted: str | None) -> Account:
-    """Return the named user, else the data directory's owner, else the caller. Raises UsageError for an unknown
-    user.
-    """
+    """Return the named user, else the data directory's owner, else the caller. Raises UsageError."""
     try:
         if wanted is not None:
             found = pwd.getpwnam(wanted)

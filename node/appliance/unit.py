@@ -81,9 +81,7 @@ class Service:
     reads: tuple[Path, ...] = ()
     """Configured files with keys and passwords."""
     parts: tuple[Path, ...] = ()
-    """Parts of the data directory that are on another disk or behind a symbolic link. The node cannot run without
-    them.
-    """
+    """Required parts of the data directory that are on another disk or behind a symbolic link."""
     is_standalone: bool = False
     """Whether the node may run without a network."""
 
@@ -148,9 +146,7 @@ def unit(service: Service) -> str:
 
 
 def _mounts(service: Service) -> list[str]:
-    """Return the lines that make the node start after its disks are mounted; it would write to an empty mount point
-    otherwise.
-    """
+    """Return the lines that delay the start until the disks are mounted, so that no empty mount point is used."""
     required = dict.fromkeys([service.home, *service.parts, *service.needs])
     lines = [f"RequiresMountsFor={quote_value(str(path))}" for path in required]
     places = [place for path in (*service.writes, *service.reads) for place in (path, *path.parents)]
@@ -161,9 +157,7 @@ def _mounts(service: Service) -> list[str]:
 
 
 def _mount_unit(path: Path) -> str:
-    """Return the name of the unit that would mount a path (systemd.unit(5), "String Escaping"); empty for / and
-    overlong names.
-    """
+    """Return the name of a path's mount unit (see systemd.unit(5)); empty for / and overlong names."""
     escaped = re.sub(rb"^\.|[^A-Za-z0-9:_./]", lambda found: rb"\x%02x" % found[0][0], os.fsencode(path).strip(b"/"))
     name = f"{escaped.decode().replace('/', '-')}.mount"
     return name if escaped and len(name) <= _UNIT_NAME_MAX else ""

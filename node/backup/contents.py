@@ -25,9 +25,7 @@ RECORD = b"S"
 PIECE_BYTES_MIN: Final = 128 << 10
 PIECE_BYTES_MAX: Final = 4 << 20
 FILE_BYTES_MAX: Final = 50_000_000
-"""The size limit of a file, above that of any file that Lucid writes. A file is stored in one piece, and a piece is
-fetched whole.
-"""
+"""The size limit of a file, which is stored and fetched in one piece. Lucid writes no larger one."""
 TABLES: Final = (LOGGED - {"journal", "tron", "replicas", "holdings"}) | {"summaries"}
 """The tables that peers cannot restore. A stale journal of votes or payments could make a node equivocate or pay twice,
 so a restored node has none, as after `keys import`. Replicas stored for other owners are excluded too.
@@ -131,9 +129,7 @@ def _files_below(folder: Path, excluded: Collection[Path], faults: list[str], li
 
 
 def records(reader: Reader, *, chain: bool) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the store's rows from one consistent view. `chain` includes the blockchain, which other nodes also
-    store.
-    """
+    """Yield the store's rows from one consistent view. `chain` includes the blockchain, which peers also have."""
     tables = TABLES
     if chain:
         from node.overlay.consensus.agreement import READ_AT_START, READ_LATER  # slow import (0.3 s)

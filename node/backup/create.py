@@ -141,9 +141,7 @@ class _BackupRun:
         return BackupResult(copy, name, sent, left_out, pruner.removed, faults, warnings)
 
     def _recheck_damaged(self, pieces: dict[str, int], chunks: DigestTable) -> list[str]:
-        """Read the objects that a restore test reported, drop those still damaged from the listings, and return
-        them.
-        """
+        """Read the objects that a restore test reported. Unlist and return those that are still damaged."""
         damaged = []
         for name in self._known.read_note(DAMAGED):
             if not name.startswith(f"{self._series.name}/"):

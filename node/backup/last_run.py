@@ -40,9 +40,7 @@ def load_backup_status(directory: Path) -> BackupAccount:
 
 
 def save_backup_status(directory: Path, account: BackupAccount) -> None:
-    """Store the backup status. Write errors are ignored, because a backup of a full or read-only disk is still
-    valid.
-    """
+    """Store the status. Write errors are ignored, because a backup of a full or read-only disk is still valid."""
     with suppress(OSError):
         directory.mkdir(mode=0o700, exist_ok=True)
         durable.replace(_file(directory), pack(account))

@@ -106,9 +106,7 @@ class RecordingBackup:
                     yield key[0], None
 
     def survey(self, sessions: Container[bytes], *, wanted: bool) -> None:
-        """Compare the chunks of the snapshot's sessions with the destination. With `wanted`, a lost chunk is a
-        fault.
-        """
+        """Compare the snapshot's chunks with the destination. With `wanted`, a lost chunk is a fault."""
         for session, chunk in self._chunks():
             if chunk is None:
                 self.faults.add(
@@ -143,9 +141,7 @@ class RecordingBackup:
             self.faults.add(f"{chunk.name} of session {session.hex()} {why}")
 
     def write_metadata_archives(self, pieces: PieceWriter) -> None:
-        """Add the sealed files that are not chunks, so that a restored node can repair its metadata archives'
-        replicas.
-        """
+        """Add the sealed files that are not chunks, so that a restored node can repair its archives' replicas."""
         files = ChunkFiles(self._paths.chunks)
         for key, _ in () if self._reader is None else self._reader.scan("files"):
             file = Digest(bytes(key[0]))  # type: ignore[arg-type]

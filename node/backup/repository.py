@@ -107,9 +107,7 @@ class SnapshotSeries:
         return f"{self.prefix('chunks')}{name[:2]}/{name}"
 
     def objects(self, place: ObjectStore, kind: str, shard: str = "") -> dict[str, int]:
-        """List the `copies`, `pieces` or `chunks` with their sizes. Foreign files are left out, so nothing
-        deletes them.
-        """
+        """List the `copies`, `pieces` or `chunks` with their sizes. Foreign files are omitted, so they are kept."""
         found = place.names(self.prefix(kind) + (f"{shard}/" if shard else ""))
         return {name: size for name, size in found.items() if _OBJECT.fullmatch(name)}
 

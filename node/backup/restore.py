@@ -207,9 +207,7 @@ def restore(
 
 
 def restore_records(home: Home, secrets: Secrets, place: ObjectStore, name: str) -> RestoredRecords:
-    """Write the records and small files of a snapshot into an empty directory. Raises as `restore` does, and
-    OSError.
-    """
+    """Write a snapshot's records and small files into an empty directory. Raises as `restore` does, and OSError."""
     series = next(series for series in SnapshotSeries.all_of(secrets) if name.startswith(f"{series.name}/"))
     _prepare_directory(home, name)
     copy = series.read(place, name)
@@ -234,9 +232,7 @@ def _prepare_directory(home: Home, copy: str) -> None:
 
 
 def _fill(home: Home, series: SnapshotSeries, place: ObjectStore, pieces: Iterable[Digest]) -> tuple[bytes, bool]:
-    """Write the files and records of a snapshot. Return the data directory's version, and whether recordings were
-    backed up.
-    """
+    """Write a snapshot's files and records. Return the layout version, and whether recordings were backed up."""
     version = b""
     with_recordings = False
 

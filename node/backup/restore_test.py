@@ -71,9 +71,7 @@ class RestoreTest:
         self._damaged = set[str]()
 
     def run(self, *, whole: bool, progress: ProgressCallback) -> RestoreTestResult:
-        """Restore this machine's newest snapshot, with all chunks or one of each master key. Raises UnavailableError,
-        UsageError.
-        """
+        """Restore this machine's newest snapshot, with all chunks or one per master key. Raises CommandError."""
         paths = self._source.paths
         known = DestinationCache(paths, self._place)
         made = RestoreTestResult(Millis(0), 0, 0, 0, 0, ())

@@ -14,6 +14,7 @@ from node.console import Console, format_time
 from node.exits import DONE, UNAVAILABLE, UsageError
 from node.health.metrics import alerting_rules
 from node.health.status import status_of
+from node.joining.enrolment import public_node_id
 from node.net.leaks import forbid_leaks
 from node.transport_setup import onion_socks_endpoint
 
@@ -56,7 +57,7 @@ def test(_args: argparse.Namespace, home: Home, console: Console) -> int:
     if not channels:
         raise UsageError(f"no alert channel is configured: set a file or a webhook under [alerts] in {home.settings}")
     status = status_of(home)
-    came = send_test_alert(channels, status["node"] if status["running"] else "")
+    came = send_test_alert(channels, status["node"] if status["running"] else (public_node_id(home) or b"").hex())
     for name, outcome in came.items():
         console.say(f"{name}: {'delivered to ' if outcome['taken'] else 'NOT DELIVERED, '}{outcome['says']}")
     console.result({"channels": came})

@@ -64,9 +64,7 @@ def install(parser: argparse.ArgumentParser, share: Path | None = None) -> dict[
 
 
 def remove(share: Path | None = None) -> list[Path]:
-    """Remove the scripts and any directories left empty, and return the removed files. Raise UnavailableError on
-    failure.
-    """
+    """Remove the scripts and any directories left empty, and return the removed files. Raise UnavailableError."""
     gone = [place for place in _places(share).values() if place.exists()]
     for place in gone:
         try:

@@ -28,9 +28,7 @@ PYTHON_MIN: Final = (3, 11)
 DISK_LOW_BYTES: Final = 1_000_000_000
 DISK_FULL_BYTES: Final = 100_000_000
 CLOCK_S: Final = 3600
-"""How far ahead of the local clock a Tor consensus may start. Onion services are unreachable with a clock that is hours
-off.
-"""
+"""How far ahead of the local clock a Tor consensus may start. Hours of error make onion services unreachable."""
 
 _NEEDED: Final = re.compile(r"([A-Za-z0-9._-]+)>=([0-9.]+)")
 _CONSENSUS: Final = re.compile(r"^valid-after (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d)$", re.MULTILINE)

@@ -62,9 +62,7 @@ class Carrier(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """The network's time constants (docs/protocol.md §1), and the number of days for which work counts in leader
-    election.
-    """
+    """The network's time constants (docs/protocol.md §1), and the days of work that count in leader election."""
 
     VERSION: ClassVar = 1
     slot_s: Annotated[int, Between(1, 3600)]

@@ -79,9 +79,7 @@ def _try_version(versions: Versions, node: CheckedNode, version: str) -> str:
 
 
 def _give_up(versions: Versions, node: CheckedNode, trial: Trial, now: Millis) -> None:
-    """Return to the previous version without a check. If every version fails, the machine or its network is at
-    fault.
-    """
+    """Return to the previous version unchecked. If all versions fail, the machine or its network is at fault."""
     state = versions.state()
     back = next(
         (version for version in (trial.before, *state.proven) if version and versions.has(version)), trial.wanted

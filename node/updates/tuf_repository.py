@@ -29,9 +29,7 @@ from node.exits import UnavailableError, UsageError, reason
 from pipeline import durable
 
 DAYS: Final[Mapping[str, int]] = {Root.type: 730, Targets.type: 365, Snapshot.type: 60, Timestamp.type: 30}
-"""How long each TUF role's metadata is valid: long enough for offline keys, short enough that a node notices stale
-metadata.
-"""
+"""The lifetime of each role's metadata: long enough for offline keys, short enough to notice stale metadata."""
 KEYS: Final[Mapping[str, tuple[int, int]]] = {Root.type: (3, 2), Targets.type: (3, 2)}
 """The number of keys and the signature threshold of each offline role."""
 SIGNED: Final = (Root.type, Targets.type)
@@ -122,9 +120,7 @@ class ReleaseRepository:
         self._stage(made)
 
     def replace_key(self, old: str, new: SSlibKey) -> list[str]:
-        """Stage a new TUF root in which `new` replaces the key whose ID starts with `old`. Return the affected
-        roles.
-        """
+        """Stage a root in which `new` replaces the key whose ID starts with `old`. Return the affected roles."""
         made = self._next(Root.type)
         ids = [key_id for key_id in made.signed.keys if old and key_id.startswith(old)]
         if len(ids) != 1:
@@ -157,9 +153,7 @@ class ReleaseRepository:
         return self.missing_signatures()
 
     def missing_signatures(self) -> dict[str, int]:
-        """Return the number of missing signatures by role; `timestamp` appears when the online key still has to
-        sign.
-        """
+        """Count the missing signatures by role. `timestamp` appears when the online key still has to sign."""
         found = {}
         for role in SIGNED:
             if (self._staged / f"{role}.json").exists():
@@ -195,9 +189,7 @@ class ReleaseRepository:
                 self._stage(listed)  # one of its signatures is no longer valid
 
     def _deciding_roots(self, made: "Metadata[Any]", role: str) -> list[Root]:
-        """Return the TUF roots whose signature thresholds apply. A new root must satisfy its own and the previous
-        root's.
-        """
+        """Return the roots whose thresholds apply. A new root must satisfy its own and its predecessor's."""
         before = self._newest(Root.type)
         return [
             metadata for metadata in (before and before.signed, made.signed if role == Root.type else None) if metadata

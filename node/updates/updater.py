@@ -21,9 +21,7 @@ from node.updates.rollback import CheckedNode, settle, switch
 from node.updates.tuf_client import ReleaseSource
 
 PATIENCE_MS: Final = 72 * HOUR_MS
-"""How long an update waits for recordings to end. A recorder survives the daemon's restart, but a shared desktop does
-not.
-"""
+"""How long an update waits for recordings to end, because a shared desktop does not survive the restart."""
 PAUSE_MS: Final = 24 * HOUR_MS
 """The delay before retrying an update whose failure was not attributed to the version."""
 

@@ -21,7 +21,7 @@ from node.web.pages.diagnosis import Diagnoses
 from node.web.rendering import page
 
 router: Final = APIRouter()
-UNKNOWN: Final[Mapping[str, Any]] = {"account": None, "chain": None, "failures": {}, "leaving": False}
+UNKNOWN: Final[Mapping[str, object]] = {"account": None, "chain": None, "failures": {}, "leaving": False}
 """Defaults for the fields that only a running daemon reports."""
 
 

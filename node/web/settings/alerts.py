@@ -29,7 +29,7 @@ def _facts(home: Home, sent: Mapping[str, str]) -> dict[str, object]:
     return facts | {"has_channel": bool(config.alerts_file or config.alerts_webhook), "alerts": load_alerts(home)[::-1]}
 
 
-def _send_test(home: Home) -> dict[str, dict[str, object]]:
+def _send_test(home: Home) -> Mapping[str, Mapping[str, object]]:
     config = home.config()
     channels = channels_of(config, partial(onion_socks_endpoint, home, config))
     if not channels:

@@ -2,6 +2,7 @@
 sends and `lucid-node alerts` shows.
 """
 
+import json
 import os
 import time
 from pathlib import Path
@@ -104,6 +105,9 @@ def test_alerts_test_command_reports_each_channels_result(home: Path, tmp_path: 
             "webhook": {"taken": True, "says": f"127.0.0.1:{there.port}, which responded with HTTP 200"},
         }
         assert there.names() == ["Test"]
+    Home(home).write_settings({"alerts_file": str(file := tmp_path / "alerts.jsonl"), "alerts_webhook": ""})
+    assert typed("alerts", "test")[0] == 0
+    assert json.loads(file.read_text())["node"] == Home(home).node_id.read_text().strip()
 
 
 @pytest.mark.parametrize(("held", "expected"), [(8192, []), (8193, ["ReplicasUncredited"])])
