@@ -41,18 +41,8 @@ async def handle_message(desktop: SharedDesktop, guest: Guest, message: SharingM
                 await desktop.inject(guest, done)
                 if ["k", "v", "c"] in done or ["k", "v", "cs"] in done:
                     await desktop.clipboard.wait_until_pasted()
-        case SharingMessageKind.PASTE if not message.content:  # it would only erase the owner's clipboard
-            pass
-        case SharingMessageKind.PASTE if Right.PASTE not in desktop.allowed:
-            _request_right(desktop, guest, Right.PASTE)
-        case SharingMessageKind.PASTE if (
-            desktop.grants.may(Right.PASTE) and not guest.watches and guest in desktop.guests
-        ):
-            text = message.content.decode()
-            if len(message.content) <= TEXT_BYTES_MAX:
-                _note(desktop, guest, "paste", characters=len(text))
-                await desktop.clipboard.put(text)
-                desktop.note_use(Right.PASTE)
+        case SharingMessageKind.PASTE if message.content:  # an empty one would only erase the owner's clipboard
+            await _paste(desktop, guest, message.content)
         case SharingMessageKind.RECEIPT:
             await _keep_receipt(desktop, guest, json.loads(message.content))
         case SharingMessageKind.ASK:
@@ -62,6 +52,17 @@ async def handle_message(desktop: SharedDesktop, guest: Guest, message: SharingM
             _handle_optional(desktop, guest, message)
         case _:
             pass
+
+
+async def _paste(desktop: SharedDesktop, guest: Guest, content: bytes) -> None:
+    if Right.PASTE not in desktop.allowed:
+        _request_right(desktop, guest, Right.PASTE)
+    elif desktop.grants.may(Right.PASTE) and not guest.watches and guest in desktop.guests:
+        text = content.decode()
+        if len(content) <= TEXT_BYTES_MAX:
+            _note(desktop, guest, "paste", characters=len(text))
+            await desktop.clipboard.put(text)
+            desktop.note_use(Right.PASTE)
 
 
 def _handle_optional(desktop: SharedDesktop, guest: Guest, message: SharingMessage) -> None:
