@@ -84,13 +84,7 @@ def run(args: argparse.Namespace) -> int:
         raise UnknownScenarioError(
             "run requires a SCENARIO: choose one from `lucid-netsim list`, or use --example to print a scenario file"
         )
-    base, table, more = _load_scenario(args.scenario)
-    settings = _network_options(base, args.network, table.get("network"), Path(args.scenario).parent)
-    settings |= {str(key): str(value) for key, value in table.get("options", {}).items()} | dict(args.option)
-    nodes = args.nodes or int(table.get("nodes", base.nodes))
-    seed = args.seed if args.seed is not None else int(table.get("seed", 1))
-    minutes = args.minutes or table.get("minutes")
-    what = recipe(base, nodes, seed, minutes, settings, more)
+    base, settings, more, what = _read_run(args)
     for fault in late_faults(more, what.duration_ms):
         print(f"lucid-netsim: warning: {describe_late_fault(fault, what.duration_ms)}", file=sys.stderr)
     out = Path(args.out) if args.out else None
@@ -111,6 +105,17 @@ def run(args: argparse.Namespace) -> int:
     if numbers["broken"] and kind.leaves_tape:
         _save_replay(what, made.broken, made.world.digest(), out or Path(), shrink=args.shrink)
     return BROKE if numbers["broken"] else HELD
+
+
+def _read_run(args: argparse.Namespace) -> tuple[Scenario, dict[str, str], Plan, Recipe]:
+    """Return the scenario, its settings, the extra faults and the recipe. The command line overrides the file."""
+    base, table, more = _load_scenario(args.scenario)
+    settings = _network_options(base, args.network, table.get("network"), Path(args.scenario).parent)
+    settings |= {str(key): str(value) for key, value in table.get("options", {}).items()} | dict(args.option)
+    nodes = args.nodes or int(table.get("nodes", base.nodes))
+    seed = args.seed if args.seed is not None else int(table.get("seed", 1))
+    minutes = args.minutes or table.get("minutes")
+    return base, settings, more, recipe(base, nodes, seed, minutes, settings, more)
 
 
 def _run_and_report(

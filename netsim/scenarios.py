@@ -92,22 +92,8 @@ def recipe(
 
     Raise UnknownScenarioError or InvalidPlanError for invalid input.
     """
-    chosen = dict(scenario.options)
     kind = KINDS[scenario.kind]
-    for name, text in options.items():
-        key = "rule" if name == "leader_rule" and "rule" in chosen else name
-        if key not in chosen and not (kind.has_slots and key in RULES):
-            raise UnknownScenarioError(
-                (
-                    f"{scenario.name} has no option {key}: its options are "
-                    f"{', '.join(f'{k}={v}' for k, v in scenario.options.items())}"
-                )
-                + (f", and the consensus parameters {', '.join(RULES)}" if kind.has_slots else "")
-                + f"; `lucid-netsim explain {scenario.name}` describes them"
-            )
-        if not str(text).isdecimal():
-            raise UnknownScenarioError(f"the option {key} must be a number, not {text}")
-        chosen[key] = int(text)
+    chosen = _choose_options(scenario, options)
     if not -(1 << 63) <= seed < 1 << 63:
         raise UnknownScenarioError(f"the seed must be a signed 64-bit integer, not {seed}")
     if nodes < 2:
@@ -135,6 +121,27 @@ def recipe(
     built = Recipe(scenario.name, seed, nodes, length, tuple(sorted(chosen.items())), plan)
     _check_late_faults(built)
     return built
+
+
+def _choose_options(scenario: Scenario, options: Mapping[str, str]) -> dict[str, int]:
+    """Return the scenario's options with the user's values. Raise UnknownScenarioError."""
+    chosen = dict(scenario.options)
+    kind = KINDS[scenario.kind]
+    for name, text in options.items():
+        key = "rule" if name == "leader_rule" and "rule" in chosen else name
+        if key not in chosen and not (kind.has_slots and key in RULES):
+            raise UnknownScenarioError(
+                (
+                    f"{scenario.name} has no option {key}: its options are "
+                    f"{', '.join(f'{k}={v}' for k, v in scenario.options.items())}"
+                )
+                + (f", and the consensus parameters {', '.join(RULES)}" if kind.has_slots else "")
+                + f"; `lucid-netsim explain {scenario.name}` describes them"
+            )
+        if not str(text).isdecimal():
+            raise UnknownScenarioError(f"the option {key} must be a number, not {text}")
+        chosen[key] = int(text)
+    return chosen
 
 
 def _check_late_faults(built: Recipe) -> None:

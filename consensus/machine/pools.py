@@ -172,8 +172,10 @@ class RecordPools:
         again.
         """
         self.headers = {key: header for key, header in self.headers.items() if key[0] >= slot - UNCLE_SLOTS}
-        if state.checkpoint is self._tidied:
-            return  # the other pools change only with the checkpoint
+        if state.checkpoint is not self._tidied:  # the other pools change only with the checkpoint
+            self._forget_at_checkpoint(state)
+
+    def _forget_at_checkpoint(self, state: State) -> None:
         self._tidied = state.checkpoint
         hour = state.checkpoint.hour
         era = state.checkpoint.registry.era

@@ -323,6 +323,15 @@ def _validate_fault(fault: Fault, nodes: int) -> list[str]:
             wrong.append("delta_ms must not be 0")
         case DriftClock(_, _, ppm) if abs(ppm) > DRIFT_PPM_MAX:
             wrong.append(f"the drift must not exceed {DRIFT_PPM_MAX} ppm")
+        case _:
+            wrong += _validate_group_fault(fault)
+    return wrong
+
+
+def _validate_group_fault(fault: Fault) -> list[str]:
+    """Return the errors in the parameters of a fault that affects several nodes."""
+    wrong = []
+    match fault:
         case MassRestart(_, share, down_ms, spread_ms):
             if not 0 < share <= 1000 or down_ms <= 0 or spread_ms < 0:
                 wrong.append("share must be between 1 and 1000, down_ms above 0 and spread_ms not negative")
@@ -367,18 +376,21 @@ def _find_contradictions(plan: Plan, nodes: int) -> list[str]:
                     elif not isinstance(fault, Freeze):
                         lasting = isinstance(fault, Crash | Restore) and fault.down_ms
                         down[node] = at + lasting if lasting else None
-            case Cut(name, _, _, _, for_ms):
-                until = cuts.get(name, -1)
-                if until is None or until > at:
-                    wrong.append(f"{_name(fault)}: a cut named {name} is already active")
-                cuts[name] = at + for_ms if for_ms else None
-            case Heal(name):
-                if cuts.get(name, -1) is not None:
-                    wrong.append(f"{_name(fault)}: there is no cut {name} to heal at that time")
-                cuts.pop(name, None)
+            case Cut() | Heal():
+                wrong += _follow_cut(fault, cuts)
             case _:
                 pass
     return wrong
+
+
+def _follow_cut(fault: Cut | Heal, cuts: dict[str, int | None]) -> list[str]:
+    """Update the end time of each cut (None until it is healed), and return the fault's contradictions."""
+    until = cuts.pop(fault.name, -1)
+    if isinstance(fault, Heal):
+        return [] if until is None else [f"{_name(fault)}: there is no cut {fault.name} to heal at that time"]
+    cuts[fault.name] = fault.at + fault.for_ms if fault.for_ms else None
+    is_active = until is None or until > fault.at
+    return [f"{_name(fault)}: a cut named {fault.name} is already active"] if is_active else []
 
 
 def _may_be_down(node: int, at: int, *, is_down: bool, plan: Plan) -> bool:

@@ -159,3 +159,7 @@ class Pipe:
         self.last = 0  # when the last frame arrives
         self.asked: dict[int, Channel] | None = None  # src's open exchanges
         self.answering: dict[int, int] | None = None  # requests from dst: maps src's exchange number to dst's
+
+    def close_exchange(self, exchange: int) -> bool:
+        """Stop waiting for a response, and return whether the exchange was open."""
+        return self.asked is not None and self.asked.pop(exchange, None) is not None

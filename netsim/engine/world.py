@@ -121,6 +121,7 @@ class World:
         self.counts: Counter[str] = Counter()
         self.facts: Counter[type] = Counter()
         self.stopping = False
+        self._last_entry: Entry = (None, None, None)
         self.handled: Entry = (None, None, None)
         """The entry being handled, or the last one handled, so that an event's subscribers can see its cause."""
         self.circuits = Circuits(self.agenda, links, self.by_id, self.counts)
@@ -228,7 +229,21 @@ class World:
     # Running
 
     def run(self, until: int) -> None:
-        """Process all events up to and including time `until`. Raise StateMachineError if a state machine fails.
+        """Process all events up to and including time `until`. Raise StateMachineError if a state machine fails."""
+        self.stopping = False
+        thresholds = gc.get_threshold()
+        gc.set_threshold(*GC_THRESHOLDS)
+        try:
+            self._process(until)
+        except Exception as error:
+            raise self._raised(error, self._last_entry) from error
+        finally:
+            gc.set_threshold(*thresholds)
+        if not self.stopping:
+            self.agenda.now = max(self.agenda.now, until)
+
+    def _process(self, until: int) -> None:
+        """Hand each due entry to its node.
 
         This is one long loop because it is the hot path: a function call costs as much as all the work for one event. A
         millisecond's bucket stays in the queue while it is processed, so entries added for the current time are handled
@@ -240,10 +255,7 @@ class World:
         apply = self._apply
         times = agenda.times
         buckets = agenda.buckets
-        self.stopping = False
         entry: Entry = (None, None, None)
-        thresholds = gc.get_threshold()
-        gc.set_threshold(*GC_THRESHOLDS)
         try:
             while times and (now := times[0]) <= until and not self.stopping:
                 agenda.now = now
@@ -263,7 +275,7 @@ class World:
                         if guard.fate:
                             self.counts["frames lost to a " + guard.fate] += 1
                             continue
-                        if event[3] > 0 and (not (asked := guard.twin.asked) or asked.pop(event[3], None) is None):
+                        if event[3] > 0 and not guard.twin.close_exchange(event[3]):
                             self.counts["answers that nobody waits for"] += 1
                             continue
                         frame = event[2]
@@ -276,7 +288,7 @@ class World:
                             continue
                         del armed[event[0]]
                         codes.append(node.code)
-                    elif guard != node.life and not (type(guard) is Pipe and self.circuits.accept(guard)):
+                    elif guard != node.life and not self._accepts(guard):
                         continue
                     else:
                         codes.append(node.code + _KINDS[kind])
@@ -295,12 +307,12 @@ class World:
                 elif len(codes) >= TRACE_EVENTS:
                     self._hash_codes()
                     self.stale = agenda.prune(self.stale, STALE_MAX)
-        except Exception as error:
-            raise self._raised(error, entry) from error
         finally:
-            gc.set_threshold(*thresholds)
-        if not self.stopping:
-            agenda.now = max(agenda.now, until)
+            self._last_entry = entry
+
+    def _accepts(self, guard: object) -> bool:
+        """Return whether an entry that is not bound to its node's current life opens a circuit."""
+        return type(guard) is Pipe and self.circuits.accept(guard)
 
     def _apply(self, node: Node, actions: Sequence[Action]) -> None:
         if node.disk_full and any(type(action) is Persist for action in actions):

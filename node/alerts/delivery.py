@@ -1,7 +1,7 @@
 """Delivers each pending alert to every channel, and retries a failing channel with exponential backoff."""
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -10,7 +10,7 @@ from typing import Final
 import trio
 
 from consensus.ids import Millis
-from node.alerts import load_alerts, prune_alerts, store_alert
+from node.alerts import StoredAlert, load_alerts, prune_alerts, store_alert
 from node.alerts.channels import AlertChannel, channels_of
 from node.config import Home
 from node.exits import CommandError
@@ -76,6 +76,9 @@ class AlertSender:
             else:
                 self._pauses.pop(name, None)
                 self._sent |= {(stored.file, name) for stored in part}
+        self._record_deliveries(waiting)
+
+    def _record_deliveries(self, waiting: Sequence[StoredAlert]) -> None:
         now = wall_ms()
         for stored in waiting:
             taken = (*stored.taken, *[name for name in self._channels if (stored.file, name) in self._sent])

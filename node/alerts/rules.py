@@ -147,7 +147,7 @@ def evaluate_rules(
         before = held.get(rule.alert)
         if before is not None and was_blind and not before.told:
             before = None
-        if message := "; ".join(found[code] for code in rule.codes if code in found):
+        if message := _message_of(rule, found):
             since = Millis(now if before is None else min(before.since, now))
             is_reported = before is not None and before.told
             is_due = now - since >= rule.holds_ms
@@ -163,3 +163,7 @@ def evaluate_rules(
                 over = f"resolved: {rule.says}"
                 alerts.append(Alert(rule.alert, over, rule.severity, AlertState.RESOLVED, before.since, seen))
     return after, alerts
+
+
+def _message_of(rule: AlertRule, findings: Mapping[str, str]) -> str:
+    return "; ".join(findings[code] for code in rule.codes if code in findings)

@@ -10,7 +10,7 @@ import ipaddress
 import re
 from dataclasses import dataclass, replace
 from typing import Final
-from urllib.parse import quote, unquote, urljoin, urlsplit
+from urllib.parse import SplitResult, quote, unquote, urljoin, urlsplit
 
 from node.exits import UsageError
 from node.tor.http import host_header, is_loopback
@@ -88,14 +88,7 @@ class BucketAddress:
 
 def parse_bucket_url(url: str, region: str = "", addressing: str = "auto") -> tuple[BucketAddress, str]:
     """Split a URL into the bucket's address and the key prefix as it is written. Raises UsageError."""
-    try:
-        parts = urlsplit(url)
-        host = (parts.hostname or "").encode("idna").decode()
-        port = parts.port
-    except ValueError:
-        raise UsageError(f"{url} has an invalid host or port: {_URL_HINT}") from None
-    if parts.username is not None:
-        raise UsageError(f"a URL with a user name or password names no bucket: put the keys in a file, and {_URL_HINT}")
+    parts, host, port = _split_url(url)
     path = unquote(parts.path).strip("/")
     is_virtual = addressing == "virtual"
     if addressing != "path" and (hosted := _bucket_in_host(host)):
@@ -114,6 +107,19 @@ def parse_bucket_url(url: str, region: str = "", addressing: str = "auto") -> tu
         raise UsageError(f"{region!r} is not a region: write its code, such as eu-central-1")
     address = BucketAddress(parts.scheme, host, port, bucket, region or _region_of(host) or DEFAULT_REGION, is_virtual)
     return address.in_region(region) if region and not _region_of(host) else address, prefix
+
+
+def _split_url(url: str) -> tuple[SplitResult, str, int | None]:
+    """Return a URL's parts, its host in ASCII and its port. Raises UsageError."""
+    try:
+        parts = urlsplit(url)
+        host = (parts.hostname or "").encode("idna").decode()
+        port = parts.port
+    except ValueError:
+        raise UsageError(f"{url} has an invalid host or port: {_URL_HINT}") from None
+    if parts.username is not None:
+        raise UsageError(f"a URL with a user name or password names no bucket: put the keys in a file, and {_URL_HINT}")
+    return parts, host, port
 
 
 def _provider(host: str) -> re.Match[str] | None:

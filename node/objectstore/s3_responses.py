@@ -106,7 +106,6 @@ def failure_of(response: HttpResponse, *, is_object: bool) -> S3Failure | None:
 def final_error(failure: S3Failure, response: HttpResponse, title: str, method: str, name: str) -> Exception:
     """Return the exception for a failure that retrying does not fix, with its cause and remedy."""
     code = failure.code
-    status = failure.status
     if code == "NoSuchKey" and name and method != "PUT":
         return ObjectNotFoundError(name)
     if code == "NoSuchBucket":
@@ -134,10 +133,15 @@ def final_error(failure: S3Failure, response: HttpResponse, title: str, method: 
         )
     if code in {"AllAccessDisabled", "AccountProblem", "NotSignedUp"}:
         return UnavailableError(f"the account of {title} is disabled ({failure}): contact your provider")
+    return _error_by_status(failure, title, method, name)
+
+
+def _error_by_status(failure: S3Failure, title: str, method: str, name: str) -> Exception:
+    status = failure.status
     is_denied = status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}
     if method == "DELETE" and (is_denied or status == HTTPStatus.METHOD_NOT_ALLOWED or _LOCKED.search(str(failure))):
         return DeleteRefusedError(f"{title} does not allow deleting {name} ({failure})")
-    if is_denied and code:
+    if is_denied and failure.code:
         action = "list the bucket" if not name else f"{'write' if method == 'PUT' else 'read'} {name}"
         return UsageError(
             f"{title} refuses these keys permission to {action} ({failure}): check their permissions, "

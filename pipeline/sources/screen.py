@@ -178,19 +178,33 @@ class ScreenCapture:
                 is_sent = (new or due or has_tiles) and self._send_frame(segment, at, new=new, due=due, last=last)
                 if last:
                     return
-                if self._throttle.account(begun, clock(), is_sent):
-                    limit = self._throttle.limit
-                    self._send_message(ScreenMessage(MessageKind.RATE, at, bytes((limit.fps,)) + limit.reason.encode()))
-                if new:
-                    self._paced = max(self._paced, at) + interval
-                    self._light = at
-                elif at >= self._light + DARK_MS:
-                    self._wait_for_light(view, segment)
-                poll = begun + interval if view.needs_polling() or begun < self._doubtful else NEVER
-                self._rest(view, min(poll, self._still_due, self._tiles_due(segment, interval)), interval)
+                self._pace(view, segment, begun, at, interval, is_new=new, is_sent=is_sent)
         finally:
             if segment is not None:
                 segment.close()
+
+    def _pace(
+        self,
+        view: ScreenSource,
+        segment: SegmentEncoder,
+        begun: int,
+        at: int,
+        interval: int,
+        *,
+        is_new: bool,
+        is_sent: bool,
+    ) -> None:
+        """Account for the capture from `begun` to `at`, and wait until the next is due."""
+        if self._throttle.account(begun, clock(), is_sent):
+            limit = self._throttle.limit
+            self._send_message(ScreenMessage(MessageKind.RATE, at, bytes((limit.fps,)) + limit.reason.encode()))
+        if is_new:
+            self._paced = max(self._paced, at) + interval
+            self._light = at
+        elif at >= self._light + DARK_MS:
+            self._wait_for_light(view, segment)
+        poll = begun + interval if view.needs_polling() or begun < self._doubtful else NEVER
+        self._rest(view, min(poll, self._still_due, self._tiles_due(segment, interval)), interval)
 
     @property
     def _still_due(self) -> int:

@@ -146,23 +146,28 @@ class WindowTracker:
             windows.pop(number, None)
             if event.type == X.ReparentNotify:
                 self._mark_stale(int(event.parent.id), _Stale.ALL)
-        elif event.type == X.ConfigureNotify and here and number in windows:
-            former = windows[number].place
-            place = _outer(event)
-            windows[number].place = place
-            if former.size != place.size:
-                windows[number].doubt |= _Stale.SHAPE
-            self.stack.put(number, int(getattr(event.above_sibling, "id", event.above_sibling)))
-        elif event.type == X.CirculateNotify and here and number in windows:
-            self.stack.put(number, None if event.place == X.PlaceOnTop else 0)
-        elif event.type in {X.MapNotify, X.UnmapNotify} and here and number in windows:
-            self._show(windows[number], shown=event.type == X.MapNotify)
+        elif event.type in {X.ConfigureNotify, X.CirculateNotify, X.MapNotify, X.UnmapNotify}:
+            if here and number in windows:
+                self._update_window(number, event)
         elif event.type == X.PropertyNotify:
             self._mark_stale(number, self._stale_by_atom.get(event.atom, _Stale(0)))
         elif event.type in {X.CreateNotify, X.DestroyNotify, X.ReparentNotify} and not here:
             self._mark_stale(int(event.event.id if event.type != X.CreateNotify else event.parent.id), _Stale.ALL)
         elif (shaped := getattr(event, "affected_window", None)) is not None:
             self._mark_stale(int(shaped.id), _Stale.SHAPE)
+
+    def _update_window(self, number: int, event: Any) -> None:
+        """Apply a change of a top-level window's geometry, stacking order or visibility."""
+        window = self.stack.windows[number]
+        if event.type == X.ConfigureNotify:
+            former, window.place = window.place, _outer(event)
+            if former.size != window.place.size:
+                window.doubt |= _Stale.SHAPE
+            self.stack.put(number, int(getattr(event.above_sibling, "id", event.above_sibling)))
+        elif event.type == X.CirculateNotify:
+            self.stack.put(number, None if event.place == X.PlaceOnTop else 0)
+        else:
+            self._show(window, shown=event.type == X.MapNotify)
 
     def _show(self, one: _Window, *, shown: bool) -> None:
         one.is_shown = shown

@@ -74,15 +74,13 @@ def read_call(call: Any) -> SimulatedCall:
         raise RpcError(INVALID, "a call must be an object with fields such as to and data")
     if absent := [name for name in _ABSENT if call.get(name)]:
         raise RpcError(REFUSED, f"transaction type not supported: this chain has no {absent[0]}")
-    given, other = (as_bytes(call[name]) if call.get(name) else None for name in ("input", "data"))
-    if given is not None and other not in (None, given):
-        raise RpcError(INVALID, 'both "data" and "input" are set and not equal: use "input"')
+    calldata = _read_calldata(call)
     if call.get("gasPrice") and call.get("maxFeePerGas"):
         raise RpcError(INVALID, "both gasPrice and maxFeePerGas specified")
     return SimulatedCall(
         as_address(call["from"]) if call.get("from") else Address(bytes(20)),
         as_address(call["to"]) if call.get("to") else None,
-        given or other or b"",
+        calldata,
         as_quantity(call.get("value") or "0x0"),
         min(as_quantity(call.get("gas") or quantity(GAS_LIMIT)), GAS_LIMIT),
         as_quantity(call.get("gasPrice") or call.get("maxFeePerGas") or "0x0"),
@@ -91,6 +89,13 @@ def read_call(call: Any) -> SimulatedCall:
             for entry in call.get("accessList") or ()
         ],
     )
+
+
+def _read_calldata(call: Mapping[str, object]) -> bytes:
+    given, other = (as_bytes(call[name]) if call.get(name) else None for name in ("input", "data"))
+    if given is not None and other not in (None, given):
+        raise RpcError(INVALID, 'both "data" and "input" are set and not equal: use "input"')
+    return given or other or b""
 
 
 def header_of(overrides: Mapping[str, Any] | None) -> dict[str, Any]:
