@@ -129,15 +129,6 @@ def genesis_state(law: ConsensusConfig, registry: Registry) -> State:
     return replace(made, state=_digest(law, made, parts))
 
 
-def parts_of(law: ConsensusConfig, state: State) -> tuple[Digest, ...]:
-    """Return the digests of a state's parts at the start of its epoch, so that one part can be proven on its own.
-
-    The checkpoint's parts come first (`part_digests`), then the earlier checkpoints, then the pending data of their
-    blocks.
-    """
-    return _with_rest(law, state, part_digests(law, state.checkpoint))
-
-
 def state_digest(law: ConsensusConfig, state: State) -> Digest:
     """Return the digest of a whole state at the start of its epoch.
 
@@ -147,10 +138,14 @@ def state_digest(law: ConsensusConfig, state: State) -> Digest:
 
 
 def _digest(law: ConsensusConfig, state: State, parts: tuple[Digest, ...]) -> Digest:
-    return digest("state", law.network, b"".join(_with_rest(law, state, parts)))
+    return digest("state", law.network, b"".join(state_parts(law, state, parts)))
 
 
-def _with_rest(law: ConsensusConfig, state: State, parts: tuple[Digest, ...]) -> tuple[Digest, ...]:
+def state_parts(law: ConsensusConfig, state: State, parts: tuple[Digest, ...]) -> tuple[Digest, ...]:
+    """Return the digests of a state's parts at the start of its epoch, so that one part can be proven on its own.
+
+    The checkpoint's `parts` come first, then the earlier checkpoints, then the pending data of their blocks.
+    """
     before = digest("recent", law.network, b"".join(state.names[:-1]))
     return (*parts, before, part_digest(law.network, len(parts), pending_state_value(state)))
 

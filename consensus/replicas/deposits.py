@@ -12,7 +12,7 @@ timeouts. Response times are not used as evidence, because they are meaningless 
 Source: docs/protocol.md §4, docs/architecture.md.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Annotated, ClassVar, Final, NamedTuple
 
@@ -194,10 +194,3 @@ def verify_segment(root: Digest, size: int, segment: Segment) -> bool:
     if not 0 <= index < count or len(data) != min(SEGMENT, size - index * SEGMENT):
         return False
     return included(root, count, index, blake3(data).digest(), proof)
-
-
-def verify_response(root: Digest, size: int, asked: Sequence[int], answer: Sequence[Segment]) -> bool:
-    """Return whether a response proves exactly the requested segments, in order."""
-    return [segment.number for segment in answer] == list(asked) and all(
-        verify_segment(root, size, one) for one in answer
-    )

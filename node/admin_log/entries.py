@@ -122,7 +122,7 @@ def decode_entry(line: bytes) -> AdminEntry | None:
     return entry if all(type(value) is str for value in entry["details"].values()) else None
 
 
-def _without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, object]:
     """Reject a repeated key, because another parser could show the value that the hash does not cover."""
     found = dict(pairs)
     if len(found) < len(pairs):

@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from datetime import UTC, datetime
 from http import HTTPStatus
-from typing import Any, Final, Protocol
+from typing import Final, Protocol, TypedDict
 from urllib.parse import urlsplit
 
 from node.alerts import Alert, AlertState, Severity
@@ -89,7 +89,26 @@ class AlertWebhook:
         return f"{host}:{port}, which responded with HTTP {status}"
 
 
-def alert_to_json(alert: Alert, node: str) -> dict[str, Any]:
+class WebhookAlert(TypedDict):
+    """One alert in Alertmanager's format. Labels identify it, and annotations hold its text."""
+
+    status: AlertState
+    labels: dict[str, str]
+    annotations: dict[str, str]
+    startsAt: str
+    endsAt: str
+    generatorURL: str
+    fingerprint: str
+
+
+class ChannelOutcome(TypedDict):
+    """Whether a channel accepted the test alert, and its response or error."""
+
+    taken: bool
+    says: str
+
+
+def alert_to_json(alert: Alert, node: str) -> dict[str, object]:
     """Return the JSON object that represents an alert in the alert log file."""
     ended = {"until": alert.until} if alert.state is AlertState.RESOLVED else {}
     return {
@@ -103,11 +122,9 @@ def alert_to_json(alert: Alert, node: str) -> dict[str, Any]:
     }
 
 
-def webhook_payload(alerts: Sequence[Alert], node: str) -> Mapping[str, Any]:
-    """Return the webhook payload, in version 4 of Alertmanager's format. Labels identify an alert; annotations hold its
-    text.
-    """
-    each: list[dict[str, Any]] = [
+def webhook_payload(alerts: Sequence[Alert], node: str) -> Mapping[str, object]:
+    """Return the webhook payload, in version 4 of Alertmanager's format."""
+    each: list[WebhookAlert] = [
         {
             "status": alert.state,
             "labels": {"alertname": alert.alert, "severity": alert.severity, "node": node},
@@ -151,11 +168,11 @@ def channels_of(config: Config, socks: Callable[[], Endpoint]) -> dict[str, Aler
     return found
 
 
-def send_test_alert(channels: Mapping[str, AlertChannel], node: str) -> dict[str, dict[str, Any]]:
-    """Send a test alert to each channel, and return by channel whether it was `taken` and what the channel `says`."""
+def send_test_alert(channels: Mapping[str, AlertChannel], node: str) -> dict[str, ChannelOutcome]:
+    """Send a test alert to each channel, and return the outcomes by channel."""
     message = "this is a test: the node sends its alerts here"
     alert = Alert("Test", message, Severity.INFO, since=wall_ms())
-    outcomes = dict[str, dict[str, Any]]()
+    outcomes = dict[str, ChannelOutcome]()
     for name, channel in channels.items():
         try:
             outcomes[name] = {"taken": True, "says": channel.send([alert], node)}

@@ -3,13 +3,13 @@
 Gas limits are 1.5 times the measurements in gas.json, because the cost of a call depends on existing state.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from functools import cache
 from typing import Any, Final, NamedTuple
 
 from consensus.ids import Address, Digest, SessionId, keccak256
 from consensus.rewards.facts import BlockReward, ListCommitment
-from node.chain.execution.genesis import PLACES, artefact
+from node.chain.execution.genesis import PLACES, AbiEntry, artefact
 from node.chain.execution.index import EmittedLog
 
 CHUNKS_MOST: Final = 50
@@ -147,7 +147,7 @@ def _entry(contract: str, name: str, kind: str) -> tuple[bytes, tuple[str, ...]]
     return keccak256(f"{name}({','.join(types)})".encode()), types
 
 
-def _format_abi_type(of: Mapping[str, Any]) -> str:
+def _format_abi_type(of: AbiEntry) -> str:
     if not of["type"].startswith("tuple"):
         return str(of["type"])
     return f"({','.join(map(_format_abi_type, of['components']))}){of['type'][5:]}"

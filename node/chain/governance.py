@@ -6,9 +6,9 @@ Source: contracts/src/Governance.sol, ParamRegistry.sol, SignerRegistry.sol.
 """
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from enum import IntEnum
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol, TypedDict
 
 from eth_abi.abi import decode
 
@@ -17,6 +17,7 @@ from node.chain.contract_calls import calldata, topic
 from node.chain.execution.genesis import PLACES, artefact
 from node.chain.execution.view import ContractCallResult
 from node.chain.execution.worker_protocol import number_of
+from node.chain.governance_calls import ProposedChange
 from node.exits import UnavailableError
 
 
@@ -101,7 +102,7 @@ def rotate_signers(signers: Sequence[Address]) -> tuple[Address, bytes]:
     return PLACES["SignerRegistry"], calldata("SignerRegistry", "rotate", list(signers))
 
 
-def change_of(target: Address, data: bytes) -> Mapping[str, Any]:
+def change_of(target: Address, data: bytes) -> ProposedChange:
     """Decode a proposed call into the parameter and value, or the signers, that it would set."""
     if target == PLACES["ParamRegistry"]:
         key, value = decode(["bytes32", "uint256"], data[4:])
@@ -110,7 +111,17 @@ def change_of(target: Address, data: bytes) -> Mapping[str, Any]:
     return {"signers": list(signers)}
 
 
-async def parameters(views: GovernanceViews, head: Digest) -> list[Mapping[str, Any]]:
+class RecordedParameter(TypedDict):
+    """A parameter in the registry contract: its value, default and bounds."""
+
+    name: str
+    value: int
+    usual: int
+    low: int
+    high: int
+
+
+async def parameters(views: GovernanceViews, head: Digest) -> list[RecordedParameter]:
     """Return every parameter with its recorded value, default and bounds."""
     place = PLACES["ParamRegistry"]
     (listed,) = await views.calls(head, place, [calldata("ParamRegistry", "keys")])
@@ -120,7 +131,7 @@ async def parameters(views: GovernanceViews, head: Digest) -> list[Mapping[str, 
     ]  # a fixed array, whose length depends on the genesis
     values = await views.calls(head, place, [calldata("ParamRegistry", "get", key) for key in keys])
     bounds = await views.calls(head, place, [calldata("ParamRegistry", "boundsOf", key) for key in keys])
-    made: list[Mapping[str, Any]] = []
+    made: list[RecordedParameter] = []
     for key, value, of in zip(keys, values, bounds, strict=True):
         usual, low, high = decode(["uint256"] * 3, of or b"")
         made.append({"name": _word(key), "value": number_of(value or b""), "usual": usual, "low": low, "high": high})
@@ -219,7 +230,8 @@ def _parts(proposal: Proposal) -> tuple[Address, bytes, Address, bytes]:
 def decode_revert(made: ContractCallResult) -> tuple[str, tuple[Any, ...]]:
     """Decode a governance contract's revert into its error name and arguments, or ("", ()) if it is unknown."""
     for contract in ("Governance", "ParamRegistry", "SignerRegistry"):
-        for entry in (artefact(contract) or {"abi": ()})["abi"]:
+        built = artefact(contract)
+        for entry in built["abi"] if built else ():
             types = [part["type"] for part in entry.get("inputs", ())]
             if (
                 entry["type"] == "error"

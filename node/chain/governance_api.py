@@ -10,7 +10,7 @@ Source: docs/protocol.md §12.
 import json
 from collections.abc import Callable, Sequence
 from itertools import accumulate
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple
 
 from consensus.ids import Address, Digest, Millis, keccak256
 from node.amounts import format_coins
@@ -44,7 +44,6 @@ from node.chain.governance_calls import (
     GovernedParameter,
     GovernResult,
     ProposalRow,
-    ProposedChange,
 )
 from node.chain.governed_parameters import describe_parameters, find_parameter, value_problem
 from node.chain.outbox import IN_BLOCK, CallState, Outbox
@@ -141,7 +140,7 @@ class GovernanceApi:
         eligible, may_vote = electorate
         height, periods, rows = outlook
         last = _last_blocks(proposal, periods).get(count.state)
-        change = cast(ProposedChange, change_of(proposal.target, proposal.data))
+        change = change_of(proposal.target, proposal.data)
         return {
             "proposal": proposal.name.hex(),
             "proposer": proposal.proposer.hex(),

@@ -3,8 +3,8 @@
 Source: docs/protocol.md §12.
 """
 
-from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Sequence
+from typing import Final
 
 from consensus.blocks.checkpoint import ConsensusConfig
 from consensus.blocks.state import State
@@ -12,6 +12,7 @@ from consensus.ids import Millis
 from consensus.params import RULES_1
 from consensus.rewards.governed import STABILISER, parameter_ranges, schedule
 from node.chain.execution.genesis import ChainLaw
+from node.chain.governance import RecordedParameter
 from node.chain.governance_calls import GovernedParameter
 from node.exits import UsageError
 
@@ -30,7 +31,7 @@ _ABSENT: Final = {
 
 
 def describe_parameters(
-    recorded: Sequence[Mapping[str, Any]], law: ConsensusConfig, state: State, chain: ChainLaw
+    recorded: Sequence[RecordedParameter], law: ConsensusConfig, state: State, chain: ChainLaw
 ) -> list[GovernedParameter]:
     """Add the values in force and pending to the registry's entries, and narrow their bounds to what takes effect."""
     params = law.params

@@ -157,7 +157,7 @@ def ask(  # noqa: D418
 def ask(  # noqa: D418
     home: Path,
     call: str,
-    args: Mapping[str, Any] | None = None,
+    args: Mapping[str, object] | None = None,
     *,
     progress: Callable[[dict[str, Any]], None] = ...,
     fd: int | None = None,
@@ -169,7 +169,7 @@ def ask(  # noqa: D418
 def ask(
     home: Path,
     call: str | DaemonCall[Any, Any],
-    args: Mapping[str, Any] | None = None,
+    args: Mapping[str, object] | None = None,
     *,
     progress: Callable[[dict[str, Any]], None] = lambda _facts: None,
     fd: int | None = None,

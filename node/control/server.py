@@ -47,7 +47,7 @@ class Request(Generic[_Arguments]):
     """One request: its arguments, the file descriptor sent with it, if any, and a callback to report progress."""
 
     def __init__(
-        self, args: _Arguments, fd: int | None, progress: Callable[[Mapping[str, Any]], Awaitable[None]]
+        self, args: _Arguments, fd: int | None, progress: Callable[[Mapping[str, object]], Awaitable[None]]
     ) -> None:
         self.args = args
         self.fd = fd
@@ -69,7 +69,7 @@ class Request(Generic[_Arguments]):
         return fd
 
 
-Handler = Callable[[Request], Awaitable[Mapping[str, Any]]]
+Handler = Callable[[Request], Awaitable[Mapping[str, object]]]
 """A function that returns the result of a request, or raises CommandError."""
 
 Page = Callable[[], Awaitable[str]]
@@ -148,7 +148,7 @@ class ControlServer:
                 await self._handle_request(stream.socket)
 
     async def _handle_request(self, connection: trio.socket.SocketType) -> None:
-        async def progress(facts: Mapping[str, Any]) -> None:
+        async def progress(facts: Mapping[str, object]) -> None:
             with suppress(*HANG_UPS):  # the call is about to be cancelled, and must not take this for its own failure
                 await _send(connection, _encode_line({"progress": facts}))
 
@@ -214,7 +214,7 @@ class ControlServer:
                 os.close(request.fd)
 
     def _parse(
-        self, line: bytes, fd: int | None, progress: Callable[[Mapping[str, Any]], Awaitable[None]]
+        self, line: bytes, fd: int | None, progress: Callable[[Mapping[str, object]], Awaitable[None]]
     ) -> tuple[Handler, Request]:
         if len(line) > REQUEST_BYTES_MAX:
             raise UsageError(
@@ -261,7 +261,7 @@ async def _read_request(connection: trio.socket.SocketType) -> tuple[bytes, int 
             os.close(fd)
 
 
-def _encode_line(facts: Mapping[str, Any]) -> bytes:
+def _encode_line(facts: Mapping[str, object]) -> bytes:
     return json.dumps(facts, default=_encode_bytes, ensure_ascii=False).encode() + b"\n"
 
 

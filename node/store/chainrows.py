@@ -12,7 +12,7 @@ import shutil
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final
+from typing import Final, TypedDict, Unpack
 
 import lmdb
 
@@ -28,10 +28,20 @@ SWEEP: Final = 64
 """The number of commits between checks for readers that were killed."""
 
 
+class _Options(TypedDict, total=False):
+    """The arguments of `lmdb.open`."""
+
+    map_size: int
+    mode: int
+    readonly: bool
+    create: bool
+    sync: bool
+
+
 class LmdbRows:
     """The chain's key-value database, opened by `open_rows`. A commit survives any termination of the process."""
 
-    def __init__(self, path: Path, options: dict[str, Any]) -> None:
+    def __init__(self, path: Path, options: _Options) -> None:
         self._path = path
         self._options = options
         self._env = _environment(path, options)
@@ -126,7 +136,7 @@ class LmdbRows:
             shutil.rmtree(self._path / "next", ignore_errors=True)
 
 
-def _write(env: lmdb.Environment, rows: Iterable[tuple[bytes, bytes | None]], options: dict[str, Any]) -> None:
+def _write(env: lmdb.Environment, rows: Iterable[tuple[bytes, bytes | None]], options: _Options) -> None:
     try:
         _map_ahead(env, options["map_size"])
         with env.begin(write=True) as txn:
@@ -155,7 +165,7 @@ def open_rows(path: Path, *, map_bytes: int = MAP_BYTES) -> Iterator[LmdbRows]:
 
 
 @contextmanager
-def _open(path: Path, **options: Any) -> Iterator[LmdbRows]:
+def _open(path: Path, **options: Unpack[_Options]) -> Iterator[LmdbRows]:
     rows = LmdbRows(path, options)
     try:
         yield rows
@@ -163,7 +173,7 @@ def _open(path: Path, **options: Any) -> Iterator[LmdbRows]:
         rows.close()
 
 
-def _environment(path: Path, options: dict[str, Any]) -> "lmdb.Environment":
+def _environment(path: Path, options: _Options) -> "lmdb.Environment":
     try:
         env = lmdb.open(str(path), readahead=False, **options)
         _map_ahead(env, options["map_size"])

@@ -212,7 +212,7 @@ class MongoRows:
     def _changed(self) -> OtherWriterError:
         return OtherWriterError(0, f"{self.title} was changed by another machine meanwhile: run the command again")
 
-    def _acquire(self, which: Mapping[str, Any], new: Mapping[str, Any]) -> MongoHead | None:
+    def _acquire(self, which: Mapping[str, object], new: Mapping[str, object]) -> MongoHead | None:
         found = self._heads.find_one(which)
         if found is None:
             return None
@@ -332,7 +332,7 @@ class MongoRows:
         """Replace the head, provided that it still equals `seen`. Raises OtherWriterError otherwise."""
         self._swap(seen, _new_head(store, commits, total))
 
-    def _swap(self, seen: MongoHead | None, head: Mapping[str, Any]) -> None:
+    def _swap(self, seen: MongoHead | None, head: Mapping[str, object]) -> None:
         with self.translating_errors():
             if seen is None:
                 is_ours = not self._heads.update_one(_HEAD, {"$setOnInsert": head}, upsert=True).matched_count
@@ -396,7 +396,7 @@ def _version(store: bytes, commits: int) -> bytes:
     return store + commits.to_bytes(8, "big")
 
 
-def _new_head(store: bytes, commits: int, total: int | None) -> dict[str, Any]:
+def _new_head(store: bytes, commits: int, total: int | None) -> dict[str, object]:
     counted = {"rows": total, "rows_at": commits}
     return {"store": store, "commits": commits, "before": commits, "keys": [], "sum": b"", "released": None, **counted}
 

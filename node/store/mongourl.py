@@ -8,7 +8,7 @@ import re
 import socket
 import time
 from itertools import cycle
-from typing import Any, Final
+from typing import Final
 from urllib.parse import unquote, urlsplit
 
 from pymongo import MongoClient
@@ -84,7 +84,7 @@ def is_local_host(host: str) -> bool:
         return False
 
 
-def first_hello(url: str, patience_s: float) -> dict[str, Any]:
+def first_hello(url: str, patience_s: float) -> dict[str, object]:
     """Return the `hello` response of the first server in the URL that responds."""
     parts = urlsplit(url)
     until = time.monotonic() + patience_s
@@ -97,7 +97,7 @@ def first_hello(url: str, patience_s: float) -> dict[str, Any]:
     )
     for seed in cycle(seeds):
         alone = f"mongodb://{seed}/?{rest}"
-        with MongoClient[dict[str, Any]](alone, directConnection=True, serverSelectionTimeoutMS=1000) as asked:
+        with MongoClient[dict[str, object]](alone, directConnection=True, serverSelectionTimeoutMS=1000) as asked:
             try:
                 return asked.admin.command("hello")
             except ServerSelectionTimeoutError:

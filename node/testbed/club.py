@@ -45,7 +45,7 @@ class Club:
         self._began = time.monotonic()
         self._ids: dict[str, str] = {}
         self.running: dict[str, DevNode] = {}
-        self.facts: dict[str, Any] = {}
+        self.facts: dict[str, object] = {}
 
     async def demonstrate(self) -> None:
         """Run all steps. Raises UnavailableError if a claim does not hold."""
@@ -210,7 +210,7 @@ class Club:
 
 
 @asynccontextmanager
-async def club(folder: Path, carrier: Carrier, console: Console) -> AsyncIterator[tuple[Devnet, dict[str, Any]]]:
+async def club(folder: Path, carrier: Carrier, console: Console) -> AsyncIterator[tuple[Devnet, dict[str, object]]]:
     """Run the demonstration, then yield the remaining nodes and its results. Raises UsageError or UnavailableError."""
     folder.mkdir(parents=True, exist_ok=True)
     if any(folder.iterdir()):

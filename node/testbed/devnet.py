@@ -12,12 +12,12 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from random import SystemRandom
-from typing import Any, Final
+from typing import Final
 
 from consensus.ids import Millis, NodeId
 from consensus.params import RULES_2, LeaderRule
@@ -94,7 +94,7 @@ class Devnet:
             len(facts["peers"]) >= enough and facts["directory"] >= count for facts in self.said.values()
         )
 
-    def facts(self) -> dict[str, Any]:
+    def facts(self) -> dict[str, object]:
         """Return the devnet's state, for JSON output."""
         nodes = [
             {
@@ -108,7 +108,7 @@ class Devnet:
         ]
         return {"folder": str(self.folder), "connected_s": self.connected_s, "nodes": nodes}
 
-    def _of(self, node: DevNode) -> dict[str, Any]:
+    def _of(self, node: DevNode) -> dict[str, object]:
         facts = self.said.get(node.number)
         return (
             {}
@@ -136,7 +136,7 @@ class Devnet:
         return lines
 
 
-def _slots(facts: Mapping[str, Any]) -> str:
+def _slots(facts: DaemonStatus) -> str:
     """Format a node's head slot and last final epoch."""
     chain = facts["chain"]
     return f"{'–':>7}{'–':>7}" if chain is None else f"{chain['head_slot']:>7}{chain['final_hour']:>7}"

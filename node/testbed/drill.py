@@ -29,12 +29,13 @@ from typing import Any, Final
 import trio
 
 from node import entrypoint
+from node.alerts.channels import WebhookAlert
 from node.appliance.installed_versions import DEFAULT_DIRECTORY, UpdateState, Versions
 from node.appliance.unit import NAME
 from node.console import Console, clock, size
 from node.control.client import ask
 from node.exits import DONE, CheckFailedError, CommandError, UnavailableError
-from node.health.calls import STATUS
+from node.health.calls import STATUS, DaemonStatus
 from node.testbed.drill_releases import DrillPublisher, build_wheels, copy_as_version
 from node.testbed.systemd_container import ROOT, USER, ContainerUnavailableError, SystemdContainer, boot_container
 from node.tor.control import TorControl, open_control
@@ -77,7 +78,7 @@ class UpkeepDrill:
         machine: SystemdContainer,
         torrc: str,
         receiver: str,
-        alerts: list[dict[str, Any]],
+        alerts: list[WebhookAlert],
         console: Console,
         began: float,
     ) -> None:
@@ -101,21 +102,21 @@ class UpkeepDrill:
         self.took[step] = round(time.monotonic() - self._began, 1)
         self._console.say(f"{self.took[step]:>7.1f} s  {sentence}")
 
-    def wait_for_tor(self) -> dict[str, Any]:
+    def wait_for_tor(self) -> DaemonStatus:
         """Wait until the node is connected to Tor, and return its status."""
         home = Path(f"/proc/{self._machine.pid}/root{HOME}")
-        facts = dict[str, Any]()
 
         def is_up() -> bool:
             with suppress(CommandError, OSError):
-                facts.update(ask(home, STATUS))
-            return (facts.get("tor") or {}).get("state") == "up"
+                tor = ask(home, STATUS)["tor"]
+                return tor is not None and tor["state"] == "up"
+            return False
 
         self._machine.until(is_up)
-        return facts
+        return ask(home, STATUS)
 
-    def install(self, package: Path) -> dict[str, Any]:
-        """Install the package, create a node with its own network, start the service, and return a new recording."""
+    def install(self, package: Path) -> str:
+        """Install the package, create a node with its own network, start the service, and return a new session's ID."""
         self._machine.run("sh", "-euc", _OVER_USR)
         self._machine.run("sh", "-euc", 'dpkg -i "$1" >/run/dpkg 2>&1 || { cat /run/dpkg; exit 1; }', "sh", package)
         self._machine.run("sh", "-euc", _OF_THE_OWNER, "sh", secrets.token_hex(16), str(SAMPLE_BYTES))
@@ -131,7 +132,7 @@ class UpkeepDrill:
         made = self.run_command("record", "--input", SAMPLE, "--passphrase-file", PHRASE)
         self.run_command("backup", "--to", BACKUP, "--chunks", "--chain", "--passphrase-file", PHRASE)
         self.done("backed_up_s", f"A recording of {size(SAMPLE_BYTES)} is sealed and backed up to another disk.")
-        return made
+        return str(made["session"])
 
     def follow(self, source: str, root: Path) -> None:
         """Turn on updates from a source, which installs its newest release."""
@@ -164,7 +165,7 @@ class UpkeepDrill:
         self._machine.run("systemctl", "stop", NAME)
         self._machine.run("rm", "-rf", HOME)
 
-    def restore(self, session: str) -> dict[str, Any]:
+    def restore(self, session: str) -> DaemonStatus:
         """Restore the data directory from the backup, start the service, check the recording, and return the status."""
         opened = ("--passphrase-file", PHRASE)
         self.run_command("backup", "restore", HOME, "--from", BACKUP, *opened)
@@ -216,7 +217,7 @@ class UpkeepDrill:
 class _Alerts(BaseHTTPRequestHandler):
     """The owner's webhook receiver, for Alertmanager's format."""
 
-    def __init__(self, taken: list[dict[str, Any]], *rest: Any) -> None:
+    def __init__(self, taken: list[WebhookAlert], *rest: Any) -> None:
         self._taken = taken
         super().__init__(*rest)
 
@@ -274,7 +275,7 @@ async def _drill(place: Path, console: Console) -> int:
     )
     async with tor_network(place / "tor") as net:
         made = await trio.to_thread.run_sync(_releases, ROOT, place)
-        alerts = list[dict[str, Any]]()
+        alerts = list[WebhookAlert]()
         client = await net.client(0)
         async with open_control(client.control) as control:
             served = partial(_Releases, directory=str(made[0].folder.path))
@@ -299,7 +300,7 @@ def _play(
 ) -> int:
     """Run all steps in order and return the exit code."""
     own, *packages = wheels
-    made = drill.install(package)
+    session = drill.install(package)
     publisher.publish(build.version_of(ROOT), own, packages)
     drill.follow(str(publisher.folder.path), publisher.root)
     drill.follow(releases, publisher.root)
@@ -325,7 +326,7 @@ def _play(
     drill.wait_for_alerts("ReleaseRuns", "ReleaseFailed")
     drill.lose()
     drill.done("lost_s", "The disk with the node's data directory has failed.")
-    if drill.restore(made["session"])["node"] != node:
+    if drill.restore(session)["node"] != node:
         raise CheckFailedError("the restored node has a different ID")
     drill.done(
         "restored_s",

@@ -28,7 +28,7 @@ TIMEOUT_S: Final = 600
 KEPT: Final = ("network", "config.toml", "torrc")
 
 
-async def drill(net: Devnet, folder: Path, console: Console) -> dict[str, Any]:
+async def drill(net: Devnet, folder: Path, console: Console) -> dict[str, object]:
     """Run the drill on a connected devnet, printing each step; return the timings. Raises UnavailableError on
     failure.
     """

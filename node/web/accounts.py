@@ -13,12 +13,12 @@ import math
 import re
 import secrets
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
-from typing import Any, Final
+from typing import Final, TypedDict
 from urllib.parse import quote
 
 import nacl.exceptions
@@ -70,6 +70,21 @@ class Visitor:
     scopes: frozenset[Scope]
     csrf: str = ""
     """The CSRF token that the user's forms must carry; empty for programs."""
+
+
+class StoredCredential(TypedDict, total=False):
+    """The file of an account, login, link, token or recovery code. Each kind has some of the fields."""
+
+    name: str
+    role: str
+    passphrase: str
+    secret: str
+    of: str
+    """The hash of the TOTP secret that a login's account had."""
+    session: str
+    until: float
+    scopes: Sequence[str]
+    made: int
 
 
 class Accounts:
@@ -171,8 +186,8 @@ class Accounts:
 
     def create_local_link(self) -> str:
         """Create the launcher's link: for its account if it has one, and otherwise for an operator without a name."""
-        chosen = self._read("local", "account") or {}
-        return self._issue("links", {"role": "operator", **chosen, "until": self._now() + LINK_S})
+        link = StoredCredential(role="operator", until=self._now() + LINK_S)
+        return self._issue("links", link | (self._read("local", "account") or {}))
 
     def redeem_link(self, link: str) -> str:
         """Use up a one-time sign-in link, and return the new login's secret. Raises CheckFailedError."""
@@ -223,10 +238,10 @@ class Accounts:
             raise UsageError(_no_account(name))
         return self._issue_login(name, facts)
 
-    def _issue_login(self, name: str, facts: Mapping[str, Any]) -> str:
+    def _issue_login(self, name: str, facts: StoredCredential) -> str:
         return self._issue("logins", {"name": name, "of": _digest(facts["secret"]), "until": self._now() + LOGIN_S})
 
-    def _authenticate(self, name: str, passphrase: bytes, code: str) -> dict[str, Any]:
+    def _authenticate(self, name: str, passphrase: bytes, code: str) -> StoredCredential:
         """Return an account after checking both factors. Only the right passphrase uses up the code."""
         facts = self._with_passphrase(name, passphrase)
         if facts is None or not (
@@ -235,7 +250,7 @@ class Accounts:
             raise CheckFailedError("wrong name, passphrase or TOTP code; each code works only once")
         return facts
 
-    def _with_passphrase(self, name: str, passphrase: bytes) -> dict[str, Any] | None:
+    def _with_passphrase(self, name: str, passphrase: bytes) -> StoredCredential | None:
         """Return an account if it exists and has this passphrase."""
         facts = self._read("accounts", name) if NAME.fullmatch(name) else None
         # so that an unknown name takes as long as a known one
@@ -297,7 +312,7 @@ class Accounts:
         found = next((key for key, facts in self._entries("tokens") if facts["name"] == _validate_name(name)), "-")
         self._remove("tokens", found, f"there is no token {name}: list the tokens with `lucid-node web token list`")
 
-    def tokens(self) -> list[dict[str, Any]]:
+    def tokens(self) -> list[StoredCredential]:
         """Return the name, scopes and creation time of each token."""
         return [facts for _, facts in self._entries("tokens")]
 
@@ -341,7 +356,7 @@ class Accounts:
             if facts.get("name") == name:
                 (self._folder / kind / key).unlink(missing_ok=True)
 
-    def _issue(self, kind: str, facts: Mapping[str, Any]) -> str:
+    def _issue(self, kind: str, facts: StoredCredential) -> str:
         secret = secrets.token_urlsafe(32)
         for old, known in self._entries(kind):
             if known.get("until", math.inf) < self._now():
@@ -349,7 +364,7 @@ class Accounts:
         self._write(kind, _digest(secret), facts)
         return secret
 
-    def _write(self, kind: str, key: str, facts: Mapping[str, Any]) -> None:
+    def _write(self, kind: str, key: str, facts: StoredCredential) -> None:
         folder = self._folder / kind
         try:
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -357,14 +372,14 @@ class Accounts:
         except OSError as error:
             raise UnavailableError(f"cannot write to {folder}: {reason(error)}") from error
 
-    def _read(self, kind: str, key: str) -> dict[str, Any] | None:
+    def _read(self, kind: str, key: str) -> StoredCredential | None:
         try:
-            found: dict[str, Any] = json.loads((self._folder / kind / key).read_bytes())
+            found: StoredCredential = json.loads((self._folder / kind / key).read_bytes())
         except FileNotFoundError:
             return None
         return found
 
-    def _entries(self, kind: str) -> Iterator[tuple[str, dict[str, Any]]]:
+    def _entries(self, kind: str) -> Iterator[tuple[str, StoredCredential]]:
         """Yield the key and content of each stored entry. Hidden files are skipped: they are still being written."""
         for path in sorted((self._folder / kind).glob("[!.]*")):
             if (facts := self._read(kind, path.name)) is not None:

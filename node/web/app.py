@@ -1,7 +1,6 @@
 """Assembles the web application and turns errors into responses."""
 
-from collections.abc import MutableMapping
-from typing import Any, Final
+from typing import Final
 
 import trio
 from fastapi import Depends, FastAPI, Request
@@ -10,6 +9,8 @@ from fastapi.responses import JSONResponse, Response
 from starlette.exceptions import HTTPException
 from starlette.requests import ClientDisconnect
 from starlette.staticfiles import StaticFiles
+from starlette.types import ASGIApp
+from starlette.types import Scope as AsgiScope
 
 from node.admin_log.writer import AdminLog
 from node.config import Home
@@ -19,7 +20,7 @@ from node.web.accounts import Accounts, Scope
 from node.web.auth import NotAuthenticatedError, RateLimitError, RequestRateLimiter, needs, visitor
 from node.web.daemon_client import DaemonClient
 from node.web.events import ChangeFeed
-from node.web.middleware import App, SecurityMiddleware
+from node.web.middleware import SecurityMiddleware
 from node.web.pages.diagnosis import Diagnoses
 from node.web.pages.routes import router as pages
 from node.web.playback.bookmarks import router as bookmarks
@@ -41,13 +42,13 @@ STATUS: Final = {
 class _Files(StaticFiles):
     """Scripts and styles, which browsers cache and revalidate, because every kilobyte counts over Tor."""
 
-    async def get_response(self, path: str, scope: MutableMapping[str, Any]) -> Response:
+    async def get_response(self, path: str, scope: AsgiScope) -> Response:
         answer = await super().get_response(path, scope)
         answer.headers["cache-control"] = "no-cache"
         return answer
 
 
-def make_app(home: Home, *, has_onion: bool = False) -> App:
+def make_app(home: Home, *, has_onion: bool = False) -> ASGIApp:
     """Build the application for one data directory. `has_onion` says that the daemon publishes it through Tor."""
     app = FastAPI(title="Lucid node", docs_url=None, redoc_url=None)  # both pages load scripts from other hosts
     app.router.dependencies.append(Depends(check_query))

@@ -209,7 +209,7 @@ class ChangeFeed:
             oldest = next(key for key in self._latest if key[0] == "session")
             self._dropped = max(self._dropped, self._latest.pop(oldest)[0])
 
-    def _note_all(self, kind: str, rows: Mapping[str, Any]) -> None:
+    def _note_all(self, kind: str, rows: Mapping[str, object]) -> None:
         for session, row in rows.items():
             self._note(kind, session, row)
         for known, session in list(self._latest):
@@ -228,7 +228,7 @@ def _node_fields(status: Mapping[str, object]) -> dict[str, object]:
     return {name: status[name] for name in NODE_FIELDS}
 
 
-def _without_volatile_fields(desktop: DesktopRow) -> Mapping[str, Any]:
+def _without_volatile_fields(desktop: DesktopRow) -> Mapping[str, object]:
     """Remove a desktop's volatile fields: round guests' latency to 100 ms and drop their counts of signed frames."""
     guests = [guest | {"ms": round(guest["ms"], -2)} for guest in desktop.get("guests", ())]
     return {**desktop, "guests": [{name: fact for name, fact in guest.items() if name != "signed"} for guest in guests]}

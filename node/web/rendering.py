@@ -1,5 +1,6 @@
 """Renders templates. All values are escaped, so users' text is never interpreted as HTML."""
 
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -32,8 +33,16 @@ TEMPLATES.filters["qr"] = lambda text: segno.make_qr(text, error="l", boost_erro
 )
 
 
-def page(request: Request, template: str, *, status: int = 200, **facts: Any) -> Response:
-    """Render a template with the given values.
+def page(
+    request: Request,
+    template: str,
+    values: Mapping[str, object] | None = None,
+    /,
+    *,
+    status: int = 200,
+    **facts: object,
+) -> Response:
+    """Render a template with the given values and keyword arguments.
 
     Every template also gets `visitor` (the signed-in user or None), `csrf` for its forms, `path`, `peer_names`,
     `has_network`, the translation functions `_` and `ngettext`, and `w`, which formats numbers and times for the
@@ -46,12 +55,12 @@ def page(request: Request, template: str, *, status: int = 200, **facts: Any) ->
     known["unapplied"] = getattr(request.state, "unapplied", None)  # for the offer to restart
     localizer = Localizer(request.headers.get("accept-language", ""))
     known |= {"w": localizer, "_": localizer.gettext, "ngettext": localizer.ngettext}
-    return HTMLResponse(TEMPLATES.get_template(template).render(known | facts), status)
+    return HTMLResponse(TEMPLATES.get_template(template).render({**known, **(values or {}), **facts}), status)
 
 
 def restart_page(request: Request, path: str, **facts: Any) -> Response:
     """Render a page that redirects once the node has restarted: by script, or after a delay without one."""
-    answer = page(request, "starting.html", **{"joined": "", "next": path, **facts})
+    answer = page(request, "starting.html", {"joined": "", "next": path, **facts})
     answer.headers["refresh"] = f"45; url={path}"
     return answer
 

@@ -22,6 +22,7 @@ import trio
 from fastapi import Request
 from fastapi.responses import PlainTextResponse
 from starlette.datastructures import Headers
+from starlette.types import ASGIApp, Message, Receive, Send
 
 from node.admin_log.details import loggable
 from node.admin_log.entries import FAILED, REFUSED, STARTED, SUCCEEDED, AdminEvent
@@ -29,7 +30,6 @@ from node.admin_log.writer import AdminLog
 from node.exits import UnavailableError, UsageError, reason
 from node.web.accounts import NAME, Scope, Visitor
 from node.web.auth import accounts, cookie, form, identify
-from node.web.middleware import App, Message, Receive, Send
 from node.web.refusals import RefusalLog
 
 ANONYMOUS: Final = "anonymous"
@@ -68,7 +68,7 @@ def add_log_details(request: Request, **details: str) -> None:
 class RequestLogMiddleware:
     """The ASGI middleware that logs requests."""
 
-    def __init__(self, app: App, log: AdminLog) -> None:
+    def __init__(self, app: ASGIApp, log: AdminLog) -> None:
         self._app = app
         self._log = log
         self._refusals = RefusalLog(log)

@@ -30,7 +30,6 @@ from consensus.replicas.deposits import (
     segment_count,
     signable,
     term,
-    verify_response,
     verify_segment,
 )
 from consensus.replicas.placement import (
@@ -273,15 +272,12 @@ def test_modified_segment_fails_verification(data: st.DataObject) -> None:
     assert not verify_segment(RECEIPT.root, made.SIZE + SEGMENT, part)  # the segment count binds every segment
 
 
-def test_response_verifies_only_if_complete_and_ordered() -> None:
+def test_response_proves_the_challenged_segments_of_its_own_replica() -> None:
     asked = challenge(NETWORK, SEED, receipt_id(RECEIPT), 5, made.SIZE)
     answer = prove_segments(made.REPLICA, asked)
-    assert verify_response(RECEIPT.root, made.SIZE, asked, answer)
-    assert not verify_response(RECEIPT.root, made.SIZE, asked, answer[:-1])
-    assert not verify_response(RECEIPT.root, made.SIZE, asked, answer[::-1])
-    assert not verify_response(RECEIPT.root, made.SIZE, asked, (*answer, answer[0]))
-    assert not verify_response(made.ROOTS[2], made.SIZE, asked, answer)
-    assert not verify_response(RECEIPT.root, made.SIZE, asked, ())
+    assert [segment.number for segment in answer] == list(asked)
+    assert all(verify_segment(RECEIPT.root, made.SIZE, segment) for segment in answer)
+    assert not any(verify_segment(made.ROOTS[2], made.SIZE, segment) for segment in answer)
 
 
 REGISTRY = made.REGISTRY

@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 from nacl.signing import VerifyKey
 
 from consensus.blocks.block import Block, BlockBody, BlockHeader, SignedHeader, block_id, read_block
-from consensus.blocks.checkpoint import Checkpoint, ConsensusConfig
+from consensus.blocks.checkpoint import Checkpoint, ConsensusConfig, part_digests
 from consensus.blocks.finality import Point, SignedVote, Vote, Voter, sign_vote, voters_root
-from consensus.blocks.state import State, at_slot, genesis_state, parts_of
+from consensus.blocks.state import State, at_slot, genesis_state, state_parts
 from consensus.blocks.transition import extend
 from consensus.encoding import MalformedError, encode
 from consensus.history.ancestry import key_of
@@ -206,7 +206,8 @@ def parts_at(society: SharedConsensusSetup, chain: Chain, block: Block) -> tuple
     """Return the state's part digests at the start of the block's epoch."""
     first = block.header.slot - block.header.slot % society.law.params.hour_slots
     before = [state for one, state in chain if one.header.slot < first]
-    return parts_of(society.law, at_slot(society.law, before[-1], first))
+    state = at_slot(society.law, before[-1], first)
+    return state_parts(society.law, state, part_digests(society.law, state.checkpoint))
 
 
 def rejection_message(proof: ChainProof, trust: TrustPoint) -> str:

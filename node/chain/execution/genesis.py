@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from functools import cache
 from importlib.resources import files
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple, TypedDict
 
 from consensus.ids import Address
 
@@ -82,13 +82,29 @@ class GenesisAccount(NamedTuple):
     code: bytes = b""
 
 
+class AbiEntry(TypedDict, total=False):
+    """A function, event or error of a contract's ABI, or one of its parameters."""
+
+    type: str
+    name: str
+    inputs: list["AbiEntry"]
+    components: list["AbiEntry"]
+
+
+class ContractArtefact(TypedDict):
+    """The parts of a compiled contract that a node uses."""
+
+    abi: list[AbiEntry]
+    code: str
+
+
 @cache
-def artefact(contract: str) -> Mapping[str, Any] | None:
+def artefact(contract: str) -> ContractArtefact | None:
     """Return a contract's compiled artefact (ABI, code and sources), or None if it has not been built."""
     file = files("contracts").joinpath("built", f"{contract}.json")
     if not file.is_file():
         return None
-    read: Mapping[str, Any] = json.loads(file.read_text())
+    read: ContractArtefact = json.loads(file.read_text())
     return read
 
 

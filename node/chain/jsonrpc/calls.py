@@ -98,7 +98,7 @@ def _read_calldata(call: Mapping[str, object]) -> bytes:
     return given or other or b""
 
 
-def header_of(overrides: Mapping[str, Any] | None) -> dict[str, Any]:
+def header_of(overrides: Mapping[str, object] | None) -> dict[str, object]:
     """Convert block overrides to header fields. Raises RpcError for a field that cannot be overridden."""
     for name in overrides or {}:
         if name not in _HEADER:

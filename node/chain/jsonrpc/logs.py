@@ -98,7 +98,7 @@ class ChainLogs:
             raise RpcError(REFUSED, "unknown block")
         return self._find_logs([name], wanted)
 
-    def _range(self, criteria: Mapping[str, Any]) -> Sequence[Digest]:
+    def _range(self, criteria: Mapping[str, object]) -> Sequence[Digest]:
         first, last = (self._height_of(criteria.get(end)) for end in ("fromBlock", "toBlock"))
         if first > last:
             raise RpcError(INVALID, "invalid block range params: fromBlock is above toBlock")

@@ -311,9 +311,9 @@ class EthereumMethods:
         steps = StepTracer(options)
         return steps.to_json(self._evm.rerun_transaction(place.name, place.at, steps.watch), receipt.gas_used)
 
-    def _format_txpool(self, ready: Sequence[Any], queued: Sequence[Any]) -> dict[str, Any]:
+    def _format_txpool(self, ready: Sequence[Any], queued: Sequence[Any]) -> dict[str, dict[str, dict[str, object]]]:
         """Format the pending transactions that the caller passed as bytes, by sender and nonce."""
-        found: dict[str, Any] = {"pending": {}, "queued": {}}
+        found: dict[str, dict[str, dict[str, object]]] = {"pending": {}, "queued": {}}
         for kind, some in zip(found, (ready, queued), strict=True):
             for transaction in (self._evm.transaction(as_bytes(raw)) for raw in some):
                 found[kind].setdefault(to_checksum_address(transaction.sender), {})[str(transaction.nonce)] = (

@@ -38,7 +38,7 @@ def _lookup(get: Get, root: bytes, key: bytes) -> tuple[bytes, list[str]]:
     return bytes(made.get(hashed)), [data(rlp.encode(node)) for node in made.get_proof(hashed)]
 
 
-def proof(get: Get, root: bytes, address: Address, slots: Sequence[int]) -> dict[str, Any]:
+def proof(get: Get, root: bytes, address: Address, slots: Sequence[int]) -> dict[str, object]:
     """Return an account and some of its storage slots, each with its Merkle proof."""
     found, nodes = _lookup(get, root, address)
     nonce, balance, storage, code = rlp.decode(found) if found else (b"", b"", NO_NODES, NO_CODE)

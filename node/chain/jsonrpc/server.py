@@ -260,7 +260,7 @@ def _parse_body(body: bytes) -> Any:
         raise RpcError(PARSE, "the request is not valid JSON") from None
 
 
-def _params(asked: Mapping[str, Any]) -> list[Any]:
+def _params(asked: Mapping[str, object]) -> list[Any]:
     found = asked.get("params", [])
     if not isinstance(found, list):
         raise RpcError(-32602, "params must be an array")
@@ -290,8 +290,8 @@ def _cors_headers(headers: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
     ]
 
 
-def _fault(number: Any, fault: RpcError) -> Mapping[str, Any]:
-    error: dict[str, Any] = {"code": fault.code, "message": fault.message}
+def _fault(number: Any, fault: RpcError) -> Mapping[str, object]:
+    error: dict[str, object] = {"code": fault.code, "message": fault.message}
     if fault.data is not None:
         error["data"] = fault.data
     return {"jsonrpc": "2.0", "id": number, "error": error}

@@ -9,7 +9,7 @@ Source: go-ethereum's documentation of its built-in tracers; the Ethereum execut
 """
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, NotRequired, TypedDict
 
 from node.chain.jsonrpc.views import RpcError, data, quantity
 
@@ -62,12 +62,27 @@ def read_tracer(options: Mapping[str, Any]) -> TraceOptions:
     )
 
 
+class TraceStep(TypedDict):
+    """The state before one opcode: an entry of `structLogs`."""
+
+    pc: int
+    op: str
+    gas: int
+    gasCost: int
+    depth: int
+    stack: NotRequired[list[str]]
+    memory: NotRequired[list[str]]
+    returnData: NotRequired[str]
+    storage: NotRequired[dict[str, str]]
+    error: NotRequired[str]
+
+
 class StepTracer:
     """A tracer that records the state before each opcode."""
 
     def __init__(self, options: TraceOptions) -> None:
         self._options = options
-        self._taken: list[dict[str, Any]] = []
+        self._taken: list[TraceStep] = []
         self._storage: dict[bytes, dict[str, str]] = {}
 
     def watch(self, state: Any) -> None:
@@ -102,10 +117,10 @@ class StepTracer:
 
         return noted
 
-    def _step(self, name: str, computation: Any) -> dict[str, Any]:
+    def _step(self, name: str, computation: Any) -> TraceStep:
         options = self._options
         taken = self._taken
-        step: dict[str, Any] = {
+        step: TraceStep = {
             "pc": self._place(name, computation),
             "op": _NAMES.get(name, name),
             "gas": computation.get_gas_remaining(),
@@ -148,7 +163,7 @@ class StepTracer:
         known[data(slot.to_bytes(32, "big"))] = data(word.to_bytes(32, "big"))
         return dict(known)
 
-    def to_json(self, ran: Any, gas_used: int) -> dict[str, Any]:
+    def to_json(self, ran: Any, gas_used: int) -> dict[str, object]:
         """Return the trace of the finished transaction."""
         return {
             "gas": gas_used,
@@ -158,15 +173,15 @@ class StepTracer:
         }
 
 
-def frame_of(computation: Any, gas: int, gas_used: int, *, whole: bool = True) -> dict[str, Any]:
+def frame_of(computation: Any, gas: int, gas_used: int, *, whole: bool = True) -> dict[str, object]:
     """Return the top call frame, with the transaction's own gas figures. Subcalls are included only if `whole`."""
     found = {**_frame(computation), "gas": quantity(gas), "gasUsed": quantity(gas_used)}
     return found if whole else {name: value for name, value in found.items() if name != "calls"}
 
 
-def _frame(computation: Any) -> dict[str, Any]:
+def _frame(computation: Any) -> dict[str, object]:
     message = computation.msg
-    made: dict[str, Any] = {
+    made: dict[str, object] = {
         "type": _type(message),
         "from": data(message.sender),
         "to": data(message.storage_address if message.is_create else message.to),

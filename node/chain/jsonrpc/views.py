@@ -78,7 +78,7 @@ def data(given: bytes) -> str:
     return "0x" + given.hex()
 
 
-def head_of(name: Digest, header: Any) -> dict[str, Any]:
+def head_of(name: Digest, header: Any) -> dict[str, object]:
     """Format a payload's header."""
     return {
         "number": quantity(header.block_number),
@@ -106,7 +106,7 @@ def head_of(name: Digest, header: Any) -> dict[str, Any]:
     }
 
 
-def block_of(name: Digest, header: Any, block: Any, *, whole: bool) -> dict[str, Any]:
+def block_of(name: Digest, header: Any, block: Any, *, whole: bool) -> dict[str, object]:
     """Format a payload, with full transactions if `whole` and otherwise their hashes. The genesis has no `block`."""
     taken = () if block is None else block.transactions
     withdrawals = () if block is None else block.withdrawals
@@ -138,10 +138,10 @@ def raw_block(header: Any, block: Any) -> bytes:
 
 def transaction_of(
     transaction: Any, name: Digest | None = None, header: Any = None, at: int | None = None
-) -> dict[str, Any]:
+) -> dict[str, object]:
     """Format an included or pending transaction."""
     kind = getattr(transaction, "type_id", 0) or 0
-    found: dict[str, Any] = {
+    found: dict[str, object] = {
         "blockHash": None if name is None else data(name),
         "blockNumber": None if header is None else quantity(header.block_number),
         "blockTimestamp": None if header is None else quantity(header.timestamp),
@@ -175,7 +175,7 @@ def transaction_of(
     return found
 
 
-def access_of(lists: Sequence[tuple[Address, Sequence[int]]]) -> list[dict[str, Any]]:
+def access_of(lists: Sequence[tuple[Address, Sequence[int]]]) -> list[dict[str, object]]:
     """Format an access list."""
     return [
         {"address": data(address), "storageKeys": [data(slot.to_bytes(32, "big")) for slot in slots]}
@@ -203,9 +203,9 @@ def rewards_of(
 
 def receipt_of(
     name: Digest, header: Any, taken: Sequence[Any], receipts: Sequence[TransactionReceipt]
-) -> list[dict[str, Any]]:
+) -> list[dict[str, object]]:
     """Format a payload's receipts, in transaction order."""
-    found = []
+    found = list[dict[str, object]]()
     gas = 0
     logs = 0
     for at, (transaction, receipt) in enumerate(zip(taken, receipts, strict=True)):
@@ -235,7 +235,7 @@ def receipt_of(
     return found
 
 
-def log_of(log: EmittedLog, name: Digest, header: Any, transaction: Any, place: int, at: int) -> dict[str, Any]:
+def log_of(log: EmittedLog, name: Digest, header: Any, transaction: Any, place: int, at: int) -> dict[str, object]:
     """Format a log. `place` is its transaction's index and `at` its own index in the payload."""
     return {
         "address": data(log.address),

@@ -1,7 +1,5 @@
 """The earnings page: this node's rewards and payouts, and the latest payroll."""
 
-from typing import Any
-
 from node.accounts.monthly_earnings import fetch_rewards, monthly_totals
 from node.config import Home
 from node.control.client import ask
@@ -12,12 +10,12 @@ from node.network_spec.stage_revisions import ledger_spans
 from node.payouts.calls import PAYOUTS, PAYROLL
 
 
-def earnings(home: Home) -> dict[str, Any]:
+def earnings(home: Home) -> dict[str, object]:
     """Return the data of `earnings` and `payroll show`. Blocks; raises UnavailableError in a network without a
     chain.
     """
     rewards, last = fetch_rewards(home)
-    facts: dict[str, Any] = {"months": monthly_totals(home, rewards, last["now"])[::-1], "begins": last["begins"]}
+    facts: dict[str, object] = {"months": monthly_totals(home, rewards, last["now"])[::-1], "begins": last["begins"]}
     terms = joined_network(home)
     facts["ledger"] = ledger_mode(current_payouts(terms))
     facts["ledgers"] = ledger_spans(terms)

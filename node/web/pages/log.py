@@ -1,7 +1,7 @@
 """The page of the administrative log."""
 
 from collections.abc import Mapping
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 
 from fastapi import APIRouter, Query, Request
 from fastapi.responses import Response, StreamingResponse
@@ -24,7 +24,7 @@ FILTERS: Final = ("search", "session", "outcome", "from", "to")
 router: Final = APIRouter(prefix="/log", dependencies=[needs(Scope.READ_LOG)])
 
 
-def _entries(home: Home, asked: Mapping[str, str], before: int | None) -> dict[str, Any]:
+def _entries(home: Home, asked: Mapping[str, str], before: int | None) -> dict[str, object]:
     """Return one page of the entries that match the filter form, or the error in that form. Blocks."""
     try:
         dates = selection(asked["from"], asked["to"], "", (), held=False)
@@ -43,7 +43,7 @@ async def show_log(
     facts = await ask.run_in_thread(_entries, asked, before)
     verdict = await ask.run_in_thread(lambda home: verify_folder(home.admin_log, home.node_id)) if verify else None
     chosen = {name: value for name, value in asked.items() if value}
-    return page(request, "log.html", **facts, asked=asked, chosen=chosen, is_first=before is None, verdict=verdict)
+    return page(request, "log.html", facts, asked=asked, chosen=chosen, is_first=before is None, verdict=verdict)
 
 
 @router.get("/export")

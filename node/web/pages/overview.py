@@ -31,7 +31,7 @@ async def show_overview(request: Request, ask: DaemonClientDep) -> Response:
     period = request.query_params.get("period", "day")
     is_reloaded = "cache-control" in request.headers
     facts = await ask.run_in_thread(overview, request.app.state.diagnoses, period, is_reloaded)
-    return page(request, "overview.html", **facts)
+    return page(request, "overview.html", facts)
 
 
 @router.get("/history")
@@ -40,7 +40,7 @@ async def show_history(request: Request, ask: DaemonClientDep, period: str = "da
     return page(request, "history.html", history=await ask.run_in_thread(charts_of, period))
 
 
-def overview(home: Home, diagnoses: Diagnoses, period: str, is_reloaded: bool) -> dict[str, Any]:
+def overview(home: Home, diagnoses: Diagnoses, period: str, is_reloaded: bool) -> dict[str, object]:
     """Return the data of `status` and `doctor`, and the charts of a period. Blocks."""
     diagnosis = diagnoses.current(is_forced=is_reloaded)
     status: Mapping[str, Any]

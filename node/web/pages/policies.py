@@ -6,7 +6,7 @@ import json
 import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypedDict
 from urllib.parse import quote
 from zoneinfo import available_timezones
 
@@ -47,14 +47,19 @@ SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
 """The form's fields, by section of the policy file."""
 
 
-def policies(home: Home, sent: Mapping[str, str] | None = None, wrong: str = "") -> dict[str, Any]:
+class _PolicyUse(TypedDict):
+    sessions: list[dict[str, object]]
+    words: list[str]
+
+
+def policies(home: Home, sent: Mapping[str, str] | None = None, wrong: str = "") -> dict[str, object]:
     """Describe each policy file and list the sessions that used it. Blocks."""
     held = _sessions_by_policy(home)
     network = network_of(home)
     files = [_describe_file(place, network, held) for place in sorted(home.policies.glob(f"*{SUFFIX}"))]
     known = {file["digest"] for file in files}
     others = [{"digest": name, **fields} for name, fields in held.items() if name not in known]
-    facts = {"files": files, "others": others, "looked": _listing_limit(home)}
+    facts: dict[str, object] = {"files": files, "others": others, "looked": _listing_limit(home)}
     return facts | {"sent": sent or {}, "wrong": wrong, "zones": sorted(available_timezones())}
 
 
@@ -66,8 +71,14 @@ def _listing_limit(home: Home) -> int | None:
         return SESSIONS_LISTED if reader.count("sessions") > SESSIONS_LISTED else None
 
 
-def _describe_file(place: Path, network: Network, held: Mapping[str, Any]) -> dict[str, Any]:
-    facts = {"name": place.name.removesuffix(SUFFIX), "place": str(place), "digest": "", "words": [], "wrong": ""}
+def _describe_file(place: Path, network: Network, held: Mapping[str, _PolicyUse]) -> dict[str, object]:
+    facts: dict[str, object] = {
+        "name": place.name.removesuffix(SUFFIX),
+        "place": str(place),
+        "digest": "",
+        "words": [],
+        "wrong": "",
+    }
     facts["argument"] = shell_word(place)
     warnings = list[str]()
     try:
@@ -79,13 +90,13 @@ def _describe_file(place: Path, network: Network, held: Mapping[str, Any]) -> di
         "digest": name,
         "words": [*describe_policy(policy)],
         "warnings": warnings,
-        "sessions": held.get(name, {"sessions": []})["sessions"],
+        "sessions": held[name]["sessions"] if name in held else [],
     }
 
 
-def _sessions_by_policy(home: Home) -> dict[str, dict[str, Any]]:
+def _sessions_by_policy(home: Home) -> dict[str, _PolicyUse]:
     """Group the recent sessions by policy digest, with a description of each policy in case its file is gone."""
-    found = dict[str, dict[str, Any]]()
+    found = dict[str, _PolicyUse]()
     if not has_store(home.store):
         return found
     with open_for_reading(home.records) as reader:

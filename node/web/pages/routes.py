@@ -68,11 +68,11 @@ PLAIN: Final = {
 NETWORK_ONLY: Final = frozenset({"/earnings", "/payouts", "/governance"})
 
 
-def _plain(template: str, facts: Callable[..., Mapping[str, Any]]) -> Callable[..., Any]:
+def _plain(template: str, facts: Callable[..., Mapping[str, object]]) -> Callable[..., Any]:
     async def shown(request: Request, ask: DaemonClientDep) -> Response:
         if request.url.path in NETWORK_ONLY and not ask.home.network.exists():
             return page(request, "no_network.html")
-        return page(request, template, **await ask.run_in_thread(facts))
+        return page(request, template, await ask.run_in_thread(facts))
 
     return shown
 

@@ -3,7 +3,7 @@
 import re
 from collections.abc import AsyncIterator, Callable, Iterator
 from html import escape
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Final, Literal
 
 import trio
 from fastapi import APIRouter, Depends, Query, Request
@@ -67,7 +67,7 @@ def _localizer(request: Request) -> Localizer:
 
 def _trail_facts(
     watched: PlayableRecording, localizer: Localizer, wanted: TrailFilter, first: int | None, second: float
-) -> dict[str, Any]:
+) -> dict[str, object]:
     """Return the values for trail.html; blocking."""
     query = {"search": wanted.search, "topic": wanted.topic, "details": int(wanted.details)}
     return {
@@ -79,7 +79,7 @@ def _trail_facts(
     }
 
 
-def _timeline_facts(watched: PlayableRecording, localizer: Localizer) -> dict[str, Any]:
+def _timeline_facts(watched: PlayableRecording, localizer: Localizer) -> dict[str, object]:
     """Return the values for timeline.html; blocking."""
     trail, period = watched.trail(), watched.period
     sentences = trail.sentences(localizer)
@@ -111,7 +111,7 @@ async def player(
     gaps = watched.gaps()
     sealed = max(chunk.last for chunk in watched.recording.chunks) if watched.part else None
     return page(
-        request, "player.html", part=watched.part, sealed=sealed, gaps=gaps[:GAPS_SHOWN], gap_count=len(gaps), **facts
+        request, "player.html", facts, part=watched.part, sealed=sealed, gaps=gaps[:GAPS_SHOWN], gap_count=len(gaps)
     )
 
 
@@ -122,7 +122,7 @@ async def trail_page(
     """Serve one page of the audit trail alone, so that the player can replace it while the video plays."""
     watched = await _open_recording(request, session, part)
     facts = await trio.to_thread.run_sync(_trail_facts, watched, _localizer(request), wanted, first, t)
-    return page(request, "trail.html", **facts)
+    return page(request, "trail.html", facts)
 
 
 @router.get("/{session}/gaps.vtt")

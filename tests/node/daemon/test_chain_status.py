@@ -79,7 +79,8 @@ def test_fallback_proposer_leads_a_network_without_weight() -> None:
     participant = fresh.up[0].participant
     facts = chain_status(participant, CALENDAR, fresh.now)
     assert facts["head_slot"] == facts["final_hour"] == 0
-    assert facts["why"]
+    assert facts["leader"] == participant.law.server.hex()
+    assert facts["why"] == "no registered node has weight: a fallback proposer publishes"
 
 
 def test_credit_breakdown_is_consistent(town: Town, participant: ConsensusParticipant) -> None:

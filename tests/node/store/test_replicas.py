@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from consensus.ids import Digest
 from consensus.merkle import SEGMENT, segment_root
-from consensus.replicas.deposits import prove_segments, verify_response
+from consensus.replicas.deposits import prove_segments, verify_segment
 from node.store.replicas import ReplicaFiles
 from tests.examples import examples
 
@@ -54,7 +54,8 @@ def test_segment_proofs_pass_verification(tmp_path: Path, chosen: list[int]) -> 
     answer = files.segments(ROOT, indexes)
     assert answer == prove_segments(DATA, indexes)
     assert answer is not None
-    assert verify_response(ROOT, len(DATA), indexes, answer)
+    assert [segment.number for segment in answer] == indexes
+    assert all(verify_segment(ROOT, len(DATA), segment) for segment in answer)
 
 
 @pytest.mark.parametrize("kind", ["replica", "leaves"])
