@@ -1,7 +1,6 @@
 """The `onion` commands: show and rotate this node's onion address."""
 
 import argparse
-import time
 from typing import Final, TypedDict
 
 from node.commands.options import CommandParser
@@ -15,6 +14,7 @@ from node.network_spec.network_file import Carrier
 from node.tor.onion import SUFFIX, onion_of
 from node.tor.transport import PORT
 from node.transport_setup import onion_keys, onion_since
+from pipeline.clock import wall_ms
 
 DAY_MS: Final = 86_400_000
 
@@ -76,7 +76,7 @@ def _check(home: Home) -> None:
 
 def _facts(home: Home) -> _OnionState:
     keys = onion_keys(home)
-    now = time.time_ns() // 1_000_000
+    now = wall_ms()
     since = onion_since(home, keys)
     old: _FormerOnion | None = None
     if keys.old is not None and now < keys.old_until:

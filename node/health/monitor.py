@@ -10,7 +10,6 @@ runs in a separate process because the daemon has the store open, and a process 
 
 import math
 import sys
-import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -52,6 +51,7 @@ from node.store.reading import has_store
 from node.transport_setup import onion_socks_endpoint
 from node.updates.status import updates
 from pipeline.child import child
+from pipeline.clock import wall_ms
 
 CHECK_INTERVAL_S: Final = 300.0
 OWED_MS: Final = 2 * DAY_MS
@@ -293,7 +293,7 @@ def main(folder: str, quiet: str = "") -> int:
     home = Home(Path(folder))
     log = EventLog()
     try:
-        check_once(home, Millis(time.time_ns() // 1_000_000))
+        check_once(home, wall_ms())
     except AlertWriteError as error:
         return UNAVAILABLE if quiet else _send(home, error, log)
     except (CommandError, OSError) as error:

@@ -1,10 +1,8 @@
 """The status of a node, from its daemon or, if that is not running, from its data directory."""
 
-import time
 from itertools import islice
 from typing import Literal, TypedDict, cast
 
-from consensus.ids import Millis
 from node.alerts.state import load_health_state
 from node.backup.last_run import load_backup_status, overdue_warning
 from node.config import Home
@@ -25,6 +23,7 @@ from node.sessions.tiers import chunks_of
 from node.store.integrity import DATA, is_behind
 from node.store.reading import has_store
 from node.store.replicas import ReplicaFiles
+from pipeline.clock import wall_ms
 
 
 class BackupSummary(TypedDict):
@@ -171,14 +170,14 @@ def _payouts(home: Home) -> _WaitingPayouts:
         incomplete_periods,  # imported late: it is slower to load than the rest of this module
     )
 
-    unattested, unsigned = incomplete_periods(home.inbox, Millis(time.time_ns() // 1_000_000))
+    unattested, unsigned = incomplete_periods(home.inbox, wall_ms())
     return {"payouts_unattested": unattested, "payouts_unsigned": unsigned}
 
 
 def backup_summary(home: Home) -> BackupSummary | None:
     """Return the backup status, or None if no backup is configured and none was ever attempted."""
     account = load_backup_status(home.backups)
-    now = Millis(time.time_ns() // 1_000_000)
+    now = wall_ms()
     is_daily = bool(home.config().backup_to)
     if not account.tried and not is_daily:
         return None

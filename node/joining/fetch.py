@@ -2,7 +2,6 @@
 
 import os
 import re
-import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
@@ -11,7 +10,6 @@ from typing import Final
 import trio
 
 from consensus.encoding import MalformedError
-from consensus.ids import Millis
 from node.command_tor import open_command_tor
 from node.config import Home
 from node.exits import UnavailableError, UsageError
@@ -28,6 +26,7 @@ from node.network_spec.network_file import FILE_CHARACTERS_MAX, Carrier, open_te
 from node.tor.dials import OnionDialer
 from node.tor.socks import DialFailedError
 from node.tor.transport import parse_multiaddr
+from pipeline.clock import wall_ms
 
 TOR_ATTEMPTS: Final = 2
 """Dials per member. The onion service of a node that has just started takes a minute or two to become reachable."""
@@ -143,7 +142,7 @@ def _verify(welcome: Welcome, link: JoinLink) -> FoundNetwork:
         raise PeerRejectedError(f"its network file is invalid ({error})") from error
     if not terms.network.startswith(link.network) or terms.genesis.carrier is not link.carrier:
         raise PeerRejectedError("it sent the file of another network")
-    now = Millis(time.time_ns() // 1_000_000)
+    now = wall_ms()
     members = [
         MemberContact(member.node, invited=usable, met=min(member.met, now - now % HOUR_MS))
         for member in welcome.members

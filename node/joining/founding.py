@@ -1,11 +1,10 @@
 """Founding a network: its first specification, and the daemon call that creates and joins one with the defaults."""
 
-import time
 from dataclasses import dataclass
 
 import trio
 
-from consensus.ids import Millis, NodeId
+from consensus.ids import NodeId
 from consensus.params import RULES_2, LeaderRule
 from consensus.signing import KeyPair
 from node.config import Home
@@ -28,6 +27,7 @@ from node.network_spec.network_file import (
 from node.settings_file import parse_setting
 from node.transport_setup import own_address
 from node.wallet.eras import reset_for_new_network
+from pipeline.clock import wall_ms
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +52,7 @@ def create_network(home: Home, identity: KeyPair, request: FoundingRequest) -> F
         name=request.name,
         mode=request.mode,
         author=author,
-        created=Millis(time.time_ns() // 1_000_000),
+        created=wall_ms(),
         timing=request.timing or TIMINGS[request.mode],
         leader_rule=request.leader_rule,
         founders=request.founders or (author,),

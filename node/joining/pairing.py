@@ -1,7 +1,6 @@
 """Pairing offers, with which a new device gets the owner's master keys and network, but an identity of its own."""
 
 import os
-import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -25,6 +24,7 @@ from node.value_parsers import decode_text
 from node.wallet import pairing
 from node.wallet.pairing import LIFE_MS, TEXT_CHARACTERS_MAX, Offer
 from node.wallet.vault import Secrets
+from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Signed
 
 
@@ -47,7 +47,7 @@ def write_offer(
     with output(out) as file:
         secrets = unlock_keys()
         network = pack(load(home.network)[0]) if home.network.exists() else b""
-        now = _now()
+        now = wall_ms()
         code = pairing.new_code()
         expires = Millis(now + LIFE_MS)
         offer = Offer(NodeId(secrets.identity.public), name, now, secrets.masters, network)
@@ -74,7 +74,7 @@ class OpenedOffer:
         """Add both devices to the owner's session index. Raise UnavailableError if it cannot be written."""
         first = self.offer
         me = NodeId(secrets.identity.public)
-        at = _now()
+        at = wall_ms()
 
         async def add_devices() -> None:
             async with open_for_writing(home, home.config(), secrets) as opened:
@@ -107,7 +107,7 @@ def read_offer(source: str, device_name: str | None, ask_code: Callable[[], str]
         ) from None
     name = _name(device_name)
     sealed = pairing.read(text)
-    offer = pairing.unseal(sealed, ask_code(), _now())
+    offer = pairing.unseal(sealed, ask_code(), wall_ms())
     return OpenedOffer(file, sealed.offer, offer, name, _network(offer.network))
 
 
@@ -127,7 +127,3 @@ def _name(chosen: str | None) -> str:
     if not (0 < len(name) <= NAME_MAX and name.isprintable()):
         raise UsageError(f"a device name must have 1 to {NAME_MAX} printable characters")
     return name
-
-
-def _now() -> Millis:
-    return Millis(time.time_ns() // 1_000_000)

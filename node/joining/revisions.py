@@ -1,6 +1,5 @@
 """Signing and installing later revisions of a network file, including the upgrade to consensus rules 2."""
 
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
@@ -20,6 +19,7 @@ from node.network_spec.stage_revisions import check_keeps_stages
 from node.network_spec.timeline import calendar_of, era_start
 from node.output_files import output
 from node.peer_names import ID_DIGITS
+from pipeline.clock import wall_ms
 
 if TYPE_CHECKING:
     from node.network_spec.adoption import StoredChain
@@ -35,7 +35,7 @@ def next_revision(
 ) -> NetworkTerms:
     """Return the revision that follows the file `name`, with new bootstrap nodes if any. Raises UsageError."""
     _check_revisable(home, terms, name)
-    now = Millis(time.time_ns() // 1_000_000)
+    now = wall_ms()
     return replace(terms, sequence=terms.sequence + 1, issued=now, bootstrap=bootstrap or terms.bootstrap)
 
 
@@ -100,7 +100,7 @@ def plan_upgrade(home: Home, unlock_identity: Callable[[], KeyPair], era: int | 
             f"only the founder, {held.genesis.author.hex()[:ID_DIGITS]}, can sign the upgrade: ask its operator to "
             "run this command. If the founder's keys are lost, create a new network"
         )
-    now = Millis(time.time_ns() // 1_000_000)
+    now = wall_ms()
     if _is_fixed(home, held, held.adoption_era):
         when = format_time(era_start(held, held.adoption_era))
         raise CheckFailedError(f"{held.genesis.name} adopted rules 2 at {when}: there is nothing to upgrade")

@@ -1,13 +1,11 @@
 """Exporting, importing, testing and rotating a node's keys."""
 
 import os
-import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from consensus.ids import Millis
 from consensus.signing import KeyPair
 from node.config import Home
 from node.control.client import answers
@@ -26,6 +24,7 @@ from node.wallet.new_home import creating_home
 from node.wallet.passphrases import vault_bytes
 from node.wallet.rotation import rotate, update
 from node.wallet.vault import EraSecrets, Secrets, open_vault, seal_vault
+from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Chunk
 
 EXPORT_BYTES_MAX: Final = 1 << 20
@@ -135,7 +134,7 @@ def check_export(
                 f"{files.path(chunk.file)} cannot be read ({error.strerror}): the disk is failing"
             ) from error
 
-    now = Millis(time.time_ns() // 1_000_000)
+    now = wall_ms()
     found = check_exported_keys(now, name, exported, held, kept, read, lambda chunk: files.has(chunk.file))
     if home.eras.exists() and not era_keys(home, held.identity).is_restorable_from(exported.eras):
         found = add_voting_key_fault(found)

@@ -7,7 +7,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from consensus.ids import Millis
 from node.appliance import service
 from node.appliance.installed_versions import UpdateState, Versions
 from node.appliance.unit import EMPTIED, unit
@@ -21,6 +20,7 @@ from node.updates.preferences import request_update
 from node.updates.rollback import ProgramCheck
 from node.updates.status import UpdateStatus, update_status
 from pipeline import durable
+from pipeline.clock import wall_ms
 
 if TYPE_CHECKING:
     from node.health.calls import DaemonStatus
@@ -77,13 +77,13 @@ class UpdateControl:
                 "only root can check for releases: run the command with sudo, or use `lucid-node update status`"
             )
         with self._versions.lock():
-            self._updater(self._health_check(HEALTHY_S)).check(_now())
+            self._updater(self._health_check(HEALTHY_S)).check(wall_ms())
         return update_status(self._home, self._versions)
 
     def run(self, progress: WheelProgress, healthy_s: float = HEALTHY_S) -> UpdateStatus:
         """Install a release that is due, or roll back."""
         with self._versions.lock():
-            self._updater(self._health_check(healthy_s)).run(_now(), progress)
+            self._updater(self._health_check(healthy_s)).run(wall_ms(), progress)
         return update_status(self._home, self._versions)
 
     def request(self, version: str | None, progress: WheelProgress, on_wait: Callable[[], None]) -> UpdateStatus:
@@ -114,7 +114,7 @@ class UpdateControl:
             # the installed version's Python may have been removed
             known = versions.state() if versions.has(versions.running) else UpdateState()
             versions.store_state(replace(known, source=source))
-            self._updater(ProgramCheck(versions)).run(_now(), progress)
+            self._updater(ProgramCheck(versions)).run(wall_ms(), progress)
         if not can_manage_units():
             return False
         systemd_units.install(systemd_units.units(versions, home, self._socks(), healthy_s))
@@ -144,7 +144,3 @@ class UpdateControl:
             return bytes.fromhex(self._daemon_status()["node"])
         except (CommandError, OSError):
             return b""
-
-
-def _now() -> Millis:
-    return Millis(time.time_ns() // 1_000_000)

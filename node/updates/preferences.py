@@ -1,6 +1,5 @@
 """The owner's update preferences. The updater, which runs as root, reads them from the data directory."""
 
-import time
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated, ClassVar
@@ -13,6 +12,7 @@ from node.exits import UnavailableError, reason
 from node.input_files import read_input
 from node.ownership import as_owner
 from pipeline import durable
+from pipeline.clock import wall_ms
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +46,7 @@ def store_preferences(file: Path, wanted: UpdatePreferences) -> None:
 def request_update(file: Path, pinned: str | None = None) -> Millis:
     """Ask the updater to run now, and to stay at `pinned` if it is given. Return the time of the request."""
     known = load_preferences(file)
-    now = Millis(time.time_ns() // 1_000_000)
+    now = wall_ms()
     store_preferences(file, UpdatePreferences(pinned or known.pinned, now))
     return now
 

@@ -1,7 +1,6 @@
 """The publishers' actions on a release repository, and reading a release's viewer from one."""
 
 import tempfile
-import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
@@ -11,7 +10,6 @@ from typing import Final
 from securesystemslib.signer import CryptoSigner
 
 import consensus
-from consensus.ids import Millis
 from node.appliance.release_info import Release, RolloutStage, platform_of
 from node.exits import UnavailableError, UsageError, reason
 from node.updates import build, debian
@@ -19,6 +17,7 @@ from node.updates.tuf_client import ReleaseSource
 from node.updates.tuf_repository import KEYS, ReleaseRepository, public, signer
 from node.wallet.vault import Secrets, seal_vault
 from pipeline import durable
+from pipeline.clock import wall_ms
 
 STAGES: Final = ((0, 5), (24, 25), (72, 100))
 """The default rollout, as hours after publication and percent of nodes."""
@@ -102,7 +101,7 @@ def publish_release(
                 )
                 report(f"Wrote {packages[-1]}.")
     stages = tuple(RolloutStage(hours, percent) for hours, percent in request.stages)
-    now = Millis(time.time_ns() // 1_000_000)
+    now = wall_ms()
     number = max(now, *(1 + release.number for release in before), 0)  # also above those of withdrawn releases
     new = Release(version, number, now, stages, build.to_wheelhouses(houses))
     viewer = build.extract_viewer(own, cache / new.viewer)

@@ -1,6 +1,5 @@
 """The status of automatic updates. This module is quick to import, because every health check uses it."""
 
-import time
 from collections.abc import Iterator
 from typing import Final, TypedDict
 
@@ -9,6 +8,7 @@ from node.appliance.installed_versions import Versions
 from node.appliance.release_info import HOUR_MS
 from node.config import Home
 from node.updates.preferences import load_preferences
+from pipeline.clock import wall_ms
 
 REPORTED_MS: Final = 14 * 24 * HOUR_MS
 """How long a failed update is reported."""
@@ -77,7 +77,7 @@ def updates(home: Home) -> Iterator[Finding]:
     """Report a failed update, a failed check for updates, and an update that is waiting."""
     facts = update_status(home, Versions.ours())
     last = next(iter(facts["history"]), None)
-    if last is not None and last["why"] and time.time() * 1_000 - last["at"] < REPORTED_MS:
+    if last is not None and last["why"] and wall_ms() - last["at"] < REPORTED_MS:
         failed = ", ".join(last["failed"]) or "a release"
         yield Finding(
             "update.failed", f"{failed} failed its health check and was rolled back to {last['after']}: {last['why']}"

@@ -1,13 +1,11 @@
 """The backups page: destination, snapshots, and buttons to run a backup or a restore test."""
 
-import time
 from contextlib import suppress
 from typing import Final, TypedDict
 
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
-from consensus.ids import Millis
 from node.backup.cache import read_cached_snapshots
 from node.backup.calls import BACKUPS, BackupsArguments
 from node.backup.last_run import BackupAccount, load_backup_status, overdue_warning
@@ -19,6 +17,7 @@ from node.web.accounts import Scope
 from node.web.auth import Form, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import page, see_other
+from pipeline.clock import wall_ms
 
 router: Final = APIRouter()
 RELOAD_S: Final = 5
@@ -42,7 +41,7 @@ def backups(home: Home) -> _BackupsView:
             doing = ask(home.path, BACKUPS)["doing"]
     return {
         "to": config.backup_to,
-        "late": overdue_warning(account, Millis(time.time_ns() // 1_000_000)) if config.backup_to else None,
+        "late": overdue_warning(account, wall_ms()) if config.backup_to else None,
         "account": account,
         "copies": read_cached_snapshots(home.backups, account.place),
         "doing": doing,
