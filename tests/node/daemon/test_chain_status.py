@@ -74,9 +74,11 @@ def test_status_reflects_the_head_and_explains_leader_election(town: Town, parti
     assert [line for line in _chain({**facts, "silent_until_hour": 0}) if "not reached a peer with the chain" in line]
 
 
-def test_fallback_proposer_leads_a_network_without_weight() -> None:
+def test_fallback_proposer_leads_a_network_without_weight(monkeypatch: pytest.MonkeyPatch) -> None:
     fresh = Town(3)
     participant = fresh.up[0].participant
+    assert chain_status(participant, CALENDAR, fresh.now)["leader"] != participant.law.server.hex()
+    monkeypatch.setattr(participant, "leaders", lambda _state, _slot: ())  # founders always start with weight
     facts = chain_status(participant, CALENDAR, fresh.now)
     assert facts["head_slot"] == facts["final_hour"] == 0
     assert facts["leader"] == participant.law.server.hex()
