@@ -4,7 +4,6 @@ The files use tronweb's JSON format, so programs based on tronweb can sign the s
 """
 
 import json
-import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -28,6 +27,7 @@ from node.value_parsers import decode_text
 from node.wallet.describe_transaction import USDT
 from node.wallet.signers import SignerChoice, signer
 from pipeline import durable
+from pipeline.clock import wall_ms
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +41,7 @@ class TransactionFile:
 
 def check_signable(home: Home, raw: bytes, warn: Callable[[str], None]) -> None:
     """Raise CommandError if a transaction has expired, or `check_addresses` refuses it."""
-    if (until := read(raw).expires_ms) < time.time() * 1000:
+    if (until := read(raw).expires_ms) < wall_ms():
         raise UsageError(f"the transaction expired at {format_time(until)}: ask for a new one")
     check_addresses(home, raw, warn)
 

@@ -10,7 +10,6 @@ Long runs of empty blocks are not stored but computed when asked for, so a chain
 """
 
 import errno
-import fcntl
 import json
 import os
 from bisect import bisect_left
@@ -22,6 +21,7 @@ from typing import Any, Final, NamedTuple
 
 from consensus.ids import Address
 from node.exits import UnavailableError
+from node.file_lock import try_lock
 from node.sandbox.ledger import DAY_MS, BlockMoment, SandboxWorld, TransactionInfo, TransactionRefusedError, execute
 from node.sandbox.wire import HEADER, TRANSACTION, long, sha256
 from node.secp256k1 import address_of
@@ -91,10 +91,8 @@ class Sandbox:
         self.is_held = False
         """Whether pending transactions are kept out of new blocks."""
         self._file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
-        try:
-            fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError as error:
-            raise UnavailableError(f"another sandbox is using {path}: stop it, or choose another directory") from error
+        if not try_lock(self._file):
+            raise UnavailableError(f"another sandbox is using {path}: stop it, or choose another directory")
         for line in (kept := _lines(self._file)):
             what, *arguments = json.loads(line)
             getattr(self, f"_{what}")(*arguments)

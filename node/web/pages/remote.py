@@ -3,7 +3,7 @@
 import re
 from collections.abc import AsyncIterator, Mapping
 from contextlib import aclosing
-from typing import Final
+from typing import Any, Final
 
 from fastapi import APIRouter, Request
 from fastapi.responses import Response, StreamingResponse
@@ -48,7 +48,7 @@ async def render_remote(
     return page(request, "remote.html", status=409 if wrong else 200, **facts)
 
 
-def _activity(home: Home, shared: set[str], with_jobs: bool) -> dict[str, object]:
+def _activity(home: Home, shared: set[str], with_jobs: bool) -> dict[str, Any]:
     """Return the recordings that are not shared, and the jobs, which hold links and guests' messages. Blocks."""
     jobs = current_jobs(home.jobs) if with_jobs else []
     running = [job for job in jobs if not job.has_ended]
