@@ -20,7 +20,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
@@ -54,7 +54,9 @@ from node.tor.process import NoTorProcessError
 from node.tor.rotation import OnionKeys, RotatingOnion
 from node.tor.supervisor import open_tor
 from node.tor.transport import OnionTransport, multiaddr
-from node.tron.worker_client import Tron, create_client
+
+if TYPE_CHECKING:
+    from node.tron.worker_client import Tron
 from pipeline import durable
 
 SEED_BYTES = 32
@@ -271,13 +273,15 @@ async def is_listening(endpoint: Endpoint) -> bool:
         return False
 
 
-def tron_of(home: Home, config: Config, terms: NetworkTerms) -> Tron | None:
+def tron_of(home: Home, config: Config, terms: NetworkTerms) -> "Tron | None":
     """Return a TRON client, or None if no TRON nodes are configured. Raises UsageError if a URL would bypass tor."""
     nodes = config.tron_nodes.split()
     payouts = payouts_of(terms)
     genesis = None if payouts is None else payouts.tron
     if not nodes:
         return None
+    from node.tron.worker_client import create_client  # most users of this module need no TRON
+
     socks = None if carrier_of(home, terms) is Carrier.LOOPBACK else exit_socks_endpoint(home, config)
     # A request to loopback does not leave this machine, so it is allowed on every network.
     return create_client(nodes, socks, may_be_plain=True, directory=home.path, scans=home.scans, genesis=genesis)

@@ -131,9 +131,8 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     "trio_websocket": ("node/chain/jsonrpc/websocket.py", "node/sharing/"),
     "shtab": ("node/commands/completion.py",),
     **dict.fromkeys(("eth", "eth_bloom", "eth_keys", "eth_utils", "rlp", "trie"), ("node/chain/", "node/sandbox/")),
-    **dict.fromkeys(
-        ("coincurve", "eth_abi"), ("node/chain/", "node/sandbox/", "node/secp256k1.py", "node/tron/", "node/wallet/")
-    ),
+    "coincurve": ("node/chain/", "node/sandbox/", "node/secp256k1.py", "node/tron/", "node/wallet/"),
+    "eth_abi": ("node/abi.py", "node/chain/", "node/sandbox/"),
 }
 ENVIRONMENT: Final = (
     "node/config.py",

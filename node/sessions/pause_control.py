@@ -8,7 +8,7 @@ missing  written by the recorder: why it has no video; absent while it has
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from consensus.ids import SessionId
 from node.exits import UnavailableError, UsageError
@@ -17,7 +17,9 @@ from node.layout import Journals
 from node.net.nursery import bare_nursery
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.journal_lock import is_recording
-from node.sessions.recorder import Recorder
+
+if TYPE_CHECKING:  # the web UI only sends requests, and should not load the capture code
+    from node.sessions.recorder import Recorder
 
 PAUSE = "pause"
 RESUME = "resume"
@@ -30,7 +32,7 @@ VIDEO_S: Final = 3.0
 """How long `wait_for_video` lets the capture start again."""
 
 
-async def serve_pause_requests(recorder: Recorder, folder: Path) -> None:
+async def serve_pause_requests(recorder: "Recorder", folder: Path) -> None:
     """Apply the requests in a journal directory to its recorder and publish its state, until cancelled."""
     wanted = folder / "wanted"
     doing = folder / "doing"
@@ -52,7 +54,7 @@ async def serve_pause_requests(recorder: Recorder, folder: Path) -> None:
         missing.unlink(missing_ok=True)
 
 
-def _apply(recorder: Recorder, asked: str) -> None:
+def _apply(recorder: "Recorder", asked: str) -> None:
     if asked == PAUSE:
         recorder.pause()
     elif asked == RESUME:  # a partially written request matches no case
@@ -61,7 +63,7 @@ def _apply(recorder: Recorder, asked: str) -> None:
         recorder.stop.set()
 
 
-async def _publish_state(recorder: Recorder, doing: Path, missing: Path) -> None:
+async def _publish_state(recorder: "Recorder", doing: Path, missing: Path) -> None:
     reported = ""
     while True:
         does = PAUSED if recorder.is_quiet else RECORDING
@@ -72,13 +74,13 @@ async def _publish_state(recorder: Recorder, doing: Path, missing: Path) -> None
         await recorder.wait_pause_changed()
 
 
-async def _publish_missing(recorder: Recorder, missing: Path) -> None:
+async def _publish_missing(recorder: "Recorder", missing: Path) -> None:
     while True:
         _write_missing(recorder, missing)
         await recorder.wait_missing_changed()
 
 
-def _write_missing(recorder: Recorder, missing: Path) -> None:
+def _write_missing(recorder: "Recorder", missing: Path) -> None:
     with suppress(OSError):  # a full disk is handled where the recording is written
         if recorder.figures.missing:
             missing.write_text(recorder.figures.missing, errors="replace")

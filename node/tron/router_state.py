@@ -6,10 +6,8 @@ Every function here can raise UnavailableError.
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from eth_abi.abi import decode
-from eth_abi.exceptions import DecodingError
-
 from consensus.ids import Address
+from node.abi import AbiError, decode
 from node.exits import UnavailableError
 from node.tron.addresses import format_address
 from node.tron.reader import TronSimulator
@@ -31,7 +29,7 @@ async def read_router(
     try:
         if found.refusal is None:
             return decode(results, found.output)
-    except DecodingError:
+    except AbiError:
         pass
     raise UnavailableError(
         f"{format_address(router)} does not answer {function} like a payout router: check the address and tron.nodes"

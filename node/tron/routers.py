@@ -16,10 +16,8 @@ from functools import cache
 from importlib.resources import files
 from typing import Any, Final, NamedTuple
 
-from eth_abi.abi import decode, encode
-from eth_abi.exceptions import DecodingError
-
 from consensus.ids import Address, Digest, keccak256
+from node.abi import AbiError, decode, encode
 from node.amounts import format_amount
 from node.tron.addresses import format_address
 from node.tron.transactions import message_digest
@@ -219,7 +217,7 @@ def refusal(output: bytes) -> str:
     found = _refusals().get(output[:4])
     try:
         return "the contract rejects this call" if found is None else found[1](*decode(found[0], output[4:]))
-    except DecodingError:
+    except AbiError:
         return "the contract rejects this call"
 
 

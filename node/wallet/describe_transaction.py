@@ -3,10 +3,8 @@
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from eth_abi.abi import decode, encode
-from eth_abi.exceptions import DecodingError
-
 from consensus.ids import Address, keccak256
+from node.abi import AbiError, decode, encode
 from node.amounts import format_amount
 from node.console import format_time
 from node.tron.addresses import format_address
@@ -167,7 +165,7 @@ def _call(call: ContractCall, words: _Formatter) -> tuple[str, str]:
             continue
         try:
             decoded = decode(types, call.data[4:])
-        except DecodingError:
+        except AbiError:
             break
         if encode(types, decoded) == call.data[4:]:
             return describe(words, call, decoded)

@@ -37,13 +37,12 @@ def test_docs_list_every_released_and_imported_name() -> None:
     assert [(module, name) for module, name in sorted(NAMES) if not hasattr(import_module(module), name)] == []
     packages = "consensus|pipeline|node|netsim"
     taken = re.findall(rf"^from ((?:{packages})[\w.]*) import (.+)$", "\n".join(EXAMPLES), re.M)
-    assert {(module, name) for module, names in taken for name in names.split(", ")} <= NAMES
+    assert {(module, name) for module, names in taken for name in names.split(", ")} - {("node", "api")} <= NAMES
+    assert {name for module, name in NAMES if module == "node.api"} == set(import_module("node.api").__all__)
 
 
-async def test_example_output_matches_its_comments(tmp_path: Path) -> None:
-    """The examples run in a directory with a proof bundle, its network file, and the data directory of a running
-    node.
-    """
+async def test_example_output_matches_its_comments(tmp_path: Path, private_tor) -> None:
+    """The examples run beside a proof bundle, its network file, and the data directory of a running node."""
     released, homes = tmp_path / "released", Homes(tmp_path / "homes")
     packed = (RELEASED / "b870cf2.tar.zst").read_bytes()
     with zstandard.ZstdDecompressor().stream_reader(packed) as plain, tarfile.open(fileobj=plain, mode="r|") as whole:
@@ -55,6 +54,9 @@ async def test_example_output_matches_its_comments(tmp_path: Path) -> None:
     keys = ("--passphrase-file", str(released / "owner" / "passphrase"))
     bundle = ("--playable-passphrase-file", str(tmp_path / "phrase"), "--out", str(tmp_path / "playable.tar"))
     typed_here(released / "owner" / "home", *keys, "export", SCREEN, "--playable", *bundle)
+    (tmp_path / "notes.txt").write_text("to be recorded\n")
+    (tmp_path / "archive").mkdir(mode=0o700)
+    (tmp_path / "archive" / "torrc").write_text(private_tor.torrc)
     homes.make([0])
     (tmp_path / ".lucid").symlink_to(homes.path(0))
     environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT), "HOME": str(tmp_path)}
@@ -72,7 +74,7 @@ async def test_example_output_matches_its_comments(tmp_path: Path) -> None:
                     check=False,
                 )
             assert done.returncode == 0, f"{example}\n{done.stderr.decode()[-1000:]}"
-            remarks = re.findall(r"^print\(.*\)  # (.+)$", example, re.M)
+            remarks = re.findall(r"^.*\bprint\b.*\)  # (.+)$", example, re.M)
             assert remarks
             patterns = [re.escape(remark).replace("…", ".*") for remark in remarks]
             assert re.fullmatch("\n".join(patterns) + "\n", done.stdout.decode()), done.stdout.decode()

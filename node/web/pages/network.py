@@ -11,7 +11,6 @@ from node.control.client import ask
 from node.exits import CommandError, UsageError
 from node.health.calls import STATUS, DaemonStatus
 from node.joining.enrolment import join_network
-from node.joining.fetch import network_from
 from node.joining.link import read_link
 from node.network_spec.calls import EXPLAIN, CreditBreakdown
 from node.network_spec.membership import joined_network
@@ -55,6 +54,8 @@ def join(home: Home, data: bytes, replicas_gb: int) -> str:
 
     Blocks; raises UsageError or UnavailableError.
     """
+    from node.joining.fetch import network_from  # it loads the network stack, which no other page needs
+
     joined = network_from(data, "this", home, lambda _progress: None)
     join_network(home, joined, replicas_gb)
     return joined.terms.genesis.name

@@ -1,0 +1,33 @@
+"""The actions that Python programs use most, under one stable name. See docs/python.md."""
+
+from node.config import Home
+from node.proofs.export import ExportRequest, ExportResult, export
+from node.proofs.verify import VerifyRequest, VerifyResult, verify
+from node.sessions.recording.observer import RecordResult
+from node.sessions.recording.record import record
+from node.sessions.recording.request import RecordRequest
+from node.sharing.host.observer import IssuedInvitation, ShareResult
+from node.sharing.host.request import ShareRequest
+from node.sharing.host.share import share
+from node.wallet.new_home import create_home, unlock_home
+from pipeline.proofs.rights import Right
+
+__all__ = [
+    "ExportRequest",
+    "ExportResult",
+    "Home",
+    "IssuedInvitation",
+    "RecordRequest",
+    "RecordResult",
+    "Right",
+    "ShareRequest",
+    "ShareResult",
+    "VerifyRequest",
+    "VerifyResult",
+    "create_home",
+    "export",
+    "record",
+    "share",
+    "unlock_home",
+    "verify",
+]
