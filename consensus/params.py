@@ -185,7 +185,5 @@ def turn_ms(params: Params, rank: int, fallback: int = 0) -> int:
 
 
 def usual_hours(params: Params) -> int:
-    """Return over how many epochs a node's median work is taken to cap its credit: 24, or one era if that is
-    shorter.
-    """
+    """Return over how many epochs a node's median work is taken to cap its credit: 24, or one era if shorter."""
     return min(USUAL_HOURS, params.era_hours)

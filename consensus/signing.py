@@ -26,9 +26,7 @@ def digest(name: str, network: Network, message: bytes) -> Digest:
 
 @dataclass(frozen=True, slots=True)
 class KeyPair:
-    """An Ed25519 key pair. `public` is 32 bytes. `secret` is libsodium's 64 bytes (seed ‖ public) and is never
-    printed.
-    """
+    """An Ed25519 key pair. `public` is 32 bytes. `secret` is libsodium's 64 bytes (seed ‖ public), never printed."""
 
     public: bytes
     secret: bytes = field(repr=False)
@@ -48,9 +46,7 @@ class KeyPair:
 
 
 def verify(public: bytes, signature: bytes, name: str, network: Network, message: bytes) -> bool:
-    """Return whether a signature is valid for a message in a domain. A key or signature of the wrong size is
-    invalid.
-    """
+    """Return whether a signature is valid for a message in a domain. A key or signature of wrong size is invalid."""
     return verify_as_is(public, signature, domain(name, network) + message)
 
 

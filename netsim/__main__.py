@@ -62,9 +62,7 @@ INEFFECTIVE_FAULT: Final = (
 
 
 def perform(made: Any, what: Recipe, *, as_lines: bool = False) -> tuple[float, float, bool]:
-    """Run a simulation until it ends or is interrupted. Return wall seconds, CPU seconds and whether it was
-    interrupted.
-    """
+    """Run a simulation until it ends or is interrupted. Return wall seconds, CPU seconds and whether interrupted."""
     began = time.monotonic()
     spent = time.process_time()
     interrupted = False
@@ -138,9 +136,7 @@ def _run_and_report(
 
 
 def _network_options(base: Scenario, asked: str | None, written: str | None, beside: Path) -> dict[str, str]:
-    """Return the consensus parameters of a network file as options. A path in a scenario file is relative to that
-    file.
-    """
+    """Return a network file's consensus parameters as options. A path in a scenario file is relative to that file."""
     file = Path(asked) if asked else beside / written if written else None
     if file is None:
         return {}

@@ -27,9 +27,7 @@ CHUNK_S: Final = 300
 
 
 def calls_of(chunks: int, slot_s: float) -> dict[str, int]:
-    """Count the contract calls that a session's owner and storage nodes make, keyed by the names in
-    contracts/gas.json.
-    """
+    """Count the contract calls of a session's owner and storage nodes, keyed by the names in contracts/gas.json."""
     return {
         "LucidAnchors.open": 1,
         "LucidAnchors.head": int(chunks * CHUNK_S / slot_s) // HEAD_SLOTS,

@@ -190,9 +190,7 @@ def hunt(
 
 
 def save_failure(prey: FuzzResult, build: Build, folder: Path) -> tuple[Path, int, int]:
-    """Minimise a failed run's fault plan and write its replay file. Return the path and the new and old fault
-    counts.
-    """
+    """Minimise a failed run's fault plan and write its replay. Return the path and the new and old fault counts."""
     what = prey.recipe
     assert prey.broken is not None, "only a failed run can be saved"
     made, _ = replay.capture_minimal(what, build, prey.broken, prey.digest, SHRINK_RUNS)

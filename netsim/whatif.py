@@ -469,9 +469,7 @@ def _audits(network: NetworkDescription, chunk_mb: int, arriving: float) -> list
 
 
 def _lucid_a_year(run: Mapping[str, Any], row: str, of: int) -> float:
-    """Return the LUCID per node and year for a group of `of` nodes, extrapolated from the measured period of the
-    run.
-    """
+    """Return the LUCID per node and year for a group of `of` nodes, extrapolated from the run's measured period."""
     earned = next(one["lucid"] for one in run["table"] if one["strategy"] == row)
     counted_s = run["virtual_s"] * run["counted_slots"] / run["slots"]
     return float(earned / of * YEAR_S / counted_s)

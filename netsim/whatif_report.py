@@ -37,9 +37,7 @@ LABELS: Final[Mapping[str, str]] = {
     "kB/s a node": "kB/s per node",
     "LUCID a node-year": "LUCID per node-year",
 }
-"""Display labels for the names and units of estimates. The keys identify them in the JSON output and must not
-change.
-"""
+"""Display labels for the names and units of estimates. The keys identify them in JSON output and must not change."""
 
 
 def numbers(

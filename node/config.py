@@ -293,9 +293,7 @@ class Home:
 
 
 def home(option: str | None) -> Home:
-    """Return the data directory from --home, else LUCID_HOME, else ~/.lucid. Raise UsageError if it cannot be
-    resolved.
-    """
+    """Return the data directory from --home, else LUCID_HOME, else ~/.lucid. Raise UsageError if unresolvable."""
     named = option or value_parsers.file_name(os.environ.get("LUCID_HOME", ""))
     try:
         return Home(Path(named or _user_home() / ".lucid").absolute())

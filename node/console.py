@@ -109,9 +109,7 @@ class Console:
         _try_write(self.err, f"{_escape_controls(sentence)}\n")
 
     def confirm(self, question: str, undone: str, *, yes: bool) -> bool:
-        """Ask for confirmation on the terminal, unless `--yes` was given. Raise UsageError if prompting is
-        impossible.
-        """
+        """Ask for confirmation on the terminal, unless `--yes` is set. Raise UsageError if prompting is impossible."""
         if yes:
             return True
         if self.as_json or not sys.stdin.isatty():
@@ -171,9 +169,7 @@ def _json_default(value: object) -> object:
 
 @dataclass
 class Progress:
-    """A progress line with the amount, the rate and, if the total is known, the time left. It is updated at most 5
-    times a second.
-    """
+    """A progress line with amount, rate and, given a total, the time left. It is updated at most 5 times a second."""
 
     what: str
     unit: str

@@ -105,9 +105,7 @@ def _save_traceback(error: BaseException, folders: Sequence[Path]) -> str:
 
 @contextmanager
 def _handle_stop_signals(report: ErrorReporter) -> Iterator[None]:
-    """Handle SIGTERM and SIGHUP like Ctrl-C, so that the work can clean up; a signal that nohup ignores stays
-    ignored.
-    """
+    """Handle SIGTERM and SIGHUP like Ctrl-C, so work can clean up; a signal that nohup ignores stays ignored."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return
@@ -148,9 +146,7 @@ def _handle_stop_signals(report: ErrorReporter) -> Iterator[None]:
 
 
 def open_streams() -> None:
-    """Attach closed standard streams to /dev/null. Call this first, or the next file opened would take their
-    descriptors.
-    """
+    """Attach closed standard streams to /dev/null. Call it first, or the next open file takes their descriptors."""
     while (fd := os.open(os.devnull, os.O_RDWR)) < 3:
         os.set_inheritable(fd, True)
     os.close(fd)

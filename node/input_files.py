@@ -13,9 +13,7 @@ from node.exits import UnavailableError, UsageError, reason
 
 @contextmanager
 def open_input(name: str | Path, what: str) -> Iterator[BinaryIO]:
-    """Open a file for reading. Raise UnavailableError if it is unreadable, a directory, or a device, which may never
-    end.
-    """
+    """Open a file for reading. Raise UnavailableError if unreadable, a directory, or a device, which may never end."""
     try:
         with open(name, "rb") as file:
             if stat.S_ISCHR(os.fstat(file.fileno()).st_mode) and not file.isatty():

@@ -122,9 +122,7 @@ class WorkerClient:
             return 0
 
     async def _wake(self, worker: Child) -> None:
-        """Send SIGCONT periodically. A suspended worker would neither respond nor exit, and a running one ignores
-        it.
-        """
+        """Send SIGCONT periodically. A suspended worker would neither respond nor exit; a running one ignores it."""
         while True:
             await trio.sleep(STOPPED_S)
             worker.signal(signal.SIGCONT)

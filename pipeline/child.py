@@ -36,9 +36,7 @@ class Child:
         self.process.send_signal(number)
 
     async def wait(self) -> int:
-        """Wait for the exit status, which is negative if a signal killed the child. Only one task may wait at a
-        time.
-        """
+        """Wait for the exit status, negative if a signal killed the child. Only one task may wait at a time."""
         if self.process.returncode is None:
             await trio.lowlevel.wait_readable(self.pidfd)
         return self.process.wait()

@@ -14,13 +14,9 @@ from typing import Final, NamedTuple
 from consensus.ids import Millis
 
 POLL_S: Final = 1.0
-"""Maximum polling interval. A suspend is reported as lasting from the last poll before it to the first poll after
-it.
-"""
+"""Maximum polling interval. A suspend is reported to last from the last poll before it to the first poll after it."""
 NOTABLE_MS: Final = 100
-"""Smallest difference between clocks that is reported. NTP slews smaller offsets, which moves all three clocks
-alike.
-"""
+"""Smallest difference between clocks to report. NTP slews smaller offsets, which moves all three clocks alike."""
 
 _MS: Final = 1_000_000
 _TRIES: Final = 3

@@ -134,9 +134,7 @@ def _check_space(fd: int, folder: Path, size: int) -> None:
 
 
 def _link_into_place(hidden: Path, file: Path) -> None:
-    """Give a temporary file its final name. Unlike a plain rename, this never overwrites. Raises FileExistsError or
-    another OSError.
-    """
+    """Give a temporary file its final name, never overwriting as a rename would. Raises FileExistsError, OSError."""
     if _IS_WINDOWS:
         os.rename(hidden, file)  # on Windows a rename never overwrites
         return

@@ -44,9 +44,7 @@ class Keep(NamedTuple):
 
 
 class FetchBlocks(NamedTuple):
-    """Action: request blocks from a peer. `question` is a block locator, which lists IDs of blocks that this node
-    has.
-    """
+    """Action: request blocks from a peer. `question` is a block locator: the IDs of blocks that this node has."""
 
     peer: NodeId
     question: bytes

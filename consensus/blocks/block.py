@@ -97,9 +97,7 @@ class BlockBody:
 
     @property
     def is_busy(self) -> bool:
-        """Whether the block has records or transactions. If so, any leader of an earlier rank should have published
-        it.
-        """
+        """Whether it has records or transactions. If so, any leader of an earlier rank should have published it."""
         evidence = self.double_votes or self.double_proposals
         membership = self.registrations or self.pools or self.endorsements
         return any((self.votes, self.reports, evidence, membership, is_busy(self.payload)))
@@ -147,9 +145,7 @@ def vrf_input(network: Network, seed: Digest, slot: int) -> bytes:
 
 
 def next_seed(network: Network, seed: Digest, output: bytes) -> Digest:
-    """Return the random seed for leader election after a slot with a block, from the previous seed and the VRF
-    output.
-    """
+    """Return the random leader election seed after a slot with a block, from the previous seed and the VRF output."""
     return digest("seed", network, seed + output)
 
 
@@ -165,9 +161,7 @@ def headers_conflict(one: BlockHeader, other: BlockHeader) -> bool:
 
 @lru_cache(maxsize=32)
 def read_block(data: bytes) -> Block:
-    """Decode a block and check its structure and body digest, but no signatures. Raise MalformedError if it is
-    invalid.
-    """
+    """Decode a block and check its structure and body digest, but no signatures. Raise MalformedError if invalid."""
     if len(data) > BLOCK_BYTES_MAX:
         raise MalformedError(f"block is too long: the limit is {BLOCK_BYTES_MAX} bytes")
     block = unpack(Block, data)

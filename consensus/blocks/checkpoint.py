@@ -32,9 +32,7 @@ VOTED_MASK: Final = (1 << ACTIVE_HOURS) - 1
 
 
 class IncludedReport(NamedTuple):
-    """A node's epoch report that is in a block: the work that it proves, and the node or pool that proposed the
-    block.
-    """
+    """A node's epoch report in a block: the work that it proves, and the node or pool that proposed the block."""
 
     work: Work
     includer: bytes
@@ -251,9 +249,7 @@ def encoded_credits_digest(law: ConsensusConfig, encoded: bytes) -> Digest:
 
 
 def checkpoint_digest(law: ConsensusConfig, at: Checkpoint) -> Digest:
-    """Return the hash of a checkpoint's state. Its ten parts are hashed separately, so that each can be proven
-    alone.
-    """
+    """Return the hash of a checkpoint's state. Its ten parts are hashed separately, so each can be proven alone."""
     return digest_of_parts(law, part_digests(law, at))
 
 

@@ -145,9 +145,7 @@ def _settle(
 def _append_epochs(
     known: Mapping[bytes, tuple[int, ...]], more: Mapping[bytes, int], hour: int, first: int
 ) -> dict[bytes, tuple[int, ...]]:
-    """Append epoch `hour` to each node's or pool's list as often as `more` specifies, and drop epochs before
-    `first`.
-    """
+    """Append epoch `hour` to each node's or pool's list as often as `more` specifies, and drop those before `first`."""
     made = {entity: tuple(at for at in hours if at >= first) for entity, hours in known.items()}
     for entity, count in more.items():
         made[entity] = made.get(entity, ()) + (hour,) * count

@@ -126,17 +126,13 @@ def vote_signable(vote: Vote, network: Network) -> bytes:
 
 
 def vote_slot(params: Params, seed: Digest, hour: int, voter: NodeId) -> int:
-    """Return the slot in which a voter votes, given the seed at the start of the epoch. It is never the first or
-    last.
-    """
+    """Return the slot in which a voter votes, given the seed at the epoch's start. It is never the first or last."""
     lot = int.from_bytes(blake3(seed + voter).digest(8), "big")
     return hour * params.hour_slots + 1 + lot % (params.hour_slots - 2)
 
 
 def votes_conflict(one: Vote, other: Vote) -> bool:
-    """Return whether two votes conflict: they have the same target epoch, or one's span of epochs surrounds the
-    other's.
-    """
+    """Return whether two votes conflict: they share a target epoch, or one's span of epochs surrounds the other's."""
     if one.voter != other.voter or one == other:
         return False
     if one.target_hour == other.target_hour:
@@ -221,9 +217,7 @@ def next_electors(
 
 
 def select_era_voters(electors: Sequence[Voter], network: Network, seed: Digest) -> tuple[Voter, ...]:
-    """Return the voters of an era, sorted by node ID: all electors (nodes admitted to vote), or a random 512 of
-    them.
-    """
+    """Return the voters of an era, sorted by node ID: all electors (nodes admitted to vote), or 512 random ones."""
     if len(electors) <= ERA_LOT:
         return tuple(sorted(electors))
     drawn = sorted(electors, key=lambda voter: digest("lot", network, seed + voter.node))

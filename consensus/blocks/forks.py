@@ -65,9 +65,7 @@ class BlockTree:
         self._leaves[parent].children.append(state.id)
 
     def justify(self) -> Point:
-        """Start the fork choice at the highest justified (quorum-approved) checkpoint of any branch. Call once per
-        epoch.
-        """
+        """Start fork choice at the highest justified (quorum-approved) checkpoint of any branch. Call once an epoch."""
         for leaf in self._leaves.values():
             found = leaf.state.justified
             if found.block in self._leaves and (found.hour, self.justified.block) > (self.justified.hour, found.block):

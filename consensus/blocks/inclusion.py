@@ -43,9 +43,7 @@ class InvalidBlockError(LucidError):
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """A network's consensus configuration and its verification functions, which a simulation replaces with cached
-    ones.
-    """
+    """A network's consensus configuration and verification functions, which a simulation replaces with cached ones."""
 
     law: ConsensusConfig
     verify: Callable[[bytes, bytes, bytes], bool]
@@ -247,9 +245,7 @@ def _is_expelled(state: State, entity: bytes) -> bool:
 
 
 def era_keys(state: State, node: NodeId) -> list[bytes]:
-    """Return the distinct signing keys (one per era) that a node had as a voter in the checkpoints that `state`
-    retains.
-    """
+    """Return a node's distinct signing keys (one per era) as a voter in the checkpoints retained by `state`."""
     return [*dict.fromkeys(key for at in (state.at_final, *state.recent) for voter, key in at.voters if voter == node)]
 
 

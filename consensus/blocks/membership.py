@@ -137,9 +137,7 @@ def _choose_voters(law: ConsensusConfig, made: Checkpoint, roster: Roster, at_fi
 
 
 def candidates(at: Checkpoint, hour: int) -> list[Candidate]:
-    """Return the members of a checkpoint's registry with their uptime and work, for a term that starts at epoch
-    `hour`.
-    """
+    """Return the members of a checkpoint's registry with their uptime and work, for a term starting at epoch `hour`."""
     made = []
     settled_to = at.tally.hours[-1].hour + 1 if at.tally.hours else 0
     for node, member in at.registry.members.items():

@@ -131,9 +131,7 @@ def _lists(at: _CheckpointKey) -> tuple[ListCommitment, ListCommitment]:
 
 
 def recipient_of(state: State, entity: bytes) -> Address:
-    """Return the reward address of a node or pool, or the placeholder NOBODY for a founder that has not registered
-    yet.
-    """
+    """Return the reward address of a node or pool, or the placeholder NOBODY for a founder not yet registered."""
     registry = state.checkpoint.registry
     known = registry.pools.get(entity) or registry.members.get(NodeId(entity))
     return NOBODY if known is None else known.address
@@ -155,9 +153,7 @@ def payout_of(
 
 
 def count_credited_entities(state: State) -> int:
-    """Count the nodes and pools with credited work in the last fully accounted epoch. This is N in the reward
-    formula.
-    """
+    """Count nodes and pools with credited work in the last fully accounted epoch. It is N in the reward formula."""
     checkpoint = state.checkpoint
     hours = checkpoint.tally.hours
     entities = checkpoint.registry.entities

@@ -39,9 +39,7 @@ RECENT: Final = 4
 
 
 class PublishedSlot(NamedTuple):
-    """A slot with a block: its ranked leaders, the rank that published, and the skipped ranks proven to have
-    published.
-    """
+    """A slot with a block: its ranked leaders, the publishing rank, and the skipped ranks proven to have published."""
 
     slot: int
     drawn: tuple[bytes, ...]
@@ -73,13 +71,9 @@ class State:
     happened: EpochChanges
     """The changes made in the current epoch."""
     published: tuple[PublishedSlot, ...] = ()
-    """The recent slots whose skipped leaders have not been counted as missing yet, since they may still prove
-    otherwise.
-    """
+    """The recent slots whose skipped leaders are not counted as missing yet, since they may still prove otherwise."""
     publishers: tuple[tuple[int, bytes], ...] = ()
-    """The slot and proposer of each block within the longest cooldown, the time for which a proposer cannot lead
-    again.
-    """
+    """The slot and proposer of each block within the longest cooldown, during which a proposer cannot lead again."""
     payload: Digest = GENESIS_PAYLOAD
     """The execution layer's hash of the last block's payload."""
     granted: tuple[Address, ...] = ()

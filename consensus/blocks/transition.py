@@ -132,9 +132,7 @@ def _apply_votes(rules: Rules, state: State, body: BlockBody) -> tuple[EpochChan
 
 
 def _apply_quorum(happened: EpochChanges, source: Point, target: Point) -> EpochChanges:
-    """Record that a quorum voted from `source` to `target`: justify the target, and finalise a source one epoch
-    earlier.
-    """
+    """Record a quorum's vote from `source` to `target`: justify the target, and finalise a source one epoch earlier."""
     is_next = target.hour == source.hour + 1
     final = source if is_next and source.hour > happened.final.hour else happened.final
     justified = {hour: block for hour, block in happened.justified.items() if hour >= final.hour}

@@ -99,9 +99,7 @@ def encode_sections(parts: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def split(data: bytes) -> list[bytes]:
-    """Split a checkpoint file into sections. Raise MalformedError if it is truncated, too long or of another
-    version.
-    """
+    """Split a checkpoint file into sections. Raise MalformedError if truncated, too long or of another version."""
     if data[: len(MAGIC) - 1] != MAGIC[:-1]:
         raise MalformedError("not a checkpoint file: use a file written by `lucid-node checkpoint save`")
     if data[: len(MAGIC)] != MAGIC:

@@ -33,9 +33,7 @@ class FinalChain:
         self._succession = Succession(law, self.root, stored)
         self._law = law
         self._seeds: list[tuple[int, Digest]] = []
-        """The (slot, seed) of final blocks before the tree's root. Blocks from before the last start are not
-        included.
-        """
+        """The (slot, seed) of final blocks before the tree's root. Blocks from before the last start are omitted."""
 
     def advance(
         self,

@@ -56,9 +56,7 @@ Verify: TypeAlias = Callable[[bytes, bytes, bytes], bool]
 PROOF_BYTES_MAX: Final = 512 << 20
 """Enough for 70 years of mainnet with 512 voters, at one handover per era."""
 HAND_OVERS_MAX: Final = 1 << 18
-"""A handover takes at least two epochs, so this lasts for 59 years of mainnet even if the voters never stop
-changing.
-"""
+"""A handover takes at least two epochs, so this lasts 59 years of mainnet even if the voters never stop changing."""
 HEADERS_MAX: Final = 1 << 19
 """Two years of mainnet, measured from a session's first anchor to a final checkpoint after its last."""
 VOTER_BYTES: Final = 64
@@ -221,9 +219,7 @@ def spell_voters(voters: Iterable[Voter]) -> bytes:
 
 
 def genesis_trust(law: ConsensusConfig) -> TrustPoint:
-    """Return the default starting point for verifying proofs: the genesis, where the founders vote with identity
-    keys.
-    """
+    """Return the default starting point for verifying proofs: the genesis, where founders vote with identity keys."""
     return TrustPoint(
         law.network,
         law.server,
@@ -235,9 +231,7 @@ def genesis_trust(law: ConsensusConfig) -> TrustPoint:
 
 
 def checkpoint_trust(law: ConsensusConfig, at: Checkpoint) -> TrustPoint | None:
-    """Return a starting point for verifying proofs at a checkpoint known to be final, or None while the voters
-    change.
-    """
+    """Return a starting point for proofs at a checkpoint known to be final, or None while the voters change."""
     if at.voters != at.successors:
         return None
     return TrustPoint(law.network, law.server, at.hour, at.block, spell_voters(at.voters), at.voters_rules)
@@ -360,9 +354,7 @@ def _check_votes(one: Certificate, shown: _Verified, trust: TrustPoint, verify: 
 
 
 def _check_headers(headers: Sequence[BlockHeader], final: Point, network: Network) -> Digest:
-    """Check that the headers form a chain ending at `final`, or raise InvalidProofError. Return the first block's
-    ID.
-    """
+    """Check that headers form a chain ending at `final`, or raise InvalidProofError. Return the first block's ID."""
     names = [block_id(header, network) for header in headers]
     for parent, header in zip(names, headers[1:], strict=False):
         if header.parent != parent:

@@ -69,9 +69,7 @@ def _link(vote: Vote) -> tuple[Point, Point, Digest]:
 
 @dataclass
 class _ProofInputs:
-    """The votes and voter sets collected from a series of blocks, and the headers from the block to be proven
-    onwards.
-    """
+    """Votes and voter sets collected from successive blocks, and the headers from the block to be proven onwards."""
 
     sets: dict[int, tuple[tuple[Voter, ...], tuple[Voter, ...]]] = field(default_factory=dict)
     """The voters and their successors, by epoch."""
@@ -113,9 +111,7 @@ class _ProofInputs:
         return None
 
     def finality(self, hour: int, server: NodeId) -> Finality | None:
-        """Return the certificates that finalise an epoch's checkpoint, or None unless a single voter set finalised
-        it.
-        """
+        """Return the certificates that finalise an epoch's checkpoint, or None unless one voter set finalised it."""
         first = self.certificate(hour, server)
         second = self.certificate(hour + 1, server)
         if first is None or second is None or second.origin != first.point:

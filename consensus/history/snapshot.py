@@ -53,9 +53,7 @@ _NAMES: Final = 5
 
 
 class Rows(NamedTuple):
-    """An encoded state snapshot, and the per-epoch credits (each node's accepted work) that are stored in separate
-    rows.
-    """
+    """An encoded state snapshot, and the per-epoch credits (each node's accepted work) stored in separate rows."""
 
     snapshot: bytes
     hours: Mapping[Digest, EpochCredits]
@@ -168,9 +166,7 @@ class Snapshots:
         self._credits = frozenset[Digest]()
 
     def load(self) -> tuple[State, Point] | None:
-        """Load the snapshot and its checkpoint. Return None if it is missing or unreadable, to start from the
-        genesis.
-        """
+        """Load the snapshot and its checkpoint. Return None if missing or unreadable, to start from the genesis."""
         row = self._stored("snapshot", LAST)
         if row is None:
             return None
@@ -250,9 +246,7 @@ def _tally(
     before: Checkpoint | None,
     credits_of: Callable[[Digest], bytes | None],
 ) -> Tally:
-    """Load the per-epoch work credits with the given digests and sum them, reusing the previous checkpoint's sums if
-    possible.
-    """
+    """Sum the stored per-epoch work credits with these digests, reusing the previous checkpoint's sums if possible."""
     if len(names) > law.params.window_hours or len({*names}) < len(names):
         raise MalformedError("snapshot lists credits twice, or more credits than fit in the window")
     if before is not None and names and names == (*before.credit_digests, names[-1])[-len(names) :]:

@@ -78,9 +78,7 @@ class Succession:
             yield from self._prove_snapshot(self._wanted, chain, head.final.block)
 
     def _prove_snapshot(self, wanted: Digest, chain: list[tuple[Block, State]], final: Digest) -> Iterator[Keep]:
-        """Yield the proof of the first block after the snapshot, or retain its blocks until the current voters
-        finalise.
-        """
+        """Yield a proof of the first block after the snapshot, or retain its blocks until current voters finalise."""
         proof = prove(self._trust, chain, wanted, self._known or ())
         if proof is not None:
             yield Keep(PROOF, (LAST,), proof_row(proof))

@@ -191,9 +191,7 @@ class ConsensusParticipant:
 
     @property
     def is_behind(self) -> bool:
-        """Whether more epochs have passed since the head block than one step can process. Nothing is validated
-        meanwhile.
-        """
+        """Whether more epochs have passed since the head than one step can process. Nothing is validated meanwhile."""
         return not self._known.is_near(self._head or self.head(), self._slot)
 
     def _approach(self, now: Millis) -> list[ConsensusAction]:
@@ -204,9 +202,7 @@ class ConsensusParticipant:
         return [Wake(("approach",), Millis(now + EMPTY_PAUSE_MS))]
 
     def set_clock_status(self, *, is_on_time: bool) -> None:
-        """Record whether the local clock agrees with the network. Signing requires this, and it is assumed
-        initially.
-        """
+        """Record whether the local clock agrees with the network. Signing requires this; it is assumed initially."""
         self.is_on_time = is_on_time
 
     # This node's duties
@@ -259,9 +255,7 @@ class ConsensusParticipant:
         return [BuildPayload(self._call, payload_attributes(state, slot, entity), state)]
 
     def mempool_changed(self, *, is_empty: bool) -> None:
-        """Record whether transactions are pending. If they are at the start of a slot, ranks after the first may
-        publish.
-        """
+        """Record whether transactions are pending. If they are at a slot's start, ranks after the first may publish."""
         self.pools.transactions_wait = not is_empty
 
     def awaits_payload(self, call: int) -> bool:
@@ -269,9 +263,7 @@ class ConsensusParticipant:
         return call in self._building
 
     def on_payload_built(self, now: Millis, call: int, name: Digest, payload: bytes) -> list[ConsensusAction]:
-        """Complete a proposal with its transactions: sign the header, persist the signing journal and broadcast the
-        block.
-        """
+        """Complete a proposal with transactions: sign the header, store the signing journal and broadcast the block."""
         if not self.awaits_payload(call):
             return []  # its slot is over
         state, slot, rank, entity = self._building.pop(call)
@@ -336,9 +328,7 @@ class ConsensusParticipant:
         return self.signatory.forget_erased() + (self.on_work_proven(self._call, bytes(16)) if is_free else wanted)
 
     def on_work_proven(self, call: int, nonce: bytes) -> list[ConsensusAction]:
-        """Broadcast this node's registration once its proof of work (a `Prove` action) is done. Ignore a superseded
-        call.
-        """
+        """Broadcast this node's registration after its proof of work (a `Prove` action). Ignore a superseded call."""
         signed = None if self.signatory is None else self.signatory.finish_registration(call, nonce)
         if signed is None:
             return []
@@ -389,9 +379,7 @@ class ConsensusParticipant:
         return Acceptance.REJECT, [Notify(RecordRefused(topic, reason))]
 
     def next(self) -> tuple[State, int]:
-        """Return the state and slot of the next possible block. Ignore the newest votes, as a new head costs
-        O(blocks).
-        """
+        """Return the state and slot of the next possible block. Ignore the newest votes: a new head costs O(blocks)."""
         head = self._head or self.head()
         if self.is_behind:
             slot = self._known.latest_state(head).slot + 1
@@ -443,9 +431,7 @@ class ConsensusParticipant:
         return Acceptance.ACCEPT, [] if self.signatory is None else self.signatory.observe_vote(public, signed)
 
     def _count(self, signed: SignedVote, *, is_placed: bool = True) -> None:
-        """Queue a validly signed vote for inclusion in a block, and count it in the fork choice if its target is
-        known.
-        """
+        """Queue a validly signed vote for a block, and count it in the fork choice if its target is known."""
         vote = signed.vote
         self.pools.add_vote(signed)
         if vote.voter in self.pools.double_votes:
@@ -512,9 +498,7 @@ class ConsensusParticipant:
         return out
 
     def on_payload_executed(self, now: Millis, call: int, *, valid: bool) -> list[ConsensusAction]:
-        """Handle the execution result: if the payload is valid, add the block and process the records that waited for
-        it.
-        """
+        """Handle the execution result: add the block if its payload is valid, and process records waiting for it."""
         block, data, state, is_late = self._executing.pop(call)
         if block.header.parent not in self.tree:
             return []  # a checkpoint finalised in the meantime conflicts with it
@@ -557,9 +541,7 @@ class ConsensusParticipant:
         return out
 
     def _follow(self, slot: int) -> list[ConsensusAction]:
-        """At the start of a slot, update the justified checkpoint if an epoch begins, and prune to the final
-        checkpoint.
-        """
+        """At a slot's start, update the justified checkpoint if an epoch begins, and prune to the final checkpoint."""
         hour = slot // self.params.hour_slots
         if hour > self._hour:
             self._hour = hour
@@ -596,9 +578,7 @@ class ConsensusParticipant:
         )
 
     def serve_blocks(self, asked: bytes) -> bytes:
-        """Return the blocks of this node's branch that a requester is missing. Raise MalformedError for a bad
-        locator.
-        """
+        """Return the blocks of this node's branch that a requester lacks. Raise MalformedError for a bad locator."""
         path = [state.id for state in self.tree.ancestors(self.head().id)]
         return catchup.blocks_after_locator(asked, self.finalised.past, path[::-1], self.block)
 

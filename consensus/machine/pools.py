@@ -92,9 +92,7 @@ class RecordPools:
         return _insert_new(self.reports, key, signed)
 
     def omits_report(self, rules: Rules, head: State) -> bool:
-        """Return whether the head omits a report that it could have included and that had been pending for a long
-        time.
-        """
+        """Return whether the head omits a report that it could have included and that had long been pending."""
         long_held = (report for key, report in self.reports.items() if self.heard_at[key] < head.slot - OMISSION_SLOTS)
         return any(isinstance(check_report(rules, head, head.slot, report), IncludedReport) for report in long_held)
 
@@ -209,9 +207,7 @@ def _is_fresh(state: State, one: Registration) -> bool:
 
 
 class _Includable(NamedTuple):
-    """Iterators over the pending records that a block could include, for each kind that makes a block worth
-    publishing.
-    """
+    """Iterators over pending records that a block could include, for each kind that makes a block worth publishing."""
 
     votes: Iterator[SignedVote]
     reports: Iterator[SignedReport]

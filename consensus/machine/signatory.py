@@ -63,9 +63,7 @@ class LocalKeys:
     retire: Callable[[Collection[bytes]], None] = lambda _named: None
     """Called periodically with the era keys that the chain still refers to. Older keys are no longer needed."""
     has_signed: bool = False
-    """Whether the keys have signed on this chain before. If so and there is no journal, they signed on another
-    computer.
-    """
+    """Whether the keys have signed on this chain. If so and there is no journal, they signed on another computer."""
 
 
 class Signatory:
@@ -94,9 +92,7 @@ class Signatory:
         """Set by the operator to vote after a restore although `unconfirmed` voters remain."""
 
     def start(self) -> list[ConsensusAction]:
-        """Return the rows to persist at startup. They suspend signing if the keys have signed before but have no
-        journal.
-        """
+        """Return the rows to persist at startup. They suspend signing if the keys have signed but have no journal."""
         is_restored = self.own.has_signed and not self._journals
         return [self._abstain(self._since // self.law.params.hour_slots + 1)] if is_restored else []
 
@@ -105,9 +101,7 @@ class Signatory:
         self.is_doubled = True
 
     def is_listening(self, slot: int) -> bool:
-        """Return whether the node must not sign in a slot, because it has just started or its key is in use
-        elsewhere.
-        """
+        """Return whether the node must not sign in a slot, as it has just started or its key is in use elsewhere."""
         return self.is_doubled or slot <= self._since + LISTEN_SLOTS
 
     def silence(self, state: State) -> Silent | None:
@@ -136,9 +130,7 @@ class Signatory:
         return max(0, needed - len(signed | others.intersection(at.expelled)))
 
     def _abstain(self, hour: int) -> Keep:
-        """Suspend votes and proposals until the end of an epoch, even across restarts, to detect a duplicate
-        process.
-        """
+        """Suspend votes and proposals until an epoch ends, even across restarts, to detect a duplicate process."""
         kept = self._journals.get(("journal", SILENCE), FRESH)
         last = (hour + 1) * self.law.params.hour_slots - 1
         made = replace(kept, target_hour=max(kept.target_hour, hour), slot=max(kept.slot, last))
@@ -282,9 +274,7 @@ class Signatory:
         return SignedRegistration(one, self.own.identity.sign_as_is(registration_signable(one, self.law.network)))
 
     def observe_vote(self, public: bytes, signed: SignedVote) -> list[ConsensusAction]:
-        """Check a received vote. If it is signed with this node's key, update the journal or detect a duplicate
-        process.
-        """
+        """Check a received vote. If signed with this node's key, update the journal or detect a duplicate process."""
         signer = self._signer(public) if signed.vote.voter == self.own.node else None
         if signer is None:
             return []

@@ -53,9 +53,7 @@ class StateCache:
         return self._followed.get(state.id, state)
 
     def is_near(self, state: State, slot: int) -> bool:
-        """Return whether the state at `slot` is cheap to compute: at most EMPTY_HOURS epochs without blocks remain to
-        process.
-        """
+        """Return whether the state at `slot` is cheap to compute: at most EMPTY_HOURS blockless epochs remain."""
         size = self._rules.law.params.hour_slots
         return slot // size <= self.latest_state(state).slot // size + EMPTY_HOURS
 

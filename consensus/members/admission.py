@@ -157,18 +157,14 @@ def check_pool_shape(pool: PoolRegistration) -> None:
 
 
 def work_of(network: Network, node: NodeId, checkpoint: Digest, nonce: bytes) -> int:
-    """Return the hash for a 16-byte nonce. A proof needs a hash below 2²⁵⁶ ÷ difficulty. Costs 64 MiB and about 60
-    ms.
-    """
+    """Return the hash for a 16-byte nonce. A proof needs a hash below 2²⁵⁶ ÷ difficulty. Costs 64 MiB and ~60 ms."""
     password = blake3(domain("admission", network) + node + checkpoint).digest()
     made = crypto_pwhash_alg(32, password, nonce, PASSES, MEMORY_BYTES, crypto_pwhash_ALG_ARGON2ID13)
     return int.from_bytes(made, "big")
 
 
 def is_proof(network: Network, node: NodeId, checkpoint: Digest, nonce: bytes, difficulty: int) -> bool:
-    """Return whether a nonce meets a difficulty, given in expected hashes. Any nonce meets a difficulty of 1 or
-    less.
-    """
+    """Return whether a nonce meets a difficulty, in expected hashes. Any nonce meets a difficulty of 1 or less."""
     return difficulty <= 1 or is_enough(work_of(network, node, checkpoint, nonce), difficulty)
 
 

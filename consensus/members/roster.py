@@ -42,9 +42,7 @@ class LastSeen(NamedTuple):
     seen_by: int = 0
     """The epoch after that of its last vote, block, report or registration."""
     missed: int = 0
-    """The epochs since then in which the others finalised a checkpoint. A halt of the whole network counts against
-    nobody.
-    """
+    """The epochs since then in which others finalised a checkpoint. A network-wide halt counts against nobody."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -59,9 +59,7 @@ def uniform(start: bytes, entity: bytes) -> int:
 
 
 def draw_key(number: int, weight: int) -> int:
-    """Return a candidate's sort key in a leader election, from its random number and positive weight. The lowest
-    wins.
-    """
+    """Return a candidate's sort key in a leader election, from its random number and positive weight. Lowest wins."""
     return (_WHOLE - log2fix(number) << 64) // weight
 
 
@@ -130,8 +128,6 @@ def _sortition(start: bytes, weights: Mapping[bytes, int], resting: Collection[b
 
 
 def _by_tiers(start: bytes, able: Mapping[bytes, int]) -> tuple[bytes, ...]:
-    """Return the leaders with the highest values in `able`, breaking ties by each one's random number in this
-    election.
-    """
+    """Return the leaders with the highest values in `able`, breaking ties by their random numbers in this election."""
     keys = [(-tier, uniform(start, entity), entity) for entity, tier in able.items()]
     return tuple(entity for _, _, entity in nsmallest(RANKS, keys))

@@ -100,9 +100,7 @@ class EpochCredits:
         return ((name, Credit(*numbers)) for name, *numbers in _ENTRY.iter_unpack(self.packed))
 
     def witnessed(self) -> Iterator[tuple[bytes, int]]:
-        """Yield each ID with the MB that its witnesses observed, sorted by ID. This is three times faster than
-        `entries`.
-        """
+        """Yield each ID with the MB that its witnesses observed, sorted by ID; three times faster than `entries`."""
         return _WITNESSED.iter_unpack(self.packed)
 
     def get(self, name: bytes) -> Credit | None:

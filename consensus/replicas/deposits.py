@@ -143,9 +143,7 @@ def discrepancy(receipt: Receipt, deposit: Deposit, slot: int, slots_max: int) -
 
 
 def term(hour: int, hour_slots: int, era_hours: int, overlap_hours: int) -> tuple[int, int]:
-    """Return the half-open slot range of a receipt issued in an epoch: to the end of the era, plus a renewal
-    overlap.
-    """
+    """Return the half-open slot range of a receipt issued in an epoch: to the era's end, plus a renewal overlap."""
     era_end = (hour // era_hours + 1) * era_hours
     return hour * hour_slots, (era_end + overlap_hours) * hour_slots
 

@@ -106,9 +106,7 @@ def encode_payload(events: Sequence[PayloadEvent], block: bytes) -> bytes:
 
 
 def split(payload: bytes) -> tuple[tuple[PayloadEvent, ...], bytes]:
-    """Split a payload into its session events, if it has any, and its execution block. Raise MalformedError if
-    invalid.
-    """
+    """Split a payload into its session events, if any, and its execution block. Raise MalformedError if invalid."""
     if payload[:1] != WITH_EVENTS:
         return (), payload[1:]
     begins = 1 + LENGTH_BYTES

@@ -106,9 +106,7 @@ def apply_seed(storage: Storage, slot: int, seed: Digest) -> Storage:
 
 
 def payable_sessions(storage: Storage, slot: int, hour_slots: int) -> tuple[ClosedSession, ...]:
-    """Return the closed sessions that a slot's block reward is based on, given the storage state at the slot's
-    start.
-    """
+    """Return the closed sessions that a slot's block reward is based on, given the storage state at its start."""
     closed = slot - paid_slots(hour_slots)
     if closed <= 0:
         return ()
@@ -202,9 +200,7 @@ def _add_holders(
     rooms: Sequence[int],
     network: Network,
 ) -> StoredSession:
-    """Record an account's claim to store replicas, for each chunk for which the placement seed selected one of its
-    nodes.
-    """
+    """Record an account's claim to store replicas, for each chunk whose placement seed selected one of its nodes."""
     nodes = [member for member in accounts.get(one.holder, ()) if member.entity != known.owner]
     if not nodes or one.replica >= REPLICAS:
         return known
@@ -229,9 +225,7 @@ def _add_holders(
 def _count_challenge(
     known: StoredSession, one: ReplicaShown, accounts: Mapping[Address, list[Member]]
 ) -> StoredSession:
-    """Count a passed storage challenge if both parties store the chunk and are neither one node nor in the same
-    pool.
-    """
+    """Count a passed storage challenge if both parties store the chunk and are neither one node nor in one pool."""
     if one.number >= len(known.chunks):
         return known
     holders = dict(known.chunks[one.number].holders)

@@ -36,9 +36,7 @@ class BlockReward(NamedTuple):
 
 
 class ListCommitment(NamedTuple):
-    """A commitment to an epoch's work credits or an era's voters: the epoch or era, and the list's Merkle root and
-    length.
-    """
+    """Commits to an epoch's work credits or an era's voters: the epoch or era, with the list's Merkle root and size."""
 
     number: int
     root: Digest

@@ -69,9 +69,7 @@ class Split(NamedTuple):
 
 
 class Books(NamedTuple):
-    """The amounts carried between payout periods: the reserve fund (`vault`), its next savings goal, and unpaid
-    money.
-    """
+    """Amounts carried between payout periods: the reserve fund (`vault`), its next savings goal, and unpaid money."""
 
     vault: int = 0
     goal: int = 1
@@ -88,9 +86,7 @@ class MonthClose(NamedTuple):
     stimulus: int
     """The amount that the reserve fund (holdings vault) released because it reached a savings goal."""
     distributable: int
-    """The income's share for token holders, plus the reserve fund's release and the last period's rounding
-    remainder.
-    """
+    """Token holders' share of the income, plus the reserve fund's release and the last period's rounding remainder."""
     entitlements: Mapping[Address, int]
     """Gross amounts that reach their holder's minimum, ordered by address: the leaves of the period's Merkle tree."""
     books: Books
@@ -166,9 +162,7 @@ def shares(distributable: int, snapshot: Mapping[Address, int]) -> dict[Address,
 
 
 def rate(distributable: int, supply: int) -> int:
-    """Return µUSDT per whole LUCID, rounded down, for display. `supply` is the positive sum of a snapshot's
-    balances.
-    """
+    """Return µUSDT per whole LUCID, rounded down for display. `supply` is a snapshot's positive sum of balances."""
     return distributable * LUCID // supply
 
 

@@ -91,9 +91,7 @@ class SlotWork(NamedTuple):
 
 
 def paid_slots(hour_slots: int) -> int:
-    """Return the number of slots from a session's closing to the block reward for it: two epochs, but at least 60
-    slots.
-    """
+    """Return the number of slots from a session's closing to its block reward: two epochs, but at least 60 slots."""
     return max(PAID_SLOTS_MIN, PAID_HOURS * hour_slots)
 
 

@@ -70,9 +70,7 @@ class ClockJumped(NamedTuple):
 
 
 class SharedConsensusSetup:
-    """The data that all simulated nodes share: consensus parameters, keys derived from the seed and verification
-    caches.
-    """
+    """Data shared by all simulated nodes: consensus parameters, keys derived from the seed and verification caches."""
 
     def __init__(self, seed: int, nodes: int, founders: int, params: Params, rules_2_era: int | None = None) -> None:
         self.seed = seed

@@ -302,9 +302,7 @@ class Circuits:
             pipe.twin.latency += more_ms
 
     def cut(self, name: str, sources: frozenset[int], targets: frozenset[int], nodes: list[Node]) -> None:
-        """Block traffic from `sources` to `targets` until `heal`. Connections across the cut break, except in lossy
-        mode.
-        """
+        """Block traffic from `sources` to `targets` until `heal`. Crossing connections break, except in lossy mode."""
         self.cuts[name] = (sources, targets)
         for index in sorted(sources | targets):
             for pipe in list(nodes[index].pipes.values()):

@@ -36,18 +36,14 @@ class Clock:
         return self.world0 - ((self.node0 - at) * _MILLION // rate)
 
     def drift(self, now: int, ppm: int) -> int:
-        """Set the clock's drift in ppm. Return the simulated ms until `settle` must be called, or 0 if it need not
-        be.
-        """
+        """Set the clock's drift in ppm. Return the simulated ms until `settle` must be called, or 0 if never."""
         self.settle(now)
         self.drift_ppm = ppm
         self._turn(now)
         return self._left()
 
     def step(self, now: int, delta: int) -> int:
-        """Make the wall clock jump by `delta` ms. Return the simulated ms until `settle` must be called, or 0 if
-        never.
-        """
+        """Step the wall clock by `delta` ms. Return the simulated ms until `settle` must be called, or 0 if never."""
         self.settle(now)
         self.behind += delta
         self._turn(now)

@@ -155,16 +155,12 @@ class World:
         return sum(node.events for node in self.nodes)
 
     def rate(self, begun: int, count: Callable[[Node], int]) -> float:
-        """Return a node counter's mean rate per node and second since `begun`. A stopped node counts until it
-        stopped.
-        """
+        """Return a node counter's mean rate per node and second since `begun`. A stopped node counts until its stop."""
         there_ms = sum(self.there_ms(node, begun) for node in self.nodes)
         return 1000 * sum(map(count, self.nodes)) / max(1, there_ms)
 
     def there_ms(self, node: Node, begun: int) -> int:
-        """Return the milliseconds for which a node has been in the simulation since `begun`, including temporary
-        downtime.
-        """
+        """Return the ms for which a node has been in the simulation since `begun`, including temporary downtime."""
         return max(0, (self.now if node.ended is None else node.ended) - begun)
 
     def digest(self) -> str:
@@ -205,9 +201,7 @@ class World:
         self.at(self.now + period if start is None else start, again)
 
     def on_fact(self, kind: type, what: Callable[[int, int, Any], None]) -> None:
-        """Call `what(now, node index, event)` for every event of a type that a state machine or the simulation
-        emits.
-        """
+        """Call `what(now, node index, event)` for each event of a type that a state machine or the simulation emits."""
         self._watchers[kind] = (*self._watchers.get(kind, ()), what)
 
     def command(self, index: int, order: object, then: Callable[[Call], None] | None = None) -> Call:

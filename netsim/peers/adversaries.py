@@ -97,9 +97,7 @@ def grind_keys(seed: int, aim: int, count: int, nodes: int) -> list[KeyPair]:
 
 
 class Intruder:
-    """Base class of adversaries, with their honest behaviour: becoming known, answering queries and staying
-    connected.
-    """
+    """Base of adversaries, with their honest behaviour: becoming known, answering queries and staying connected."""
 
     def __init__(self, me: NodeId, rng: Random, crew: Crew) -> None:
         self.me = me
@@ -257,9 +255,7 @@ class ContentEclipse(Intruder):
 
 
 class MeshSpam(Intruder):
-    """An adversary that joins meshes and wastes resources. Half of them send valid frames and half send invalid
-    ones.
-    """
+    """An adversary that joins meshes and wastes resources. Half send valid frames and half send invalid ones."""
 
     @property
     def is_forger(self) -> bool:

@@ -74,9 +74,7 @@ class _Counted:
     """The number of lookups for hosts that had been online for a while. The next field counts the successful ones."""
     resolved: int = 0
     again: int = 0
-    """The number of guests who returned for a later session. The next field counts those whose directory was
-    current.
-    """
+    """Count of guests who returned for a later session. The next field counts those whose directory was current."""
     known: int = 0
     unfinished: int = 0
     """The number of searches that the end of their session cut short. The next field counts those in which both nodes
@@ -93,9 +91,7 @@ class Desktops:
     def __init__(
         self, measures: OverlayMetrics, keys_of: Callable[[int, int], KeyPair], stay_min: int, spared: int
     ) -> None:
-        """Set up the workload. The first `spared` nodes are excluded because they write other peer directory
-        entries.
-        """
+        """Set up the workload. The first `spared` nodes are excluded as they write other peer directory entries."""
         self.world = measures.world
         self.measures = measures
         self.counted = _Counted()
@@ -143,9 +139,7 @@ class Desktops:
             self.counted.unfinished_online += is_online
 
     def _tend(self, visit: _Visit) -> None:
-        """Run one periodic step of a shared session: republish the host's address if due, and update the guest's
-        connection.
-        """
+        """Step a shared session: republish the host's address if due, and update the guest's connection."""
         world = self.world
         host = visit.host
         if world.now >= visit.ends:

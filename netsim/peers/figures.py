@@ -173,9 +173,7 @@ def _network(measures: OverlayMetrics) -> Figure:
 
 
 def _rate(measures: OverlayMetrics, unit: str, counter: str) -> Panel:
-    """Plot a sampled counter as a rate. The axis is logarithmic because joining costs a hundred times more than
-    idling.
-    """
+    """Plot a sampled counter as a rate. The axis is logarithmic as joining costs a hundred times more than idling."""
     steps = []
     for earlier, later in pairwise(measures.samples):
         span = max(later.at_s - earlier.at_s, 1e-9) * max(1, later.up)

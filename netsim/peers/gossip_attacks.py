@@ -135,9 +135,7 @@ class AttackObserver:
         return self.wanted - sum(self.got.values())
 
     def recovered_s(self, since_s: float) -> float | None:
-        """Return the seconds from the start of the attack until almost every mesh has enough honest peers, or None if
-        never.
-        """
+        """Return the seconds from the attack's start until almost every mesh has enough honest peers, None if never."""
         last = next((sample for sample in reversed(self.watched) if HEALED * sample.thin > len(self.honest)), None)
         if last is None:
             return 0.0

@@ -122,9 +122,7 @@ def _intrusion(recruit: Recruit | None, crew: Crew) -> Make | None:
 
 
 def build(recipe: Recipe, recorded: Iterable[int]) -> tuple[World, Sequence[Check]]:
-    """Return the overlay simulation and its checks for a run's settings, in the form that netsim.engine.replay
-    needs.
-    """
+    """Return the overlay simulation and its checks for a run's settings, in the form netsim.engine.replay needs."""
     made = stage(recipe, recorded)
     return made.world, made.checks
 

@@ -97,7 +97,5 @@ class Withholder(LyingDisk):
 
 
 def lot(number: int, percent: int, phase: int) -> bool:
-    """Return whether node `number` is among an evenly spread `percent` of all nodes. `phase` (0 to 99) shifts the
-    set.
-    """
+    """Return whether node `number` is in an evenly spread `percent` of all nodes. `phase` (0 to 99) shifts the set."""
     return ((number + 1) * percent + phase) // 100 > (number * percent + phase) // 100

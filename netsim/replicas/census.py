@@ -100,9 +100,7 @@ class Census:
         self.observed: int | None = None
 
     def chunk(self, chunk: Digest, *, guarded: bool) -> None:
-        """Start tracking a chunk that has no copies yet. `guarded` means that its owner stays online and can re-encode
-        it.
-        """
+        """Start tracking a chunk without copies yet. `guarded` means its owner stays online and can re-encode it."""
         self.holders[chunk], self.guarded[chunk], self.gone[chunk], self.claims[chunk] = {}, guarded, deque(), {}
 
     def distrust(self, node: int, *, is_found_out: bool) -> None:
@@ -352,9 +350,7 @@ def closed_form(mean_ms: float, repair_ms: float) -> float:
 
 
 def poisson_bounds(count: int, miss: float = 0.05) -> tuple[float, float]:
-    """Return the lower and upper bounds of a Poisson mean, each with error probability `miss`. Valid up to about
-    500.
-    """
+    """Return lower and upper bounds of a Poisson mean, each with error probability `miss`. Valid up to about 500."""
     return _solve(count - 1, 1 - miss) if count else 0.0, _solve(count, miss)
 
 

@@ -61,9 +61,7 @@ class Disk(dict[Digest, bytes]):
         self.rotten.pop(root, None)
 
     def shown(self, now: Millis, root: Digest) -> bytes | None:
-        """Return the data for a challenge response, or None if the disk is missing or the damaged segment is
-        requested.
-        """
+        """Return a challenge response's data, or None if the disk is missing or the damaged segment is requested."""
         if self.is_missing:
             return None
         if (segments := self.rotten.get(root)) is not None:

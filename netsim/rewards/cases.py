@@ -114,9 +114,7 @@ class Share:
         return self.bound is None or min(self._by_luck(self.bound)) < LUCK
 
     def _by_luck(self, bound: float) -> tuple[float, float]:
-        """Return the probabilities that an operator exactly at the bound gets at least, and at most, this many
-        slots.
-        """
+        """Return the chances that an operator exactly at the bound gets at least, and at most, this many slots."""
         had = round(self.share_slots * self.slots)
         return at_least(had, self.slots, bound), 1 - at_least(had + 1, self.slots, bound)
 

@@ -348,9 +348,7 @@ class Economy:
         return [*found]
 
     def _washes(self) -> dict[int, list[bytes]]:
-        """Schedule the sessions that are opened only to earn rewards: two per account in every 24 epochs, at random
-        times.
-        """
+        """Schedule the sessions opened only to earn rewards: two per account in every 24 epochs, at random times."""
         day = OWNER_HOURS * self.params.hour_slots
         found: dict[int, list[bytes]] = {}
         for number, operator in enumerate(self.operators):
@@ -404,9 +402,7 @@ class Foresight:
         return self.economy.by_node[NodeId(entity)].operator == self.operator
 
     def lead(self, entity: bytes | None) -> tuple[bool, int]:
-        """Return whether the operator leads the next slot if `entity` publishes now, and how many first ranks it then
-        holds.
-        """
+        """Return whether the operator leads the next slot if `entity` publishes now, and its first ranks then."""
         economy = self.economy
         others = (one for one in self.able if not self.own(one))
         publisher = entity or next(others, economy.server)

@@ -111,9 +111,7 @@ def create_identities(operators: Sequence[Operator], seed: int) -> list[Persona]
 
 
 def attendance(seed: int, number: int, up: int, slots: int) -> bytearray:
-    """Return whether a computer is online in each slot. Intervals are exponential, with a mean downtime of two
-    hours.
-    """
+    """Return whether a computer is online in each slot. Intervals are exponential, with two hours' mean downtime."""
     made = bytearray(b"\1" * slots)
     if up >= PER_MILLE:
         return made

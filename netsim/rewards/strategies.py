@@ -128,9 +128,7 @@ class Withhold(Strategy):
         self.name = "withhold, header shown late" if late_header else "withhold"
 
     def choose_proposer(self, drawn: Sequence[bytes], look: ElectionPreview) -> bytes | None:
-        """Return the operator's node whose block yields the most slots now and next, or None if withholding is
-        better.
-        """
+        """Return the operator's node whose block yields the most slots now and next, None if withholding is better."""
         options: list[bytes | None] = []
         for entity in drawn:
             if not look.own(entity):

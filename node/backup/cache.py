@@ -72,9 +72,7 @@ class DestinationCache:
         return {file.name.replace("-", "/") for file in self._folder.glob(f"[0-9a-f]{COPIES}")}
 
     def read(self, series: SnapshotSeries, name: str) -> HomeCopy:
-        """Return a snapshot from the cache, or else from the destination. Raises ObjectChangedError,
-        UnavailableError.
-        """
+        """Return a snapshot from the cache, else from the destination. Raises ObjectChangedError, UnavailableError."""
         with suppress(OSError, MalformedError):
             return unpack(HomeCopy, self._file(name).read_bytes())
         found = series.read(self._place, name)

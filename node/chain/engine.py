@@ -47,9 +47,7 @@ _TRANSACTIONS: Final = 1
 
 
 def attributes_of(terms: PayloadAttributes, law: ChainLaw) -> Attributes:
-    """Convert the consensus's requirements for a payload (`terms`) to Ethereum block fields, using chain parameters
-    `law`.
-    """
+    """Convert a payload's consensus requirements (`terms`) to Ethereum block fields, using chain parameters `law`."""
     return Attributes(
         law.time_of(terms.slot),
         terms.seed,

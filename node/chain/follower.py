@@ -70,9 +70,7 @@ class Chain:
         self._account = address_of(secret)
         """The account whose balance is refreshed whenever the head moves."""
         self._keys = {address_of(key): key for key in (*former, secret)}
-        """Current and former keys. Minting uses the registered account, and a new one is not registered until the next
-        era.
-        """
+        """Current and former keys. Minting uses the registered account, and a new one waits for the next era."""
         self.mempool = Mempool()
         self._reported_empty = True
         self.balance: AccountBalance | None = None
@@ -82,9 +80,7 @@ class Chain:
         """The head's payload, once it has been executed."""
         self.final_number = 0
         self._final = GENESIS_PAYLOAD
-        """The latest final ancestor of `head`. The participant's may be on a branch that the executor does not follow
-        yet.
-        """
+        """The last final ancestor of `head`. The participant's may be on a branch not yet followed by the executor."""
         self._submitted: dict[bytes, int] = {}
         """The age in slots of each pending local transaction, by hash."""
         self._asked, self._asks = trio.open_memory_channel[ExecutePayload | BuildPayload](float("inf"))
@@ -126,9 +122,7 @@ class Chain:
     # ------------------------------------------------------------------ payloads
 
     async def _answer(self) -> None:
-        """Handle the consensus's requests to build or validate payloads, one at a time: the executor is
-        single-threaded.
-        """
+        """Handle consensus requests to build or validate payloads, one at a time: the executor is single-threaded."""
         async for asked in self._asks:
             if isinstance(asked, ExecutePayload):
                 await self._validate_payload(asked)

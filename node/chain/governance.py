@@ -146,9 +146,7 @@ async def signers_of(views: GovernanceViews, head: Digest) -> list[Address]:
 
 
 async def voters(views: GovernanceViews, head: Digest, snapshot: int, account: Address) -> tuple[int, bool]:
-    """Return the number of eligible voters at `snapshot` and whether `account` is one; (0, False) for a future
-    block.
-    """
+    """Return the count of eligible voters at `snapshot` and whether `account` is one; (0, False) for a future block."""
     asked = [
         calldata("EligibilityManager", "getPastTotalSupply", snapshot),
         calldata("EligibilityManager", "getPastVotes", account, snapshot),

@@ -158,15 +158,11 @@ class Outbox:
                 await self._chain.moved()
 
     def subjects(self) -> tuple[object, ...]:
-        """Return the subjects, such as sessions, that have calls: the first key elements, except fully finalised
-        sessions.
-        """
+        """Return subjects, such as sessions, with calls: the first key elements, except fully finalised sessions."""
         return tuple(self._statuses)
 
     def all_subjects(self) -> tuple[object, ...]:
-        """Return the subjects of all calls (their first key elements), including every session that was ever
-        anchored.
-        """
+        """Return the subjects of all calls (their first key elements), including every session ever anchored."""
         return tuple(dict.fromkeys([*self._final.sessions(), *self._statuses]))
 
     def statuses_with_prefix(self, prefix: Key) -> list[CallStatus]:
@@ -282,9 +278,7 @@ class Outbox:
                 await self._send_next(key)
 
     async def _find_superseded_transfers(self) -> dict[bytes, bool]:
-        """Find the coin transfers whose nonce is used in a final block; map each to whether we store all blocks that
-        could contain it.
-        """
+        """Map each coin transfer whose nonce a final block used to whether we store all blocks that could hold it."""
         used = await self._chain.final_nonce(self.address) if self._transfers else 0
         calls = [self._calls[key] for key, nonce in self._transfers.items() if nonce < used]
         return {call.signed: await self._chain.has_since(call.wanted) for call in calls}

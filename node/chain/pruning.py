@@ -59,15 +59,11 @@ class ChainPruner:
 
     @property
     def pause_s(self) -> float | None:
-        """How long to wait for a request before copying the next batch of rows, or None if no pruning is in
-        progress.
-        """
+        """How long to wait for a request before copying the next batch of rows, or None unless pruning."""
         return None if self._left is None else self._pause_s
 
     def request(self, first: int, accounts: int) -> int:
-        """Start pruning payloads before `first` and state before `accounts`, if worthwhile. Return the database
-        size.
-        """
+        """Prune payloads before `first` and state before `accounts`, if worthwhile. Return the database size."""
         size = self._rows.size()
         before = int.from_bytes(self._rows.get(SIZE) or b"", "big")
         expected = before + (size - before) // 2 if before else size

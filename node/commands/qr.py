@@ -13,9 +13,7 @@ _PLAIN: Final = "\x1b[0m"
 
 
 def render_qr(text: str, columns: int) -> str | None:
-    """Render a text as a QR code with the lowest error correction level. Return None if it does not fit in
-    `columns`.
-    """
+    """Render a text as a QR code with the lowest error correction. Return None if it does not fit in `columns`."""
     try:
         code = segno.make_qr(text, error="l", boost_error=False)
     except segno.DataOverflowError:

@@ -151,9 +151,7 @@ class Channels:
             asker.ask(exchange, frame)
 
     def finish_exchange(self, asker: "_OutboundExchanges", exchange: int, answer: bytes | None) -> None:
-        """Finish one of our requests, which failed if `answer` is None. A stream that is still open is kept for
-        reuse.
-        """
+        """Finish one of our requests, which failed if `answer` is None. A stream still open is kept for reuse."""
         channel = asker.channel
         del self._asking[channel][exchange]
         idle = self._idle[channel]

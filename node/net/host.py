@@ -104,9 +104,7 @@ class Host:
         """The event being handled. After a failure, this is the event that caused it."""
 
     def on_fact(self, kind: type, hear: FactHandler) -> None:
-        """Register a handler for the state machine's events of exactly this type. It runs once related writes are
-        durable.
-        """
+        """Register a handler for state machine events of exactly this type. It runs once related writes are durable."""
         self._handlers[kind] = (*self._handlers.get(kind, ()), hear)
 
     async def run(self, *, task_status: trio.TaskStatus[tuple[bytes, ...]] = trio.TASK_STATUS_IGNORED) -> None:

@@ -32,9 +32,7 @@ class SwarmLimits:
     """Limits for a node's peer connections. Times are in milliseconds."""
 
     connections: int = 192
-    """A node keeps 64 peers but always answers a new one first. Connections beyond this limit are closed
-    immediately.
-    """
+    """A node keeps 64 peers but always answers a new one first. Connections beyond this limit are closed at once."""
     handshakes: int = 32
     """Inbound handshakes in progress. The oldest is evicted, so idle connections cannot lock others out."""
     handshake_ms: int = 30_000

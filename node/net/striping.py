@@ -91,9 +91,7 @@ class Stripes:
         return stripe
 
     def release(self, stripe: Stripe) -> None:
-        """End a node's assignment to a byte range. Its missing bytes become free unless another node is sending
-        them.
-        """
+        """End a node's assignment to a byte range. Its missing bytes become free unless another node sends them."""
         self._taken = [taken for taken in self._taken if taken is not stripe]
         rival = stripe.rival
         if rival is not None:

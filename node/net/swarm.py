@@ -56,9 +56,7 @@ class Transport(Protocol):
         """Return whether this transport can dial a binary multiaddr. Other addresses are never dialled or resolved."""
 
     async def dial(self, address: bytes, isolation: bytes) -> "trio.abc.Stream":
-        """Open a stream that shares no Tor circuit with other `isolation` labels. Raises PeerUnreachableError, in
-        bounded time.
-        """
+        """Open a stream on a Tor circuit private to `isolation`. Raises PeerUnreachableError, in bounded time."""
 
     async def listen(
         self,

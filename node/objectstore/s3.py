@@ -147,9 +147,7 @@ class Bucket:
 
     @cached_property
     def _prefix(self) -> str:
-        """The start of all our keys, without empty segments: some servers drop those from keys but not from
-        listings.
-        """
+        """The prefix of our keys, without empty segments: some servers drop those from keys but not from listings."""
         clean = "".join(f"{part}/" for part in self._written_prefix.split("/") if part not in {"", "."})
         literal = f"{self._written_prefix}/" if self._written_prefix else ""
         if literal == clean:
@@ -210,9 +208,7 @@ class Bucket:
     def _follow(
         self, method: str, key: str, query: Mapping[str, str], headers: Mapping[str, str], body: bytes
     ) -> tuple[HttpResponse, S3Failure | None]:
-        """Make one attempt, following redirects and corrections of the region. Raises HttpError, UsageError,
-        UnavailableError.
-        """
+        """Try once, following redirects and region corrections. Raises HttpError, UsageError, UnavailableError."""
         address = self._address
         is_permanent = True
         for _ in range(REDIRECTS_MAX + 1):

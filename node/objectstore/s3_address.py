@@ -52,9 +52,7 @@ class BucketAddress:
         return f"{self.scheme}://{host_header(self.scheme, host, self.port)}/{quote(path)}"
 
     def in_region(self, region: str) -> "BucketAddress":
-        """Return the address for another region. At AWS that is another endpoint, elsewhere only the signature
-        changes.
-        """
+        """Return the address for another region. At AWS the endpoint differs, elsewhere only the signature changes."""
         if aws := _AWS.fullmatch(self.host):
             if not re.fullmatch(_AWS_STYLE, region):
                 return self

@@ -22,9 +22,7 @@ def query_string(parameters: Mapping[str, str]) -> str:
 def sign(
     method: str, url: str, headers: Mapping[str, str], body: bytes, keys: BucketKeys, region: str, now: datetime
 ) -> dict[str, str]:
-    """Return a request's headers with its signature. The URL is in canonical form, names in lower case, `now` in
-    UTC.
-    """
+    """Return a request's headers and signature. The URL is in canonical form, names in lower case, `now` in UTC."""
     parts = urlsplit(url)
     timestamp = now.strftime("%Y%m%dT%H%M%SZ")
     payload_hash = sha256(body).hexdigest()

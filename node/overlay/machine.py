@@ -84,9 +84,7 @@ class ClockStepped(NamedTuple):
 
 
 class Command(NamedTuple):
-    """A request from the host to the state machine, answered by `Finished` with the same `call`. `order` is its
-    body.
-    """
+    """A host's request to the state machine, answered by `Finished` with the same `call`. `order` is its body."""
 
     call: int
     order: object

@@ -420,9 +420,7 @@ class Peer:
         return acceptance
 
     def _complete_gossip_actions(self, now: Millis, out: list[Action]) -> list[Action]:
-        """Add the validators' actions to gossip's own, and handle newly suggested peers and peers with too low a
-        score.
-        """
+        """Add the validators' actions to gossip's own, and handle newly suggested peers and those scored too low."""
         if self._heard:
             heard = self._heard
             self._heard = []

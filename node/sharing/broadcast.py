@@ -68,9 +68,7 @@ class Broadcast:
         return bool(epoch)
 
     async def serve_owner(self, owner: NodeId, now: Millis, send: Callable[[bytes], Awaitable[None]]) -> None:
-        """Send the video to the owner's remote viewer until cancelled. `send` must block while the connection is
-        busy.
-        """
+        """Send the video to the owner's remote viewer until cancelled. `send` must block while its link is busy."""
 
         async def send_and_acknowledge(data: bytes) -> None:
             await send(data)
@@ -84,9 +82,7 @@ class Broadcast:
             self._owners.remove(viewer)
 
     def adapt(self) -> None:
-        """Limit the frame rate to what the guests' connections can carry, ignoring view-only observers. Call this a few
-        times a second.
-        """
+        """Fit the frame rate to the connections of guests other than view-only observers. Call a few times a second."""
         wanted = min(self._fps + 1, self._fps_max)
         now = trio.current_time()
         if slow := [guest.lag_ms / 1000 for guest in self._guests if guest.slows]:

@@ -13,9 +13,7 @@ _RESERVED: Final = re.compile(r"(?i)(con|prn|aux|nul|com[0-9¹²³]|lpt[0-9¹²�
 
 
 def clean(name: str) -> str:
-    """Reduce a name to one portable path component that is neither hidden nor option-like. A clean name is
-    unchanged.
-    """
+    """Reduce a name to one portable path component, neither hidden nor option-like. A clean name is unchanged."""
     name = unicodedata.normalize("NFC", name.encode(errors="replace").decode())
     name = re.split(r"[/\\]", name.rstrip("/\\ "))[-1]
     # Control characters are invisible, and direction marks can make `exe.txt` look like `txt.exe`.

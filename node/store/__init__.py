@@ -147,9 +147,7 @@ class Chunks(ChunkSink, ChunkSource, Protocol):
         """Protect these chunks, present or not, from removal. This replaces the previous set of protected chunks."""
 
     def digests(self) -> Iterator[Digest]:
-        """Iterate over the stored chunks in ascending order. Concurrent additions and removals may or may not
-        appear.
-        """
+        """Iterate over stored chunks in ascending order. Concurrent additions and removals may or may not appear."""
 
     def usage(self) -> int:
         """Return the total size of the stored chunks, as counted for the quota."""

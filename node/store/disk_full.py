@@ -38,9 +38,7 @@ def create_ballast(file: Path) -> None:
 
 
 class BallastStore(LoggedStore):
-    """A store whose commits survive a full disk while the reserve lasts. With `on_full` they then wait instead of
-    failing.
-    """
+    """A store whose commits survive a full disk while the reserve lasts. Then they fail, or wait with `on_full`."""
 
     _ballast = Path()
     _on_full: Callable[[str], None] | None = None

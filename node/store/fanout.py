@@ -17,9 +17,7 @@ from typing import Final
 from consensus.ids import Digest
 
 SETTLED_NS: Final = 3_000_000_000
-"""Timestamps are as coarse as 2 s (FAT), so a directory that changed this recently may change again without a new
-one.
-"""
+"""Timestamps are as coarse as 2 s (FAT), so a directory changed this recently may change again without a new one."""
 CACHED_FROM_FILES: Final = 2_000
 """Fewer files are counted in a few milliseconds."""
 USAGE_CACHE: Final = "usage.tmp"

@@ -145,9 +145,7 @@ class ChunkFiles:
             return self._usage()
 
     def available_space(self) -> tuple[int, str]:
-        """Return the bytes that can be stored without the reserve (negative if over), and the limit: "disk" or
-        "quota".
-        """
+        """Return the bytes available without the reserve (negative if over), and the limit: "disk" or "quota"."""
         free = free_bytes(self._root) - self._reserve_bytes
         left = self._quota_bytes - self.usage() if self._quota_bytes else free
         return (left, "quota") if left < free else (free, "disk")

@@ -188,9 +188,7 @@ class LmdbStore:
         return rows, END
 
     async def write_raw(self, rows: Mapping[bytes, bytes | None]) -> None:
-        """Set or remove rows without a commit number, before other tasks use the store. Raises NoSpaceError,
-        OSError.
-        """
+        """Set or remove rows without a commit number, before any task uses the store. Raises NoSpaceError, OSError."""
 
         def write() -> None:
             with self._env.begin(write=True) as txn:
@@ -240,9 +238,7 @@ class LmdbStore:
             store_counts(txn, counts)
 
     async def _write(self) -> None:
-        """Write commits until the channel is closed and empty. This is shielded, because callers await their
-        outcome.
-        """
+        """Write commits until the channel is closed and empty. It is shielded because callers await their outcome."""
         try:
             with trio.CancelScope(shield=True):
                 async for first in self._receive:

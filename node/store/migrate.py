@@ -18,9 +18,7 @@ from node.exits import UnavailableError
 STORE_ID: Final = b"\0mongo"
 """The row of a local copy that holds the ID of its MongoDB store. No table's key starts with this byte."""
 COMPARED: Final = b"\0compared"
-"""Row of such a copy, set once all rows have been compared. A copy that an earlier release wrote may be missing
-rows.
-"""
+"""Row of such a copy, set once all rows have been compared. A copy from an earlier release may be missing rows."""
 UNKNOWN_COMMITS: Final = (1 << 64) - 1
 """The commit number of a copy during `store adopt`: all of its rows have to be fetched."""
 BEGIN: Final = b"\0\xff"

@@ -106,9 +106,7 @@ class MongoStore(LmdbStore):
             yield store
 
     async def commit(self, ops: Sequence[Put | Delete]) -> int:
-        """Commit like `Store.commit`. A value too large for MongoDB fails only its own commit, not the whole
-        transaction.
-        """
+        """Commit like `Store.commit`. A value too large for MongoDB fails only its own commit, not the transaction."""
         for op in ops:
             if isinstance(op, Put):
                 check_size(op.table, op.value)
@@ -146,9 +144,7 @@ class MongoStore(LmdbStore):
         await compare(self, self._rows, take, progress)
 
     async def _merge(self, progress: RowProgress) -> None:
-        """Compare two sides with the same commits. A row that one side is missing was lost there, and is copied
-        back.
-        """
+        """Compare two sides with the same commits. A row missing on one side was lost there, and is copied back."""
         has_downloaded = False
 
         async def restore(found: Differences) -> None:

@@ -67,9 +67,7 @@ class OtherWriterError(LucidError, OSError):
 
 @dataclass(frozen=True, slots=True)
 class MongoHead:
-    """The head document: the last transaction changed `keys`, and advanced the commit number from `before` to
-    `commits`.
-    """
+    """The head document: the last transaction changed `keys` and moved the commit number from `before` to `commits`."""
 
     store: bytes
     commits: int
@@ -79,9 +77,7 @@ class MongoHead:
     rows: int | None = None
     """The expected number of rows; None after a transaction of a release that did not count them."""
     is_released: bool | None = None
-    """Whether `store move --back` has moved exactly these rows back; None if only releases that did not record this
-    used them.
-    """
+    """Whether `store move --back` moved exactly these rows; None if only releases without this field used them."""
 
 
 def check_size(table: str, value: bytes) -> None:
@@ -195,9 +191,7 @@ class MongoRows:
         return None if found is None else _read(found)
 
     def take(self, store: bytes) -> MongoHead | None:
-        """Become the only writer of a store, ending the previous writer's session. Return None if the head names
-        another.
-        """
+        """Become a store's only writer, ending the previous one's session. Return None if the head names another."""
         with self.translating_errors():
             return self._acquire({**_HEAD, "store": store}, {})
 
@@ -274,9 +268,7 @@ class MongoRows:
         return found
 
     def page(self, after: bytes) -> tuple[dict[bytes, bytes], bytes]:
-        """Return the rows after a key in MongoDB's order, shorter keys first, and the key to continue after; END after
-        the last.
-        """
+        """Return the rows after a key in MongoDB's order (shorter keys first), and the key to resume after or END."""
         found = dict[bytes, bytes]()
         room = PAGE_BYTES
         query = self._rows.find({"_id": {"$gt": after}}, sort=[("_id", 1)], limit=PAGE_ROWS)
@@ -299,9 +291,7 @@ class MongoRows:
             return self._rows.count_documents({}, hint="_id_")
 
     def missing(self) -> int:
-        """Return how many rows fewer there are than the head states; 0 if it states none, or if a writer commits
-        meanwhile.
-        """
+        """Return how many of the head's stated rows are missing; 0 if it states none or a writer commits meanwhile."""
         head = self.head()
         if head is None or head.rows is None:
             return 0
@@ -349,9 +339,7 @@ class MongoRows:
             self._heads.update_one(same, {"$set": {"released": _version(store, commits)}})
 
     def shard(self) -> None:
-        """Shard the rows by hashed key. The keys of one session share a prefix, so hashing spreads them over all
-        shards.
-        """
+        """Shard the rows by hashed key. A session's keys share a prefix, so hashing spreads them over all shards."""
         name = self._rows.database.name
         with self.translating_errors():
             self._client.admin.command("enableSharding", name)
@@ -402,9 +390,7 @@ def _new_head(store: bytes, commits: int, total: int | None) -> dict[str, object
 
 
 def _read(found: Mapping[str, Any]) -> MongoHead:
-    """Parse a head. An earlier release does not update `rows` and `released`, so both count only for the commit they
-    name.
-    """
+    """Parse a head. Earlier releases do not update `rows` and `released`, so both count only for their own commit."""
     keys = None if found["keys"] is None else tuple(map(bytes, found["keys"]))
     store = bytes(found["store"])
     commits = int(found["commits"])

@@ -32,9 +32,7 @@ def database_of(url: str) -> str:
 
 
 def validate_url(url: str) -> str:
-    """Return the URL if it names only this machine and contains no password. Raises InvalidClusterUrlError
-    otherwise.
-    """
+    """Return the URL if it names only this machine and has no password. Raises InvalidClusterUrlError otherwise."""
     if url.lower().startswith("mongodb+srv:"):
         raise InvalidClusterUrlError(
             "mongodb+srv:// looks up the cluster's members in DNS, bypassing tor: write mongodb:// and list the hosts"
@@ -73,9 +71,7 @@ def _options(query: str) -> list[tuple[str, str]]:
 
 
 def is_local_host(host: str) -> bool:
-    """Return whether a host is this machine. The resolver would look up a malformed address like 127.0.0.256 as a
-    name.
-    """
+    """Return whether a host is this machine. The resolver would look up a bad address like 127.0.0.256 as a name."""
     if (found := _HERE.fullmatch(host)) is None:
         return False
     try:

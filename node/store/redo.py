@@ -97,9 +97,7 @@ class LoggedStore:
         return [Put(REDO, (), redo_position(self._head, length)), Put(REDO, _LIVE, live.to_bytes(8, "big"))]
 
     async def _replay(self, start: int, *, resumable: bool) -> None:
-        """Apply the entries from an offset on. An interrupted replay continues after its last batch if it is
-        `resumable`.
-        """
+        """Apply the entries from an offset. An interrupted replay resumes after its last batch if it is `resumable`."""
         while True:
             changes, start = await trio.to_thread.run_sync(redofile.read_batch, self._file, start)
             if not changes:
@@ -114,9 +112,7 @@ class LoggedStore:
                 await self._store.commit([*ops, *(self._bookmark(start) if resumable else ())])
 
     async def _rewrite(self) -> None:
-        """Replace the file by one with the current rows and all removals; the old file stays until the new one is
-        complete.
-        """
+        """Replace the file by one with the current rows and all removals; the old one stays until that is complete."""
         head = REDO_MAGIC + os.urandom(REDO_ID_BYTES)
         beside = self._file.with_name(f".{self._file.name}.tmp")
         try:

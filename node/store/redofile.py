@@ -66,9 +66,7 @@ def append(file: Path, header: bytes, rows: RowChanges) -> tuple[int, int]:
 
 
 def read_batch(file: Path, start: int) -> tuple[RowChanges, int]:
-    """Return the combined changes of the next entries from an offset on, and the offset after them. No changes: the
-    end.
-    """
+    """Return the merged changes of the next entries from an offset, and the offset after them. No changes: the end."""
     changes = dict[bytes, bytes | None]()
     end = start
     with file.open("rb") as log:

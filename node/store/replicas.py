@@ -47,9 +47,7 @@ class ReplicaFiles:
         return {"disk_free": free_bytes(self._folder), "replica_room": self.available_space()}
 
     def is_reachable(self) -> bool:
-        """Return False if the directory cannot be opened, as with a link to an unmounted disk or no free
-        descriptors.
-        """
+        """Return False if the directory cannot be opened, as for a link to an unmounted disk or no free descriptors."""
         try:
             os.close(os.open(self._folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC))
         except FileNotFoundError:
@@ -78,9 +76,7 @@ class ReplicaFiles:
             raise KeyError(name) from None
 
     def read(self, name: Digest, offset: int, most: int) -> bytes:
-        """Read up to `most` bytes from an offset. Raises KeyError if the replica is absent, OSError if the disk
-        fails.
-        """
+        """Read up to `most` bytes from an offset. Raises KeyError for an absent replica, OSError if the disk fails."""
         try:
             fd = os.open(self._path(name, "replica"), os.O_RDONLY | os.O_CLOEXEC)
         except FileNotFoundError:

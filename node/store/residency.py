@@ -27,9 +27,7 @@ class Residency:
         self._floor = _file_backed_bytes()
 
     def touched(self, lookups: int = CHECK_EVERY) -> None:
-        """Note that the map was read. Without an argument, check at once. The map must not move or close during the
-        call.
-        """
+        """Note that the map was read. Without an argument, check at once. The map must not move or close meanwhile."""
         self._lookups += lookups
         if self._lookups < CHECK_EVERY:
             return

@@ -208,9 +208,7 @@ class TieredChunks(ChunkFiles):
         return (digest for folder in fanout.folders(self._moved) for digest in fanout.digests_in(folder, _GONE))
 
     def scrub(self, progress: Callable[[int, int], None] | None = None) -> Iterator[Damage]:
-        """Scrub the local chunks, then fetch and check the offloaded ones. Unreachable ones are counted in
-        `unreached`.
-        """
+        """Scrub the local chunks, then fetch and check the offloaded ones. Count unreachable ones in `unreached`."""
         yield from super().scrub(progress)
         self.unreached = 0
         for digest in self.offloaded_digests():
@@ -281,9 +279,7 @@ class TieredChunks(ChunkFiles):
             )
 
     def _begin_upload(self, digest: Digest, noted: MovedChunk) -> Path:
-        """Record an upload before it starts, so that deleting the chunk also removes an object that was never
-        verified.
-        """
+        """Record an upload before it starts, so that deleting the chunk also removes an unverified object."""
         sending = self._note(digest, _SENDING)
         if not sending.parent.exists():
             sending.parent.mkdir(mode=0o700, parents=True, exist_ok=True)

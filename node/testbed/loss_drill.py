@@ -29,9 +29,7 @@ KEPT: Final = ("network", "config.toml", "torrc")
 
 
 async def drill(net: Devnet, folder: Path, console: Console) -> dict[str, object]:
-    """Run the drill on a connected devnet, printing each step; return the timings. Raises UnavailableError on
-    failure.
-    """
+    """Drill a connected devnet, printing each step; return the timings. Raises UnavailableError on failure."""
     lost = net.nodes[1]
     took = dict[str, float]()
     began = time.monotonic()

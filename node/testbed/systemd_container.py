@@ -112,9 +112,7 @@ def _unified() -> Path | None:
 
 @contextmanager
 def boot_container(folder: Path, *, own_network: bool = True) -> Iterator[SystemdContainer]:
-    """Run a container for the duration of the block, logging its console in a directory. Raises
-    ContainerUnavailableError.
-    """
+    """Run a container during the block, logging its console in a directory. Raises ContainerUnavailableError."""
     groups = _unified()
     if os.geteuid() != 0 or groups is None or not SYSTEMD.exists() or shutil.which("nsenter") is None:
         raise ContainerUnavailableError("it requires root, cgroup2, systemd and util-linux")

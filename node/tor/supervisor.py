@@ -148,9 +148,7 @@ class SupervisedTor:
     # --- Sessions
 
     async def supervise(self) -> None:
-        """Keep a control connection to tor until cancelled. Raises TorOutdatedError, which reconnecting cannot
-        resolve.
-        """
+        """Keep a control connection to tor until cancelled. Raises TorOutdatedError, which reconnecting cannot fix."""
         pause = self._limits.retry_first_s
         while True:
             self._progress = -1

@@ -71,9 +71,7 @@ class Secrets:
     former: Annotated[tuple[Annotated[bytes, Size(32)], ...], Most(1000)] = field(default=(), repr=False)
     """The keys of former accounts, oldest first. They still close the sessions that they opened on the chain."""
     eras: EraSecrets | None = field(default=None, repr=False)
-    """The seed of the voting keys, in an export only. A node stores it beside its vault, since it changes while the
-    vault is locked.
-    """
+    """The voting keys' seed, in an export only. A node stores it beside the vault: it changes while that is locked."""
 
     @classmethod
     def generate(cls) -> "Secrets":

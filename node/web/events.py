@@ -34,9 +34,7 @@ REST: Final = 9
 PAGE: Final = 100
 """The number of sessions in one request to the daemon."""
 ROTATION_REST: Final = 199
-"""The pause after polling older sessions, as a multiple of the poll's duration. It limits that polling to half a
-percent of a CPU core.
-"""
+"""The pause after polling older sessions, as a multiple of the poll's duration, limiting it to 0.5 % of a CPU core."""
 CHANGES_KEPT: Final = 4_096
 """The number of sessions whose last change is kept in memory."""
 STREAMS_MAX: Final = 16
@@ -53,9 +51,7 @@ class _PollThrottle:
         self._one = trio.Lock()
 
     async def run(self, look: Callable[[], Awaitable[None]], rest_s: float, rest: int = 0) -> None:
-        """Poll unless the last result is fresh: newer than `rest_s` seconds, or than `rest` times the poll's
-        duration.
-        """
+        """Poll unless the last result is fresh: newer than `rest_s` seconds, or than `rest` times its duration."""
         async with self._one:
             began = trio.current_time()
             if began >= self._rests_until:
@@ -78,9 +74,7 @@ class ChangeFeed:
         self._latest = dict[tuple[str, str], tuple[int, Any]]()
         """The last change of each object, by kind and name."""
         self._dropped = 0
-        """The number of the last change dropped from `_latest`. A client that is further behind needs a full
-        listing.
-        """
+        """The number of the last change dropped from `_latest`. A client further behind needs a full listing."""
         self._hashes = dict[int, int]()
         """The hash of each session's last row, by the hash of its ID."""
         self._oldest_new: str | None = None

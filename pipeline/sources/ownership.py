@@ -59,9 +59,7 @@ class WindowRole(Enum):
     MENU = auto()
     """A pop-up that is opened for one owner."""
     FLOATING = auto()
-    """A tooltip or a drag image. Toolkits move these from window to window without updating the owner that they
-    name.
-    """
+    """A tooltip or a drag image. Toolkits move these between windows without updating the owner that they name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,9 +76,7 @@ class WindowProperties:
     opened_over: int | None = None
     """The top-level window that had the keyboard focus when this one appeared."""
     in_use: bool = False
-    """Whether it is on the screen, minimised or on another workspace. Programs also have windows that they never
-    show.
-    """
+    """Whether it is on the screen, minimised or on another workspace. Programs also have windows they never show."""
 
     @property
     def is_popup(self) -> bool:

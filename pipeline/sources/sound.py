@@ -97,9 +97,7 @@ def _listener(place: str, source: str) -> list[str]:
 
 
 def frames(pending: bytearray) -> Iterator[bytes]:
-    """Remove the complete AAC frames from `pending` and yield them without headers. Raises ValueError for other
-    data.
-    """
+    """Remove complete AAC frames from `pending` and yield them without headers. Raises ValueError for other data."""
     while len(pending) >= _HEADER:
         size = (pending[3] & 3) << 11 | pending[4] << 3 | pending[5] >> 5
         if pending[0] != 0xFF or pending[1] & 0xF7 != 0xF1 or size < _HEADER:
@@ -157,9 +155,7 @@ class SoundClock:
         self._is_steady = late - self._soonest <= STEADY_JITTER and self._arrived - self._fell_at >= STEADY_FRAMES
 
     def place(self, count: int) -> tuple[int, int]:
-        """Return the first sample of the next fragment of `count` frames, and the number of samples missing before
-        it.
-        """
+        """Return the first sample of the next `count`-frame fragment, and how many samples are missing before it."""
         if self._soonest is not None:
             if self._base is None or abs(self._soonest - LATE - self._base) > LEAP:
                 self._lately.clear()

@@ -50,9 +50,7 @@ class _Window:
     focus: int = 0
     """The top-level window that had the keyboard focus when this one appeared."""
     inherited: bool = False
-    """Whether it was shown for a covered window. Its content stays the same if that window closes or changes its
-    title.
-    """
+    """Whether it was shown for a covered window. Its content persists if that window closes or changes its title."""
 
 
 class Stack:

@@ -32,9 +32,7 @@ _PUT_BYTES: Final = 200_000  # below X11's largest request, 256 KiB
 
 
 def clock_bits(ms: Millis) -> tuple[bool, ...]:
-    """Encode a time as the 56 squares of the test card's clock: 48 bits of time and 8 of CRC. Raises ValueError if `ms`
-    is out of range.
-    """
+    """Encode a time as the card's 56 squares: 48 bits of time, 8 of CRC. Raises ValueError if `ms` is out of range."""
     whole = ms.to_bytes(TIME_BITS // 8, "big") if 0 <= ms < 1 << TIME_BITS else b""
     if not whole:
         raise ValueError(f"the clock shows 0 to 2^{TIME_BITS} - 1 ms, not {ms}")
@@ -83,9 +81,7 @@ def _crc(data: bytes) -> int:
 
 
 class Card:
-    """The test card on one display. Each frame is drawn on a pixmap and copied at once, so no grab sees half a
-    frame.
-    """
+    """The test card on one display. Each frame is drawn on a pixmap and copied at once, so no grab sees half of it."""
 
     def __init__(self, connection: Any, busy: int) -> None:
         screen = connection.screen()

@@ -132,9 +132,7 @@ class Viewport:
             return Area(0, 0, shape.width, shape.height)
 
     def changed(self) -> bool:
-        """Return whether the content may have changed since the last call. Always True without the X DAMAGE
-        extension.
-        """
+        """Return whether the content may have changed since the last call. Always True without X DAMAGE."""
         self._process_events()
         with self._translate_errors():
             was_damaged = self._damaged

@@ -35,9 +35,7 @@ _SILENCE: Final = {
     (b"Opus", 2): bytes.fromhex("fcfffe"),
 }
 _HEAD: Final = struct.Struct(">20s4x36sQ20sIIII4s")
-"""The header of a frame from pipeline.video.boxes: time, duration, size and flags, between constant fields. The
-sequence number is skipped.
-"""
+"""A pipeline.video.boxes frame header: time, duration, size and flags amid constants; skips the sequence number."""
 _SAME: Final = EMPTY_FRAME[:20], EMPTY_FRAME[24:60], EMPTY_FRAME[68:88], EMPTY_FRAME[104:108]
 
 

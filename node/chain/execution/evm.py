@@ -397,9 +397,7 @@ class Evm:
         )
 
     def _child_vm(self, layer: UncommittedRows, parent: Digest, **header_fields: Any) -> Any:
-        """Return a VM for a child of `parent` with the header fields `header_fields`. Raises KeyError for an unknown
-        parent.
-        """
+        """Return a VM for a child of `parent` with these `header_fields`. Raises KeyError for an unknown parent."""
         if parent not in self:
             raise KeyError(parent)
         chaindb = ChainDB(AtomicDB(layer))

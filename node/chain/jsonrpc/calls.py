@@ -183,9 +183,7 @@ class Simulation:
         return ran.output
 
     def estimate(self, asked: SimulatedCall) -> int:
-        """Find the lowest gas limit at which a call succeeds, in about fifteen runs. Raises RpcError if there is
-        none.
-        """
+        """Find the lowest gas limit at which a call succeeds, in about 15 runs. Raises RpcError if there is none."""
         if asked.to is None:
             raise RpcError(REFUSED, "this chain does not allow contract creation: specify a recipient")
         most = asked.gas

@@ -173,9 +173,7 @@ class EthereumMethods:
     # ------------------------------------------------------------------ blocks
 
     def _capabilities(self) -> Any:
-        """Return the oldest available block for each kind of data. There is none before a node's starting
-        checkpoint.
-        """
+        """Return the oldest available block per kind of data. There is none before a node's starting checkpoint."""
         head = self._evm.head
         last = int(self._evm.header(head).block_number)
         first = (

@@ -165,9 +165,7 @@ class Clocks:
         return Send(peer, Channel.CLOCK, b"", exchange)
 
     def _members(self) -> Collection[NodeId]:
-        """Return the other members as of the newest block, which unlike the current epoch does not depend on our
-        clock.
-        """
+        """Return other members as of the newest block, which unlike the current epoch is independent of our clock."""
         at = self._participant.head().checkpoint
         return {*at.registry.members, *at.key_of} - {self._me}
 

@@ -90,9 +90,7 @@ READS_MAX: Final = 32
 
 ANSWERS: Final = {ClaimAsked: Claim, SampleAsked: WitnessSample, NextAsked: Next, Stated: Taken}
 BEGUN_PER_MILLE: Final = 20
-"""When a node determines its targets, in thousandths of the epoch. The previous epoch's last block has arrived by
-then.
-"""
+"""When a node determines its targets, in thousandths of the epoch. The previous epoch's last block is there by then."""
 
 REPORTED_PER_MILLE: Final = 40
 """When a node reports on the previous epoch, in thousandths of the epoch."""
@@ -324,9 +322,7 @@ class WitnessProtocol:
         )
 
     def _segments_of(self, hour: int, root: Digest, size: int) -> tuple[int, ...]:
-        """Return which segments of a replica must be proven in an epoch, or () if the epoch's random seed is
-        unknown.
-        """
+        """Return which segments of a replica must be proven in an epoch, or () if its random seed is unknown."""
         at = self._checkpoint(hour)
         if at is None:
             return ()
@@ -335,9 +331,7 @@ class WitnessProtocol:
         return drawn[(at.seed[0] + root[0]) % step :: step]
 
     def _on_next_root(self, peer: NodeId, turn: int, root: Digest) -> list[Out]:
-        """Record the digest of a node's next storage claim. A node that gives two different digests gets no
-        statement.
-        """
+        """Record the digest of a node's next storage claim. A node giving two different digests gets no statement."""
         seen = self._targets[peer]
         if seen.following not in {None, root}:
             del self._targets[peer]
@@ -346,9 +340,7 @@ class WitnessProtocol:
         return self._issue_statement(peer) if turn == LAST else []
 
     def _issue_statement(self, peer: NodeId) -> list[Out]:
-        """Sign our witness statement after the last check, unless the node never committed to its next storage
-        claim.
-        """
+        """Sign our witness statement after the last check, if the node has committed to its next storage claim."""
         seen = self._targets.pop(peer)
         key = self._key_of(self._hour)
         if seen.following is None or key is None:

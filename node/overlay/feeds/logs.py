@@ -239,9 +239,7 @@ class Logs:
         return self._forks.get((log, author))
 
     def declined_marks(self, log: LogName, low: bytes, high: bytes | None) -> list[bytes]:
-        """Return the short hashes of declined entries in a range of authors, forgetting those of authors now
-        admitted.
-        """
+        """Return the short hashes of declined entries in an author range, forgetting those of authors now admitted."""
         marks: list[bytes] = []
         for digest, (name, author) in list(self._declined.items()) if self._declined else ():
             if self._admitted(author):

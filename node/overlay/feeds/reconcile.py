@@ -317,9 +317,7 @@ class Reconciler:
         return out
 
     def _next_request(self, repair: _Repair) -> Message | None:
-        """Return the next request, or None when done. Comparisons go first to save round trips, unless fetches pile
-        up.
-        """
+        """Return the next request, None when done. Comparisons go first to save round trips, unless fetches pile up."""
         if repair.fetches and not (repair.asks and len(repair.fetches) <= self._limits.pending // 2):
             return self._fetch(repair)
         if repair.pushes and not repair.asks:

@@ -139,9 +139,7 @@ class DhtServer:
         return encode_kad(message) + self._closer(peer, asked.key)
 
     def _provide(self, now: Millis, peer: NodeId, asked: KadMessage) -> str | None:
-        """Record that the sender provides a key. Other peers that it names are ignored, as the specification
-        requires.
-        """
+        """Record that the sender provides a key. Other peers that it names are ignored, as specified."""
         itself = next((each for each in asked.providers if each.id == peer_id(peer)), None)
         if itself is None:
             return "a provider record that is not the sender's own"

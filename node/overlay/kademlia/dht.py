@@ -199,9 +199,7 @@ class Dht:
         return actions
 
     def on_peer_lost(self, _now: Millis, peer: NodeId) -> list[Action]:
-        """Record a disconnection. Its exchanges fail separately, and it stays in the table until it fails to
-        respond.
-        """
+        """Record a disconnection. Its exchanges fail separately, and it stays in the table until unresponsive."""
         self._up.pop(peer, None)
         return []
 
@@ -257,9 +255,7 @@ class Dht:
         return actions
 
     def _validate_record(self, now: Millis, waiting: _Question, record: KadRecord) -> ValidatedValue | None:
-        """Return a response's value if it is valid. Twenty peers return the same value, so it is validated only
-        once.
-        """
+        """Return a response's value if it is valid. Twenty peers return the same value, so it is validated once."""
         if waiting.call is not None:
             for known in (waiting.call.value, waiting.call.shown):
                 if known is not None and record.value == known.value and known.freshness.expires > now:

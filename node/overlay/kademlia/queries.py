@@ -156,9 +156,7 @@ class LookedUp(NamedTuple):
 
 
 class Located(NamedTuple):
-    """Event: reported addresses of a peer that we are about to query. They are unverified until a connection
-    succeeds.
-    """
+    """Event: reported addresses of a peer we are about to query. They are unverified until a connection succeeds."""
 
     peer: NodeId
     addresses: tuple[bytes, ...]

@@ -112,9 +112,7 @@ class Table:
         return at not in bucket.spare and len(bucket.spare) < self._limits.spare
 
     def on_response(self, now: Millis, node: NodeId, introducer: NodeId | None = None) -> NodeId | None:
-        """Record a peer's response. If its bucket is full, return the least recently seen contact if it is due a
-        ping.
-        """
+        """Record a peer's response. With a full bucket, return the least recently seen contact if that needs a ping."""
         at = place(node)
         if at == self._me:
             return None

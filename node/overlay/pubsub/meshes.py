@@ -108,9 +108,7 @@ class Meshes:
         return True
 
     def on_grafts(self, now: Millis, peer: NodeId, topics: Sequence[str]) -> list[Action]:
-        """Add the peer to the requested meshes, or refuse with PRUNE. Topics that we do not subscribe to are
-        ignored.
-        """
+        """Add the peer to the requested meshes, or refuse with PRUNE. Topics we do not subscribe to are ignored."""
         limits = self._limits
         state = self.peers[peer]
         refused: list[Prune] = []

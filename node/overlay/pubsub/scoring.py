@@ -125,9 +125,7 @@ class Scores:
         return score
 
     def merit(self, now: Millis, peer: NodeId) -> float:
-        """Return the part of a peer's score earned by delivering messages first (P2). Time in the mesh does not
-        count.
-        """
+        """Return the part of a peer's score earned by delivering messages first (P2). Mesh time does not count."""
         stats = self._peers.get(peer)
         if stats is None:
             return 0.0
@@ -165,9 +163,7 @@ class Scores:
         self.tainted[peer] = None
 
     def on_offence(self, now: Millis, peer: NodeId, count: int = 1) -> None:
-        """Penalise something that honest peers rarely do (P7): not delivering an advertised message, or an early
-        GRAFT.
-        """
+        """Penalise what honest peers rarely do (P7): not delivering an advertised message, or an early GRAFT."""
         stats = self._peers.get(peer)
         if stats is not None:
             self._decay(now, peer, stats)
@@ -260,9 +256,7 @@ class Authors:
         self._authors: OrderedDict[NodeId, Budget] = OrderedDict()
 
     def admits(self, now: Millis, author: NodeId, seqno: bytes, size: int) -> bool:
-        """Return whether a message is not old or replayed and is within its author's rate limit, without charging
-        it.
-        """
+        """Return whether a message is not old or replayed and is within its author's rate limit; charge nothing."""
         budget = self._authors.get(author)
         if budget is None:
             return True
@@ -287,9 +281,7 @@ class Authors:
         budget.charge(now, size, self._limits)
 
     def raise_floor(self, author: NodeId, seqno: bytes) -> None:
-        """Reject an author's sequence numbers up to `seqno` as replays, because that message has left the seen
-        cache.
-        """
+        """Reject an author's sequence numbers up to `seqno` as replays, as that message has left the seen cache."""
         budget = self._authors.get(author)
         if budget is not None and seqno > budget.floor:
             budget.floor = seqno

@@ -14,9 +14,7 @@ from consensus.reasons import Acceptance
 
 
 class Validate(Protocol):
-    """A topic's validator, fast and without side effects. Failures that depend on local state are IGNORE, not
-    REJECT.
-    """
+    """A topic's validator, fast and without side effects. Failures due to local state are IGNORE, not REJECT."""
 
     def __call__(self, topic: str, author: NodeId, data: bytes, /) -> Acceptance:
         """Return the verdict on a message."""
@@ -58,9 +56,7 @@ class Delivered(NamedTuple):
 
 
 class Introduced(NamedTuple):
-    """Event: a peer that removed us from its mesh named other subscribers. They are unverified and must be looked
-    up.
-    """
+    """Event: a peer removing us from its mesh named other subscribers. They are unverified and must be looked up."""
 
     topic: str
     by: NodeId

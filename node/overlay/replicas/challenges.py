@@ -370,9 +370,7 @@ class ChallengeScheduler:
             self._asked_bytes -= self._asks.pop(key).weight
 
     def on_asked(self, peer: NodeId, frame: SegmentsAsked | SampleRequest) -> list[Action]:
-        """Answer a challenge by having the host read the segments. Report replicas that we no longer hold or
-        renewed.
-        """
+        """Answer a challenge by letting the host read the segments. Report replicas we no longer hold or renewed."""
         spent = self._items.get(peer, 0) + len(frame.items)
         fault = self._refusal(peer, frame, spent)
         if fault is not None:

@@ -36,9 +36,7 @@ class Signs(Protocol):
 
 
 def _name(receipt: Receipt, signed: SignedReceipt) -> Digest:
-    """Return `receipt_id(receipt)` without encoding the receipt again, which would double the cost of loading a
-    chunk.
-    """
+    """Return `receipt_id(receipt)` without re-encoding the receipt, which would double the cost of loading a chunk."""
     return digest("receipt", receipt.network, signed.packed)
 
 
@@ -77,9 +75,7 @@ class HolderState:
         """Whether its placement has been checked. False while the required registry is unknown."""
 
     def has_passed_since(self, moment: int) -> bool:
-        """Return whether the node counts as a holder and passed our challenge since `moment`, ignoring restart
-        grace.
-        """
+        """Return whether the node is a holder and passed our challenge since `moment`, ignoring restart grace."""
         return self.live and self.passed > self.watched and self.passed >= moment
 
     def recall_silence(self, passed: Millis, silent: Millis) -> None:
@@ -95,9 +91,7 @@ class HolderState:
 
 
 class Custody:
-    """One node's record of a chunk that it owns or stores: the owner's deposit, the storage nodes and their
-    receipts.
-    """
+    """One node's record of a chunk it owns or stores: the owner's deposit, the storage nodes and their receipts."""
 
     __slots__ = (
         "asked",
@@ -143,9 +137,7 @@ class Custody:
         self.owner_until = Millis(0)
         """The owner has promised to repair the chunk by this time."""
         self.placing_until = Millis(0)
-        """Until this time a new holder leaves the initial placement to the owner, as it does not know the others
-        yet.
-        """
+        """Until then a new holder leaves the initial placement to the owner, as it does not know the others yet."""
         self.copying: dict[int, NodeId] = {}
         """The node that is fetching each replica from us."""
         self.asked: dict[NodeId, int] = {}

@@ -170,9 +170,7 @@ class CustodyTable(Mapping[Digest, Custody]):
     # The in-memory set
 
     def watch(self, custody: Custody, now: Millis) -> bool:
-        """Keep a chunk record in memory, with its storage nodes due for a challenge; return False if there is no
-        space.
-        """
+        """Keep a chunk record in memory, with its storage nodes due for a challenge; return False without space."""
         chunk = custody.deposit.chunk
         if chunk in self.watched:
             return True

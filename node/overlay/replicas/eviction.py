@@ -67,9 +67,7 @@ class Evictor:
         return actions
 
     def _watch_more(self, now: Millis) -> None:
-        """Start challenges for enough chunks to cover the excess: only they can show that a replica is safe
-        elsewhere.
-        """
+        """Start challenges for enough chunks to cover the excess: only they can show a replica is safe elsewhere."""
         custodies = self._custodies
         excess = self._taking.excess()
         if excess <= 0 or not custodies.is_partial:

@@ -102,9 +102,7 @@ class Inventory:
         return [(node, holders[node].j) for node in sorted(holders, key=lambda node: not holders[node].live)]
 
     def candidates(self, order: Place) -> list[tuple[NodeId, int]]:
-        """Return the possible holders and replicas of one of our chunks: recorded ones, then all nodes by
-        likelihood.
-        """
+        """Return the possible holders and replicas of our chunk: recorded ones, then all nodes by likelihood."""
         deposit = order.deposit(self._network, self._me)
         named = [self._register.all_in_order(deposit, j) for j in range(REPLICAS)]
         turns = [(node, j) for rank in zip_longest(*named) for j, node in enumerate(rank) if node is not None]
@@ -170,9 +168,7 @@ class Inventory:
         return list(islice(filter(None, (read_held(key, row) for key, row in rows)), most))
 
     def get_evidence(self, root: Digest) -> ReplicaEvidence | None:
-        """Return the signed receipt and deposit of the replica with this Merkle root, or None if it is not held
-        here.
-        """
+        """Return the signed receipt and deposit of the replica with this Merkle root, or None if not held here."""
         held = read_held(("held", root), self._custodies.rows.get(HOLDINGS, ("held", root)))
         listed = None if held is None else self._signed(held.chunk)
         if held is None or listed is None:
@@ -180,9 +176,7 @@ class Inventory:
         return ReplicaEvidence(root, held.size, held.chunk, *listed.receipt, listed.deposit, listed.signature)
 
     def held_for(self, owner: NodeId, after: bytes, limit: int) -> tuple[list[SignedCustody], bytes]:
-        """Return an owner's replicas among the next `limit` by root, and the root to continue after; empty at the
-        end.
-        """
+        """Return an owner's replicas in the next `limit` by root, and the root to continue after; empty at the end."""
         if owner not in self._custodies.owner_bytes:
             return [], b""
         rows = self._custodies.rows.page(HOLDINGS, ("held",), ("held", after), limit)

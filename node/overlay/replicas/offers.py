@@ -45,9 +45,7 @@ class Transfer(NamedTuple):
     until: Millis
 
     def custody(self, late: Millis) -> Custody:
-        """Return the chunk record for the finished transfer. Other holders are unverified, as if last seen at
-        `late`.
-        """
+        """Return the chunk record of a finished transfer. Other holders are unverified, as if last seen at `late`."""
         custody = Custody(self.deposit, self.packed, self.signature, owned=False)
         for receipt, signed in self.holders[: MEMBERS_MAX - 1]:
             custody.holders[receipt.holder] = HolderState(receipt, signed, late, live=True)

@@ -37,9 +37,7 @@ class PlacementRegistry:
         """Each node's entity in the newest registry."""
 
     def enter(self, era: int, registry: Sequence[Registrant]) -> bool:
-        """Store the registry of an era, in any order, and keep the newest. Return whether any node offers more than
-        before.
-        """
+        """Store an era's registry, in any order, and keep the newest. Return whether any node's offer grew."""
         offered = {member.node: member.capacity for member in self._registries.get(self._era, ())}
         registries = self._registries | {era: registry}
         eras = sorted(registries)[-ERAS_KEPT:]

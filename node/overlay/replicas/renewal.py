@@ -40,9 +40,7 @@ class Renewals:
         custody.take_receipt(*self._receipt(custody, j))
 
     def current(self, custody: Custody) -> SignedReceipt | None:
-        """Return a valid receipt for a replica that we hold, even if its turn for renewal has not come; changes
-        nothing.
-        """
+        """Return a valid receipt for a replica we hold, even if its turn for renewal has not come; changes nothing."""
         is_lapsed = 0 < custody.until <= self.hour * self._limits.hour_slots
         return self._receipt(custody, custody.mine)[1] if is_lapsed or self._is_postdated(custody) else custody.signed
 

@@ -95,9 +95,7 @@ class Replicator:
         is_current: Callable[[NodeId], bool] = lambda _node: True,
         shedding: Callable[[], Shedding] = lambda: Shedding.NONE,
     ) -> None:
-        """Create the component. `kept` is the "replicas" table, used without `rows`. peer.py documents the
-        callables.
-        """
+        """Initialise. `kept` is the "replicas" table, used without `rows`. peer.py documents the callables."""
         self._me = me
         self._network = network
         self._rng = rng
@@ -159,9 +157,7 @@ class Replicator:
         return self._end_step(now, actions)
 
     def on_registry(self, now: Millis, era: int, registry: Sequence[Registrant]) -> list[Action]:
-        """Add an era's list of storage nodes, used for placement. After `start`, supply the last three, oldest
-        first.
-        """
+        """Add an era's storage nodes, used for placement. After `start`, supply the last three, oldest first."""
         if self._register.enter(era, registry):
             self._placing.on_candidate(now)
         actions: list[Action] = []
@@ -205,9 +201,7 @@ class Replicator:
         return self._end_step(now, self._placing.on_failed(now, exchange))
 
     def on_timer(self, now: Millis, key: TimerKey) -> list[Action]:
-        """Handle a round of challenges, a step of background maintenance, or a challenge, placement or transfer
-        timeout.
-        """
+        """Handle a challenge round, a background maintenance step, or a challenge, placement or transfer timeout."""
         if key == ROUND:
             return self._end_step(now, self._round(now))
         if key == SWEEP:

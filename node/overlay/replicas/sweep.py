@@ -196,9 +196,7 @@ class Sweep:
     # Samples
 
     def on_round(self, now: Millis, *, is_yielding: bool) -> list[Action]:
-        """Replace the in-memory chunks whose check is complete with the next ones. Call it before a round of
-        challenges.
-        """
+        """Replace the in-memory chunks whose check is complete with the next ones. Call it before a challenge round."""
         custodies = self._custodies
         limits = self._limits
         if not custodies.is_partial:

@@ -11,9 +11,7 @@ from node.payouts.calls import PAYOUTS, PAYROLL
 
 
 def earnings(home: Home) -> dict[str, object]:
-    """Return the data of `earnings` and `payroll show`. Blocks; raises UnavailableError in a network without a
-    chain.
-    """
+    """Return the data of `earnings` and `payroll show`. Blocks; raises UnavailableError without a chain."""
     rewards, last = fetch_rewards(home)
     facts: dict[str, object] = {"months": monthly_totals(home, rewards, last["now"])[::-1], "begins": last["begins"]}
     terms = joined_network(home)

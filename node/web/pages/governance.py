@@ -16,9 +16,7 @@ def governance(home: Home) -> dict[str, object]:
 
 
 class _InBlockError(LucidError):
-    """An exception that ends the wait for a vote once it is in a block. The vote becomes final an epoch or two
-    later.
-    """
+    """An exception ending the wait for a vote once it is in a block. It becomes final an epoch or two later."""
 
 
 def vote(home: Home, proposal: str, support: str) -> None:

@@ -57,9 +57,7 @@ class Localizer:
         return self._translations.ngettext(singular, plural, count).format(count=self.number(count), **values)
 
     def number(self, value: float | Decimal, digits: int = 0) -> str:
-        """Format a number, as 1,234.50 or 1.234,50. Babel's own function drops the apostrophes of large Swiss
-        numbers.
-        """
+        """Format a number, as 1,234.50 or 1.234,50. Babel's function drops the apostrophes of large Swiss numbers."""
         marks = get_group_symbol(self.locale) + get_decimal_symbol(self.locale)
         return f"{value:,.{digits}f}".translate(str.maketrans(",.", marks))
 

@@ -202,9 +202,7 @@ async def withdraw(ask: DaemonClientDep, sent: Form) -> Response:
 
 
 class _SubmittedError(LucidError):
-    """An exception that ends the wait for a submitted transaction. The daemon completes it, and the page shows its
-    state.
-    """
+    """Ends the wait for a submitted transaction. The daemon completes it, and the page shows its state."""
 
 
 def _submit_order(home: Home, order: TronOrderArguments) -> None:

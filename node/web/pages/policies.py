@@ -1,6 +1,4 @@
-"""The policies page: creates policy files for `share --policy` in HOME/policies, and lists the sessions that used
-each.
-"""
+"""The policies page: creates policy files for `share --policy` in HOME/policies, and lists each one's sessions."""
 
 import json
 import re

@@ -73,9 +73,7 @@ class PlayableRecording:
         return VideoPeriod(origin, max(1, lasts) / MS)
 
     def movie(self) -> SeekableMovie:
-        """Return the seekable video. Blocks for about a second for a recording of several hours; raises
-        CheckFailedError.
-        """
+        """Return the seekable video. Blocks for about a second for hours of recording; raises CheckFailedError."""
         with self._indexing:
             if self._movie is None:
                 try:

@@ -213,9 +213,7 @@ async def tiles(
 
 
 async def stream_while_allowed(parts: Iterator[bytes], may: Callable[[], bool]) -> AsyncIterator[bytes]:
-    """Yield the pieces of a response body until the viewer loses access. Each is produced in a thread, as it may
-    decrypt a chunk.
-    """
+    """Yield a body's pieces until the viewer loses access. Each is made in a thread: it may decrypt a chunk."""
 
     def piece() -> bytes:
         made = bytearray()
