@@ -12,6 +12,7 @@ from collections.abc import Callable
 from typing import Final
 
 from consensus.ids import Millis
+from pipeline.clock import wall_ms
 
 STEP_MS: Final = 1_000
 """Smaller differences count as drift and are slewed without being reported."""
@@ -31,14 +32,10 @@ def _elapsed() -> int:
     return time.clock_gettime_ns(time.CLOCK_BOOTTIME) // 1_000_000
 
 
-def _wall() -> int:
-    return time.time_ns() // 1_000_000
-
-
 class SteadyClock:
     """A monotonic, slewed clock for one run. `elapsed` and `wall` return milliseconds."""
 
-    def __init__(self, elapsed: Callable[[], int] = _elapsed, wall: Callable[[], int] = _wall) -> None:
+    def __init__(self, elapsed: Callable[[], int] = _elapsed, wall: Callable[[], int] = wall_ms) -> None:
         self._elapsed = elapsed
         self._wall = wall
         self._last = elapsed()
