@@ -1,10 +1,11 @@
-"""The test runner: `python -m tests [unit|component|system|all|long] [pytest arguments]`.
+"""The test runner: `python -m tests [unit|component|system|extended|all|long] [pytest arguments]`.
 
-Without pytest arguments, the tiers run concurrently and share the CPU through tests/scheduling.py. With arguments,
+Without any argument it runs the unit and component tiers and one system test for each feature; `extended` runs the
+other system tests. Without pytest arguments, the tiers run concurrently and share the CPU through tests/scheduling.py. With arguments,
 each tier runs in turn in a single process, so that --pdb and -s work. The long tier always runs one test at a time.
 
-The run fails if a tier fails or runs no test. Exceeding the time limit is only a warning, because the machine may be
-busy. The last line gives the totals: `N passed, N failed, N skipped`.
+The run fails if a tier fails or runs no test. The last line gives the totals: `N passed, N failed, N skipped`.
+`./lucid bench tests` checks the CPU budget.
 """
 
 import os
@@ -18,13 +19,12 @@ from pathlib import Path
 from typing import Final
 from xml.etree import ElementTree as ET
 
-from tests.selection import COMPONENT, COVERED, COVERED_EXAMPLES, FAILURES, LONG, SYSTEM, TIERS, TIMES, UNIT, Tier
+from tests.features import FEATURE_TESTS
+from tests.selection import DEFAULT, EXTENDED, FEATURE, FILES, COMPONENT, COVERED, COVERED_EXAMPLES, FAILURES, LONG, SYSTEM, TIERS, TIMES, UNIT, Tier
 
 ROOT: Final = Path(__file__).parent.parent
 TIMES_REPORT: Final = ROOT / ".run" / "test-times.tsv"
-LIMIT_S: Final = 720
-"""The target for the default tiers together, on two idle cores."""
-PROGRESS_S: Final = 60
+PROGRESS_S: Final = 20
 CORES_MAX: Final = 8
 """More workers would cost more in imports and memory than they save."""
 PYTEST: Final = (sys.executable, "-m", "pytest")
@@ -110,8 +110,11 @@ def plan(tiers: Sequence[Tier], directory: Path) -> list[Job]:
     cores = min(len(os.sched_getaffinity(0)), CORES_MAX)
     gate = ["-p", "tests.scheduling", f"--gate={directory}"]
     jobs = []
-    if SYSTEM in tiers:
-        jobs.append(Job("system", SYSTEM, SYSTEM.marks, [*gate, f"-n{2 * cores + 1}", "--no-loadscope-reorder"]))
+    for tier in {SYSTEM, EXTENDED}.intersection(tiers):
+        jobs.append(Job(tier.name, tier, tier.marks, [*gate, f"-n{2 * cores + 1}", "--no-loadscope-reorder"]))
+    if FEATURE in tiers:
+        files = dict.fromkeys(test.partition("::")[0] for test in FEATURE_TESTS)
+        jobs.append(Job("system", FEATURE, FEATURE.marks, [*gate, f"-n{cores + 1}", "--no-loadscope-reorder", *files]))
     if COMPONENT in tiers:
         workers = [f"-n{2 * cores}", "--no-loadscope-reorder"]
         jobs.append(Job("component", COMPONENT, f"{COMPONENT.marks} and not traced", [*gate, *workers]))
@@ -129,8 +132,8 @@ def run_concurrently(tiers: Sequence[Tier], directory: Path) -> list[tuple[Tier,
     say(f"== running {', '.join(tier.name for tier in tiers)}; results appear as each part ends")
     start = time.monotonic()
     next_progress = start + PROGRESS_S
-    (directory / TIMES).touch()
-    (directory / FAILURES).touch()
+    for name in (TIMES, FILES, FAILURES):
+        (directory / name).touch()
     failures_shown = 0
     running = []
     for job in plan(tiers, directory):
@@ -151,17 +154,21 @@ def run_concurrently(tiers: Sequence[Tier], directory: Path) -> list[tuple[Tier,
                 results.append((job.tier, outcome))
             if running and time.monotonic() >= next_progress:
                 next_progress += PROGRESS_S
-                done = len((directory / TIMES).read_text().splitlines())
-                say(f"== {done} files done; still running: {', '.join(job.name for job, _ in running)}")
+                say(f"== {progress(directory)}; still running: {', '.join(job.name for job, _ in running)}")
     except KeyboardInterrupt:
         for job, process in running:  # Ctrl-C has reached them too, and they report their failures so far
             process.wait()
             say((directory / f"{job.name}.log").read_text(errors="replace").rstrip())
         raise
     write_times(directory / TIMES)
-    if (seconds := time.monotonic() - start) > LIMIT_S:
-        say(f"!! WARNING: the tests took {seconds:.0f} s; the target on two idle cores is {LIMIT_S} s")
     return [(tier, total(outcome for owner, outcome in results if owner == tier)) for tier in tiers]
+
+
+def progress(directory: Path) -> str:
+    """Return how many of the test files that are known so far have finished."""
+    done = len((directory / TIMES).read_text().splitlines())
+    known = len(set((directory / FILES).read_text().splitlines()))
+    return f"{done} of {known} files done" if known else "collecting the tests"
 
 
 def show_new_failures(failures: Path, shown: int) -> int:
@@ -220,9 +227,9 @@ def say(line: str) -> None:
 
 def main(arguments: Sequence[str]) -> int:
     """Run the requested tests. Return 0 if they pass, 1 if not, and 130 if interrupted."""
-    choices = {tier.name: (tier,) for tier in (*TIERS, LONG)} | {"all": TIERS}
+    choices = {tier.name: (tier,) for tier in (*TIERS, EXTENDED, LONG)} | {"all": TIERS}
     rest = list(arguments)
-    tiers = choices[rest.pop(0)] if rest and rest[0] in choices else TIERS
+    tiers = choices[rest.pop(0) if rest[0] in choices else "all"] if rest else DEFAULT
     try:
         with tempfile.TemporaryDirectory(prefix="lucid-tests-") as name:
             if rest or LONG in tiers:

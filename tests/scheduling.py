@@ -25,7 +25,7 @@ from typing import Any, Final
 import pytest
 from xdist.scheduler import LoadFileScheduling  # type: ignore[import-untyped]
 
-from tests.selection import FAILURES, TIMES
+from tests.selection import FAILURES, FILES, TIMES
 
 IDLE_CORES_MIN: Final = 0.5
 IDLE_WINDOW_S: Final = 1.0
@@ -147,6 +147,9 @@ class GatedWorker:
 
     def pytest_collection_finish(self, session: pytest.Session) -> None:
         self._wall_clock_files = {item.path for item in session.items if item.get_closest_marker("wall_clock")}
+        with (self._gate.directory / FILES).open("ab", buffering=0) as files:
+            for path in {item.path for item in session.items}:
+                files.write(f"{session.config.option.markexpr}\t{path}\n".encode())
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)  # outside pytest-timeout's timer, so that queueing is not timed
     def pytest_runtest_protocol(self, item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None, Any, Any]:

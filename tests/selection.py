@@ -25,19 +25,28 @@ COMPONENT: Final = Tier(
     "component", "component and not system and not long", lambda text: not _SYSTEM_TIER.search(text)
 )
 SYSTEM: Final = Tier("system", "system and not long", lambda text: "mark.system" in text)
+FEATURE: Final = Tier("system", f"{SYSTEM.marks} and feature", SYSTEM.may_have)
+"""The system tests that tests/features.py lists."""
+EXTENDED: Final = Tier("extended", f"{SYSTEM.marks} and not feature", SYSTEM.may_have)
 LONG: Final = Tier("long", "long", lambda text: "mark.long" in text)
 TIERS: Final = (UNIT, COMPONENT, SYSTEM)
-"""The tiers that `./lucid test` runs by default."""
+"""The tiers of `./lucid test all`."""
+DEFAULT: Final = (UNIT, COMPONENT, FEATURE)
+"""The tiers of `./lucid test` without arguments."""
 
 MARKERS: Final = (
     "long: a long demonstration or exhaustive matrix, run only by `./lucid test long`",
     "wall_clock: needs consensus votes to arrive within short real-time slots (see tests/scheduling.py)",
+    "feature: a system test that `./lucid test` runs; set automatically (see tests/features.py)",
     "traced: runs under coverage; set automatically (see tests/selection.py)",
     "scaled: does less work when LUCID_EXAMPLES is lower; set automatically",
 )
 
 TIMES: Final = "times"
 """The file in a run's directory that lists each finished test file: seconds, CPU seconds, path."""
+
+FILES: Final = "files"
+"""The file in a run's directory in which each worker lists the test files that its job will run."""
 
 FAILURES: Final = "failures"
 """The file in a run's directory that gets a summary of each failure as soon as it happens."""

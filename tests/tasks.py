@@ -27,6 +27,7 @@ LINT_CHECKS: Final = (
     "ruff format -q --check",
     "mypy",
     "lint-imports",
+    "python -m tests.complexity",
     "python -m tests.viewer.lint",
     "pytest -q -rs tests/test_shape.py",
 )
@@ -34,6 +35,7 @@ BENCH_NEEDS: Final = {
     **dict.fromkeys(("netsim", "disk", "engines", "lookup", "economy", "consensus", "evm", "chain"), ("dev",)),
     **dict.fromkeys(("payroll", "tier", "decade", "idle", "transfer", "agree", "largebackup"), ("dev",)),
     **dict.fromkeys(("net", "gossip", "dht"), ("dev", "js=tests/interop")),
+    "tests": ("extended",),
     "tron": ("dev", "js=tests/rpc"),
     "backup": ("dev", "apt=util-linux", "apt=restic"),
     "store": ("dev", "apt=util-linux", "mongodb"),

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.__main__ import ROOT, Outcome, counts, total, verdict
-from tests.selection import TIERS
+from tests.__main__ import ROOT, Outcome, counts, progress, total, verdict
+from tests.features import FEATURE_TESTS, is_feature_test
+from tests.selection import FILES, TIERS, TIMES
 
 FINE, BAD, SKIPPED, IDLE = Outcome(passed=3), Outcome(passed=3, failed=1), Outcome(skipped=2), Outcome()
 
@@ -48,6 +49,24 @@ def test_system_marker_appears_only_as_a_marker() -> None:
             if "mark." + "system" in line:
                 assert file.name.startswith("test_"), file
                 assert line.startswith(("pytestmark = ", "@pytest.mark.")), f"{file}: {line}"
+
+
+@pytest.mark.parametrize("entry", FEATURE_TESTS)
+def test_each_feature_names_an_existing_system_test(entry: str) -> None:
+    file, _, test = entry.partition("::")
+    text = (ROOT / file).read_text()
+    assert "mark." + "system" in text
+    assert not re.search(r"^pytestmark = .*mark\.long", text, re.MULTILINE)
+    if test:
+        assert re.search(rf"(?<!mark\.long\n)^(async )?def {test.partition('[')[0]}\(", text, re.MULTILINE)
+    assert is_feature_test(entry if test else f"{file}::test_any[1]")
+    assert is_feature_test(f"{entry}_and_more") is False
+
+
+def test_progress_counts_each_file_of_a_job_once(tmp_path: Path) -> None:
+    (tmp_path / TIMES).write_text("1.0\t0.5\ta.py\n")
+    (tmp_path / FILES).write_text("unit\ta.py\nunit\tb.py\nunit\ta.py\nsystem\ta.py\n")
+    assert progress(tmp_path) == "1 of 3 files done"
 
 
 SUITE = """

@@ -41,6 +41,7 @@ from tests.bench import (
     sessions,
     store,
     striping,
+    suite,
     tier,
     tor,
     tron,
@@ -82,6 +83,7 @@ OVERLAY: Final[Mapping[str, Callable[[Path, int], object]]] = {
     "sessions": sessions.main,
     "store": store.main,
     "striping": striping.main,
+    "tests": suite.main,
     "tier": tier.main,
     "tor": tor.main,
     "tron": tron.main,
@@ -91,7 +93,7 @@ OVERLAY: Final[Mapping[str, Callable[[Path, int], object]]] = {
 
 `play` needs browsers and several GB. Simulating 1,000 nodes takes minutes, and 10,000 an hour. `economy` simulates a
 month of 1,000 nodes, and `disk` runs five daemons for 15 minutes. `striping` and `tor` start private Tor networks.
-`net` runs all of NET, with 20 to 50 processes each.
+`net` runs all of NET, with 20 to 50 processes each. `tests` runs the whole test suite.
 """
 
 

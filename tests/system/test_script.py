@@ -431,6 +431,15 @@ def test_lint_runs_every_check_and_lists_failures(machine: Machine) -> None:
     assert (done.returncode, done.stderr.splitlines()[-1]) == (1, "lucid: failed checks: mypy, pytest")
 
 
+@pytest.mark.parametrize(
+    ("arguments", "is_needed"), [((), False), (("component",), False), (("extended",), True), (("-k", "rdp"), True)]
+)
+def test_only_runs_that_may_include_extended_tests_need_their_packages(machine: Machine, arguments, is_needed) -> None:
+    refused = machine.lucid("test", *arguments, ID="1000", MISSING="xterm remmina")
+    assert " xterm" in refused.stderr
+    assert (" remmina" in refused.stderr) == is_needed
+
+
 def test_setup_installs_without_starting_anything(machine: Machine) -> None:
     assert machine.lucid("setup").returncode == 0
     assert machine.called() == ["venv", "pip requirements.lock", "pip the project"]
