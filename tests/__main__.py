@@ -1,7 +1,9 @@
 """The test runner: `python -m tests [unit|component|system|extended|all|long] [pytest arguments]`.
 
 Without any argument it runs the unit and component tiers and one system test for each feature; `extended` runs the
-other system tests. Without pytest arguments, the tiers run concurrently and share the CPU through tests/scheduling.py. With arguments,
+other system tests.
+
+Without pytest arguments, the tiers run concurrently and share the CPU through tests/scheduling.py. With arguments,
 each tier runs in turn in a single process, so that --pdb and -s work. The long tier always runs one test at a time.
 
 The run fails if a tier fails or runs no test. The last line gives the totals: `N passed, N failed, N skipped`.
@@ -20,7 +22,22 @@ from typing import Final
 from xml.etree import ElementTree as ET
 
 from tests.features import FEATURE_TESTS
-from tests.selection import DEFAULT, EXTENDED, FEATURE, FILES, COMPONENT, COVERED, COVERED_EXAMPLES, FAILURES, LONG, SYSTEM, TIERS, TIMES, UNIT, Tier
+from tests.selection import (
+    COMPONENT,
+    COVERED,
+    COVERED_EXAMPLES,
+    DEFAULT,
+    EXTENDED,
+    FAILURES,
+    FEATURE,
+    FILES,
+    LONG,
+    SYSTEM,
+    TIERS,
+    TIMES,
+    UNIT,
+    Tier,
+)
 
 ROOT: Final = Path(__file__).parent.parent
 TIMES_REPORT: Final = ROOT / ".run" / "test-times.tsv"

@@ -132,7 +132,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     "shtab": ("node/commands/completion.py",),
     **dict.fromkeys(("eth", "eth_bloom", "eth_keys", "eth_utils", "rlp", "trie"), ("node/chain/", "node/sandbox/")),
     "coincurve": ("node/chain/", "node/sandbox/", "node/secp256k1.py", "node/tron/", "node/wallet/"),
-    "eth_abi": ("node/abi.py", "node/chain/", "node/sandbox/"),
+    "eth_abi": ("node/abi.py", "node/sandbox/"),
 }
 ENVIRONMENT: Final = (
     "node/config.py",
@@ -254,6 +254,9 @@ def of_item(path: str, item: ast.AST) -> Iterator[str]:
         case ast.BinOp(left=ast.Attribute(value=place, attr="path"), op=ast.Div(), right=ast.Constant()):
             if ast.unparse(place).endswith("home"):
                 yield "names a file of a home: ask Home for it"
+        case ast.Attribute(value=ast.Name(id="argparse"), attr="Namespace"):
+            if path.startswith("node/") and not path.startswith("node/commands/"):
+                yield "a Namespace outside node/commands: pass a typed request"
         case ast.Constant(value="data.mdb" | "lock.mdb"):
             if not path.startswith("node/store/"):
                 yield "names a file of LMDB's: ask node/store"
@@ -388,6 +391,7 @@ GOOD: Final = '"""It does one thing."""\n\nimport os\n\nX = os.sep\n'
         ("node/a.py", GOOD + "from os import environ\n", "from os"),
         ("node/a.py", GOOD + "X = desk.home.path / 'chain'\n", "ask Home"),
         ("node/a.py", GOOD + "X = store / 'data.mdb'\n", "ask node/store"),
+        ("node/web/a.py", GOOD + "X: argparse.Namespace\n", "a Namespace outside"),
         ("node/a.py", GOOD + "print(1)\n", "prints outside"),
         ("node/a.py", GOOD + "try:\n    f()\nexcept Exception:\n    g()\n", "catches every exception"),
         ("node/a.py", GOOD + "try:\n    f()\nexcept:\n    raise E\n", "catches every exception"),

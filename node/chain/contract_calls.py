@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from consensus.ids import Address, Digest, SessionId, keccak256
 from consensus.rewards.facts import BlockReward, ListCommitment
+from node.abi import encode
 from node.chain.execution.genesis import PLACES, AbiEntry, artefact
 from node.chain.execution.index import EmittedLog
 
@@ -124,8 +125,6 @@ def _order(contract: str, function: str, gas: int, *arguments: Any) -> Order:
 
 def calldata(contract: str, function: str, *arguments: Any) -> bytes:
     """Return the ABI-encoded calldata for a function call."""
-    from eth_abi.abi import encode  # it compiles a grammar on import
-
     selector, types = _entry(contract, function, "function")
     return selector[:4] + encode(types, arguments)
 

@@ -10,9 +10,8 @@ from collections.abc import Sequence
 from enum import IntEnum
 from typing import Any, NamedTuple, Protocol, TypedDict
 
-from eth_abi.abi import decode
-
 from consensus.ids import Address, Digest, keccak256
+from node.abi import decode
 from node.chain.contract_calls import calldata, topic
 from node.chain.execution.genesis import PLACES, artefact
 from node.chain.execution.view import ContractCallResult

@@ -15,9 +15,10 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -173,18 +174,18 @@ async def _export_when_final(stage: Demonstration, session: str, bundle: Path) -
     raise UnavailableError(f"the session's anchors did not become final within {TIMEOUT_S:.0f} s: see {stage.home.log}")
 
 
-async def _show(root: Path, console: Console, options: argparse.Namespace) -> int:
+async def _show(root: Path, console: Console, transport: str, chunks: int, *, keep: bool) -> int:
     folder = root / "net"
     if folder.exists():
         await trio.to_thread.run_sync(shutil.rmtree, folder)
     root.mkdir(parents=True, exist_ok=True)
-    console.say(f"Starting {NODES} nodes over {options.transport} in {folder} …")
-    async with devnet(folder, NODES, Carrier[options.transport.upper()]) as net:
+    console.say(f"Starting {NODES} nodes over {transport} in {folder} …")
+    async with devnet(folder, NODES, Carrier[transport.upper()]) as net:
         await _wait_connected(net, console)
         stage = Demonstration(root, net.nodes[1].home, console)
         await _coins(stage)
-        code = await _record_and_verify(stage, options.chunks)
-        if options.keep and code == DONE:
+        code = await _record_and_verify(stage, chunks)
+        if keep and code == DONE:
             console.say("The network keeps running. Press Ctrl-C to stop it.")
             await trio.sleep_forever()
     return code
@@ -245,7 +246,7 @@ async def _record_and_verify(stage: Demonstration, chunks: int) -> int:
     return DONE
 
 
-async def _interruptible(root: Path, console: Console, options: argparse.Namespace) -> int:
+async def _interruptible(show: Callable[[], Awaitable[int]]) -> int:
     """Run the demonstration. SIGTERM stops it and its network, like Ctrl-C."""
     code = UnavailableError.code
     async with trio.open_nursery() as nursery:
@@ -256,7 +257,7 @@ async def _interruptible(root: Path, console: Console, options: argparse.Namespa
                     nursery.cancel_scope.cancel()
 
         nursery.start_soon(stop)
-        code = await _show(root, console, options)
+        code = await show()
         nursery.cancel_scope.cancel()
     return code
 
@@ -279,9 +280,11 @@ def main() -> int:
     options = parser.parse_args()
     console = Console(as_json=options.json)
 
+    show = partial(_show, options.root.absolute(), console, options.transport, options.chunks, keep=options.keep)
+
     def work() -> int:
         try:
-            return trio.run(_interruptible, options.root.absolute(), console, options)
+            return trio.run(_interruptible, show)
         except* NoDisplayError as group:
             raise UnavailableError(str(cause(group))) from group
 

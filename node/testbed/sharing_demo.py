@@ -45,7 +45,7 @@ Guest = Callable[[str], list[str]]
 """Returns the command with which the guest opens a link or an invitation."""
 
 
-async def _visit_by_link(root: Path, options: argparse.Namespace, console: Console) -> int:
+async def _visit_by_link(root: Path, opens_browser: bool, console: Console) -> int:
     console.say("Starting a private Tor network on this machine.")
     owner, guest = root / "owner", root / "guest"
     for home in (owner, guest):  # the rest of the directory has the files that earlier guests saved
@@ -58,26 +58,26 @@ async def _visit_by_link(root: Path, options: argparse.Namespace, console: Conso
                 )
                 Home(home).torrc.write_text(network.torrc)
             socks = (await network.client(0)).socks
-            has_browser = options.browser and display() is not None and shutil.which("firefox-esr") is not None
+            has_browser = opens_browser and display() is not None and shutil.which("firefox-esr") is not None
 
             def open_link(link: str) -> list[str]:
                 if has_browser:
                     console.say(f"Opening the link in Firefox, set up like Tor Browser. It saves files in {root}.")
                     return browser_command(Path(name) / "profile", socks, root, link)
-                return _connect(guest, options, link)
+                return _connect(guest, opens_browser, link)
 
             await _share(root, owner, open_link, console)
     return await _prove(owner, root, console)
 
 
-async def _visit_in_network(root: Path, options: argparse.Namespace, console: Console) -> int:
+async def _visit_in_network(root: Path, opens_browser: bool, console: Console) -> int:
     console.say("Starting two nodes that connect over loopback on this machine.")
     async with devnet(root, 2, Carrier.LOOPBACK) as net:
         while net.connected_s is None:
             await net.refresh()
             await trio.sleep(POLL_S)
         owner, guest = (node.home.path for node in net.nodes)
-        await _share(root, owner, partial(_connect, guest, options), console)
+        await _share(root, owner, partial(_connect, guest, opens_browser), console)
         return await _prove(owner, root, console)
 
 
@@ -102,8 +102,8 @@ async def _share(root: Path, owner: Path, guest: Guest, console: Console) -> Non
             nursery.cancel_scope.cancel()
 
 
-def _connect(guest: Path, options: argparse.Namespace, invitation: str) -> list[str]:
-    return _command_line(guest, "connect", invitation, *([] if options.browser else ["--no-browser"]))
+def _connect(guest: Path, opens_browser: bool, invitation: str) -> list[str]:
+    return _command_line(guest, "connect", invitation, *([] if opens_browser else ["--no-browser"]))
 
 
 async def _prove(owner: Path, root: Path, console: Console) -> int:
@@ -177,7 +177,7 @@ def main() -> int:
 
     def work() -> int:
         try:
-            return trio.run(visit, root, options, console)
+            return trio.run(visit, root, options.browser, console)
         except* NoDisplayError as group:
             raise UnavailableError(str(cause(group))) from group
 

@@ -39,7 +39,9 @@ def overruns(default_s: float, extended_s: float) -> list[str]:
         ("./lucid test", default_s, DEFAULT_BUDGET_S),
         ("./lucid test and ./lucid test extended", default_s + extended_s, TOTAL_BUDGET_S),
     )
-    return [f"{name} took {used:.0f} CPU-seconds, above the budget of {most}" for name, used, most in totals if used > most]
+    return [
+        f"{name} took {used:.0f} CPU-seconds, above the budget of {most}" for name, used, most in totals if used > most
+    ]
 
 
 def main(_folder: Path, _rounds: int) -> None:
@@ -55,6 +57,8 @@ def main(_folder: Path, _rounds: int) -> None:
         totals.append(total)
         problems += [f"the {name} tests failed, so their time is not comparable"] if code else []
     table(rows)
-    print(f"default: {totals[0]:.0f} of {DEFAULT_BUDGET_S} CPU-seconds; together: {sum(totals):.0f} of {TOTAL_BUDGET_S}")
+    print(
+        f"default: {totals[0]:.0f} of {DEFAULT_BUDGET_S} CPU-seconds; together: {sum(totals):.0f} of {TOTAL_BUDGET_S}"
+    )
     if problems := problems + overruns(*totals):
         sys.exit("\n".join(problems))
