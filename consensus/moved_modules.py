@@ -246,6 +246,7 @@ MOVED: Final = {
     "node.hosting.wayland_clipboard": "node.sharing.wayland_clipboard",
     "node.hosting.wayland_hands": "node.sharing.wayland_input",
     "node.input": "node.input_files",
+    "node.jobs.command_line": "node.jobs.requests",
     "node.keys": "node.wallet.passphrases",
     "node.lossdrill": "node.testbed.loss_drill",
     "node.membership": "node.network_spec.membership",

@@ -23,6 +23,7 @@ _ORDERS: Final = ("utf-16-le", "utf-16-be")
 _ALPHABETS_MAX: Final = 4
 """The most distinct high bytes that UTF-16 text is expected to have. Random data has many more."""
 SCREEN_MAX: Final = 8192
+NAME_CHARACTERS_MAX: Final = 40
 InvalidValueError = ArgumentTypeError
 """The parsers' error, for callers that have no command line."""
 
@@ -81,6 +82,14 @@ def line(text: str) -> str:
     """
     plain = "".join([" " if unicodedata.category(letter) == "Zs" else letter for letter in _MARKS.sub("", text)])
     return unicodedata.normalize("NFC", plain).strip()
+
+
+def display_name(text: str) -> str:
+    """Parse the name under which a guest appears to a desktop's owner."""
+    name = line(text)
+    if not 0 < len(name) <= NAME_CHARACTERS_MAX or not name.isprintable():
+        raise ArgumentTypeError(f"a name has 1 to {NAME_CHARACTERS_MAX} printable characters on one line")
+    return name
 
 
 def bridges(text: str) -> str:

@@ -2,16 +2,19 @@
 
 import sys
 from io import BytesIO
+from pathlib import Path
 
 from babel.messages.catalog import Catalog
 from babel.messages.extract import extract_from_file
 from babel.messages.pofile import read_po, write_po
 
+from node.jobs import options
 from node.web.pages.i18n import CATALOGUES, DEFAULT_LANGUAGE, LANGUAGES
 from node.web.rendering import HERE
 from pipeline.proofs.rights import Right
 
 SENTENCES = HERE / "playback" / "sentences.py"
+JOB_OPTIONS = Path(options.__file__)
 CHECK_NAMES = (
     "administrative log",
     "backup",
@@ -37,8 +40,9 @@ def extract() -> Catalog:
     for file in sorted(HERE.glob("*/templates/*.html")):
         for _line, message, *_ in extract_from_file("jinja2", file, options={"silent": "false"}):
             template.add(message, locations=[(file.name, None)])
-    for _line, message, *_ in extract_from_file("python", SENTENCES):
-        template.add(message, locations=[(SENTENCES.name, None)])
+    for file in (SENTENCES, JOB_OPTIONS):
+        for _line, message, *_ in extract_from_file("python", file):
+            template.add(message, locations=[(file.name, None)])
     for name in CHECK_NAMES:
         template.add(name, locations=[("overview.html", None)])
     for right in Right:

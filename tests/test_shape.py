@@ -39,6 +39,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/cli.py",
         "node/commands/",
         "node/config.py",
+        "node/jobs/requests.py",
         "node/value_parsers.py",
         "node/settings.py",
         "node/settings_file.py",

@@ -4,19 +4,22 @@ import argparse
 import os
 import signal
 from contextlib import suppress
+from dataclasses import fields
 from functools import partial
 
 import trio
 
 from node import value_parsers
 from node.commands.init import BACK_UP_KEYS, open_or_create
+from node.commands.job_options import add_job_options
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, shell_word
 from node.exits import DONE, UsageError
 from node.input_files import read_input
+from node.jobs.options import CONNECT
 from node.sharing.guest.connect import ConnectObserver, ConnectResult, connect, require_daemon
-from node.sharing.guest.request import NAME_CHARACTERS_MAX, ConnectRequest, GrantAccess, read_target
+from node.sharing.guest.request import ConnectRequest, GrantAccess, read_target
 from node.sharing.invitation import TEXT_CHARACTERS_MAX, Invitation
 from node.sharing.link import Link
 from node.sharing.reconnect_grants import Agreements, list_grants, select_grant
@@ -29,7 +32,7 @@ def run_connect(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Connect to a desktop. Exit with 1 if its owner refuses or ends the connection."""
     if (args.invitation is None) is (args.again is None):
         raise UsageError("give either an invitation or --grant: `lucid-node grants` lists your grants")
-    request = ConnectRequest(name=args.name, rdp=args.rdp, browser=args.browser, save=args.save)
+    request = ConnectRequest(**{field.name: getattr(args, field.name) for field in fields(ConnectRequest)})
     request.check()
     target = _ask_for_grant(args, home) if args.invitation is None else _read_invitation(args.invitation)
     secrets = None
@@ -106,13 +109,6 @@ def _read_invitation(text: str) -> Invitation | Link:
     return read_target(text)
 
 
-def _display_name(text: str) -> str:
-    name = value_parsers.line(text)
-    if not 0 < len(name) <= NAME_CHARACTERS_MAX or not name.isprintable():
-        raise argparse.ArgumentTypeError(f"a name has 1 to {NAME_CHARACTERS_MAX} printable characters on one line")
-    return name
-
-
 def define_connect(parser: CommandParser) -> None:
     """Define `lucid-node connect`."""
     parser.describe(
@@ -147,12 +143,7 @@ def define_connect(parser: CommandParser) -> None:
     parser.add_argument(
         "--rdp", action="store_true", help="open a local port for your RDP client instead of using a browser"
     )
-    parser.add_argument(
-        "--name",
-        metavar="NAME",
-        type=_display_name,
-        help="show this name to the owner, as unverified text (default: none)",
-    )
+    add_job_options(parser, CONNECT)
     parser.add_argument(
         "--no-browser", dest="browser", action="store_false", help="print the viewer's URL without opening a browser"
     )

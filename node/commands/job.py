@@ -1,6 +1,6 @@
 """The process of a job (node/jobs): `python -P -m node.commands.job HOME ID`.
 
-It reads its command line and the unlocked keys from standard input, because other users can see a process's arguments.
+It reads the arguments of `start_job` and the unlocked keys from standard input, which other users cannot see.
 """
 
 import json
@@ -9,7 +9,7 @@ import sys
 import threading
 from collections import deque
 from collections.abc import Mapping
-from importlib import import_module
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -17,15 +17,16 @@ import trio
 
 from node import entrypoint
 from node.commands.logged import local_actor
-from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
 from node.control.server import ControlServer, Request
 from node.jobs.directory import update_record
+from node.jobs.requests import ConnectJob, ShareJob, job_request
+from node.sessions.recording.request import RecordRequest
 from node.shutdown import quit_as_terminate
 from node.startup import permanent_imports
 from node.wallet.passphrases import use_unlocked
-from node.wallet.vault import open_vault
+from node.wallet.vault import Secrets, open_vault
 
 MESSAGES_KEPT: Final = 100
 """The number of events, and of warnings, that a job keeps for the web UI."""
@@ -94,17 +95,34 @@ class JobConsole(Console):
         threading.Thread(target=trio.run, args=(serve,), daemon=True).start()
         listening.wait()  # binding changes the umask of the whole process for a moment
 
-    async def _state(self, _request: Request[Any]) -> Mapping[str, Any]:
+    async def _state(self, _request: Request[Any]) -> Mapping[str, object]:
         with self._lock:
             dropped = self._message_count - len(self._messages)
             lists = {"warnings": [*self._warnings], "messages": [*self._messages], "messages_dropped": dropped}
             return {"is_ending": self.was_stopped, **self._facts, **lists}
 
-    async def _stop(self, _request: Request[Any]) -> Mapping[str, Any]:
+    async def _stop(self, _request: Request[Any]) -> Mapping[str, object]:
         if not self.was_stopped:  # a second signal would abandon the sealing of the session
             self.was_stopped = True
             signal.pthread_kill(self._main_thread, signal.SIGTERM)
         return {}
+
+
+def _run(job: RecordRequest | ShareJob | ConnectJob, home: Home, console: Console, secrets: Secrets) -> int:
+    """Run a job's action. Only the code of that action is loaded."""
+    if isinstance(job, RecordRequest):
+        with permanent_imports():
+            from node.commands.record import run_record_request
+        return run_record_request(job, home, console, secrets, has_indicator=True)
+    if isinstance(job, ConnectJob):
+        with permanent_imports():
+            from node.commands.connect import run_connect_request
+        return run_connect_request(job.target, job.request, home, console, secrets)
+    with permanent_imports():
+        from node.commands.policy import load_policy
+        from node.commands.share import run_share_request
+    request = replace(job.request, policy=load_policy(job.policy_file, console) if job.policy_file else None)
+    return run_share_request(request.resolve(home), home, console, secrets, actor=local_actor())
 
 
 def main(directory: str, job: str) -> int:
@@ -112,19 +130,13 @@ def main(directory: str, job: str) -> int:
     entrypoint.open_streams()
     home = Home(Path(directory))
     order = json.load(sys.stdin)
-    name, *words = order["words"]
     console = JobConsole(home.jobs / job)
 
     def work() -> int:
-        use_unlocked(home, open_vault(bytes.fromhex(order["keys"]), None))
+        secrets = open_vault(bytes.fromhex(order["keys"]), None)
+        use_unlocked(home, secrets)
         console.start_serving()
-        parser = CommandParser(prog=f"lucid-node {name}")
-        with permanent_imports():
-            getattr(import_module(f"node.commands.{name}"), f"define_{name}")(parser)
-        parser.set_defaults(passphrase_file=None, actor=local_actor())
-        args = parser.parse_args(words)
-        code: int = args.handler(args, home, console)
-        return code
+        return _run(job_request(order["arguments"]), home, console, secrets)
 
     code = entrypoint.run(quit_as_terminate()(work), console.fail, [home.path])
     update_record(home.jobs / job, has_ended=True, error=console.error)

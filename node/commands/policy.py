@@ -41,11 +41,17 @@ def policy_from_options(args: argparse.Namespace, console: Console | None = None
     """
     if not (args.policy or args.guests or args.visit_lasts):
         return None
-    warnings = list[str]()
-    policy = read_policy(args.policy, warnings.append) if args.policy else UNRESTRICTED
-    _print_warnings(args.policy, warnings, console or Console())
+    policy = load_policy(args.policy, console or Console()) if args.policy else UNRESTRICTED
     guests = [NodeId(bytes.fromhex(guest)) for guest in args.guests or ()]
     return narrow_policy(policy, args.policy, guests, args.visit_lasts)
+
+
+def load_policy(file: str, console: Console) -> Policy:
+    """Read a policy file, and print its warnings."""
+    warnings = list[str]()
+    policy = read_policy(file, warnings.append)
+    _print_warnings(file, warnings, console)
+    return policy
 
 
 def _print_warnings(file: str, warnings: list[str], console: Console) -> None:

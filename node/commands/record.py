@@ -7,14 +7,16 @@ from functools import partial
 import trio
 
 from node import value_parsers
+from node.commands.job_options import add_job_options
 from node.commands.options import CommandParser, SingleValue
 from node.commands.record_terminal import RecordTerminal
 from node.config import Home, display
 from node.console import Console
 from node.exits import DONE
+from node.jobs.options import RECORD
 from node.sessions.pause_control import PAUSE, RESUME, request_state, wait_for_video
 from node.sessions.recording.record import record
-from node.sessions.recording.request import PICK_WINDOW, RecordRequest
+from node.sessions.recording.request import RecordRequest
 from node.wallet.passphrases import unlock
 from node.wallet.vault import Secrets
 
@@ -105,27 +107,7 @@ def define_record(parser: CommandParser) -> None:
         action=SingleValue,
         help="record the bytes of this file instead of a screen; - is standard input",
     )
-    area = parser.add_mutually_exclusive_group()
-    area.add_argument(
-        "--monitor",
-        metavar="NAME",
-        action=SingleValue,
-        help="record one monitor: its name, its number starting at 1, or `primary`",
-    )
-    area.add_argument(
-        "--window",
-        metavar="TITLE",
-        nargs="?",
-        const=PICK_WINDOW,
-        action=SingleValue,
-        help="record one window: its title, a part of its title, or its ID; on Wayland, omit TITLE to pick it",
-    )
-    parser.add_argument(
-        "--duration",
-        metavar="TIME",
-        type=value_parsers.duration,
-        help="stop after this time, such as 90s, 5m, 1:30 or 2h (default: no limit)",
-    )
+    add_job_options(parser, RECORD)
     parser.add_argument(
         "--fps",
         metavar="N",
@@ -159,19 +141,7 @@ def define_record(parser: CommandParser) -> None:
         "--indicator", action="store_true", help="show on the screen that it is being recorded, with a Stop button"
     )
     parser.keep_abbreviations("--chunk-bytes", "--audit", "--input")
-    add_programs_option(parser)
-    add_sound_option(parser)
     add_portal_options(parser)
-
-
-def add_programs_option(parser: CommandParser) -> None:
-    """Add the option that records which programs start."""
-    parser.add_argument(
-        "--audit-programs",
-        action="store_true",
-        help="record the name of each program that starts on the desktop in the audit trail, without its arguments",
-    )
-    parser.set_defaults(trace=None)
 
 
 def add_portal_options(parser: CommandParser) -> None:
@@ -200,18 +170,4 @@ def define_resume(parser: CommandParser) -> None:
     parser.describe(run_resume, examples=["lucid-node resume"])
     parser.add_argument(
         "session", metavar="SESSION", nargs="?", help="the session to resume, if several are being recorded"
-    )
-
-
-def add_sound_option(parser: CommandParser) -> None:
-    """Add `--sound`, which `record` and `share` have in common."""
-    parser.add_argument(
-        "--sound",
-        nargs="?",
-        const="desktop",
-        choices=("desktop", "mic", "off"),
-        help=(
-            "record the desktop's audio output, or with `mic` the default microphone (default: "
-            "record.sound in config.toml, else off)"
-        ),
     )

@@ -9,14 +9,15 @@ import trio
 
 from node import value_parsers
 from node.commands.init import BACK_UP_KEYS, open_or_create
+from node.commands.job_options import add_job_options
 from node.commands.options import CommandParser, SingleValue
 from node.commands.policy import policy_from_options
-from node.commands.record import add_portal_options, add_programs_option, add_sound_option
+from node.commands.record import add_portal_options
 from node.commands.share_terminal import ShareTerminal
 from node.commands.timestamps import ask_once
 from node.config import Home
 from node.console import Console
-from node.sessions.recording.request import PICK_WINDOW
+from node.jobs.options import SHARE
 from node.sharing.host.request import INVITATION_S, ShareRequest
 from node.sharing.host.share import share
 from node.wallet.vault import Secrets
@@ -67,9 +68,6 @@ def define_share(parser: CommandParser) -> None:
             "lucid-node share --policy office.policy --visit-lasts 30m",
         ],
     )
-    parser.add_argument(
-        "--link", action="store_true", help="print a link for Tor Browser (default if you have joined no network)"
-    )
     source = parser.add_mutually_exclusive_group()
     source.add_argument(
         "--display",
@@ -88,33 +86,12 @@ def define_share(parser: CommandParser) -> None:
         "(default size: that of the guest's window)",
     )
     parser.add_argument("--rdp", action="store_true", help="share a new virtual desktop that also accepts RDP clients")
-    area = parser.add_mutually_exclusive_group()
-    area.add_argument(
-        "--monitor",
-        metavar="NAME",
-        action=SingleValue,
-        help="share one monitor: its name, its number starting at 1, or `primary`",
-    )
-    area.add_argument(
-        "--window",
-        metavar="TITLE",
-        nargs="?",
-        const=PICK_WINDOW,
-        action=SingleValue,
-        help="share one window, view-only: its title, a part of its title, or its ID; on GNOME and KDE Plasma with "
-        "Wayland, leave TITLE out and pick the window in the desktop's dialog; it stays shared while minimised",
-    )
+    add_job_options(parser, SHARE)
     parser.add_argument(
         "--allow",
         action="append",
         choices=RIGHT_NAMES,
         help="grant this permission from the start; can be repeated (default: grant permissions at the terminal)",
-    )
-    parser.add_argument(
-        "--policy",
-        metavar="FILE",
-        action=SingleValue,
-        help="a policy that limits what can be allowed; see `lucid-node policy check FILE`",
     )
     parser.add_argument(
         "--for",
@@ -143,12 +120,6 @@ def define_share(parser: CommandParser) -> None:
         help="how long a link or an invitation is valid (default: 1h)",
     )
     parser.add_argument(
-        "--duration",
-        metavar="TIME",
-        type=value_parsers.duration,
-        help="stop after this time, such as 90s, 5m or 2h (default: no limit)",
-    )
-    parser.add_argument(
         "--fps",
         metavar="N",
         type=value_parsers.fps,
@@ -159,15 +130,8 @@ def define_share(parser: CommandParser) -> None:
         action="store_true",
         help="end all other sessions that this node shares (default: only those of the same display)",
     )
-    add_programs_option(parser)
-    parser.add_argument(
-        "--audit-files",
-        action="store_true",
-        help="with --fresh or --rdp, record the programs that start and the paths of the files that they open",
-    )
     parser.add_argument(
         "--indicator", action="store_true", help="show the on-screen indicator even while no guest is connected"
     )
     parser.keep_abbreviations("--invitation-lasts")
-    add_sound_option(parser)
     add_portal_options(parser)

@@ -3,6 +3,7 @@
 import json
 import subprocess
 import sys
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -11,9 +12,10 @@ import trio
 from node.config import Home
 from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UnavailableError, reason
-from node.jobs.calls import START_JOB, StartJobArguments, StartJobResult
-from node.jobs.command_line import RECORD, command_line
+from node.jobs.calls import START_JOB, StartJobResult
 from node.jobs.directory import new_job, stored_jobs
+from node.jobs.options import RECORD
+from node.jobs.requests import job_request
 from node.wallet.vault import Secrets, seal_vault
 
 JOBS_MAX: Final = 4
@@ -31,18 +33,19 @@ class JobApi:
         """Register the handler."""
         control.register(START_JOB, self._start)
 
-    async def _start(self, request: Request[StartJobArguments]) -> StartJobResult:
+    async def _start(self, request: Request[Mapping[str, object]]) -> StartJobResult:
         """Start a job, and return without waiting for its command to succeed."""
-        words = command_line(request.args)
+        job_request(request.args)  # an invalid request is refused here, where the form can still be corrected
+        command = str(request.args["command"])
         running = [job.command for job in stored_jobs(self._home.jobs) if not job.has_ended]
-        if words[0] == RECORD and RECORD in running:
+        if command == RECORD and RECORD in running:
             raise CheckFailedError("a recording that was started here is still running: stop it first")
         if len(running) >= JOBS_MAX:
             raise CheckFailedError(f"{JOBS_MAX} recordings, shared desktops and visits are running: end one first")
         keys = seal_vault(replace(self._secrets, eras=None), None)
-        order = json.dumps({"words": words, "keys": keys.hex()}).encode()
+        order = json.dumps({"arguments": request.args, "keys": keys.hex()}).encode()
         try:
-            with new_job(self._home.jobs, words[0]) as (folder, lock), trio.CancelScope(shield=True):
+            with new_job(self._home.jobs, command) as (folder, lock), trio.CancelScope(shield=True):
                 # setsid exits at once, so the job is not this process's child, and gets none of its terminal's signals.
                 program = ["setsid", "--fork", sys.executable, "-P", "-m", "node.commands.job"]
                 await trio.run_process(
@@ -54,5 +57,5 @@ class JobApi:
                     check=False,
                 )
         except OSError as error:
-            raise UnavailableError(f"`{words[0]}` cannot be started: {reason(error)}") from error
+            raise UnavailableError(f"`{command}` cannot be started: {reason(error)}") from error
         return {"job": folder.name}

@@ -1,25 +1,32 @@
 """The declaration of the daemon call that starts a job."""
 
+from collections.abc import Mapping
+from types import new_class
 from typing import Annotated, Final, NotRequired, TypedDict
 
 from node.control.declaration import DaemonCall
+from node.jobs.options import JOB_OPTIONS
 
 
-class StartJobArguments(TypedDict):
-    """The arguments of `start_job`."""
+class _FixedArguments(TypedDict):
+    """The arguments of `start_job` that are not options of a command."""
 
     command: Annotated[str, "`record`, `share` or `connect`."]
     area: NotRequired[Annotated[str, "`screen` (the default), `monitor`, `window`, or for `share` also `fresh`."]]
     area_name: NotRequired[Annotated[str, "The monitor's name or number, or the window's title."]]
-    sound: NotRequired[Annotated[str, "The value of `--sound`."]]
-    duration: NotRequired[Annotated[str, "The value of `--duration`."]]
-    audit_programs: NotRequired[Annotated[bool, "Record which programs are started."]]
-    audit_files: NotRequired[Annotated[bool, "For a fresh desktop: record which files are opened."]]
-    link: NotRequired[Annotated[bool, "For `share`: admit guests by link instead of by invitation."]]
     control: NotRequired[Annotated[bool, "For `share`: allow keyboard and mouse from the start."]]
-    policy: NotRequired[Annotated[str, "For `share`: the path of a policy file."]]
     invitation: NotRequired[Annotated[str, "For `connect`: the link or invitation."]]
-    name: NotRequired[Annotated[str, "For `connect`: the name that the owner sees."]]
+
+
+def _arguments_type() -> type[Mapping[str, object]]:
+    """Return a TypedDict with the fixed arguments, and an optional one for each declared option."""
+    options = {
+        option.name: Annotated[bool if option.is_switch else str, option.description]
+        for option in JOB_OPTIONS
+        if option.description
+    }
+    body = {"__annotations__": options, "__module__": __name__, "__doc__": "The arguments of `start_job`."}
+    return new_class("StartJobArguments", (_FixedArguments,), {"total": False}, lambda names: names.update(body))
 
 
 class StartJobResult(TypedDict):
@@ -30,7 +37,7 @@ class StartJobResult(TypedDict):
 
 START_JOB: Final = DaemonCall(
     "start_job",
-    StartJobArguments,
+    _arguments_type(),
     StartJobResult,
     "Start `record`, `share` or `connect` with the daemon's keys, for the web UI.",
     details="The command uses the daemon's display, and continues if the daemon stops.",

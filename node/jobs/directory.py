@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from node.control.client import ask
 from node.exits import CommandError, UnavailableError, UsageError
@@ -86,7 +86,7 @@ def update_record(folder: Path, **fields: object) -> None:
         _write_record(folder, json.loads((folder / RECORD_FILE).read_bytes()) | fields)
 
 
-def _write_record(folder: Path, fields: Mapping[str, Any]) -> None:
+def _write_record(folder: Path, fields: Mapping[str, object]) -> None:
     durable.replace(folder / RECORD_FILE, json.dumps(fields).encode(), 0o600)
 
 

@@ -21,7 +21,6 @@ from node.wallet.vault import MEMORY_BYTES, Secrets, WrongPassphraseError, memor
 PASSPHRASE_BYTES_MIN = 8
 _OPTION: Final = "--passphrase-file"
 _PIPED: Final[dict[str, bytes]] = {}
-_UNLOCKED: Final[dict[Home, Secrets]] = {}
 
 
 def from_file(name: str) -> bytes:
@@ -136,15 +135,15 @@ def passphrase_from_others(option: str | None, what: str) -> bytes:
 
 def unlock(home: Home, option: str | None) -> Secrets:
     """Unlock a node's vault. Raises UnavailableError for a wrong passphrase, and UsageError if none is available."""
-    secrets = _UNLOCKED.get(home) or _unlock(vault_bytes(home), option, str(home.vault), home.tpm)[1]
+    secrets = _unlock(vault_bytes(home), option, str(home.vault), home.tpm)[1]
     offer_identity(home.admin_log, secrets.identity)
     return secrets
 
 
 def use_unlocked(home: Home, secrets: Secrets) -> None:
-    """Make `unlock` return keys that the daemon has handed to this process, and disable core dumps."""
+    """Prepare this process as `unlock` does, for keys that the daemon has handed to it."""
     _disable_core_dumps()
-    _UNLOCKED[home] = secrets
+    offer_identity(home.admin_log, secrets.identity)
 
 
 def _disable_core_dumps() -> None:

@@ -2,14 +2,11 @@
 
 import os
 from dataclasses import dataclass, field
-from typing import Final
 
 from node.exits import UsageError
 from node.sharing.invitation import Invitation, read
 from node.sharing.link import Link, is_link, read_link
 from node.sharing.reconnect_grants import SignedAgreement
-
-NAME_CHARACTERS_MAX: Final = 40
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,7 @@
 """The forms that start a recording, share a desktop or connect to one, and the buttons that control them."""
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 import trio
 from fastapi import APIRouter, Request
@@ -9,9 +9,10 @@ from fastapi.responses import Response
 
 from node.config import Home, display
 from node.exits import CheckFailedError, CommandError, UsageError
-from node.jobs.calls import START_JOB, StartJobArguments
-from node.jobs.command_line import CONNECT, RECORD, SHARE, is_headless_service
+from node.jobs.calls import START_JOB
 from node.jobs.directory import dismiss_job, stop_job
+from node.jobs.options import CONNECT, RECORD, SHARE, JobOption, options_of
+from node.jobs.requests import is_headless_service
 from node.sessions.pause_control import PAUSE, RESUME, request_end, request_state
 from node.sharing.calls import DESKS
 from node.web.accounts import Scope
@@ -112,35 +113,39 @@ async def _refuse_if_guests_have_control(ask: DaemonClient) -> None:
             )
 
 
-def _arguments(home: Home, command: str, sent: Mapping[str, str]) -> StartJobArguments:
-    return StartJobArguments(
-        command=command,
-        area=sent["area"] or "screen",
-        area_name=sent["area_name"],
-        sound=sent["sound"],
-        duration=sent["duration"],
-        audit_programs=bool(sent["audit_programs"]),
-        audit_files=bool(sent["audit_files"]),
-        link=sent["way"] != "invitation",
-        control=sent["rights"] == "control",
-        policy=str(policy_path(home, sent["policy"])) if sent["policy"] else "",
-        invitation=sent["invitation"],
-        name=sent["name"],
-    )
+def _form_options(command: str) -> list[JobOption]:
+    return [option for option in options_of(command) if option.label]
+
+
+def _arguments(home: Home, command: str, sent: Mapping[str, str]) -> Mapping[str, object]:
+    """Return the arguments of `start_job` for a submitted form."""
+    return {
+        "command": command,
+        "area": sent["area"] or "screen",
+        "area_name": sent["area_name"],
+        "link": sent["way"] != "invitation",
+        "control": sent["rights"] == "control",
+        "policy": str(policy_path(home, sent["policy"])) if sent["policy"] else "",
+        "invitation": sent["invitation"],
+        **{
+            option.name: bool(sent[option.name]) if option.is_switch else sent[option.name]
+            for option in _form_options(command)
+        },
+    }
 
 
 async def _render_form(
     request: Request, ask: DaemonClient, command: str, sent: Mapping[str, str], wrong: str = ""
 ) -> Response:
-    facts = await ask.run_in_thread(_form_facts)
-    facts |= {"sent": sent, "wrong": wrong, "needs_code": may_be_remote(request)}
-    return page(request, f"{command}.html", status=409 if wrong else 200, **facts)
+    context = await ask.run_in_thread(_form_context)
+    context |= {"sent": sent, "wrong": wrong, "options": _form_options(command), "needs_code": may_be_remote(request)}
+    return page(request, f"{command}.html", status=409 if wrong else 200, **context)
 
 
-def _form_facts(home: Home) -> dict[str, Any]:
+def _form_context(home: Home) -> dict[str, object]:
     return {
         "display": display(),
         "is_service": is_headless_service(),
-        "usual_sound": home.config().sound,
+        "usual": {"sound": home.config().sound},
         "policies": policy_names(home),
     }

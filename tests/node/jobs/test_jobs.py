@@ -1,28 +1,29 @@
-"""The command lines of jobs, their limits, and what remains of them on disk."""
+"""The requests of jobs, their limits, and what remains of them on disk."""
 
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any, cast
 
 import pytest
 import trio
 
 from consensus.ids import Millis, NodeId, SessionId
-from node.cli import parser
 from node.commands.job import MESSAGES_KEPT, JobConsole
 from node.config import Home
 from node.control.client import ask
 from node.control.server import ControlServer
 from node.exits import CheckFailedError, CommandError, UsageError
 from node.jobs.api import JOBS_MAX, JobApi
-from node.jobs.calls import START_JOB, StartJobArguments
-from node.jobs.command_line import command_line
+from node.jobs.calls import START_JOB
 from node.jobs.directory import ENDED_KEPT, KILLED, current_jobs, dismiss_job, new_job, stored_jobs
-from node.sessions.recording.request import PICK_WINDOW
+from node.jobs.requests import ConnectJob, ShareJob, job_request
+from node.sessions.recording.request import PICK_WINDOW, RecordRequest
+from node.sharing.guest.request import ConnectRequest
+from node.sharing.host.request import ShareRequest
 from node.sharing.invitation import Invitation
-from node.sharing.link import Link
+from node.sharing.link import Link, read_link
 from node.tor.onion import onion_of
 from node.wallet.vault import Secrets
+from pipeline.proofs.rights import Right
 
 LINK = Link(f"{onion_of(bytes(32))}.onion", bytes(16), bytes(16)).text()
 
@@ -34,30 +35,27 @@ def desktop(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.delenv(name, raising=False)
 
 
-def parsed(**args: Any) -> Any:
-    return parser().parse_args(command_line(cast(StartJobArguments, args)))
-
-
 def test_text_never_becomes_an_option() -> None:
-    shared = parsed(command="share", area="window", area_name="--allow=keyboard", policy="--fresh")
-    assert (shared.window, shared.policy, shared.allow, shared.fresh) == ("--allow=keyboard", "--fresh", None, None)
-    visit = parsed(command="connect", invitation=f"> {LINK[:40]}\n> {LINK[40:]} --rdp", name="--save=x")
-    assert (visit.invitation, visit.name, visit.save, visit.rdp) == (LINK, "--save=x", None, False)
+    shared = job_request({"command": "share", "area": "window", "area_name": "--allow=keyboard", "policy": "--fresh"})
+    assert shared == ShareJob(ShareRequest(window="--allow=keyboard", indicator=True), "--fresh")
+    visit = job_request({"command": "connect", "invitation": f"> {LINK[:40]}\n> {LINK[40:]} --rdp", "name": "--save=x"})
+    assert visit == ConnectJob(read_link(LINK), ConnectRequest(name="--save=x"))
 
 
 def test_an_invitation_can_be_pasted_with_its_command() -> None:
-    text = Invitation(NodeId(bytes(32)), (), SessionId(bytes(32)), bytes(16), Millis(1)).text()
-    assert parsed(command="connect", invitation=f" lucid-node connect {text}\n").invitation == text
+    invitation = Invitation(NodeId(bytes(32)), (), SessionId(bytes(32)), bytes(16), Millis(1))
+    pasted = f" lucid-node connect {invitation.text()}\n"
+    assert job_request({"command": "connect", "invitation": pasted}) == ConnectJob(invitation, ConnectRequest())
 
 
-def test_every_choice_reaches_the_command(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_choice_reaches_the_request(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("WAYLAND_DISPLAY", "wayland-77")
     choices = {"sound": "mic", "duration": "1h", "audit_programs": True}
-    recording = parsed(command="record", area="window", **choices)
-    assert (recording.window, recording.sound, recording.duration) == (PICK_WINDOW, "mic", 3600)
-    assert (recording.indicator, recording.audit_programs) == (True, True)
-    shared = parsed(command="share", area="fresh", link=True, control=True, audit_files=True)
-    assert (shared.fresh, shared.link, shared.allow, shared.audit_files) == ((), True, ["keyboard", "mouse"], True)
+    recording = job_request({"command": "record", "area": "window", **choices})
+    assert recording == RecordRequest(window=PICK_WINDOW, sound="mic", duration=3600, audit_programs=True)
+    shared = job_request({"command": "share", "area": "fresh", "link": True, "control": True, "audit_files": True})
+    allow = (Right.KEYBOARD, Right.MOUSE)
+    assert shared == ShareJob(ShareRequest(fresh=True, link=True, allow=allow, audit_files=True), None)
 
 
 @pytest.mark.parametrize(
@@ -70,22 +68,24 @@ def test_every_choice_reaches_the_command(monkeypatch: pytest.MonkeyPatch) -> No
         ({"command": "record", "area": "window"}, "no window is named"),
         ({"command": "share", "area": "window", "area_name": PICK_WINDOW}, "null character"),
         ({"command": "share", "audit_files": True}, "only on a fresh desktop"),
+        ({"command": "record", "duration": "soon"}, "is not a duration"),
+        ({"command": "record", "sound": "loud"}, "must be one of desktop"),
         ({"command": "connect", "invitation": __file__}, "not a complete invitation"),
     ],
 )
-def test_invalid_requests_are_refused(args: StartJobArguments, message: str) -> None:
+def test_invalid_requests_are_refused(args: dict[str, object], message: str) -> None:
     with pytest.raises(UsageError, match=message):
-        command_line(args)
+        job_request(args)
 
 
 def test_a_node_without_a_display_says_why(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("DISPLAY")
     with pytest.raises(CommandError, match="started without a display"):
-        command_line({"command": "record"})
-    assert command_line({"command": "share", "area": "fresh"}) == ["share", "--fresh"]
+        job_request({"command": "record"})
+    assert job_request({"command": "share", "area": "fresh"}) == ShareJob(ShareRequest(fresh=True), None)
     monkeypatch.setenv("NOTIFY_SOCKET", "/run/systemd/notify")
     with pytest.raises(CommandError, match="runs as a system service"):
-        command_line({"command": "share", "area": "fresh"})
+        job_request({"command": "share", "area": "fresh"})
 
 
 async def test_the_number_of_jobs_is_limited(tmp_path: Path) -> None:
@@ -94,7 +94,7 @@ async def test_the_number_of_jobs_is_limited(tmp_path: Path) -> None:
 
     async def refusal(command: str) -> str:
         with pytest.raises(CheckFailedError) as refused:
-            await trio.to_thread.run_sync(ask, tmp_path, START_JOB, StartJobArguments(command=command))
+            await trio.to_thread.run_sync(ask, tmp_path, START_JOB, {"command": command})
         return str(refused.value)
 
     async with trio.open_nursery() as nursery:

@@ -1,13 +1,21 @@
 """Who may record, share, connect, export and delete in the web UI, and what a node without a display says."""
 
 import time
+from collections import defaultdict
 from pathlib import Path
 
 import pytest
 
+from node.commands.job_options import add_job_options
+from node.commands.options import CommandParser
 from node.config import Home
+from node.control.schema import fields_of
+from node.jobs import calls, options
 from node.jobs.directory import new_job, update_record
+from node.jobs.requests import job_request
+from node.sessions.recording.request import RecordRequest
 from node.web.accounts import ROLES, STEP_S, Scope, code_at
+from node.web.pages import jobs
 from tests.node.web.test_app import csrf_of, served, signed_in
 from tests.node.web.test_remote import DESK
 
@@ -87,3 +95,24 @@ async def test_a_node_without_a_display_explains_it(tmp_path: Path, monkeypatch:
         for path in FORMS[:2]:
             page = (await client.get(path)).text
             assert ("runs as a system service" in page, f'action="{path}"' in page) == (True, False)
+
+
+async def test_one_declaration_adds_an_option_everywhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    declared = options.JobOption("audit", {"record": "keep a trail"}, description="A trail.", label="Keep a trail")
+    rate = options.JobOption("fps", {"record": "the rate"}, description="A rate.", label="Frame rate", parse=int)
+    extended = (*options.JOB_OPTIONS, declared, rate)
+    for module in (options, calls):
+        monkeypatch.setattr(module, "JOB_OPTIONS", extended)
+    command = CommandParser(prog="lucid-node record")
+    add_job_options(command, "record")
+    typed = command.parse_args(["--audit", "--fps", "7"])
+    assert (typed.audit, typed.fps) == (True, 7)
+    arguments = {field.name: (field.description, field.required) for field in fields_of(calls._arguments_type())}
+    assert (arguments["audit"], arguments["fps"]) == (("A trail.", False), ("A rate.", False))
+    async with served(tmp_path) as (client, accounts, _):
+        await signed_in(client, accounts)
+        record, share = [(await client.get(path)).text for path in FORMS[:2]]
+    assert ('type="checkbox" name="audit"' in record, 'Frame rate<input name="fps"' in record) == (True, True)
+    assert 'name="fps"' not in share
+    sent = jobs._arguments(Home(tmp_path), "record", defaultdict(str, audit="1", fps="7"))
+    assert job_request(sent) == RecordRequest(audit=True, fps=7)
