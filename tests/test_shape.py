@@ -261,6 +261,12 @@ def of_item(path: str, item: ast.AST) -> Iterator[str]:
         case ast.Constant(value="data.mdb" | "lock.mdb"):
             if not path.startswith("node/store/"):
                 yield "names a file of LMDB's: ask node/store"
+        case ast.Attribute(attr="flock" | "lockf") | ast.alias(name="flock" | "lockf"):
+            if path != "node/file_lock.py":
+                yield "locks a file itself: use node/file_lock.py"
+        case ast.BinOp(left=ast.Call(func=ast.Attribute(value=ast.Name(id="time"), attr="time" | "time_ns"))):
+            if path != "pipeline/clock.py" and isinstance(item.op, ast.Mult | ast.Div | ast.FloorDiv):
+                yield "converts the wall clock itself: use pipeline.clock.wall_ms"
         case ast.Call(func=ast.Name(id="print")):
             if not path.startswith(PRINTING):
                 yield f"prints outside {', '.join(PRINTING)}"
@@ -347,6 +353,12 @@ def test_modules_follow_the_rules() -> None:
     assert not (wrong := complaints(sources)), "\n".join(wrong)
 
 
+def test_untyped_dictionaries_stay_rare() -> None:
+    untyped = re.compile(r"(?:dict|Mapping)\[str, Any\]")
+    counts = Counter({path: len(untyped.findall(text)) for path, text in modules().items() if path.startswith("node/")})
+    assert counts.total() < 100, f"use a TypedDict, a dataclass or `object` values: {counts.most_common(5)}"
+
+
 def test_every_stateful_dataclass_of_the_table_exists() -> None:
     defined = {name for text in modules().values() for name in re.findall(r"^ *class (\w+)", text, re.MULTILINE)}
     assert STATEFUL.keys() <= defined
@@ -393,6 +405,10 @@ GOOD: Final = '"""It does one thing."""\n\nimport os\n\nX = os.sep\n'
         ("node/a.py", GOOD + "X = desk.home.path / 'chain'\n", "ask Home"),
         ("node/a.py", GOOD + "X = store / 'data.mdb'\n", "ask node/store"),
         ("node/web/a.py", GOOD + "X: argparse.Namespace\n", "a Namespace outside"),
+        ("node/a.py", GOOD + "fcntl.flock(1, 2)\n", "locks a file itself"),
+        ("node/a.py", GOOD + "from fcntl import lockf\n", "locks a file itself"),
+        ("node/a.py", GOOD + "X = time.time_ns() // 1_000_000\n", "converts the wall clock itself"),
+        ("node/a.py", GOOD + "X = time.time() * 1000\n", "converts the wall clock itself"),
         ("node/a.py", GOOD + "print(1)\n", "prints outside"),
         ("node/a.py", GOOD + "try:\n    f()\nexcept Exception:\n    g()\n", "catches every exception"),
         ("node/a.py", GOOD + "try:\n    f()\nexcept:\n    raise E\n", "catches every exception"),
