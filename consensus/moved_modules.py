@@ -1,416 +1,157 @@
-"""The import paths of earlier releases. A line is added when a released module moves, and is never removed."""
+"""The import paths of earlier releases. A name is added when a released module moves, and is never removed."""
 
+from collections.abc import Iterator
 from typing import Final
 
-MOVED: Final = {
-    "consensus.admission": "consensus.members.admission",
-    "consensus.ancestry": "consensus.history.ancestry",
-    "consensus.beacon": "consensus.replicas.deposits",
-    "consensus.block": "consensus.blocks.block",
-    "consensus.catchup": "consensus.history.catchup",
-    "consensus.checkpoint": "consensus.blocks.checkpoint",
-    "consensus.checkpoint_sync": "consensus.history.checkpoint_sync",
-    "consensus.conclusions": "consensus.machine.state_cache",
-    "consensus.electorate": "consensus.rewards.electorate",
-    "consensus.eligibility": "consensus.rewards.eligibility",
-    "consensus.facts": "consensus.rewards.facts",
-    "consensus.finalised": "consensus.history.final_chain",
-    "consensus.finality": "consensus.blocks.finality",
-    "consensus.forks": "consensus.blocks.forks",
-    "consensus.formerly": "consensus.module_aliases",
-    "consensus.inclusion": "consensus.blocks.inclusion",
-    "consensus.news": "consensus.replicas.session_events",
-    "consensus.payload": "consensus.blocks.payload",
-    "consensus.petitions": "consensus.machine.intake",
-    "consensus.placement": "consensus.replicas.placement",
-    "consensus.pools": "consensus.machine.pools",
-    "consensus.proof": "consensus.history.proof",
-    "consensus.prover": "consensus.history.prover",
-    "consensus.registry": "consensus.members.registry",
-    "consensus.replica": "consensus.machine.participant",
-    "consensus.report": "consensus.members.report",
-    "consensus.revenue": "consensus.rewards.revenue",
-    "consensus.reward": "consensus.rewards.reward",
-    "consensus.schedule": "consensus.members.schedule",
-    "consensus.signatory": "consensus.machine.signatory",
-    "consensus.signer": "consensus.machine.signing_journal",
-    "consensus.snapshot": "consensus.history.snapshot",
-    "consensus.state": "consensus.blocks.state",
-    "consensus.storage": "consensus.replicas.storage",
-    "consensus.succession": "consensus.history.succession",
-    "consensus.tally": "consensus.members.tally",
-    "consensus.transition": "consensus.blocks.transition",
-    "consensus.waiting": "consensus.machine.orphans",
-    "consensus.wishes": "consensus.blocks.actions",
-    "netsim.adversaries": "netsim.peers.adversaries",
-    "netsim.agenda": "netsim.engine.event_queue",
-    "netsim.agreement": "netsim.consensus.network",
-    "netsim.batch": "netsim.results.batch",
-    "netsim.census": "netsim.replicas.census",
-    "netsim.checks": "netsim.engine.checks",
-    "netsim.circuits": "netsim.engine.circuits",
-    "netsim.clocks": "netsim.engine.clocks",
-    "netsim.comparison": "netsim.results.comparison",
-    "netsim.consensus.society": "netsim.consensus.network",
-    "netsim.consensus.trials": "netsim.consensus.scenarios",
-    "netsim.consensus.trials_report": "netsim.consensus.report",
-    "netsim.durability": "netsim.replicas.durability",
-    "netsim.durability_report": "netsim.replicas.durability_report",
-    "netsim.economy": "netsim.rewards.economy",
-    "netsim.economy_report": "netsim.rewards.economy_report",
-    "netsim.engine.agenda": "netsim.engine.event_queue",
-    "netsim.engine.hazards": "netsim.engine.fault_injection",
-    "netsim.engine.mishaps": "netsim.engine.fault_types",
-    "netsim.engine.tape": "netsim.engine.replay",
-    "netsim.expectations": "netsim.peers.expectations",
-    "netsim.explaining": "netsim.explain",
-    "netsim.faults": "netsim.engine.faults",
-    "netsim.figures": "netsim.peers.figures",
-    "netsim.flooding": "netsim.peers.flooding",
-    "netsim.hazards": "netsim.engine.fault_injection",
-    "netsim.hunting": "netsim.fuzz",
-    "netsim.keeper": "netsim.replicas.holder",
-    "netsim.kinds": "netsim.scenario_kinds",
-    "netsim.law": "netsim.network_rules",
-    "netsim.liars": "netsim.replicas.adversaries",
-    "netsim.links": "netsim.engine.links",
-    "netsim.live": "netsim.results.live",
-    "netsim.measures": "netsim.peers.metrics",
-    "netsim.nodes": "netsim.engine.nodes",
-    "netsim.operators": "netsim.rewards.operators",
-    "netsim.overlay": "netsim.peers.setup",
-    "netsim.page": "netsim.results.page",
-    "netsim.parliament": "netsim.consensus.scenarios",
-    "netsim.parliament_report": "netsim.consensus.report",
-    "netsim.peers.measures": "netsim.peers.metrics",
-    "netsim.peers.siege": "netsim.peers.gossip_attacks",
-    "netsim.peers.siege_report": "netsim.peers.gossip_attacks_report",
-    "netsim.peers.stage": "netsim.peers.setup",
-    "netsim.poot": "netsim.rewards.cases",
-    "netsim.population": "netsim.replicas.population",
-    "netsim.replicas.liars": "netsim.replicas.adversaries",
-    "netsim.report": "netsim.peers.report",
-    "netsim.results.beside": "netsim.results.comparison_page",
-    "netsim.results.pictures": "netsim.results.png",
-    "netsim.results.versus": "netsim.results.batch_comparison",
-    "netsim.seeds": "netsim.engine.seeds",
-    "netsim.siege": "netsim.peers.gossip_attacks",
-    "netsim.siege_report": "netsim.peers.gossip_attacks_report",
-    "netsim.significance": "netsim.results.significance",
-    "netsim.strategies": "netsim.rewards.strategies",
-    "netsim.tape": "netsim.engine.replay",
-    "netsim.telling": "netsim.results.lines",
-    "netsim.verify": "netsim.engine.verify",
-    "netsim.versus": "netsim.results.batch_comparison",
-    "netsim.world": "netsim.engine.world",
-    "node.admitting": "node.chain.registration_pow",
-    "node.alerts.report": "node.alerts.weekly_report",
-    "node.alerts.sending": "node.alerts.delivery",
-    "node.alerts.watched": "node.alerts.state",
-    "node.appliance.exposure": "node.health.check_exposure",
-    "node.appliance.findings": "node.alerts.findings",
-    "node.appliance.home": "node.health.check_home",
-    "node.appliance.machine": "node.health.check_system",
-    "node.appliance.network": "node.health.check_network",
-    "node.appliance.seed": "node.appliance.cloud_init",
-    "node.appliance.updates.building": "node.updates.build",
-    "node.appliance.updates.debian": "node.updates.debian",
-    "node.appliance.updates.environment": "node.appliance.venv",
-    "node.appliance.updates.fetching": "node.updates.tuf_client",
-    "node.appliance.updates.publishing": "node.updates.tuf_repository",
-    "node.appliance.updates.releases": "node.appliance.release_info",
-    "node.appliance.updates.switching": "node.updates.rollback",
-    "node.appliance.updates.telling": "node.updates.status",
-    "node.appliance.updates.units": "node.updates.systemd_units",
-    "node.appliance.updates.updating": "node.updates.updater",
-    "node.appliance.updates.versions": "node.appliance.installed_versions",
-    "node.appliance.updates.wishes": "node.updates.preferences",
-    "node.backup.account": "node.backup.last_run",
-    "node.backup.daily": "node.backup.scheduler",
-    "node.backup.drilling": "node.backup.restore_test",
-    "node.backup.known": "node.backup.cache",
-    "node.backup.making": "node.backup.create",
-    "node.backup.places": "node.objectstore.backends",
-    "node.backup.restoring": "node.backup.restore",
-    "node.backup.rows": "node.backup.contents",
-    "node.backup.s3": "node.objectstore.s3",
-    "node.backup.series": "node.backup.repository",
-    "node.carrier": "node.transport_setup",
-    "node.chain.accounts": "node.chain.execution.accounts",
-    "node.chain.admission_work": "node.chain.registration_pow",
-    "node.chain.contract_facts": "node.chain.oracle_updates",
-    "node.chain.ethereum": "node.chain.jsonrpc.methods",
-    "node.chain.ethereum_proofs": "node.chain.jsonrpc.proofs",
-    "node.chain.ethereum_traces": "node.chain.jsonrpc.traces",
-    "node.chain.ethereum_views": "node.chain.jsonrpc.views",
-    "node.chain.evm": "node.chain.execution.evm",
-    "node.chain.execution.spelling": "node.chain.execution.rlp_limits",
-    "node.chain.execution.verbs": "node.chain.execution.worker_protocol",
-    "node.chain.following": "node.chain.follower",
-    "node.chain.genesis": "node.chain.execution.genesis",
-    "node.chain.holders": "node.chain.token_holders",
-    "node.chain.index": "node.chain.execution.index",
-    "node.chain.jsonrpc.sockets": "node.chain.jsonrpc.websocket",
-    "node.chain.news": "node.chain.session_events",
-    "node.chain.onsystem": "node.chain.contract_calls",
-    "node.chain.bls_precompiles": "node.chain.deferred_imports",
-    "node.chain.pairings": "node.chain.deferred_imports",
-    "node.chain.receipts": "node.chain.execution.receipts",
-    "node.chain.rpc": "node.chain.jsonrpc.server",
-    "node.chain.showing": "node.chain.oracle_updates",
-    "node.chain.spelling": "node.chain.execution.rlp_limits",
-    "node.chain.transactions": "node.chain.execution.transactions",
-    "node.chain.verbs": "node.chain.execution.worker_protocol",
-    "node.chain.view": "node.chain.execution.view",
-    "node.chain.wanted": "node.chain.outbox_rows",
-    "node.commands.again": "node.commands.grants",
-    "node.commands.anchored": "node.sessions.onchain.verdict",
-    "node.commands.annotating": "node.commands.label",
-    "node.commands.asking": "node.commands.restore",
-    "node.commands.checking": "node.commands.doctor",
-    "node.commands.checkpoints": "node.commands.checkpoint",
-    "node.commands.devnets": "node.commands.devnet",
-    "node.commands.finality_advice": "node.health.finality_advice",
-    "node.commands.inspection": "node.sessions.read_home",
-    "node.commands.keyring": "node.commands.keys",
-    "node.commands.listing": "node.commands.sessions",
-    "node.commands.networks": "node.commands.network",
-    "node.commands.pairing": "node.commands.pair",
-    "node.commands.play": "node.commands.extract",
-    "node.commands.recording": "node.commands.record",
-    "node.commands.running": "node.commands.run",
-    "node.commands.setup": "node.commands.init",
-    "node.commands.share_link": "node.sharing.host.links",
-    "node.commands.signing": "node.commands.wallet_multisig",
-    "node.commands.tron": "node.commands.wallet_account",
-    "node.commands.verifying": "node.commands.verify",
-    "node.commands.wallet": "node.commands.wallet_keys",
-    "node.constitution": "node.network_spec.consensus_rules",
-    "node.control.annotating": "node.sessions.index.annotation_api",
-    "node.control.approving": "node.payouts.signing_api",
-    "node.control.ask_or_do": "node.sessions.local_fallback",
-    "node.control.backups": "node.backup.api",
-    "node.control.batches": "node.payouts.batch_api",
-    "node.control.calls": "node.daemon.status_api",
-    "node.control.chain": "node.daemon.chain_status",
-    "node.control.coins": "node.accounts.transfer_api",
-    "node.control.collecting": "node.accounts.sweep_api",
-    "node.control.deleting": "node.sessions.deletions.api",
-    "node.control.desks": "node.sharing.desktop_api",
-    "node.control.earnings": "node.accounts.rewards_api",
-    "node.control.examination": "node.health.doctor",
-    "node.control.governing": "node.chain.governance_api",
-    "node.control.history": "node.daemon.chain_retention",
-    "node.control.judging": "node.updates.health_check",
-    "node.control.leaving": "node.sessions.replicas.leave_api",
-    "node.control.ledger": "node.sessions.recorder_api",
-    "node.control.looking": "node.health.monitor",
-    "node.control.metrics": "node.health.metrics",
-    "node.control.months": "node.accounts.monthly_earnings",
-    "node.control.moving": "node.daemon.onion_api",
-    "node.control.passing": "node.payouts.signature_exchange",
-    "node.control.paying": "node.payouts.tron_account_api",
-    "node.control.payrolls": "node.payouts.payroll_api",
-    "node.control.rendezvous": "node.sharing.rendezvous",
-    "node.control.reporting": "node.health.report_data",
-    "node.control.safekeeping": "node.sessions.key_api",
-    "node.control.status": "node.health.status",
-    "node.control.treasury": "node.payouts.treasury_api",
-    "node.control.visiting": "node.sharing.tunnel_api",
-    "node.control.watching": "node.sessions.playback_api",
-    "node.demo": "node.testbed.demo",
-    "node.devnet": "node.testbed.devnet",
-    "node.hosting.agreements": "node.sharing.reconnect_grants",
-    "node.hosting.clipboard": "node.sharing.x11_clipboard",
-    "node.hosting.crossing": "node.sharing.file_transfer",
-    "node.hosting.desk": "node.sharing.desktop",
-    "node.hosting.files": "node.sharing.shared_folder",
-    "node.hosting.fresh": "node.sharing.virtual_desktop",
-    "node.hosting.guest_files": "node.sharing.guest_files",
-    "node.hosting.guests": "node.sharing.guests",
-    "node.hosting.hands": "node.sharing.x11_input",
-    "node.hosting.invitation": "node.sharing.invitation",
-    "node.hosting.messages": "node.sharing.protocol",
-    "node.hosting.names": "node.sharing.filenames",
-    "node.hosting.newest": "node.sharing.takeover",
-    "node.hosting.orders": "node.sharing.host_commands",
-    "node.hosting.passage": "node.sharing.tunnel",
-    "node.hosting.policy": "node.sharing.policy",
-    "node.hosting.policy_file": "node.sharing.policy_file",
-    "node.hosting.rdp": "node.sharing.rdp_host",
-    "node.hosting.rdp_visit": "node.sharing.rdp_guest",
-    "node.hosting.receipts": "node.sharing.view_receipts",
-    "node.hosting.reentry": "node.sharing.reconnect",
-    "node.hosting.rights": "pipeline.proofs.rights",
-    "node.hosting.viewer": "node.sharing.viewer",
-    "node.hosting.wayland_clipboard": "node.sharing.wayland_clipboard",
-    "node.hosting.wayland_hands": "node.sharing.wayland_input",
-    "node.input": "node.input_files",
-    "node.jobs.command_line": "node.jobs.requests",
-    "node.keys": "node.wallet.passphrases",
-    "node.lossdrill": "node.testbed.loss_drill",
-    "node.membership": "node.network_spec.membership",
-    "node.naming": "node.sessions.id_prefix",
-    "node.net.telling": "node.net.event_queue",
-    "node.network": "node.network_spec.network_file",
-    "node.output": "node.output_files",
-    "node.overlay.advert": "node.overlay.feeds.advert",
-    "node.overlay.agreement": "node.overlay.consensus.agreement",
-    "node.overlay.answers": "node.overlay.kademlia.answers",
-    "node.overlay.calls": "node.overlay.kademlia.queries",
-    "node.overlay.claims": "node.overlay.consensus.claims",
-    "node.overlay.clocks": "node.overlay.consensus.clocks",
-    "node.overlay.custody": "node.overlay.replicas.custody",
-    "node.overlay.dht": "node.overlay.kademlia.dht",
-    "node.overlay.entries": "node.overlay.feeds.entries",
-    "node.overlay.feeds.kept_log": "node.overlay.feeds.log_set",
-    "node.overlay.gossip": "node.overlay.pubsub.gossip",
-    "node.overlay.holdings": "node.overlay.kademlia.stored_values",
-    "node.overlay.inventory": "node.overlay.replicas.inventory",
-    "node.overlay.kademlia.meeting_place": "node.overlay.kademlia.rendezvous",
-    "node.overlay.lazy": "node.overlay.pubsub.lazy_push",
-    "node.overlay.logs": "node.overlay.feeds.logs",
-    "node.overlay.lookup": "node.overlay.kademlia.lookup",
-    "node.overlay.memory": "node.overlay.pubsub.seen",
-    "node.overlay.meshes": "node.overlay.pubsub.meshes",
-    "node.overlay.ours": "node.overlay.kademlia.published",
-    "node.overlay.pacing": "node.overlay.pubsub.pacing",
-    "node.overlay.pen": "node.overlay.feeds.own_log",
-    "node.overlay.placing": "node.overlay.replicas.placement_jobs",
-    "node.overlay.pubsub.turns": "node.overlay.pubsub.large_messages",
-    "node.overlay.ranges": "node.overlay.feeds.ranges",
-    "node.overlay.reconcile": "node.overlay.feeds.reconcile",
-    "node.overlay.reconcile_frames": "node.overlay.feeds.reconcile_frames",
-    "node.overlay.replica_frames": "node.overlay.replicas.replica_frames",
-    "node.overlay.replicas.yielding": "node.overlay.replicas.eviction",
-    "node.overlay.replicate": "node.overlay.replicas.replicate",
-    "node.overlay.routing": "node.overlay.kademlia.routing",
-    "node.overlay.scoring": "node.overlay.pubsub.scoring",
-    "node.overlay.shelf": "node.overlay.feeds.log_set",
-    "node.overlay.standing": "node.overlay.replicas.receipt_rules",
-    "node.overlay.taking": "node.overlay.replicas.offers",
-    "node.overlay.topics": "node.overlay.pubsub.topics",
-    "node.overlay.values": "node.overlay.kademlia.values",
-    "node.overlay.watching": "node.overlay.replicas.challenges",
-    "node.overlay.witness_frames": "node.overlay.consensus.witness_frames",
-    "node.overlay.witnessing": "node.overlay.consensus.witnessing",
-    "node.owner": "node.ownership",
-    "node.parsing": "node.value_parsers",
-    "node.payroll.attesting": "node.payouts.kyc",
-    "node.payroll.batch": "node.payouts.batch",
-    "node.payroll.closing": "node.payouts.month_close",
-    "node.payroll.disbursing": "node.payouts.disburse",
-    "node.payroll.founding": "node.payouts.setup",
-    "node.payroll.inbox": "node.payouts.inbox",
-    "node.payroll.income": "node.payouts.income",
-    "node.payroll.month": "node.payouts.payroll",
-    "node.payroll.preparing": "node.payouts.prepare",
-    "node.payroll.received": "node.payouts.received",
-    "node.payroll.treasury": "node.payouts.treasury",
-    "node.presence": "node.net.presence",
-    "node.program": "node.entrypoint",
-    "node.qr": "node.commands.qr",
-    "node.sharing.permissions": "pipeline.proofs.rights",
-    "node.sharing.terminal": "node.commands.share_terminal",
-    "node.questions": "node.worker_rpc",
-    "node.sandbox.running": "node.sandbox.process",
-    "node.sessions.anchoring": "node.sessions.onchain.anchoring",
-    "node.sessions.anchors": "node.sessions.onchain.anchor_evidence",
-    "node.sessions.annotations": "node.sessions.index.annotations",
-    "node.sessions.chunk_moving": "node.sessions.offload",
-    "node.sessions.committing": "node.sessions.onchain.commitments",
-    "node.sessions.deletions.deleted": "node.sessions.deletions.queries",
-    "node.sessions.deletions.releasing": "node.sessions.deletions.worker",
-    "node.sessions.desk": "node.sessions.open_home",
-    "node.sessions.dossier": "node.sessions.index.metadata_archive",
-    "node.sessions.drill": "node.sessions.key_restore_test",
-    "node.sessions.exports": "node.sessions.key_export",
-    "node.sessions.holding": "node.sessions.replicas.custodian",
-    "node.sessions.index.dossier": "node.sessions.index.metadata_archive",
-    "node.sessions.index.sharing": "node.sessions.index.sync",
-    "node.sessions.indexlog": "node.sessions.index.index_log",
-    "node.sessions.life": "node.sessions.lifecycle",
-    "node.sessions.lots": "node.sessions.replicas.placement_seed",
-    "node.sessions.naming": "node.sessions.id_prefix",
-    "node.sessions.onchain.committing": "node.sessions.onchain.commitments",
-    "node.sessions.onchain.vouching": "node.sessions.onchain.storage_claims",
-    "node.sessions.pausing": "node.sessions.pause_control",
-    "node.sessions.placement": "node.sessions.replicas.placement",
-    "node.sessions.pointer": "node.sessions.index.pointer",
-    "node.sessions.record_to_home": "node.sessions.recording.record",
-    "node.sessions.replicas.holder_draw": "node.sessions.replicas.placement_seed",
-    "node.sessions.replication": "node.sessions.replicas.replication",
-    "node.sessions.restore": "node.sessions.replicas.restore",
-    "node.sessions.room": "node.sessions.disk_space",
-    "node.sessions.sharing": "node.sessions.index.sync",
-    "node.sessions.storing": "node.sessions.store_location",
-    "node.sessions.strays": "node.sessions.orphans",
-    "node.sessions.vouching": "node.sessions.onchain.storage_claims",
-    "node.sessions.waiting": "node.sessions.spool",
-    "node.store.damage": "node.store.integrity",
-    "node.store.moving": "node.store.migrate",
-    "node.store.patience": "node.store.disk_full",
-    "node.store.successor": "node.store.compaction",
-    "node.supervision": "node.supervisor",
-    "node.terms.consensus_rules": "node.network_spec.consensus_rules",
-    "node.terms.joined": "node.network_spec.membership",
-    "node.terms.network_file": "node.network_spec.network_file",
-    "node.terms.payouts": "node.network_spec.payout_config",
-    "node.testbed.as_user": "node.testbed.cli_runner",
-    "node.testbed.booted": "node.testbed.systemd_container",
-    "node.testbed.payday": "node.testbed.payout_demo",
-    "node.testbed.visit": "node.testbed.sharing_demo",
-    "node.timeline": "consensus.calendar",
-    "node.tor.beside": "node.tor.blocking",
-    "node.tron.amounts": "node.amounts",
-    "node.tron.answers": "node.tron.responses",
-    "node.tron.asking": "node.tron.worker_client",
-    "node.tron.comparing": "node.tron.quorum",
-    "node.tron.sending": "node.tron.outbox",
-    "node.tron.service": "node.tron.worker",
-    "node.tron.tor_forwarder": "node.tor.http",
-    "node.typed": "node.testbed.cli_runner",
-    "node.wallet.ledger": "node.wallet.ledger_device",
-    "node.wallet.meaning": "node.wallet.describe_transaction",
-    "node.wallet.phrase": "node.wallet.reconnect_phrase",
-    "node.wallet.tokens": "node.wallet.pkcs11_token",
-    "node.web.asking": "node.web.daemon_client",
-    "node.web.guard": "node.web.middleware",
-    "node.web.pages.wording": "node.web.pages.i18n",
-    "node.web.visits": "node.web.auth",
-    "node.words.backups": "node.commands.backup",
-    "node.words.deleting": "node.commands.delete",
-    "node.words.home": "node.commands.init",
-    "node.words.keys": "node.commands.keys",
-    "node.words.machines": "node.commands.image",
-    "node.words.money": "node.commands.payout",
-    "node.words.networks": "node.commands.network",
-    "node.words.proofs": "node.commands.verify",
-    "node.words.recording": "node.commands.record",
-    "node.words.releasing": "node.commands.release",
-    "node.words.running": "node.commands.run",
-    "node.words.sessions": "node.commands.sessions",
-    "node.words.stores": "node.commands.store",
-    "pipeline.archive": "pipeline.proofs.archive",
-    "pipeline.audit": "pipeline.sources.audit",
-    "pipeline.breaks": "pipeline.pauses",
-    "pipeline.bundle": "pipeline.proofs.bundle",
-    "pipeline.capture": "pipeline.sources.capture",
-    "pipeline.chunk": "pipeline.sealing.chunk",
-    "pipeline.desktop": "pipeline.sources.desktop",
-    "pipeline.fmp4": "pipeline.video.fmp4",
-    "pipeline.journal": "pipeline.sealing.journal",
-    "pipeline.manifest": "pipeline.proofs.manifest",
-    "pipeline.playback": "pipeline.video.playback",
-    "pipeline.recovery": "pipeline.sealing.recovery",
-    "pipeline.replica": "pipeline.sealing.replica",
-    "pipeline.restore": "pipeline.sealing.restore",
-    "pipeline.seal": "pipeline.sealing.seal",
-    "pipeline.sealed": "pipeline.sealing.sealed_file",
-    "pipeline.sources.shield": "pipeline.sources.redaction",
-    "pipeline.testcard": "pipeline.sources.testcard",
-    "pipeline.writer": "pipeline.sealing.writer",
-}
+_MOVES: Final = """
+consensus -> consensus: formerly=module_aliases
+consensus -> consensus.blocks: block checkpoint finality forks inclusion payload state transition wishes=actions
+consensus -> consensus.history: ancestry catchup checkpoint_sync finalised=final_chain proof prover snapshot succession
+consensus -> consensus.machine: conclusions=state_cache petitions=intake pools replica=participant signatory
+    signer=signing_journal waiting=orphans
+consensus -> consensus.members: admission registry report schedule tally
+consensus -> consensus.replicas: beacon=deposits news=session_events placement storage
+consensus -> consensus.rewards: electorate eligibility facts revenue reward
+netsim -> netsim: explaining=explain hunting=fuzz kinds=scenario_kinds law=network_rules
+netsim -> netsim.consensus: agreement=network parliament=scenarios parliament_report=report
+netsim -> netsim.engine: agenda=event_queue checks circuits clocks faults hazards=fault_injection links nodes seeds
+    tape=replay verify world
+netsim -> netsim.peers: adversaries expectations figures flooding measures=metrics overlay=setup report
+    siege=gossip_attacks siege_report=gossip_attacks_report
+netsim -> netsim.replicas: census durability durability_report keeper=holder liars=adversaries population
+netsim -> netsim.results: batch comparison live page significance telling=lines versus=batch_comparison
+netsim -> netsim.rewards: economy economy_report operators poot=cases strategies
+netsim.consensus -> netsim.consensus: society=network trials=scenarios trials_report=report
+netsim.engine -> netsim.engine: agenda=event_queue hazards=fault_injection mishaps=fault_types tape=replay
+netsim.peers -> netsim.peers: measures=metrics siege=gossip_attacks siege_report=gossip_attacks_report stage=setup
+netsim.replicas -> netsim.replicas: liars=adversaries
+netsim.results -> netsim.results: beside=comparison_page pictures=png versus=batch_comparison
+node -> consensus: timeline=calendar
+node -> node: carrier=transport_setup input=input_files output=output_files owner=ownership parsing=value_parsers
+    program=entrypoint questions=worker_rpc supervision=supervisor
+node -> node.chain: admitting=registration_pow
+node -> node.commands: qr
+node -> node.net: presence
+node -> node.network_spec: constitution=consensus_rules membership network=network_file
+node -> node.sessions: naming=id_prefix
+node -> node.testbed: demo devnet lossdrill=loss_drill typed=cli_runner
+node -> node.wallet: keys=passphrases
+node.alerts -> node.alerts: report=weekly_report sending=delivery watched=state
+node.appliance -> node.alerts: findings
+node.appliance -> node.appliance: seed=cloud_init
+node.appliance -> node.health: exposure=check_exposure home=check_home machine=check_system network=check_network
+node.appliance.updates -> node.appliance: environment=venv releases=release_info versions=installed_versions
+node.appliance.updates -> node.updates: building=build debian fetching=tuf_client publishing=tuf_repository
+    switching=rollback telling=status units=systemd_units updating=updater wishes=preferences
+node.backup -> node.backup: account=last_run daily=scheduler drilling=restore_test known=cache making=create
+    restoring=restore rows=contents series=repository upload=create
+node.backup -> node.objectstore: places=backends s3
+node.chain -> node.chain: admission_work=registration_pow bls_precompiles=deferred_imports contract_facts=oracle_updates
+    following=follower holders=token_holders news=session_events onsystem=contract_calls pairings=deferred_imports
+    session_calls=engine showing=oracle_updates wanted=outbox_rows
+node.chain -> node.chain.execution: accounts evm genesis index receipts spelling=rlp_limits transactions
+    verbs=worker_protocol view
+node.chain -> node.chain.jsonrpc: ethereum=methods ethereum_proofs=proofs ethereum_traces=traces ethereum_views=views
+    rpc=server
+node.chain.execution -> node.chain.execution: spelling=rlp_limits verbs=worker_protocol
+node.chain.jsonrpc -> node.chain.jsonrpc: sockets=websocket
+node.commands -> node.commands: again=grants annotating=label asking=restore checking=doctor checkpoints=checkpoint
+    devnets=devnet keyring=keys listing=sessions networks=network pairing=pair payout_progress=payout
+    payroll_recompute=payroll play=extract recording=record running=run sandbox_faucet=sandbox setup=init
+    sharp_videos=extract signing=wallet_multisig tier=store treasury_orders=treasury tron=wallet_account
+    verifying=verify wallet=wallet_account wallet_keys=wallet_account
+node.commands -> node.health: finality_advice
+node.commands -> node.sessions: inspection=read_home
+node.commands -> node.sessions.onchain: anchored=verdict
+node.commands -> node.sharing.host: share_link=links
+node.control -> node.accounts: coins=transfer_api collecting=sweep_api earnings=rewards_api months=monthly_earnings
+node.control -> node.backup: backups=api
+node.control -> node.chain: governing=governance_api
+node.control -> node.daemon: calls=status_api chain=chain_status history=chain_retention moving=onion_api
+node.control -> node.health: examination=doctor looking=monitor metrics reporting=report_data status
+node.control -> node.payouts: approving=signing_api batches=batch_api passing=signature_exchange paying=tron_account_api
+    payrolls=payroll_api treasury=treasury_api
+node.control -> node.sessions: ask_or_do=local_fallback ledger=recorder_api safekeeping=key_api watching=playback_api
+node.control -> node.sessions.deletions: deleting=api
+node.control -> node.sessions.index: annotating=annotation_api
+node.control -> node.sessions.replicas: leaving=leave_api
+node.control -> node.sharing: desks=desktop_api rendezvous visiting=tunnel_api
+node.control -> node.updates: judging=health_check
+node.daemon -> node.daemon: standalone_status=standalone
+node.health -> node.health: check_sessions=monitor
+node.hosting -> node.sharing: agreements=reconnect_grants clipboard=x11_clipboard crossing=file_transfer desk=desktop
+    files=shared_folder fresh=virtual_desktop guest_files guests hands=x11_input invitation messages=protocol
+    names=filenames newest=takeover orders=host_commands passage=tunnel policy policy_file rdp=rdp_host
+    rdp_visit=rdp_guest receipts=view_receipts reentry=reconnect viewer wayland_clipboard wayland_hands=wayland_input
+node.hosting -> pipeline.proofs: rights
+node.jobs -> node.jobs: command_line=requests
+node.libp2p -> node.libp2p: reception=swarm
+node.net -> node.net: telling=event_queue
+node.overlay -> node.overlay.consensus: agreement claims clocks witness_frames witnessing
+node.overlay -> node.overlay.feeds: advert entries logs pen=own_log ranges reconcile reconcile_frames shelf=log_set
+node.overlay -> node.overlay.kademlia: answers calls=queries dht holdings=stored_values lookup ours=published routing
+    values
+node.overlay -> node.overlay.pubsub: gossip lazy=lazy_push memory=seen meshes pacing scoring topics
+node.overlay -> node.overlay.replicas: custody inventory placing=placement_jobs replica_frames replicate
+    standing=receipt_rules taking=offers watching=challenges
+node.overlay.feeds -> node.overlay.feeds: kept_log=log_set
+node.overlay.kademlia -> node.overlay.kademlia: meeting_place=rendezvous
+node.overlay.pubsub -> node.overlay.pubsub: turns=large_messages
+node.overlay.replicas -> node.overlay.replicas: shares=offers yielding=eviction
+node.payouts -> node.payouts: router_check=handover
+node.payroll -> node.payouts: attesting=kyc batch closing=month_close disbursing=disburse founding=setup inbox income
+    month=payroll preparing=prepare received treasury
+node.sandbox -> node.sandbox: faults=server running=process
+node.search -> node.search: audit_entries=indexer screen_entries=indexer
+node.sessions -> node.sessions: chunk_moving=offload desk=open_home drill=key_restore_test exports=key_export
+    life=lifecycle naming=id_prefix pausing=pause_control room=disk_space storing=store_location strays=orphans
+    waiting=spool
+node.sessions -> node.sessions.index: annotations dossier=metadata_archive indexlog=index_log pointer sharing=sync
+node.sessions -> node.sessions.onchain: anchoring anchors=anchor_evidence committing=commitments vouching=storage_claims
+node.sessions -> node.sessions.recording: record_to_home=record
+node.sessions -> node.sessions.replicas: holding=custodian lots=placement_seed placement replication restore
+node.sessions.deletions -> node.sessions.deletions: deleted=queries releasing=worker
+node.sessions.index -> node.sessions.index: body_parts=annotations dossier=metadata_archive sharing=sync
+node.sessions.onchain -> node.sessions.onchain: committing=commitments vouching=storage_claims
+node.sessions.replicas -> node.sessions.replicas: holder_draw=placement_seed
+node.sharing -> node.commands: terminal=share_terminal
+node.sharing -> node.sharing: active_layout=portal_input gateway_limits=gateway no_input=devices
+node.sharing -> pipeline.proofs: permissions=rights
+node.store -> node.store: damage=integrity moving=migrate patience=disk_full successor=compaction
+node.terms -> node.network_spec: consensus_rules joined=membership network_file payouts=payout_config
+node.testbed -> node.testbed: as_user=cli_runner booted=systemd_container drill_releases=drill payday=payout_demo
+    visit=sharing_demo
+node.tor -> node.tor: beside=blocking publishing=serving
+node.tron -> node: amounts
+node.tron -> node.tor: tor_forwarder=http
+node.tron -> node.tron: answers=responses asking=worker_client comparing=quorum sending=outbox service=worker
+node.wallet -> node.wallet: ledger=ledger_device meaning=describe_transaction phrase=reconnect_phrase
+    tokens=pkcs11_token
+node.web -> node.web: asking=daemon_client guard=middleware query_check=app refusals=request_log visits=auth
+node.web.pages -> node.web.pages: wording=i18n
+node.web.playback -> node.web.playback: tile_feed=recordings
+node.words -> node.commands: backups=backup deleting=delete home=init keys machines=image money=payout networks=network
+    proofs=verify recording=record releasing=release running=run sessions stores=store
+pipeline -> pipeline: breaks=pauses
+pipeline -> pipeline.proofs: archive bundle manifest
+pipeline -> pipeline.sealing: chunk journal recovery replica restore seal sealed=sealed_file writer
+pipeline -> pipeline.sources: audit capture desktop testcard
+pipeline -> pipeline.video: fmp4 playback
+pipeline.sources -> pipeline.sources: grabbers=screen motion=frame_buffer shield=redaction x11_image=x11_screen
+pipeline.video -> pipeline.video: tile_canvas=sharp_encoder
+"""
+"""Rows of `OLD_PACKAGE -> NEW_PACKAGE: MODULE …`. A module that was renamed or merged is written `OLD=NEW`."""
+
+
+def _parse(moves: str) -> Iterator[tuple[str, str]]:
+    for row in moves.replace("\n ", " ").strip().splitlines():
+        old_package, _arrow, new_package, *modules = row.replace(":", "").split()
+        for module in modules:
+            old, _, new = module.partition("=")
+            yield f"{old_package}.{old}", f"{new_package}.{new or old}"
+
+
+MOVED: Final = dict(_parse(_MOVES))
 """The current name of each module, by its old name."""
 
 REMOVED_PACKAGES: Final = frozenset(

@@ -4,11 +4,15 @@ That order makes an interruption harmless: a snapshot that can be listed is comp
 removed.
 """
 
+import os
+from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final
+from tempfile import TemporaryFile
+from typing import BinaryIO, Final
 
+from consensus.ids import Digest
 from consensus.records import pack
 from node.backup.cache import DestinationCache
 from node.backup.contents import PieceWriter, records, write_files
@@ -20,16 +24,15 @@ from node.backup.listing import cache_chunks, cached_chunks, digest_of, list_chu
 from node.backup.local_lock import BackupRunningError, backup_lock
 from node.backup.locks import DestinationLocks, LockedError
 from node.backup.options import BackupOptions
-from node.backup.paths import BackupSource
+from node.backup.paths import BackupPaths, BackupSource
 from node.backup.prune import Pruner, compare_all
 from node.backup.recordings import RecordingBackup
-from node.backup.repository import HomeCopy, ObjectChangedError, SnapshotSeries, select_retained
+from node.backup.repository import OVERHEAD, HomeCopy, ObjectChangedError, SnapshotSeries, select_retained
 from node.backup.snapshots import SnapshotCatalog, StoredSnapshot
-from node.backup.upload import PieceUploader
 from node.backup.vaults import store_vault
-from node.backup.workers import ProgressCallback
+from node.backup.workers import ProgressCallback, as_finished
 from node.console import format_count
-from node.exits import CommandError, reason
+from node.exits import CommandError, UnavailableError, reason
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
 from node.sessions.read_home import is_outdated, open_for_reading
@@ -37,9 +40,74 @@ from node.store.integrity import RECOVER_HINT
 from node.store.reading import Reader, has_store
 from node.wallet.vault import Secrets
 from pipeline.clock import wall_ms
+from pipeline.stores import free_bytes
 
 DAMAGED: Final = "damaged"
 """The note that lists the objects to upload again."""
+SPOOL_FREE_BYTES: Final = 256 << 20
+
+
+class PieceUploader:
+    """The uploader of a snapshot's pieces (batches of rows). `stored` lists the intact ones at the destination.
+
+    New pieces wait in a temporary file, because the store grows for as long as its read transaction is open. If the
+    data directory's disk is full or read-only they are uploaded at once: they contain keys, so they go to no other
+    disk.
+    """
+
+    def __init__(
+        self, paths: BackupPaths, series: SnapshotSeries, place: ObjectStore, stored: dict[str, int], stack: ExitStack
+    ) -> None:
+        self._root = paths.root
+        self._series = series
+        self._place = place
+        self.stored = stored
+        self._spool: BinaryIO | None = None
+        with suppress(OSError):
+            self._spool = stack.enter_context(TemporaryFile(buffering=0, dir=paths.state))  # noqa: SIM115 - the stack closes it
+        self._waiting = dict[str, tuple[int, int]]()
+        """The offset and length of each spooled piece."""
+        self.uploaded = dict[str, int]()
+        self.digests = list[Digest]()
+        self.size = 0
+
+    def add(self, piece: bytes) -> None:
+        """Add a batch of rows to the snapshot, and queue it for upload unless the destination has it."""
+        self.digests.append(digest := self._series.piece(piece))
+        self.size += len(piece)
+        name = self._series.object_of(digest)
+        if self.stored.get(name) == len(piece) + OVERHEAD or name in self._waiting or name in self.uploaded:
+            return
+        with suppress(OSError):
+            if self._spool is not None and free_bytes(self._root) >= SPOOL_FREE_BYTES + len(piece):
+                offset = self._spool.tell()
+                if self._spool.write(piece) == len(piece):
+                    self._waiting[name] = offset, len(piece)
+                    return
+        self.uploaded[name] = self._series.put(self._place, name, piece)
+
+    @property
+    def pending_bytes(self) -> int:
+        """The bytes that `upload` will send."""
+        return sum(length + OVERHEAD for _, length in self._waiting.values())
+
+    def upload(self) -> Iterator[int]:
+        """Upload the spooled pieces and yield their sizes. Then check that the destination lists all new pieces."""
+        for name, size in as_finished(self._upload, self._waiting):
+            self.uploaded[name] = size
+            yield size
+        if self.uploaded:
+            self.stored = self._series.objects(self._place, "pieces")
+            if any(self.stored.get(name) != size for name, size in self.uploaded.items()):
+                raise UnavailableError(f"{self._place.title} does not list the records that were just stored there")
+
+    def _upload(self, name: str) -> tuple[str, int]:
+        assert self._spool is not None
+        offset, length = self._waiting[name]
+        piece = os.pread(self._spool.fileno(), length, offset)
+        if self._series.object_of(self._series.piece(piece)) != name:
+            raise UnavailableError(f"the disk of {self._root} returns other data than was written: check `dmesg`")
+        return name, self._series.put(self._place, name, piece)
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,13 +7,18 @@ A payload starts with a marker byte, which is IDLE if nothing was pending, follo
 (consensus/replicas/session_events).
 
 Source: docs/architecture.md.
+
+A node that has lost its records can search the chain for a session's calls. The contracts record when a session was
+opened, whether it is closed and how many chunks are committed, so the search runs from the opening to the last call.
 """
 
 import json
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from importlib.metadata import version
 from typing import Any, Final
+
+import rlp
 
 from consensus.blocks.block import GENESIS_PAYLOAD, PAYLOAD_BYTES_MAX
 from consensus.blocks.payload import GRANT_GWEI, PayloadAttributes
@@ -27,23 +32,74 @@ from node.chain.contract_calls import (
     Order,
     SessionClosedLog,
     SessionOpenedLog,
+    calldata,
     decode_anchor_event,
     mint,
+    topic,
 )
 from node.chain.execution import index
 from node.chain.execution.evm import Attributes, Evm, Executed, Grant, InvalidPayloadError
-from node.chain.execution.genesis import ChainLaw
+from node.chain.execution.genesis import PLACES, ChainLaw
+from node.chain.execution.index import read_receipts, receipts_key
 from node.chain.execution.rlp_limits import decode_rlp
-from node.chain.execution.worker_protocol import decode_terms, encode_uint256
+from node.chain.execution.worker_protocol import decode_terms, encode_uint256, number_of
 from node.chain.jsonrpc.methods import EthereumMethods
 from node.chain.jsonrpc.views import RpcError
-from node.chain.session_calls import session_calls, session_state
+from node.chain.outbox_rows import CLOSE, COMMIT, HEAD, OPEN
 from node.chain.session_events import events_of
+from node.chain.token_holders import blocks_between
 
 _TO: Final = {0: 3, 1: 4, 2: 5}
 """The index of the recipient field for each transaction type."""
 _TRANSACTIONS: Final = 1
 """The index of the transaction list in a block's RLP."""
+PAGE_BLOCKS: Final = 2_000
+"""The number of blocks scanned per request, so that new blocks are delayed only briefly."""
+
+
+def session_state(evm: Evm, session: bytes) -> list[Any] | None:
+    """Return [first block to search, whether the session is closed, committed chunks], or None if never opened."""
+    view = evm.at(evm.head)
+    found = view.call(NOBODY, PLACES["LucidAnchors"], calldata("LucidAnchors", "sessionOf", session))
+    if not found.ok:
+        return None
+    chunks = view.call(NOBODY, PLACES["LucidChunkStore"], calldata("LucidChunkStore", "committed", session))
+    opened_s = number_of(found.output[32:64])
+    return [blocks_between(evm, opened_s, opened_s)[0], any(found.output[64:]), number_of(chunks.output)]
+
+
+def session_calls(evm: Evm, session: bytes, first: int) -> list[Any]:
+    """Return the session's calls in the next canonical block that has any, and the number to resume at, or None."""
+    for number in range(first, first + PAGE_BLOCKS):
+        name = evm.canonical_hash(number)
+        if name is None:
+            return [[], None]
+        if calls := [*_calls_in(evm, name, session)]:
+            return [calls, number + 1]
+    return [[], first + PAGE_BLOCKS]
+
+
+def _calls_in(evm: Evm, name: Digest, session: bytes) -> Iterator[list[Any]]:
+    """Yield each call's kind, number, transaction and committed chunks."""
+    row = evm.node(receipts_key(name)) or b""
+    if session not in row:
+        return
+    for receipt, sent in zip(read_receipts(row), decode_rlp(evm.payload(name) or b"")[1], strict=True):
+        logs = [log for log in receipt.logs if log.topics[1:2] == (session,)]
+        if not logs:
+            continue
+        transaction = sent if isinstance(sent, bytes) else rlp.encode(sent)
+        match decode_anchor_event(logs[0]):
+            case SessionOpenedLog():
+                yield [OPEN, 0, transaction, []]
+            case HeadAnchoredLog(_, number):
+                yield [HEAD, number, transaction, []]
+            case SessionClosedLog():
+                yield [CLOSE, 0, transaction, []]
+            case _ if logs[0].topics[0] == topic("LucidChunkStore", "ChunkCommitted"):
+                yield [COMMIT, number_of(logs[0].data[:32]), transaction, [log.topics[2] for log in logs]]
+            case _:
+                pass
 
 
 def attributes_of(terms: PayloadAttributes, law: ChainLaw) -> Attributes:

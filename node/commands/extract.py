@@ -11,16 +11,46 @@ from node import value_parsers
 from node.commands.bundle_files import progress_lines, warn_if_misnamed
 from node.commands.options import CommandParser
 from node.commands.restore import fetch_session
-from node.commands.sharp_videos import report_tiles
 from node.config import Home
-from node.console import Console, clock, size
+from node.console import Console, clock, format_count, size
 from node.exits import DONE, NO, UsageError
 from node.proofs.extract import ExtractRequest, ExtractResult, extract
 from node.proofs.inputs import check_bundle_exists
 from pipeline.stream import Stream
+from pipeline.video.sharp import TileReport
 
 LONG_MS: Final = 600_000
 """The length above which seeking in a recording without an index is slow."""
+
+
+def report_tiles(report: TileReport, console: Console, *, is_gap: bool) -> dict[str, object]:
+    """Print the result of comparing the tiles with the video, and return it as fields for --json."""
+    if report.disagreements:
+        console.warn("WARNING: THE TILES DISAGREE WITH THE VIDEO. Guests and --sharp show other content than players:")
+        for period in report.disagreements:
+            console.warn(f"  {_time(period.from_ms)} to {_time(period.to_ms)}, first at x={period.x}, y={period.y}")
+        if report.unlisted:
+            console.warn(f"  and {format_count(report.unlisted, 'later period')}: use --from to list them")
+        console.warn("The recorder was faulty or dishonest. Extract the video without --sharp too, and compare both.")
+    elif report.frames_with_tiles:
+        console.say(f"The tiles agree with the video under them, in {format_count(report.frames_with_tiles, 'frame')}.")
+    elif not is_gap:
+        console.say("This video has no tiles, so it is no sharper than without --sharp.")
+    if report.coarse_frames:
+        console.warn(
+            f"in {format_count(report.coarse_frames, 'frame')} the video is too coarse to confirm the text in the "
+            "tiles: compare important passages with the video that is extracted without --sharp"
+        )
+    return {
+        "tiles": report.frames_with_tiles > 0,
+        "coarse_frames": report.coarse_frames,
+        "disagreements": [period._asdict() for period in report.disagreements],
+        "disagreements_unlisted": report.unlisted,
+    }
+
+
+def _time(ms: int) -> str:
+    return f"{clock(ms // 1000)}.{ms % 1000:03}"
 
 
 def run_extract(args: argparse.Namespace, home: Home, console: Console) -> int:

@@ -1,9 +1,9 @@
 """The `payout` commands: pay a payroll from the 2-of-3 multisig treasury. Each signer recalculates what it signs."""
 
 import argparse
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from consensus.ids import Address
 from consensus.records import pack
@@ -12,11 +12,10 @@ from node.amounts import format_amount
 from node.commands import payout_stages
 from node.commands.confirming import add_yes, confirm_irreversible, explain_interruption
 from node.commands.options import CommandParser
-from node.commands.payout_progress import SendingDisplay
 from node.commands.payout_requests import define_requests, define_set_address, define_set_fee_share
 from node.commands.payout_setup import define_setup
 from node.config import Home
-from node.console import Console, format_count, format_time, shell_word
+from node.console import Console, Progress, format_count, format_time, shell_word
 from node.control.client import ask, memory_file
 from node.exits import DONE, NO
 from node.input_files import read_input
@@ -48,6 +47,25 @@ from node.wallet.signers import SignerChoice, device_notice, parse_signer
 _BATCH_HELP: Final = "the batch file (default: the next batch that was distributed to this node)"
 
 SHOWN: Final = 40
+
+
+class SendingDisplay:
+    """Shows how many transactions are finished, and prints each new problem at once, also without a terminal."""
+
+    def __init__(self, console: Console, progress: Progress) -> None:
+        self._console = console
+        self._progress = progress
+        self._shown = ""
+        progress.show("checking the batch on TRON")
+
+    def update(self, facts: Mapping[str, Any]) -> None:
+        """Display a progress event of the daemon."""
+        _count, _, reason = facts.get("problem", "").partition(": ")
+        if reason and reason != self._shown:
+            self._shown = reason
+            self._progress.end()
+            self._console.warn(facts["problem"])
+        self._progress.show(f"{facts['done']} of {facts['of']} transactions finished")
 
 
 def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:

@@ -8,14 +8,14 @@ from typing import Any, Final
 
 from node import value_parsers
 from node.amounts import TRX, format_amount
-from node.commands import wallet_keys, wallet_multisig
+from node.commands import wallet_multisig
 from node.commands.confirming import add_yes, explain_interruption
 from node.commands.options import CommandParser
 from node.commands.payout_requests import explain_requests
 from node.config import Home
 from node.console import Console, format_time
 from node.control.client import ask
-from node.exits import DONE, NO, UsageError
+from node.exits import DONE, NO, CommandError, UsageError
 from node.payouts.calls import (
     TRON_ACCOUNT,
     TRON_ORDER,
@@ -26,10 +26,64 @@ from node.payouts.calls import (
 )
 from node.tron.addresses import format_address, parse, parse_recipient
 from node.value_parsers import withdrawal
+from node.wallet.signers import create_token_key, list_signers
 
 SINGLE_NODE_WARNING: Final = (
     "Only one TRON node was queried, so its response is unconfirmed: add a second one under [tron] in config.toml."
 )
+
+
+def show(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Print each signer's name, as `--by` accepts it, and its account on both chains."""
+    home.check()
+    found = list[dict[str, object]]()
+    absent = list[dict[str, str]]()
+    for kind in ("vault", "pkcs11", "ledger"):
+        try:
+            for name, address in list_signers(home, kind, args.passphrase_file):
+                found.append({"signer": name, "account": address, "tron": format_address(address)})
+                console.say(f"{name}\n  on this network 0x{address.hex()}\n  on TRON         {format_address(address)}")
+        except CommandError as error:
+            if kind == "vault":
+                raise  # every node has a vault
+            absent.append({"signer": kind, "why": str(error)})
+    for one in absent:
+        console.say(f"{one['signer']}: {one['why']}")
+    console.result({"signers": found, "absent": absent})
+    return DONE
+
+
+def new(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Generate a non-exportable signing key in a PKCS#11 token."""
+    home.check()
+    name, address = create_token_key(home, args.place)
+    console.say(f"Created the key {name}. It cannot be copied: if the token is lost, so is the key.")
+    console.say(f"  on this network 0x{address.hex()}\n  on TRON         {format_address(address)}")
+    console.result({"signer": name, "account": address, "tron": format_address(address)})
+    return DONE
+
+
+def add_commands(parser: CommandParser) -> None:
+    """Add `keys` to the subcommands of `wallet`."""
+    parser.add_command("keys", "list the signing keys on this machine: vault, PKCS#11 tokens and Ledger", _define_keys)
+
+
+def _define_keys(parser: CommandParser) -> None:
+    parser.describe(show, examples=["lucid-node wallet keys"])
+    parser.add_command("new", "generate a key in a PKCS#11 token", _define_keys_new)
+
+
+def _define_keys_new(parser: CommandParser) -> None:
+    parser.describe(
+        new, "The key cannot be copied out of the token.", examples=["lucid-node wallet keys new --in pkcs11:treasury"]
+    )
+    parser.add_argument(
+        "--in",
+        metavar="pkcs11:TOKEN/KEY",
+        dest="place",
+        required=True,
+        help="the token, and the key's label (default label: lucid)",
+    )
 
 
 def wallet(_args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -242,7 +296,7 @@ def define_wallet(parser: CommandParser) -> None:
     parser.add_command("unstake", "unstake TRX, which can be claimed 14 days later", _define_unstake)
     parser.add_command("claim", "claim unstaked TRX after the waiting period", _define_claim)
     parser.add_command("lend", "delegate the energy of staked TRX to another account", _define_lend)
-    wallet_keys.add_commands(parser)
+    add_commands(parser)
     wallet_multisig.add_commands(parser)
 
 

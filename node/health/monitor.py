@@ -6,6 +6,8 @@ It also takes the samples for the charts of the web UI (node/health/history).
 
 With `quiet`, alerts that cannot be written to disk are not sent directly, because that was done recently. The check
 runs in a separate process because the daemon has the store open, and a process cannot open it twice.
+
+The cost of the session checks does not grow with the number of sessions.
 """
 
 import math
@@ -13,15 +15,17 @@ import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import islice, takewhile
 from pathlib import Path
 from typing import Final
 
 import trio
 
 from consensus.errors import LucidError
-from consensus.ids import Millis
+from consensus.ids import Millis, SessionId
 from consensus.replicas.placement import REPLICAS
 from node.alerts import Alert, AlertState, Severity, queue_alert
+from node.alerts.anomalies import COMPARED_DAYS, PastSession, check_aborted, check_interrupted, check_length
 from node.alerts.channels import channels_of
 from node.alerts.findings import Check, Finding
 from node.alerts.rules import BLIND_MS, DAY_MS, evaluate_rules
@@ -34,7 +38,6 @@ from node.exits import DONE, UNAVAILABLE, CommandError, UnavailableError
 from node.health import check_exposure, check_system, doctor
 from node.health import check_home as at_home
 from node.health.calls import ChainStatus
-from node.health.check_sessions import held_bytes, session_alerts
 from node.health.finality import adoption_findings, explain_stall
 from node.health.history import Measures, record_sample
 from node.health.isolation import reaches_no_member
@@ -45,7 +48,10 @@ from node.net.leaks import forbid_leaks
 from node.network_spec.membership import joined_network
 from node.network_spec.timeline import calendar_of
 from node.overlay.consensus.witness_frames import ENTRIES_MAX
+from node.sessions import summaries
 from node.sessions.read_home import open_for_reading
+from node.sessions.records import HOLDS, RowSource, load, newest, opened_at
+from node.sessions.summaries import Summary, read_row
 from node.store.files import ChunkFiles
 from node.store.reading import has_store
 from node.transport_setup import onion_socks_endpoint
@@ -61,6 +67,62 @@ HELD_PART: Final = 0.8
 STDERR: Final = 2
 SENT: Final = 10
 """The exit code of a check whose alerts could not be written to disk but were sent directly."""
+SESSIONS: Final = 1_000
+"""The number of newest sessions checked for anomalies, in addition to those that were open at the last check."""
+_OPEN: Final = "open "
+"""The key prefix, followed by a session ID, with which the stored health state remembers that a session was open."""
+
+
+def session_alerts(home: Home, before: Mapping[str, int], now: Millis) -> tuple[list[Alert], dict[str, int]]:
+    """Check the sessions that have ended since the last check. Return the alerts and the state for the next check."""
+    if not has_store(home.store):
+        return [], dict(before)
+    figures = {name: value for name, value in before.items() if not name.startswith(_OPEN)}
+    were_open = [SessionId(bytes.fromhex(name.removeprefix(_OPEN))) for name in before.keys() - figures.keys()]
+    with open_for_reading(home.records) as reader:
+        found = {one.session: one for one in (*islice(newest(reader), SESSIONS), *_summaries(reader, were_open))}
+        figures |= {_OPEN + session.hex(): one.started for session, one in found.items() if one.ended is None}
+        past = sorted((_past(one) for one in found.values() if one.ended is not None), key=lambda one: one.ended)
+        figures["ended"] = max([before.get("ended", 0), *(one.ended for one in past)])
+        if "ended" not in before:
+            return [], figures
+        many = _check_abandoned(reader, past, now) if abs(now - before.get("abandoned", 0)) > DAY_MS else None
+    if many:
+        figures["abandoned"] = now
+    fresh = [at for at, one in enumerate(past) if one.ended > before["ended"]]
+    odd = [check_length(past[at], past[:at]) for at in fresh]
+    odd += [check_interrupted([past[at] for at in fresh]), many]
+    return [one for one in odd if one is not None], figures
+
+
+def _check_abandoned(reader: RowSource, past: list[PastSession], now: Millis) -> Alert | None:
+    if not check_aborted(past, now):
+        return None
+    # On a busy machine the newest sessions do not cover the whole baseline period.
+    baseline = takewhile(lambda summary: summary.started > now - COMPARED_DAYS * DAY_MS, newest(reader))
+    return check_aborted([_past(summary) for summary in baseline if summary.ended is not None], now)
+
+
+def held_bytes(reader: RowSource) -> tuple[int, int]:
+    """Count the sessions on legal hold, and the bytes of their chunks."""
+    held = [SessionId(bytes(key[0])) for key, _ in reader.scan(HOLDS)]  # type: ignore[arg-type]
+    return len(held), sum(one.bytes_out for one in _summaries(reader, held))
+
+
+def _summaries(reader: RowSource, sessions: list[SessionId]) -> Iterator[Summary]:
+    """Yield the summaries of those sessions that are on this disk."""
+    for session in sessions:
+        if (opening := reader.get("sessions", (session,))) is None:
+            continue
+        key = opened_at(opening), session
+        if (found := read_row(key, reader.get(summaries.TABLE, key) or b"")) is not None:
+            yield found
+        elif (kept := load(reader, session)) is not None:
+            yield kept.summary()
+
+
+def _past(one: Summary) -> PastSession:
+    return PastSession(one.started, one.ended or one.started, bool(one.complete))
 
 
 class HealthMonitor:

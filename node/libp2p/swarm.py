@@ -9,15 +9,20 @@ until its own dial has finished, and the higher node accepts the inbound one and
 never dials a connected peer, so a second connection means that the first was silently lost, and replaces it.
 
 Source: docs/architecture.md.
+
+An inbound stream that does not negotiate a protocol in time is reset. Ping echoes each 32 bytes it receives, and
+identify responds once and closes (libp2p/specs: ping/ping.md, identify/README.md).
 """
 
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Container, Sequence
 from dataclasses import dataclass, field
 from random import Random
+from typing import Final
 
 import trio
 
+from consensus.encoding import MalformedError
 from consensus.ids import NodeId
 from consensus.signing import KeyPair
 from node.libp2p.bulk import BulkStream
@@ -33,7 +38,7 @@ from node.libp2p.connection import Connection, NoiseStream, agree_on_yamux
 from node.libp2p.dialling import Backoff, Dialler, PendingDial
 from node.libp2p.framing import prefix_length
 from node.libp2p.identify import identify
-from node.libp2p.reception import IDENTIFY, PING, Echo, InboundNegotiation
+from node.libp2p.multistream import NegotiationResponder
 from node.libp2p.secure import Identity
 from node.libp2p.yamux import Allowance, Listener, YamuxStream
 from node.net.event_queue import HostEventQueue
@@ -42,6 +47,64 @@ from node.net.swarm import Deliver, Locate, PeerRejectedError, PeerStream, PeerU
 from node.overlay.machine import Channel, Failed, PeerLost, PeerUp, Send
 
 Handler = Callable[[PeerStream], Awaitable[None]]
+PING: Final = "/ipfs/ping/1.0.0"
+IDENTIFY: Final = "/ipfs/id/1.0.0"
+ECHO_BYTES_MAX: Final = 4096
+"""The limit for echoed ping data that the peer has not read."""
+
+
+class InboundNegotiation(DiscardingListener):
+    """An inbound stream whose protocol has not been negotiated yet."""
+
+    def __init__(
+        self,
+        stream: YamuxStream,
+        offered: Container[str],
+        settle: Callable[[YamuxStream, str], Listener | None],
+        negotiation_ms: int,
+    ) -> None:
+        super().__init__(stream)
+        self._accepting = NegotiationResponder(offered)
+        self._settle = settle
+        self._until = trio.current_time() + negotiation_ms / 1000
+
+    def data(self, data: bytes) -> None:
+        """Respond to proposals, and hand the stream over once one is accepted."""
+        stream = self.stream
+        try:
+            answer, rest = self._accepting.feed(data)
+        except MalformedError:
+            stream.reset()
+            return
+        stream.write(answer)
+        if (name := self._accepting.chosen) is None:
+            stream.consumed(len(data))
+            return
+        stream.consumed(len(data) - len(rest))
+        listener = self._settle(stream, name)
+        if listener is None:
+            stream.reset()
+            return
+        stream.listener = listener
+        if rest:
+            listener.data(rest)
+
+    def late(self, now: float) -> None:
+        """Reset the stream if negotiation has timed out."""
+        if now >= self._until:
+            self.stream.reset()
+
+
+class Echo(DiscardingListener):
+    """The listener for libp2p's ping protocol."""
+
+    def data(self, data: bytes) -> None:
+        """Echo the data. Reset the stream if the peer does not read it."""
+        stream = self.stream
+        stream.consumed(len(data))
+        stream.write(data)
+        if stream.queued > ECHO_BYTES_MAX:
+            stream.reset()
 
 
 @dataclass(slots=True)

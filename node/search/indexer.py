@@ -5,17 +5,20 @@ The daemon runs it as a process with a low priority, which reads the keys from t
     python -P -m node.search.indexer HOME FD
 """
 
+import json
 import os
+import signal
 import sys
-from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
+from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import trio
 
 from consensus.encoding import MalformedError
+from consensus.errors import LucidError
 from consensus.ids import SessionId
 from node.config import Home
 from node.console import clock
@@ -23,10 +26,9 @@ from node.exits import DONE, UNAVAILABLE, CommandError, UnavailableError, reason
 from node.file_lock import open_lock, try_lock
 from node.log import EventLog
 from node.net.leaks import forbid_leaks
-from node.search.audit_entries import audit_entries
+from node.net.nursery import bare_nursery
 from node.search.index_files import IndexedSession, SearchEntry, SearchIndexFiles, encode_part
 from node.search.ocr_check import ocr_problem
-from node.search.screen_entries import ScreenReadingError, read_screen
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.journal_lock import is_recording
 from node.sessions.playback import Recording
@@ -35,8 +37,10 @@ from node.sessions.records import sessions
 from node.sessions.tiers import chunks_of
 from node.store.reading import has_store
 from node.wallet.vault import Secrets, open_vault
+from pipeline.child import Child, child
 from pipeline.sealing.restore import DamagedChunkError
 from pipeline.stream import Stream
+from pipeline.video.clips import failure_reason
 from pipeline.video.fmp4 import MalformedVideoError
 
 PART_CHARACTERS: Final = 64_000
@@ -47,6 +51,118 @@ SHARE_WHILE_RECORDING: Final = 0.1
 SHARE_WITHOUT_PRIORITY: Final = 0.5
 """The share of one core in a sandbox that forbids lowering the priority, as the systemd service does."""
 _NICENESS: Final = 10
+REPEAT_MS: Final = 60_000
+"""The same text is indexed at most once in this time, because focus changes and opened files repeat constantly."""
+_FIELDS: Final[Mapping[str, tuple[tuple[str, str], ...]]] = {
+    # By kind of event: the kind of each entry, and the field that holds its text.
+    "focus": (("application", "class"), ("window", "title")),
+    "program": (("application", "name"),),
+    "file": (("file", "path"),),
+    **dict.fromkeys(("upload", "download", "refused", "paste", "copy"), (("file", "name"),)),
+    "chat": (("chat", "text"),),
+}
+_RUN_S: Final = 0.05
+"""How long the process runs at a time while its share is limited. It is shorter than the interval between frames."""
+_CHECK_S: Final = 0.5
+
+
+class ScreenReadingError(LucidError):
+    """The process that reads a video has failed."""
+
+
+async def read_screen(
+    mp4: Iterable[bytes],
+    start_ms: int,
+    languages: str,
+    cpu_share: Callable[[], float],
+    on_text: Callable[[int, str], None],
+) -> None:
+    """Call `on_text` with the time and the new text of each frame that is examined. Raises ScreenReadingError."""
+    with ExitStack() as stack:
+        video, feed = _pipe(stack)
+        results, output = _pipe(stack)
+        messages = stack.enter_context(open(os.memfd_create("messages"), "w+b"))
+        program = [sys.executable, "-P", "-m", "pipeline.video.screen_text"]
+        arguments = [str(video.fileno()), str(start_ms), "+".join(languages.split())]
+        os.set_blocking(video.fileno(), True)
+        os.set_blocking(output.fileno(), True)
+        async with child(
+            ["env", "OMP_THREAD_LIMIT=1", "OPENBLAS_NUM_THREADS=1", *program, *arguments],
+            stdout=output.fileno(),
+            stderr=messages.fileno(),
+            pass_fds=(video.fileno(),),
+        ) as running:
+            video.close()
+            output.close()
+            async with bare_nursery() as nursery:
+                nursery.start_soon(_feed, mp4, feed)
+                nursery.start_soon(_throttle, running, cpu_share)
+                rest = b""
+                async for data in results:
+                    *lines, rest = (rest + data).split(b"\n")
+                    for line in lines:
+                        on_text(*json.loads(line))
+                status = await running.wait()
+                nursery.cancel_scope.cancel()
+        if status:
+            messages.seek(0)
+            raise ScreenReadingError(failure_reason(messages.read(), status))
+
+
+def _pipe(stack: ExitStack) -> tuple[trio.lowlevel.FdStream, trio.lowlevel.FdStream]:
+    readable, writable = map(trio.lowlevel.FdStream, os.pipe())
+    stack.callback(readable.close)
+    stack.callback(writable.close)
+    return readable, writable
+
+
+async def _feed(mp4: Iterable[bytes], feed: trio.lowlevel.FdStream) -> None:
+    with suppress(trio.BrokenResourceError):  # the exit status explains a broken pipe
+        for part in mp4:
+            await feed.send_all(part)
+    feed.close()
+
+
+async def _throttle(running: Child, cpu_share: Callable[[], float]) -> None:
+    """Stop the process for most of the time while its share is below 1.
+
+    A low priority is not enough: it counts only within one control group, and a recorder is often in another.
+    """
+    while True:
+        share = cpu_share()
+        await trio.sleep(_CHECK_S if share == 1 else _RUN_S)
+        if share < 1:
+            running.signal(signal.SIGSTOP)
+            await trio.sleep(_RUN_S / share - _RUN_S)
+            running.signal(signal.SIGCONT)
+
+
+def audit_entries(chunks: Iterable[bytes], zero: int) -> Iterator[SearchEntry]:
+    """Yield the entries of a trail in order. Their positions count from the time `zero`."""
+    names = dict[str, str]()
+    indexed_at = dict[tuple[str, ...], int]()
+    for event in _events(chunks):
+        ms = max(0, event["t"] - zero)
+        guest = "" if event.get("node") in {None, "owner"} else event["node"]
+        if event["k"] == "name":
+            names[guest] = event["name"]
+        texts = [(kind, event[field]) for kind, field in _FIELDS.get(event["k"], ()) if event.get(field)]
+        for kind, text in [("guest", "")] if event["k"] in {"guest", "name"} else texts:
+            entry = SearchEntry(ms, kind, text, guest, names.get(guest, ""))
+            if ms - indexed_at.get(entry[1:], -REPEAT_MS) >= REPEAT_MS:
+                indexed_at[entry[1:]] = ms
+                yield entry
+
+
+def _events(chunks: Iterable[bytes]) -> Iterator[dict[str, Any]]:
+    rest = b""
+    for chunk in chunks:
+        *lines, rest = (rest + chunk).split(b"\n")
+        for line in lines:
+            try:
+                yield json.loads(line)
+            except ValueError:
+                continue  # a crash can cut a line short, and the manifest lists that gap
 
 
 class IndexingOutcome(NamedTuple):

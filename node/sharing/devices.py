@@ -1,6 +1,7 @@
 """Chooses how guests' input and the clipboard reach a desktop: through X11, wlroots' protocols or the portal."""
 
-from collections.abc import AsyncIterator, Callable
+# ruff: noqa: ARG002
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from functools import partial
 from typing import Final, NamedTuple
@@ -10,7 +11,6 @@ import trio
 from node.sharing.clipboard import Clipboard
 from node.sharing.host.request import WINDOW_ONLY
 from node.sharing.input_queue import InputCounter, InputInjector, ignore_input
-from node.sharing.no_input import NoInputInjector
 from node.sharing.portal_clipboard import PortalClipboard
 from node.sharing.portal_input import PortalInputInjector
 from node.sharing.wayland_clipboard import WaylandClipboard
@@ -20,13 +20,45 @@ from node.sharing.x11_clipboard import X11Clipboard
 from node.sharing.x11_input import X11InputInjector
 from pipeline.proofs.rights import Right
 from pipeline.sources.display import NoDisplayError, open_display
-from pipeline.sources.monitors import is_xwayland
+from pipeline.sources.monitors import Monitor, is_xwayland
 from pipeline.sources.portal.session import PortalSession
 from pipeline.sources.wayland import describe_absent, find_socket
 
 NO_REMOTE_CONTROL: Final = "this desktop's portal offers no remote control: share a separate desktop with --fresh"
 NO_CLIPBOARD: Final = "this desktop's portal gives no access to the clipboard here: use the chat, or transfer a file"
 GNOME: Final = "org.freedesktop.impl.portal.desktop.gnome"
+
+
+class NoInputInjector(InputInjector):
+    """Drops all input."""
+
+    def monitors(self) -> list[Monitor]:
+        """Return an empty list: the picture is not divided into monitors."""
+        return []
+
+    def close(self) -> None:
+        """Do nothing."""
+
+    def _is_visible(self) -> bool:
+        return False
+
+    def _stroke(self, keysym: int, modifiers: str) -> bool:
+        return False
+
+    def _borrow(self, keysym: int, modifiers: str, coming: Iterable[int]) -> bool:
+        return False
+
+    def _point(self, x: int, y: int) -> None:
+        pass
+
+    def _roll(self, down: int, right: int) -> None:
+        pass
+
+    def _button(self, number: int, modifiers: str, *, down: bool) -> None:
+        pass
+
+    def _sync(self) -> None:
+        pass
 
 
 class Devices(NamedTuple):

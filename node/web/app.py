@@ -1,11 +1,15 @@
 """Assembles the web application and turns errors into responses."""
 
-from typing import Final
+from collections import Counter
+from typing import Final, get_args, get_origin
 
 import trio
 from fastapi import Depends, FastAPI, Request
+from fastapi.dependencies.utils import get_flat_params
 from fastapi.exceptions import RequestValidationError
+from fastapi.params import Cookie, Header, Path
 from fastapi.responses import JSONResponse, Response
+from fastapi.routing import APIRoute
 from starlette.exceptions import HTTPException
 from starlette.requests import ClientDisconnect
 from starlette.staticfiles import StaticFiles
@@ -26,7 +30,6 @@ from node.web.pages.routes import router as pages
 from node.web.playback.bookmarks import router as bookmarks
 from node.web.playback.recordings import Recordings
 from node.web.playback.routes import router as playback
-from node.web.query_check import check_query
 from node.web.rendering import HERE, page, see_other
 from node.web.request_log import RequestLogMiddleware
 
@@ -37,6 +40,32 @@ STATUS: Final = {
     UsageError: 400,
     NotFoundError: 404,
 }
+
+
+async def check_query(request: Request) -> None:
+    """Raise UsageError for a parameter that an API route does not declare, or that is repeated but is not a list."""
+    if not request.scope["query_string"] or not request.scope["path"].startswith("/api/"):
+        return
+    declared = _query_parameters(request.scope["route"])
+    for name, count in Counter(name for name, _ in request.query_params.multi_items()).items():
+        if name not in declared:
+            accepted = f"use {', '.join(declared)}" if declared else "this route has none"
+            raise UsageError(f"{name[:40]}: unknown query parameter; {accepted}")
+        if count > 1 and not declared[name]:
+            raise UsageError(f"{name}: this query parameter can be given only once")
+
+
+def _query_parameters(route: APIRoute) -> dict[str, bool]:
+    """Return the names of a route's query parameters, each with whether it is a list."""
+    return {
+        field.alias: _is_list(field.field_info.annotation)
+        for field in get_flat_params(route.dependant)
+        if not isinstance(field.field_info, (Cookie, Header, Path))
+    }
+
+
+def _is_list(annotation: object) -> bool:
+    return get_origin(annotation) is list or any(map(_is_list, get_args(annotation)))
 
 
 class _Files(StaticFiles):

@@ -14,6 +14,7 @@ import hashlib
 import json
 import re
 import time
+from collections import Counter
 from contextlib import suppress
 from http.cookies import SimpleCookie
 from typing import Final
@@ -29,8 +30,7 @@ from node.admin_log.entries import FAILED, REFUSED, STARTED, SUCCEEDED, AdminEve
 from node.admin_log.writer import AdminLog
 from node.exits import UnavailableError, UsageError, reason
 from node.web.accounts import NAME, Scope, Visitor
-from node.web.auth import accounts, cookie, form, identify
-from node.web.refusals import RefusalLog
+from node.web.auth import RateLimitError, RequestRateLimiter, accounts, cookie, form, identify
 
 ANONYMOUS: Final = "anonymous"
 VIEWING_S: Final = 600
@@ -49,6 +49,49 @@ _READING: Final = frozenset({"GET", "HEAD"})
 _CHANGING: Final = frozenset({Scope.OPERATE, Scope.PAY})
 _REFUSALS: Final = frozenset({401, 403, 429})
 _VERB: Final = re.compile(r"[a-z_-]{1,24}")
+BURST: Final = 30
+"""The refusals of one actor that get an entry each. One more is allowed per interval."""
+INTERVAL_S: Final = 60
+KINDS_LISTED: Final = 20
+"""The combinations of action and name that a summary counts separately."""
+SUMMARY_ACTION: Final = "many requests"
+
+
+class RefusalLog:
+    """The writer of the entries that anyone can cause."""
+
+    def __init__(self, log: AdminLog) -> None:
+        self._log = log
+        self._pace = RequestRateLimiter(BURST, 1 / INTERVAL_S)
+        self._counts = dict[str, Counter[str]]()
+
+    async def add(self, event: AdminEvent) -> None:
+        """Log an event, or count it for its actor's next summary."""
+        try:
+            self._pace.take(event.actor)
+        except RateLimitError:
+            self._count(event)
+        else:
+            await trio.to_thread.run_sync(self._log.try_append, event)
+
+    def _count(self, event: AdminEvent) -> None:
+        if event.actor not in self._counts:
+            self._counts[event.actor] = Counter()
+            # The summary outlives the request, and the application has no nursery of its own.
+            trio.lowlevel.spawn_system_task(self._summarise, event.actor, event.via)
+        counts = self._counts[event.actor]
+        name = event.details.get("name", "")
+        kind = f"{event.action} as {name}" if name.isascii() and 0 < len(name) <= 32 else event.action
+        counts[kind if kind in counts or len(counts) < KINDS_LISTED else "others"] += 1
+
+    async def _summarise(self, actor: str, via: str) -> None:
+        await trio.sleep(INTERVAL_S)
+        counts = self._counts.pop(actor)
+        details = {
+            "count": str(counts.total()),
+            "requests": ", ".join(f"{kind} ({count})" for kind, count in counts.most_common()),
+        }
+        await trio.to_thread.run_sync(self._log.try_append, AdminEvent(actor, via, SUMMARY_ACTION, REFUSED, details))
 
 
 def actor_of(who: Visitor | None) -> str:

@@ -19,8 +19,7 @@ from consensus.reasons import Acceptance
 from consensus.signing import KeyPair, verify_as_is
 from node.libp2p.channels import EXCHANGE_PROTOCOLS, FRAME_PROTOCOLS
 from node.libp2p.identify import AGENT, PROTOCOL_VERSION
-from node.libp2p.reception import IDENTIFY, PING
-from node.libp2p.swarm import Libp2pSwarm
+from node.libp2p.swarm import IDENTIFY, PING, Libp2pSwarm
 from node.net.clock import SteadyClock
 from node.net.host import Host
 from node.net.loopback import Loopback

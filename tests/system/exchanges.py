@@ -17,7 +17,7 @@ from consensus.ids import Millis
 from node.appliance.installed_versions import UpdateState, Versions
 from node.control.client import ask
 from node.health.calls import STATUS
-from node.testbed.drill_releases import copy_as_version
+from node.testbed.drill import copy_as_version
 from node.updates.build import own_wheel, version_of
 from node.updates.health_check import ServedNode, watch_service
 from node.updates.rollback import ProgramCheck, switch

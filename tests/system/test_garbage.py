@@ -15,7 +15,7 @@ from node.control.client import ask
 from node.libp2p.channels import EXCHANGE_PROTOCOLS, FRAME_PROTOCOLS
 from node.libp2p.framing import Frames, prefix_length
 from node.libp2p.identify import _IDENTIFY
-from node.libp2p.reception import IDENTIFY, PING
+from node.libp2p.swarm import IDENTIFY, PING
 from node.net.multiaddrs import encode_multiaddr
 from node.net.transfer import PROTOCOL
 from node.network_spec.network_file import Carrier

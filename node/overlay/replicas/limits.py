@@ -51,7 +51,7 @@ class ReplicateLimits:
     quota_bytes: int = 50_000_000_000
     """The space for other owners' replicas on this disk."""
     owner_bytes: int = 10_000_000_000
-    """The minimum share of one owner (shares.py)."""
+    """The minimum share of one owner (node/overlay/replicas/offers)."""
     watched_max: int = 2048
     """Custodies that are in memory and challenged, about 5 kB each. Any more are rotated (sweep.py)."""
     renewed: int = 8192

@@ -4,16 +4,20 @@ A receipt is signed only after the host has hashed the data on its own disk and 
 to.
 
 Source: docs/protocol.md §4.
+
+One owner may fill a share of the capacity. An owner's replicas spread over all other nodes, so R ÷ (number of owners)
+of each disk lets it store one average disk's worth. In a network of four that is the whole disk. A tenth of the
+capacity is reserved in equal parts, so that an owner that joins late still finds space.
 """
 
 from collections import Counter
-from collections.abc import Callable
-from typing import NamedTuple
+from collections.abc import Callable, Collection, Mapping
+from typing import Final, NamedTuple
 
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.replicas.deposits import Deposit, Receipt, discrepancy, read_deposit, read_receipt, signable
-from consensus.replicas.placement import MEMBERS_MAX, REVEALED, accepted_opening_range
+from consensus.replicas.placement import MEMBERS_MAX, REPLICAS, REVEALED, accepted_opening_range
 from node.overlay.machine import Action, Channel, Noted, Rejected, Send, Verify
 from node.overlay.replicas.custody import TABLE, Custody, HolderState, ReplicateLimits, incoming_row, read_incoming
 from node.overlay.replicas.custody_index import HOLDINGS
@@ -29,7 +33,24 @@ from node.overlay.replicas.replica_frames import (
     encode_transfer_failed,
     reply,
 )
-from node.overlay.replicas.shares import allowance
+
+LEAST_SHARE: Final = 4
+"""However large the network is, an owner may fill the capacity divided by this."""
+RESERVED_SHARE: Final = 10
+
+
+def allowance(capacity: int, floor: int, owner: NodeId, others: Collection[NodeId], held: Mapping[NodeId, int]) -> int:
+    """Return the bytes that an owner may still add to this holder.
+
+    `floor` is the least share, `others` the other nodes that offer storage, and `held` the bytes of each owner.
+    """
+    owners = len(others) + 1
+    share = max(floor, capacity // LEAST_SHARE, capacity * REPLICAS // owners)
+    reserve = capacity // RESERVED_SHARE // owners
+    unused = reserve * len(others) - sum(min(reserve, size) for node, size in held.items() if node in others)
+    free = capacity - sum(held.values())
+    own = held.get(owner, 0)
+    return min(share - own, free, max(free - unused, reserve - own))
 
 
 class Transfer(NamedTuple):

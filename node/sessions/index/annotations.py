@@ -1,7 +1,7 @@
 """The local copy of the session index: its encrypted updates ("bodies"), and the legal holds.
 
     table   key       value
-    index   name      a body of the owner's index (node/store/index), or a part of one (body_parts)
+    index   name      a body of the owner's index (node/store/index), or a part of one
     owed    name      a body from this device that is not in its log yet (node/sessions/index/sync)
     holds   session   empty; the session is on legal hold
 
@@ -10,6 +10,13 @@ commit as the body, and the chunks of a held session are protected (`Chunks.hold
 
 That commit also queues the body for the catalog and updates the view (entry_view). Reads use the view, so the bodies
 are merged only when something changes.
+
+A body that is too large for one row or one page is split:
+
+    part = 06 ‖ key of the whole body 16 ‖ position u16 ‖ number of parts u16 ‖ bytes
+
+A part is not authenticated; the joined body is. Parts therefore come from this data directory's store and from the
+owner's pages only.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
@@ -20,8 +27,7 @@ import trio
 
 from consensus.ids import SessionId
 from node.sessions.id_prefix import find_by_prefix
-from node.sessions.index import body_parts
-from node.sessions.index.catalog_rows import is_known, known_row, spool_rows
+from node.sessions.index.catalog_rows import body_key, is_known, known_row, spool_rows
 from node.sessions.index.entry_rows import EntryRows
 from node.sessions.index.entry_view import INDEX, STAMP, VIEW, names_digest
 from node.sessions.records import HOLDS, held_files
@@ -42,6 +48,37 @@ BATCH: Final = 2048
 
 Change = Callable[[Index], Body | None]
 """An edit of the index: a call of one of its mutating methods."""
+PART: Final = b"\x06"
+WHOLE_BYTES: Final = 4 << 20
+"""A body up to this size stays whole, as earlier releases read it."""
+PART_BYTES: Final = 512 << 10
+_HEAD: Final = 21
+
+
+def split(body: bytes) -> list[bytes]:
+    """Split an index update into parts, or return it whole if it is small enough."""
+    if len(body) <= WHOLE_BYTES:
+        return [body]
+    starts = range(0, len(body), PART_BYTES)
+    head = PART + body_key(body)
+    count = len(starts).to_bytes(2, "big")
+    return [head + at.to_bytes(2, "big") + count + body[start : start + PART_BYTES] for at, start in enumerate(starts)]
+
+
+def join(pieces: Iterable[bytes]) -> list[tuple[bytes, list[bytes]]]:
+    """Reassemble index updates, and return each with its parts. Updates with a missing part are left out."""
+    bodies: list[tuple[bytes, list[bytes]]] = []
+    groups: dict[bytes, list[bytes]] = {}
+    for piece in pieces:
+        if piece.startswith(PART):
+            groups.setdefault(piece[1:17], []).append(piece)
+        else:
+            bodies.append((piece, [piece]))
+    for key, parts in groups.items():
+        if len(parts) == int.from_bytes(parts[0][19:_HEAD], "big"):
+            body = b"".join(part[_HEAD:] for part in sorted(parts))
+            bodies += [(body, parts)] if body_key(body) == key else []
+    return bodies
 
 
 class Annotations:
@@ -145,10 +182,8 @@ class Annotations:
         while stale := self._store.peek_rows(VIEW, (), None, BATCH):
             await self._store.commit([Delete(VIEW, key) for key, _ in stale])
         unknown = [piece for piece in pieces if not is_known(self._store, piece)]
-        rows: list[Put | Delete] = [
-            row for body in unknown for part in body_parts.split(body) for row in spool_rows(part)
-        ]
-        rows += [known_row(body) for body in unknown if len(body) > body_parts.WHOLE_BYTES]
+        rows: list[Put | Delete] = [row for body in unknown for part in split(body) for row in spool_rows(part)]
+        rows += [known_row(body) for body in unknown if len(body) > WHOLE_BYTES]
         for entry in (await self._load_index()).entries().values():
             rows += self._view.changes(None, entry)
             if len(rows) >= BATCH:
@@ -184,7 +219,7 @@ class Annotations:
         async with self._lock:
             sizes = await self._ensure_view()
             unseen = [body for body in dict.fromkeys(bodies) if body_name(body) not in sizes]
-            parts = [body for body in unseen if with_parts and body.startswith(body_parts.PART)]
+            parts = [body for body in unseen if with_parts and body.startswith(PART)]
             parts = [part for part in parts if not is_known(self._store, part)]
             words = [body for body in unseen if self.can_read(body) and not is_known(self._store, body)]
             if not words and not parts:
@@ -200,7 +235,7 @@ class Annotations:
             for body in [*new, *parts]:
                 rows.extend([known_row(body)] if from_page else spool_rows(body))
             rows.extend(known_row(body) for body in updates if body not in added and index.is_redundant(body))
-            for body, _ in body_parts.join([*await self._pieces(), *parts]) if parts else ():
+            for body, _ in join([*await self._pieces(), *parts]) if parts else ():
                 try_merge(index, body)
         return len(new)
 
@@ -234,12 +269,10 @@ class Annotations:
         """Join the stored index updates when they are many; rarely for a large index, since each join rewrites it."""
         if len(sizes) - index.waiting <= max(ROWS_MAX, sum(sizes.values()) // 16_384):
             return
-        merged = [
-            piece for body, pieces in body_parts.join(await self._pieces()) if index.is_merged(body) for piece in pieces
-        ]
+        merged = [piece for body, pieces in join(await self._pieces()) if index.is_merged(body) for piece in pieces]
         if len(merged) < len(sizes) // 2 and not index.waiting:
             return  # the rest is under keys that this vault does not have
-        whole = body_parts.split(index.whole(as_merged=True))
+        whole = split(index.whole(as_merged=True))
         gone = {body_name(piece) for piece in merged} - {body_name(piece) for piece in whole}
         left = {name: size for name, size in sizes.items() if name not in gone} | {
             body_name(body): len(body) for body in whole
@@ -275,7 +308,7 @@ class Annotations:
 
 def read_index(masters: Sequence[bytes], pieces: Iterable[bytes]) -> Index:
     """Merge the rows of the table "index"."""
-    return read(masters, (body for body, _ in body_parts.join(pieces)))
+    return read(masters, (body for body, _ in join(pieces)))
 
 
 def _hold_changes(old: IndexEntry | None, new: IndexEntry | None) -> list[Put | Delete]:

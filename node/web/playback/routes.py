@@ -207,7 +207,7 @@ async def tiles(
     resume: Annotated[int | None, Query(ge=0)] = None,
     part: str = "",
 ) -> Response:
-    """Serve the next tile updates for a player that is `at` ms into the video (see node.web.playback.tile_feed)."""
+    """Serve the next tile updates for a player that is `at` ms into the video (see node.web.playback.recordings)."""
     watched = await open_indexed(request, session, part)
     return Response(await trio.to_thread.run_sync(watched.tiles, at, resume), media_type="application/octet-stream")
 

@@ -16,7 +16,7 @@ const STEP_MS = 5000
 const DRIFT_S = 0.25
 /** How close to the end of its data an element stops. */
 const STALL_S = 0.5
-/** The number of frames after a keyframe in which its tiles may still be arriving, as in the web UI's tile_feed.py. */
+/** The number of frames after a keyframe in which its tiles may still be arriving, as in the web UI's recordings.py. */
 const RESEND_FRAMES = 120
 
 const rangesOf = ({ buffered }) => Array.from({ length: buffered.length }, (_, at) => [buffered.start(at), buffered.end(at)])

@@ -12,8 +12,8 @@ from node.accounts import monthly_earnings
 from node.alerts.rules import DAY_MS, HOUR_MS, MINUTE_MS
 from node.alerts.weekly_report import NodeWeek, report
 from node.config import Home
-from node.health import check_sessions, report_data
-from node.health.check_sessions import held_bytes, session_alerts
+from node.health import monitor, report_data
+from node.health.monitor import held_bytes, session_alerts
 from node.sessions.open_home import open_store
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import HOLDS
@@ -29,7 +29,7 @@ pytestmark = pytest.mark.component
 
 @pytest.fixture
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Home:
-    monkeypatch.setattr(check_sessions, "SESSIONS", 30)
+    monkeypatch.setattr(monitor, "SESSIONS", 30)
     typed_here(tmp_path, "init", "--insecure-plaintext-keys")
     return Home(tmp_path)
 

@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 import pytest
 
-from node.backup import listing, recordings, upload
+from node.backup import create, listing, recordings
 from node.backup.local_lock import backup_lock
 from node.backup.paths import BackupPaths
 from node.backup.repository import SnapshotSeries
@@ -201,7 +201,7 @@ def test_records_are_uploaded_directly_without_space_to_spool(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     session = machine.record()
-    monkeypatch.setattr(upload, "SPOOL_FREE_BYTES", 1 << 62)
+    monkeypatch.setattr(create, "SPOOL_FREE_BYTES", 1 << 62)
     assert machine.backup("--chunks").code == 0
     assert machine.restore("new")[1].plays(session)
 

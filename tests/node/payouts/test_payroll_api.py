@@ -16,7 +16,8 @@ from consensus.records import pack
 from consensus.rewards.revenue import USDT
 from node.accounts.rewards_api import RewardsApi
 from node.cli import parser
-from node.commands import earnings, payroll, payroll_recompute, statement
+from node.commands import earnings, payroll, statement
+from node.commands import payroll as payroll_recompute
 from node.config import Home
 from node.console import Console
 from node.control.server import ControlServer
@@ -71,7 +72,6 @@ class Shell:
 
         monkeypatch.setattr(payroll, "ask", ask)
         monkeypatch.setattr(earnings, "ask", ask)
-        monkeypatch.setattr(payroll_recompute, "ask", ask)
         monkeypatch.setattr(statement, "ask", ask)
         monkeypatch.setattr("node.accounts.monthly_earnings.ask", ask)
 

@@ -21,6 +21,7 @@ from node.log import EventLog
 from node.network_spec.payout_config import Payouts
 from node.payouts.batch_files import compliance_key
 from node.payouts.calls import PAYOUT_DUTIES
+from node.payouts.handover import check_pair
 from node.payouts.income import ignore_progress
 from node.payouts.month_close import PayrollCalculator
 from node.payouts.order_api import TreasuryOrderApi, read_transactions
@@ -29,7 +30,6 @@ from node.payouts.order_plans import PARTS_MAX, OrderPlanner
 from node.payouts.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll, payment_id
 from node.payouts.payroll_api import _receipt
 from node.payouts.received import find_payments
-from node.payouts.router_check import check_pair
 from node.payouts.router_keys import RouterKeyTracker
 from node.payouts.setup import PayoutSetup
 from node.payouts.signing_api import SigningApi

@@ -16,9 +16,8 @@ from node.cli import main
 from node.config import Home
 from node.peer_names import PeerNames
 from node.search.index_files import SearchIndexFiles
-from node.search.indexer import SHARE_WHILE_RECORDING, SearchIndexer
+from node.search.indexer import SHARE_WHILE_RECORDING, SearchIndexer, _throttle
 from node.search.ocr_check import check_ocr
-from node.search.screen_entries import _throttle
 from node.sessions.journal_lock import recording_lock
 from node.store.files import ChunkFiles
 from node.wallet.passphrases import unlock

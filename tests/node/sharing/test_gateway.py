@@ -14,7 +14,7 @@ from trio.testing import memory_stream_pair, wait_all_tasks_blocked
 
 from consensus.records import unpack
 from node.exits import CheckFailedError, UsageError
-from node.sharing.gateway_limits import (
+from node.sharing.gateway import (
     GUEST_CONNECTIONS_MAX,
     STRANGER_BYTES_MAX,
     STRANGER_S,

@@ -11,12 +11,11 @@ from consensus.ids import NodeId
 from node.config import Home
 from node.exits import UsageError
 from node.sessions.recorder import Recorder
-from node.sharing.devices import Devices
+from node.sharing.devices import Devices, NoInputInjector
 from node.sharing.guests import GuestRefusedError
 from node.sharing.host.observer import ShareObserver
 from node.sharing.host.request import ShareRequest
 from node.sharing.host.session import HostContext, SharedDisplay, SharingHost
-from node.sharing.no_input import NoInputInjector
 from node.sharing.policy import UNRESTRICTED
 from pipeline.proofs.manifest import Role
 from pipeline.proofs.rights import Right

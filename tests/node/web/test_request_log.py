@@ -19,8 +19,7 @@ from node.config import Home
 from node.web.accounts import STEP_S, Scope, code_at
 from node.web.auth import RequestRateLimiter
 from node.web.pages.log import PAGE
-from node.web.refusals import BURST, INTERVAL_S, KINDS_LISTED, RefusalLog
-from node.web.request_log import ESSENTIAL
+from node.web.request_log import BURST, ESSENTIAL, INTERVAL_S, KINDS_LISTED, RefusalLog
 from tests.node.web.test_app import bearer, served, signed_in
 from tests.node.web.test_playback import part, recorded, store_records
 from tests.system.homes import typed_here
@@ -48,7 +47,7 @@ def changing_routes(client: httpx.AsyncClient) -> list[tuple[str, str]]:
 async def test_every_changing_route_refuses_a_reviewer_and_logs_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.web.refusals.BURST", 10_000)
+    monkeypatch.setattr("node.web.request_log.BURST", 10_000)
     files = LogFiles(Home(tmp_path).admin_log)
     async with served(tmp_path) as (client, accounts, _):
         csrf = await signed_in(client, accounts, "reviewer")
@@ -151,7 +150,7 @@ async def test_a_viewing_is_one_entry_and_each_download_another(
 async def test_a_flood_of_failures_is_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     refusals = RefusalLog(AdminLog(Home(tmp_path).admin_log))
     refusals._pace = RequestRateLimiter(BURST, 1 / INTERVAL_S, lambda: 0)
-    monkeypatch.setattr("node.web.refusals.INTERVAL_S", 0)
+    monkeypatch.setattr("node.web.request_log.INTERVAL_S", 0)
     for number in range(BURST + 1000):
         await refusals.add(AdminEvent("anonymous", "web", "sign in", REFUSED, {"name": f"guess{number}"}))
     while len(logged(tmp_path)) == BURST:

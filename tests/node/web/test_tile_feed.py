@@ -4,8 +4,8 @@ import struct
 
 import pytest
 
-from node.web.playback import tile_feed
-from node.web.playback.tile_feed import BATCH_FRAMES, NEVER, RESEND_FRAMES, TileFeed
+from node.web.playback import recordings
+from node.web.playback.recordings import BATCH_FRAMES, NEVER, RESEND_FRAMES, TileFeed
 from pipeline.sources import sound
 from pipeline.video.boxes import frame, segment_header
 from pipeline.video.playback import RecordedStream, seekable
@@ -61,7 +61,7 @@ def test_batch_starts_at_a_keyframe_whose_tiles_have_been_sent_again(shown, resu
 
 @pytest.mark.parametrize("limit", ["BATCH_BYTES", "BATCH_VIDEO_BYTES"])
 def test_batch_ends_early_if_it_is_large(limit, monkeypatch):
-    monkeypatch.setattr(tile_feed, limit, 1)
+    monkeypatch.setattr(recordings, limit, 1)
     assert decode(feed_of().batch(0)) == ((0, 1, 0, STEP_MS), [(0, 0, 640, True)])
 
 

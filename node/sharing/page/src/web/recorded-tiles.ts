@@ -1,4 +1,4 @@
-// Loads the tile updates around a player's position. node/web/playback/tile_feed.py defines the response.
+// Loads the tile updates around a player's position. node/web/playback/recordings.py defines the response.
 import { type Bytes, viewOf } from "../bytes.ts"
 import type { SharpVideo } from "./sharp-video.ts"
 
