@@ -27,12 +27,16 @@ netsim.peers -> netsim.peers: measures=metrics siege=gossip_attacks siege_report
 netsim.replicas -> netsim.replicas: liars=adversaries
 netsim.results -> netsim.results: beside=comparison_page pictures=png versus=batch_comparison
 node -> consensus: timeline=calendar
-node -> node: carrier=transport_setup input=input_files output=output_files owner=ownership parsing=value_parsers
-    program=entrypoint questions=worker_rpc supervision=supervisor
+node -> node: carrier=transport_setup parsing=value_parsers
 node -> node.chain: admitting=registration_pow
 node -> node.commands: qr
+node -> node.files: file_changes input=input_files input_files output=output_files output_files
+node -> node.home: config=data_directory layout mounts owner=ownership ownership peer_names settings settings_calls
+    settings_file
 node -> node.net: presence
 node -> node.network_spec: constitution=consensus_rules membership network=network_file
+node -> node.runtime: entrypoint portability program=entrypoint questions=worker_rpc shutdown startup
+    supervision=supervisor supervisor worker_rpc
 node -> node.sessions: naming=id_prefix
 node -> node.testbed: demo devnet lossdrill=loss_drill typed=cli_runner
 node -> node.wallet: keys=passphrases
@@ -43,101 +47,180 @@ node.appliance -> node.health: exposure=check_exposure home=check_home machine=c
 node.appliance.updates -> node.appliance: environment=venv releases=release_info versions=installed_versions
 node.appliance.updates -> node.updates: building=build debian fetching=tuf_client publishing=tuf_repository
     switching=rollback telling=status units=systemd_units updating=updater wishes=preferences
-node.backup -> node.backup: account=last_run daily=scheduler drilling=restore_test known=cache making=create
-    restoring=restore rows=contents series=repository upload=create
+node.backup -> node.backup: account=last_run daily=scheduler drilling=restore_test making=create restoring=restore
+    rows=contents upload=create
+node.backup -> node.backup.destinations: cache destination digests inventory known=cache listing locks repository
+    series=repository snapshots vaults workers
 node.backup -> node.objectstore: places=backends s3
 node.chain -> node.chain: admission_work=registration_pow bls_precompiles=deferred_imports contract_facts=oracle_updates
-    following=follower holders=token_holders news=session_events onsystem=contract_calls pairings=deferred_imports
-    session_calls=engine showing=oracle_updates wanted=outbox_rows
+    following=follower news=session_events onsystem=contract_calls pairings=deferred_imports session_calls=engine
+    showing=oracle_updates wanted=outbox_rows
 node.chain -> node.chain.execution: accounts evm genesis index receipts spelling=rlp_limits transactions
     verbs=worker_protocol view
 node.chain -> node.chain.jsonrpc: ethereum=methods ethereum_proofs=proofs ethereum_traces=traces ethereum_views=views
     rpc=server
+node.chain -> node.chain.voting: governance governance_api governance_calls governed_parameters holders=token_holders
+    token_holders
 node.chain.execution -> node.chain.execution: spelling=rlp_limits verbs=worker_protocol
 node.chain.jsonrpc -> node.chain.jsonrpc: sockets=websocket
-node.commands -> node.commands: again=grants annotating=label asking=restore checking=doctor checkpoints=checkpoint
-    devnets=devnet keyring=keys listing=sessions networks=network pairing=pair payout_progress=payout
-    payroll_recompute=payroll play=extract recording=record running=run sandbox_faucet=sandbox setup=init
-    sharp_videos=extract signing=wallet_multisig tier=store treasury_orders=treasury tron=wallet_account
-    verifying=verify wallet=wallet_account wallet_keys=wallet_account
+node.commands -> node.commands.desktop: again=grants connect grants name policy record recording=record recover share
+    timestamps
+node.commands -> node.commands.getting_started: checking=doctor doctor init launcher setup=init status
+node.commands -> node.commands.installation: completion devnet devnets=devnet image install_tor man_pages release
+    sandbox sandbox_faucet=sandbox
+node.commands -> node.commands.library: annotating=label bundle_files delete export extract finality_text label
+    listing=sessions log_verdict play=extract scrub search sessions sharp_videos=extract verify verifying=verify
+    visit_files
+node.commands -> node.commands.money: account earnings explain governance payout payout_progress=payout payout_requests
+    payout_setup payout_stages payroll payroll_recompute=payroll pool signing=wallet_multisig statement treasury
+    treasury_orders=treasury tron=wallet_account wallet=wallet_account wallet_account wallet_keys=wallet_account
+    wallet_multisig
+node.commands -> node.commands.operation: alerts checkpoint checkpoints=checkpoint invite leave log metrics network
+    networks=network onion report run running=run service update upgrade voters web
+node.commands -> node.commands.storage: asking=restore backup keyring=keys keys pair pairing=pair restore store
+    tier=store
 node.commands -> node.health: finality_advice
 node.commands -> node.sessions: inspection=read_home
 node.commands -> node.sessions.onchain: anchored=verdict
 node.commands -> node.sharing.host: share_link=links
 node.control -> node.accounts: coins=transfer_api collecting=sweep_api earnings=rewards_api months=monthly_earnings
 node.control -> node.backup: backups=api
-node.control -> node.chain: governing=governance_api
+node.control -> node.chain.voting: governing=governance_api
 node.control -> node.daemon: calls=status_api chain=chain_status history=chain_retention moving=onion_api
 node.control -> node.health: examination=doctor looking=monitor metrics reporting=report_data status
-node.control -> node.payouts: approving=signing_api batches=batch_api passing=signature_exchange paying=tron_account_api
-    payrolls=payroll_api treasury=treasury_api
-node.control -> node.sessions: ask_or_do=local_fallback ledger=recorder_api safekeeping=key_api watching=playback_api
+node.control -> node.payouts: paying=tron_account_api
+node.control -> node.payouts.batches: approving=signing_api batches=batch_api passing=signature_exchange
+node.control -> node.payouts.multisig: treasury=treasury_api
+node.control -> node.payouts.payrolls: payrolls=payroll_api
+node.control -> node.sessions: ask_or_do=local_fallback
 node.control -> node.sessions.deletions: deleting=api
+node.control -> node.sessions.export: watching=playback_api
 node.control -> node.sessions.index: annotating=annotation_api
+node.control -> node.sessions.keys: safekeeping=key_api
+node.control -> node.sessions.recording: ledger=recorder_api
 node.control -> node.sessions.replicas: leaving=leave_api
 node.control -> node.sharing: desks=desktop_api rendezvous visiting=tunnel_api
 node.control -> node.updates: judging=health_check
 node.daemon -> node.daemon: standalone_status=standalone
+node.daemon -> node.daemon.features: chain_features contacts_feature local_features network_features payout_features
+    payout_request_feature search_feature session_features
 node.health -> node.health: check_sessions=monitor
-node.hosting -> node.sharing: agreements=reconnect_grants clipboard=x11_clipboard crossing=file_transfer desk=desktop
-    files=shared_folder fresh=virtual_desktop guest_files guests hands=x11_input invitation messages=protocol
-    names=filenames newest=takeover orders=host_commands passage=tunnel policy policy_file rdp=rdp_host
-    rdp_visit=rdp_guest receipts=view_receipts reentry=reconnect viewer wayland_clipboard wayland_hands=wayland_input
+node.hosting -> node.sharing: agreements=reconnect_grants invitation messages=protocol passage=tunnel
+    receipts=view_receipts reentry=reconnect
+node.hosting -> node.sharing.clipboards: clipboard=x11_clipboard wayland_clipboard
+node.hosting -> node.sharing.connections: guests
+node.hosting -> node.sharing.files: crossing=file_transfer files=shared_folder names=filenames
+node.hosting -> node.sharing.guest: guest_files rdp_visit=rdp_guest viewer
+node.hosting -> node.sharing.host: desk=desktop fresh=virtual_desktop newest=takeover orders=host_commands rdp=rdp_host
+node.hosting -> node.sharing.input: hands=x11_input wayland_hands=wayland_input
+node.hosting -> node.sharing.policies: policy policy_file
 node.hosting -> pipeline.proofs: rights
 node.jobs -> node.jobs: command_line=requests
 node.libp2p -> node.libp2p: reception=swarm
+node.libp2p -> node.testbed.doubles: memory=memory_swarm pipes
 node.net -> node.net: telling=event_queue
 node.overlay -> node.overlay.consensus: agreement claims clocks witness_frames witnessing
 node.overlay -> node.overlay.feeds: advert entries logs pen=own_log ranges reconcile reconcile_frames shelf=log_set
 node.overlay -> node.overlay.kademlia: answers calls=queries dht holdings=stored_values lookup ours=published routing
     values
 node.overlay -> node.overlay.pubsub: gossip lazy=lazy_push memory=seen meshes pacing scoring topics
-node.overlay -> node.overlay.replicas: custody inventory placing=placement_jobs replica_frames replicate
-    standing=receipt_rules taking=offers watching=challenges
+node.overlay -> node.overlay.replica_protocol: replica_frames
+node.overlay -> node.overlay.replicas: custody inventory placing=placement_jobs replicate standing=receipt_rules
+    taking=offers watching=challenges
 node.overlay.feeds -> node.overlay.feeds: kept_log=log_set
 node.overlay.kademlia -> node.overlay.kademlia: meeting_place=rendezvous
 node.overlay.pubsub -> node.overlay.pubsub: turns=large_messages
+node.overlay.replicas -> node.overlay.replica_protocol: host_messages index_pages limits replica_frames
 node.overlay.replicas -> node.overlay.replicas: shares=offers yielding=eviction
-node.payouts -> node.payouts: router_check=handover
-node.payroll -> node.payouts: attesting=kyc batch closing=month_close disbursing=disburse founding=setup inbox income
-    month=payroll preparing=prepare received treasury
-node.sandbox -> node.sandbox: faults=server running=process
+node.payouts -> node.payouts.address_requests: request_api request_calls request_files request_rules request_slots
+    requests
+node.payouts -> node.payouts.batches: batch batch_api chain_state disburse estimate inbox kyc kyc_list preflight prepare
+    send_problems signature_exchange signing_api
+node.payouts -> node.payouts.books: books_calls cashbook cashbook_page income received statement statement_api
+node.payouts -> node.payouts.multisig: order_api order_calls order_plans purposes router_keys setup setup_review
+    treasury treasury_api
+node.payouts -> node.payouts.payrolls: month_close=period_close payroll payroll_api payroll_payments payroll_replacement
+    recompute
+node.payouts -> node.payouts.stages: handover=double_payment router_check=double_payment stage_api stage_calls
+    stage_change stage_plans
+node.payroll -> node.payouts.batches: attesting=kyc batch disbursing=disburse inbox preparing=prepare
+node.payroll -> node.payouts.books: income received
+node.payroll -> node.payouts.multisig: founding=setup treasury
+node.payroll -> node.payouts.payrolls: closing=period_close month=payroll
+node.sandbox -> node.testbed.sandbox: __main__ blocks events faults=server fronts ledger parameters process
+    running=process server tvm wallet_api wire
 node.search -> node.search: audit_entries=indexer screen_entries=indexer
-node.sessions -> node.sessions: chunk_moving=offload desk=open_home drill=key_restore_test exports=key_export
-    life=lifecycle naming=id_prefix pausing=pause_control room=disk_space storing=store_location strays=orphans
-    waiting=spool
+node.sessions -> node.sessions: desk=open_home naming=id_prefix
+node.sessions -> node.sessions.export: playback playback_api proof_bundle proof_page verification
 node.sessions -> node.sessions.index: annotations dossier=metadata_archive indexlog=index_log pointer sharing=sync
+node.sessions -> node.sessions.keys: drill=key_restore_test exports=key_export key_api key_calls key_export
+    key_restore_test missing_keys
 node.sessions -> node.sessions.onchain: anchoring anchors=anchor_evidence committing=commitments vouching=storage_claims
-node.sessions -> node.sessions.recording: record_to_home=record
-node.sessions -> node.sessions.replicas: holding=custodian lots=placement_seed placement replication restore
+node.sessions -> node.sessions.recording: disk_space journal_lock life=lifecycle lifecycle open_sessions pause_control
+    pausing=pause_control record_to_home=record recorder recorder_api room=disk_space spool waiting=spool
+node.sessions -> node.sessions.replicas: holding=custodian lots=placement_seed placement progress repair_client
+    replication replication_status restoration restore restore_api review
+node.sessions -> node.sessions.storage: chunk_moving=offload offload offload_destination orphans store_location
+    storing=store_location strays=orphans tier_marker tiers
 node.sessions.deletions -> node.sessions.deletions: deleted=queries releasing=worker
 node.sessions.index -> node.sessions.index: body_parts=annotations dossier=metadata_archive sharing=sync
 node.sessions.onchain -> node.sessions.onchain: committing=commitments vouching=storage_claims
 node.sessions.replicas -> node.sessions.replicas: holder_draw=placement_seed
-node.sharing -> node.commands: terminal=share_terminal
-node.sharing -> node.sharing: active_layout=portal_input gateway_limits=gateway no_input=devices
+node.sharing -> node.commands.desktop: terminal=share_terminal
+node.sharing -> node.sharing.clipboards: clipboard portal_clipboard wayland_clipboard x11_clipboard
+node.sharing -> node.sharing.connections: admission broadcast chat confirmations deliveries entrance grants=guest_rights
+    guest_messages guests pacing
+node.sharing -> node.sharing.files: file_transfer filenames folder_archive folder_uploads shared_folder transfer_storage
+node.sharing -> node.sharing.guest: guest_files link_guest rdp_guest viewer visit_file
+node.sharing -> node.sharing.host: desktop host_commands owner_view portal_consent rdp_host resizing takeover
+    virtual_desktop
+node.sharing -> node.sharing.input: active_layout=portal_input devices input_queue key_readers keysyms layouts
+    no_input=devices owner_activity portal_input spare_keys wayland_input wayland_keymap x11_input x11_keyboard xkb
+node.sharing -> node.sharing.links: gateway gateway_limits=gateway link link_handshake link_onion websocket_stream
+node.sharing -> node.sharing.policies: policy policy_file policy_hours policy_lists
 node.sharing -> pipeline.proofs: permissions=rights
 node.store -> node.store: damage=integrity moving=migrate patience=disk_full successor=compaction
+node.store -> node.store.chunks: fanout files replicas tiers
+node.store -> node.store.mongodb: mongo mongorows mongourl
+node.store -> node.testbed.doubles: memory=memory_store
 node.terms -> node.network_spec: consensus_rules joined=membership network_file payouts=payout_config
 node.testbed -> node.testbed: as_user=cli_runner booted=systemd_container drill_releases=drill payday=payout_demo
     visit=sharing_demo
+node.tor -> node.testbed: network=tor_network
+node.tor -> node.testbed.doubles: loopback=loopback_tor
 node.tor -> node.tor: beside=blocking publishing=serving
 node.tron -> node: amounts
 node.tron -> node.tor: tor_forwarder=http
-node.tron -> node.tron: answers=responses asking=worker_client comparing=quorum sending=outbox service=worker
+node.tron -> node.tron: answers=responses asking=worker_client sending=outbox service=worker
+node.tron -> node.tron.nodes: chain_reader client comparing=quorum connection event_reader pacing quorum receipts
+    requirements scan_progress
 node.wallet -> node.wallet: ledger=ledger_device meaning=describe_transaction phrase=reconnect_phrase
     tokens=pkcs11_token
 node.web -> node.web: asking=daemon_client guard=middleware query_check=app refusals=request_log visits=auth
 node.web.pages -> node.web.pages: wording=i18n
+node.web.pages -> node.web.payout_pages: earnings governance payout_requests payout_stages payouts
+node.web.pages -> node.web.session_pages: deleting exporting search session sessions
 node.web.playback -> node.web.playback: tile_feed=recordings
-node.words -> node.commands: backups=backup deleting=delete home=init keys machines=image money=payout networks=network
-    proofs=verify recording=record releasing=release running=run sessions stores=store
+node.words -> node.commands.desktop: recording=record
+node.words -> node.commands.getting_started: home=init
+node.words -> node.commands.installation: machines=image releasing=release
+node.words -> node.commands.library: deleting=delete proofs=verify sessions
+node.words -> node.commands.money: money=payout
+node.words -> node.commands.operation: networks=network running=run
+node.words -> node.commands.storage: backups=backup keys stores=store
 pipeline -> pipeline: breaks=pauses
 pipeline -> pipeline.proofs: archive bundle manifest
 pipeline -> pipeline.sealing: chunk journal recovery replica restore seal sealed=sealed_file writer
-pipeline -> pipeline.sources: audit capture desktop testcard
+pipeline -> pipeline.sources: capture desktop testcard
+pipeline -> pipeline.sources.activity: audit
 pipeline -> pipeline.video: fmp4 playback
-pipeline.sources -> pipeline.sources: grabbers=screen motion=frame_buffer shield=redaction x11_image=x11_screen
+pipeline.proofs -> pipeline.proofs: handover=handover_record
+pipeline.sources -> pipeline.sources: grabbers=screen
+pipeline.sources -> pipeline.sources.activity: audit audit_buffer audit_programs audit_trace audit_wayland
+pipeline.sources -> pipeline.sources.encoding: cells encoders ffmpeg frame_buffer library_encoder motion=frame_buffer
+    segment sharpener still_frames throttle x264
+pipeline.sources -> pipeline.sources.x11: display isolation monitors ownership=covered_windows properties redaction
+    selection shield=redaction stacking viewport x11_image=x11_screen x11_requests x11_screen
 pipeline.video -> pipeline.video: tile_canvas=sharp_encoder
 """
 """Rows of `OLD_PACKAGE -> NEW_PACKAGE: MODULE …`. A module that was renamed or merged is written `OLD=NEW`."""
@@ -155,6 +238,6 @@ MOVED: Final = dict(_parse(_MOVES))
 """The current name of each module, by its old name."""
 
 REMOVED_PACKAGES: Final = frozenset(
-    {"node.appliance.updates", "node.hosting", "node.payroll", "node.terms", "node.words"}
+    {"node.appliance.updates", "node.hosting", "node.payroll", "node.sandbox", "node.terms", "node.words"}
 )
 """Packages whose modules have all moved. They stay importable as empty packages."""

@@ -44,12 +44,12 @@ from netsim.results.png import can_draw
 from netsim.results.run import Run, write
 from netsim.scenario_kinds import KINDS, Instrumentation, build, kind_of
 from netsim.scenarios import from_file, recipe
-from node import entrypoint
 from node.exits import UNAVAILABLE, UnavailableError, UsageError
 from node.overlay.feeds.entries import LogName
 from node.overlay.feeds.own_log import Append
 from node.overlay.kademlia.queries import FindNode, FindProviders, Provide
-from node.overlay.replicas.host_messages import Place
+from node.overlay.replica_protocol.host_messages import Place
+from node.runtime import entrypoint
 
 HELD = 0
 BROKE = 1

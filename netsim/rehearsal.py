@@ -22,7 +22,6 @@ from consensus.signing import KeyPair, verify_as_is
 from netsim.catalogue import MINUTE, UnknownScenarioError, keys_of
 from netsim.engine.seeds import derive
 from netsim.engine.world import EPOCH
-from node.libp2p.memory import MemoryNetwork
 from node.net.clock import SteadyClock
 from node.net.host import Host, load
 from node.overlay.feeds.entries import LogName
@@ -31,7 +30,8 @@ from node.overlay.feeds.own_log import Append
 from node.overlay.kademlia.queries import FindNode
 from node.overlay.peer import Peer, PeerDependencies, PeerLimits
 from node.store import Delete, Put
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
+from node.testbed.doubles.memory_swarm import MemoryNetwork
 
 NODES: Final = (5, 50)
 SEEDS: Final = 2

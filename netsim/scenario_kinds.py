@@ -26,7 +26,7 @@ from netsim.results.run import Report
 from netsim.rewards import cases, economy_report
 from node.overlay.feeds.logs import Learned
 from node.overlay.pubsub.topics import Delivered
-from node.overlay.replicas.host_messages import Stored
+from node.overlay.replica_protocol.host_messages import Stored
 
 
 class Model(NamedTuple):

@@ -35,7 +35,7 @@ from netsim.engine.faults import (
 from netsim.engine.replay import Recipe
 from netsim.network_rules import RULES, validate_options
 from netsim.scenario_kinds import KINDS
-from node.input_files import read_input
+from node.files.input_files import read_input
 from node.value_parsers import decode_text
 
 __all__ = ["SCENARIOS", "Scenario", "UnknownScenarioError", "from_file", "keys_of", "named", "recipe"]

@@ -35,7 +35,7 @@ from netsim.replicas.population import lifetime_ms
 from netsim.results.batch import figures
 from netsim.results.significance import Estimate, estimate
 from netsim.scenarios import FILE_BYTES_MAX, UnknownScenarioError
-from node.input_files import read_input
+from node.files.input_files import read_input
 from node.overlay.expected_traffic import audit_traffic, challenge_bytes
 from node.overlay.replicas.custody import HOUR_MS, ReplicateLimits
 from node.value_parsers import decode_text

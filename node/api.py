@@ -1,6 +1,6 @@
 """The actions that Python programs use most, under one stable name. See docs/python.md."""
 
-from node.config import Home
+from node.home.data_directory import Home
 from node.proofs.export import ExportRequest, ExportResult, export
 from node.proofs.verify import VerifyRequest, VerifyResult, verify
 from node.sessions.recording.observer import RecordResult

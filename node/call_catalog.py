@@ -4,23 +4,23 @@ from collections.abc import Mapping
 from types import ModuleType
 from typing import Any, Final
 
-from node import settings_calls as settings
 from node.accounts import calls as accounts
 from node.backup import calls as backup
-from node.chain import governance_calls as governance
 from node.chain import pool_calls as pools
+from node.chain.voting import governance_calls as governance
 from node.control.declaration import DaemonCall
 from node.health import calls as health
+from node.home import settings_calls as settings
 from node.jobs import calls as jobs
 from node.network_spec import calls as network
-from node.payouts import books_calls as books
 from node.payouts import calls as payouts
-from node.payouts import order_calls as treasury_orders
-from node.payouts import request_calls as payout_requests
-from node.payouts import stage_calls as stages
+from node.payouts.address_requests import request_calls as payout_requests
+from node.payouts.books import books_calls as books
+from node.payouts.multisig import order_calls as treasury_orders
+from node.payouts.stages import stage_calls as stages
 from node.search import calls as search
 from node.sessions import calls as sessions
-from node.sessions import key_calls as keys
+from node.sessions.keys import key_calls as keys
 from node.sharing import calls as sharing
 
 

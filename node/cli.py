@@ -13,87 +13,88 @@ from importlib import import_module
 from pathlib import Path
 from typing import Final
 
-from node import config, entrypoint, portability
 from node.commands.invocation import Invocation
 from node.commands.options import CommandParser
 from node.console import Console, shell_word
 from node.exits import UsageError
-from node.shutdown import quit_as_terminate
-from node.startup import permanent_imports
+from node.home import data_directory
+from node.runtime import entrypoint, portability
+from node.runtime.shutdown import quit_as_terminate
+from node.runtime.startup import permanent_imports
 
 COMMANDS: Final = {
     # By group, in the order of `--help`: the command, its summary, and its module in node/commands.
     "getting started": (
-        ("open", "open the web UI, setting up and starting the node if needed", "launcher"),
-        ("init", "create a data directory with new keys and a configuration file", "init"),
-        ("record", "record a desktop, a file or a pipe as a session", "record"),
-        ("share", "record a desktop and share it live with guests", "share"),
-        ("connect", "view or control a desktop that you were invited to", "connect"),
-        ("sessions", "list recorded sessions", "sessions"),
-        ("verify", "verify a session or a proof bundle", "verify"),
-        ("status", "show the state of the node and of its newest sessions", "status"),
-        ("doctor", "diagnose problems and suggest a fix for each", "doctor"),
+        ("open", "open the web UI, setting up and starting the node if needed", "getting_started.launcher"),
+        ("init", "create a data directory with new keys and a configuration file", "getting_started.init"),
+        ("record", "record a desktop, a file or a pipe as a session", "desktop.record"),
+        ("share", "record a desktop and share it live with guests", "desktop.share"),
+        ("connect", "view or control a desktop that you were invited to", "desktop.connect"),
+        ("sessions", "list recorded sessions", "library.sessions"),
+        ("verify", "verify a session or a proof bundle", "library.verify"),
+        ("status", "show the state of the node and of its newest sessions", "getting_started.status"),
+        ("doctor", "diagnose problems and suggest a fix for each", "getting_started.doctor"),
     ),
     "recording and sharing": (
-        ("pause", "pause a recording", "record"),
-        ("resume", "resume a paused recording", "record"),
-        ("recover", "close sessions that were interrupted by a crash", "recover"),
-        ("timestamps", "turn independent timestamps on or off, and request missing ones", "timestamps"),
-        ("grants", "list or revoke the grants that let guests reconnect", "grants"),
-        ("name", "give a name to a guest or another node, or list the names", "name"),
-        ("policy", "check a policy file that limits what guests can do", "policy"),
+        ("pause", "pause a recording", "desktop.record"),
+        ("resume", "resume a paused recording", "desktop.record"),
+        ("recover", "close sessions that were interrupted by a crash", "desktop.recover"),
+        ("timestamps", "turn independent timestamps on or off, and request missing ones", "desktop.timestamps"),
+        ("grants", "list or revoke the grants that let guests reconnect", "desktop.grants"),
+        ("name", "give a name to a guest or another node, or list the names", "desktop.name"),
+        ("policy", "check a policy file that limits what guests can do", "desktop.policy"),
     ),
     "managing sessions": (
-        ("search", "find labels, guests, files and on-screen text in all sessions", "search"),
-        ("extract", "decrypt a recording to a video or audit trail file", "extract"),
-        ("export", "write a proof bundle that a third party can verify", "export"),
-        ("label", "set or remove the label of a session", "label"),
-        ("note", "add a note to a session", "label"),
-        ("hold", "place or release a legal hold on a session", "label"),
-        ("delete", "delete recordings, locally and on storage nodes", "delete"),
-        ("scrub", "check all stored chunks for corruption", "scrub"),
+        ("search", "find labels, guests, files and on-screen text in all sessions", "library.search"),
+        ("extract", "decrypt a recording to a video or audit trail file", "library.extract"),
+        ("export", "write a proof bundle that a third party can verify", "library.export"),
+        ("label", "set or remove the label of a session", "library.label"),
+        ("note", "add a note to a session", "library.label"),
+        ("hold", "place or release a legal hold on a session", "library.label"),
+        ("delete", "delete recordings, locally and on storage nodes", "library.delete"),
+        ("scrub", "check all stored chunks for corruption", "library.scrub"),
     ),
     "keys, backups and storage": (
-        ("keys", "show, export, import, check or rotate keys", "keys"),
-        ("pair", "share your keys with another device of yours", "pair"),
-        ("backup", "create and manage encrypted backups", "backup"),
-        ("restore", "fetch your sessions from the network's storage nodes", "restore"),
-        ("store", "move the record store between local disk and MongoDB", "store"),
+        ("keys", "show, export, import, check or rotate keys", "storage.keys"),
+        ("pair", "share your keys with another device of yours", "storage.pair"),
+        ("backup", "create and manage encrypted backups", "storage.backup"),
+        ("restore", "fetch your sessions from the network's storage nodes", "storage.restore"),
+        ("store", "move the record store between local disk and MongoDB", "storage.store"),
     ),
     "running a node": (
-        ("network", "create, inspect or join a network", "network"),
-        ("run", "run the node in the foreground", "run"),
-        ("quit", "stop the running node", "launcher"),
-        ("service", "run the node as a systemd service", "service"),
-        ("web", "manage access to the web UI and the HTTP API", "web"),
-        ("log", "show who watched, exported or changed what", "log"),
-        ("alerts", "show active and recent alerts", "alerts"),
-        ("report", "summarise the node's recent activity", "report"),
-        ("metrics", "print the node's metrics in Prometheus text format", "metrics"),
-        ("update", "manage automatic updates", "update"),
-        ("onion", "show or rotate the node's onion address", "onion"),
-        ("checkpoint", "start a node from a finalised checkpoint instead of the genesis", "checkpoint"),
-        ("leave", "hand over stored replicas and leave the network permanently", "leave"),
+        ("network", "create, inspect or join a network", "operation.network"),
+        ("run", "run the node in the foreground", "operation.run"),
+        ("quit", "stop the running node", "getting_started.launcher"),
+        ("service", "run the node as a systemd service", "operation.service"),
+        ("web", "manage access to the web UI and the HTTP API", "operation.web"),
+        ("log", "show who watched, exported or changed what", "operation.log"),
+        ("alerts", "show active and recent alerts", "operation.alerts"),
+        ("report", "summarise the node's recent activity", "operation.report"),
+        ("metrics", "print the node's metrics in Prometheus text format", "operation.metrics"),
+        ("update", "manage automatic updates", "operation.update"),
+        ("onion", "show or rotate the node's onion address", "operation.onion"),
+        ("checkpoint", "start a node from a finalised checkpoint instead of the genesis", "operation.checkpoint"),
+        ("leave", "hand over stored replicas and leave the network permanently", "operation.leave"),
     ),
     "rewards, payouts and governance": (
-        ("earnings", "show the LUCID that this node earned and the USDT it was paid", "earnings"),
-        ("explain", "explain a node's credits and its weight in leader election", "explain"),
-        ("pool", "combine the work and the rewards of several nodes", "pool"),
-        ("account", "create accounts and transfer coins on the network's chain", "account"),
-        ("wallet", "show and manage this node's TRON account", "wallet_account"),
-        ("withdraw", "send USDT or TRX from this node's TRON account", "wallet_account"),
-        ("payroll", "calculate and compare the payroll of a payout period", "payroll"),
-        ("payout", "pay a payroll in USDT from the 2-of-3 multisig treasury", "payout"),
-        ("treasury", "move the treasury's other money, and manage its routers", "treasury"),
-        ("governance", "list, create and vote on proposals", "governance"),
+        ("earnings", "show the LUCID that this node earned and the USDT it was paid", "money.earnings"),
+        ("explain", "explain a node's credits and its weight in leader election", "money.explain"),
+        ("pool", "combine the work and the rewards of several nodes", "money.pool"),
+        ("account", "create accounts and transfer coins on the network's chain", "money.account"),
+        ("wallet", "show and manage this node's TRON account", "money.wallet_account"),
+        ("withdraw", "send USDT or TRX from this node's TRON account", "money.wallet_account"),
+        ("payroll", "calculate and compare the payroll of a payout period", "money.payroll"),
+        ("payout", "pay a payroll in USDT from the 2-of-3 multisig treasury", "money.payout"),
+        ("treasury", "move the treasury's other money, and manage its routers", "money.treasury"),
+        ("governance", "list, create and vote on proposals", "money.governance"),
     ),
     "installation and development": (
-        ("install-tor", "install a tor that is recent enough for the public Tor network", "install_tor"),
-        ("completion", "install shell completions and man pages", "completion"),
-        ("image", "prepare a Raspberry Pi card or a container image", "image"),
-        ("release", "publish signed releases of Lucid", "release"),
-        ("devnet", "run a local test network", "devnet"),
-        ("sandbox", "run a local TRON simulator for testing payouts", "sandbox"),
+        ("install-tor", "install a tor that is recent enough for the public Tor network", "installation.install_tor"),
+        ("completion", "install shell completions and man pages", "installation.completion"),
+        ("image", "prepare a Raspberry Pi card or a container image", "installation.image"),
+        ("release", "publish signed releases of Lucid", "installation.release"),
+        ("devnet", "run a local test network", "installation.devnet"),
+        ("sandbox", "run a local TRON simulator for testing payouts", "installation.sandbox"),
     ),
 }
 ALIASES: Final = {"grants": ("again",), "extract": ("play",)}
@@ -150,7 +151,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     words = sys.argv[1:] if argv is None else argv
     crash_directories = list[Path]()
     console = Console(as_json="--json" in words)
-    other_home: config.Home | None = None
+    other_home: data_directory.Home | None = None
 
     def report_error(message: str, code: int) -> None:
         console.warn(f"lucid-node: {message}")
@@ -164,7 +165,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             report_error(str(error), error.code)
             raise SystemExit(error.code) from None
         console.as_json = invocation.as_json
-        home = config.home(invocation.home)
+        home = data_directory.home(invocation.home)
         other_home = home if invocation.home and not _is_default(home) else None
         return invocation.run(home, console, crash_directories.append)
 
@@ -174,10 +175,10 @@ def main(argv: Sequence[str] | None = None) -> int:
     return code
 
 
-def _is_default(home: config.Home) -> bool:
+def _is_default(home: data_directory.Home) -> bool:
     """Return whether a command without --home uses this data directory."""
     with suppress(UsageError):
-        return config.home(None).path == home.path
+        return data_directory.home(None).path == home.path
     return False
 
 

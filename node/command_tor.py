@@ -12,12 +12,12 @@ from tempfile import TemporaryDirectory
 
 import trio
 
-from node.config import Home
 from node.exits import UnavailableError
-from node.file_lock import file_lock
+from node.files.file_lock import file_lock
+from node.home.data_directory import Home
+from node.home.settings import Config
 from node.net.endpoints import PATH_BYTES_MAX, BadEndpointError, Endpoint
 from node.net.nursery import bare_nursery
-from node.settings import Config
 from node.tor.blocking import wait_bootstrapped
 from node.tor.dials import OnionDialer
 from node.tor.interface import ExternalOnion, ManagedTor, Tor, TorOutdatedError

@@ -8,7 +8,7 @@ from typing import Final
 
 import trio
 
-from node.config import Home, desktop_entries, session_bus
+from node.home.data_directory import Home, desktop_entries, session_bus
 from pipeline.sources.portal.libpipewire import load_library
 from pipeline.sources.portal.session import Connectors, PortalOptions, PortalSession, open_portal
 from pipeline.sources.wayland import list_connectors

@@ -27,8 +27,9 @@ import trio
 from consensus.encoding import MalformedError
 from consensus.ids import Millis
 from consensus.records import pack, unpack
-from node.config import Home
 from node.exits import UnavailableError, UsageError
+from node.home.data_directory import Home
+from node.home.settings import Config
 from node.log import EventLog
 from node.net.endpoints import BadEndpointError, Endpoint, connect, parse_endpoint
 from node.net.loopback import Loopback
@@ -36,7 +37,6 @@ from node.net.multiaddrs import format_multiaddr
 from node.net.swarm import Transport
 from node.network_spec.membership import carrier_of
 from node.network_spec.network_file import Carrier, NetworkTerms, payouts_of
-from node.settings import Config
 from node.tor.blocking import run_tor_in_thread
 from node.tor.control import target
 from node.tor.interface import (

@@ -14,10 +14,10 @@ from Xlib import X
 from Xlib.ext import xinput, xtest
 from Xlib.protocol import rq
 
-from node.sharing.keysyms import of_character
-from node.sharing.xkb import LockState, Xkb
+from node.sharing.input.keysyms import of_character
+from node.sharing.input.xkb import LockState, Xkb
 from pipeline.child import child
-from pipeline.sources.display import open_display
+from pipeline.sources.x11.display import open_display
 from tests.system.waiting import within
 from tests.windowed import xdotool
 

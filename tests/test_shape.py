@@ -38,21 +38,22 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "pipeline/video/sharp_encoder.py",
         "node/cli.py",
         "node/commands/",
-        "node/config.py",
+        "node/home/data_directory.py",
         "node/jobs/requests.py",
         "node/value_parsers.py",
-        "node/settings.py",
-        "node/settings_file.py",
+        "node/home/settings.py",
+        "node/home/settings_file.py",
         "node/testbed/",
-        "node/tor/network.py",
         "node/web/pages/",
+        "node/web/payout_pages/",
+        "node/web/session_pages/",
     ),
     # FFmpeg's libraries can crash, so only subprocesses load them
     "av": (
-        "pipeline/sources/frame_buffer.py",
-        "pipeline/sources/library_encoder.py",
+        "pipeline/sources/encoding/frame_buffer.py",
+        "pipeline/sources/encoding/library_encoder.py",
         "pipeline/sources/screen.py",
-        "pipeline/sources/x264.py",
+        "pipeline/sources/encoding/x264.py",
         "pipeline/video/reencode.py",
         "pipeline/video/screen_text.py",
         "pipeline/video/sharp_encoder.py",
@@ -81,37 +82,37 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     **dict.fromkeys(("securesystemslib", "tuf"), ("node/updates/",)),
     "zstandard": ("pipeline/sealing/chunk.py", "pipeline/sealing/seal.py"),
     "Xlib": (
-        "pipeline/sources/display.py",
-        "pipeline/sources/audit.py",
+        "pipeline/sources/x11/display.py",
+        "pipeline/sources/activity/audit.py",
         "pipeline/sources/testcard.py",
-        "pipeline/sources/viewport.py",
-        "pipeline/sources/x11_screen.py",
-        "pipeline/sources/x11_requests.py",
-        "pipeline/sources/redaction.py",
-        "pipeline/sources/stacking.py",
-        "pipeline/sources/properties.py",
-        "pipeline/sources/selection.py",
-        "pipeline/sources/isolation.py",
-        "node/sharing/x11_clipboard.py",
-        "node/sharing/x11_input.py",
+        "pipeline/sources/x11/viewport.py",
+        "pipeline/sources/x11/x11_screen.py",
+        "pipeline/sources/x11/x11_requests.py",
+        "pipeline/sources/x11/redaction.py",
+        "pipeline/sources/x11/stacking.py",
+        "pipeline/sources/x11/properties.py",
+        "pipeline/sources/x11/selection.py",
+        "pipeline/sources/x11/isolation.py",
+        "node/sharing/clipboards/x11_clipboard.py",
+        "node/sharing/input/x11_input.py",
         "node/sharing/indicator/",
-        "node/sharing/input_queue.py",
-        "node/sharing/key_readers.py",
-        "node/sharing/keysyms.py",
-        "node/sharing/layouts.py",
-        "node/sharing/owner_activity.py",
-        "node/sharing/x11_keyboard.py",
-        "node/sharing/xkb.py",
-        "node/sharing/rdp_host.py",
-        "node/sharing/virtual_desktop.py",
-        "node/sharing/wayland_input.py",
+        "node/sharing/input/input_queue.py",
+        "node/sharing/input/key_readers.py",
+        "node/sharing/input/keysyms.py",
+        "node/sharing/input/layouts.py",
+        "node/sharing/input/owner_activity.py",
+        "node/sharing/input/x11_keyboard.py",
+        "node/sharing/input/xkb.py",
+        "node/sharing/host/rdp_host.py",
+        "node/sharing/host/virtual_desktop.py",
+        "node/sharing/input/wayland_input.py",
     ),
     "jeepney": (
         "pipeline/sources/portal/bus.py",
         "node/sharing/indicator/notification.py",
     ),
     "lmdb": ("node/store/",),
-    **dict.fromkeys(("bson", "pymongo"), ("node/store/mongo",)),
+    **dict.fromkeys(("bson", "pymongo"), ("node/store/mongodb/",)),
     "google": (
         "node/overlay/bounded_protobuf.py",
         "node/overlay/kademlia/wire.py",
@@ -129,23 +130,25 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     "h11": ("node/net/http.py", "node/chain/jsonrpc/server.py"),
     "pycrdt": ("node/store/index.py",),
     "trio_websocket": ("node/chain/jsonrpc/websocket.py", "node/sharing/"),
-    "shtab": ("node/commands/completion.py",),
-    **dict.fromkeys(("eth", "eth_bloom", "eth_keys", "eth_utils", "rlp", "trie"), ("node/chain/", "node/sandbox/")),
-    "coincurve": ("node/chain/", "node/sandbox/", "node/secp256k1.py", "node/tron/", "node/wallet/"),
-    "eth_abi": ("node/abi.py", "node/sandbox/"),
+    "shtab": ("node/commands/installation/completion.py",),
+    **dict.fromkeys(
+        ("eth", "eth_bloom", "eth_keys", "eth_utils", "rlp", "trie"), ("node/chain/", "node/testbed/sandbox/")
+    ),
+    "coincurve": ("node/chain/", "node/testbed/sandbox/", "node/secp256k1.py", "node/tron/", "node/wallet/"),
+    "eth_abi": ("node/abi.py", "node/testbed/sandbox/"),
 }
 ENVIRONMENT: Final = (
-    "node/config.py",
+    "node/home/data_directory.py",
     "node/testbed/demo.py",
     "pipeline/sources/desktop.py",  # X clients find the cookie file only through XAUTHORITY
-    "pipeline/sources/display.py",  # for the same reason
+    "pipeline/sources/x11/display.py",  # for the same reason
     "pipeline/sources/wayland.py",  # Wayland clients find their session only through the environment
 )
 PRINTING: Final = (
     "node/cli.py",
     "node/console.py",
     "node/testbed/demo.py",
-    "node/tor/network.py",
+    "node/testbed/tor_network.py",
     "node/render",
     "pipeline/sources/testcard.py",
     "netsim/__main__.py",
@@ -153,11 +156,11 @@ PRINTING: Final = (
 )
 SUPERVISING: Final = (
     "node/chain/jsonrpc/server.py",
-    "node/entrypoint.py",
+    "node/runtime/entrypoint.py",
     "node/control/server.py",
-    "pipeline/sources/audit.py",
+    "pipeline/sources/activity/audit.py",
     "node/net/serving.py",
-    "node/supervisor.py",
+    "node/runtime/supervisor.py",
     "node/sessions/timestamps/stamper.py",  # no failure of a timestamp may end a recording
     "netsim/engine/world.py",
 )
@@ -261,8 +264,8 @@ def of_item(path: str, item: ast.AST) -> Iterator[str]:
             if not path.startswith("node/store/"):
                 yield "names a file of LMDB's: ask node/store"
         case ast.Attribute(attr="flock" | "lockf") | ast.alias(name="flock" | "lockf"):
-            if path != "node/file_lock.py":
-                yield "locks a file itself: use node/file_lock.py"
+            if path != "node/files/file_lock.py":
+                yield "locks a file itself: use node/files/file_lock.py"
         case ast.BinOp(left=ast.Call(func=ast.Attribute(value=ast.Name(id="time"), attr="time" | "time_ns"))):
             if path != "pipeline/clock.py" and isinstance(item.op, ast.Mult | ast.Div | ast.FloorDiv):
                 yield "converts the wall clock itself: use pipeline.clock.wall_ms"
@@ -455,7 +458,9 @@ except BaseException:
 
 def test_conforming_module_has_no_violations() -> None:
     assert complaints({"node/store/a.py": GOOD + KEPT}) == []
-    assert complaints({"node/config.py": GOOD + "X = os.environ\n", "node/cli.py": GOOD + "print(1)\n"}) == []
+    assert (
+        complaints({"node/home/data_directory.py": GOOD + "X = os.environ\n", "node/cli.py": GOOD + "print(1)\n"}) == []
+    )
 
 
 @pytest.mark.parametrize(

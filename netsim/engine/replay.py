@@ -26,7 +26,7 @@ from netsim.engine.fault_types import KINDS
 from netsim.engine.faults import NO_FAULTS, Plan, from_fields, table_of, validate_plan
 from netsim.engine.nodes import Life, Records
 from netsim.engine.world import World
-from node.input_files import read_input
+from node.files.input_files import read_input
 from node.overlay import machine
 
 VERSION: Final = 1

@@ -27,7 +27,7 @@ from consensus.replicas.placement import REPLICAS
 from netsim.engine.world import World
 from netsim.replicas.adversaries import SERVED, SHOWN, THROWN
 from node.overlay.machine import Rejected
-from node.overlay.replicas.host_messages import (
+from node.overlay.replica_protocol.host_messages import (
     Challenged,
     Discard,
     Repaired,

@@ -32,8 +32,8 @@ from netsim.replicas.adversaries import LIARS_MAX, SERVED, SHOWN, TURN_MS, Lying
 from netsim.replicas.census import Census, poisson_bounds
 from netsim.replicas.holder import replica
 from netsim.replicas.population import PLACING_MS, KeySource, Population
+from node.overlay.replica_protocol.host_messages import Challenged, Stored
 from node.overlay.replicas.custody import HOUR_MS, ReplicateLimits
-from node.overlay.replicas.host_messages import Challenged, Stored
 
 SAMPLES: Final = 240
 AWAY_MAX: Final = 90

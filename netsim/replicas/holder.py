@@ -32,8 +32,8 @@ from node.overlay.machine import (
     TimerFired,
     Verify,
 )
+from node.overlay.replica_protocol.host_messages import Discard, Fetched, ReadSegments, SegmentsRead
 from node.overlay.replicas.custody import ReplicateLimits, Signs
-from node.overlay.replicas.host_messages import Discard, Fetched, ReadSegments, SegmentsRead
 from node.overlay.replicas.replicate import Replicator
 
 NEIGHBOUR: Final = NodeId(b"the rest of the overlay".ljust(32))

@@ -42,8 +42,8 @@ from netsim.replicas.holder import (
     verify_fake_signature,
 )
 from node.overlay.machine import Command, Machine, Verify
+from node.overlay.replica_protocol.host_messages import Fetch, Place
 from node.overlay.replicas.custody import HOUR_MS, ReplicateLimits, Signs
-from node.overlay.replicas.host_messages import Fetch, Place
 from node.overlay.replicas.register import ERAS_KEPT
 
 MONTH_MS: Final = 365 * 86_400_000 // 12

@@ -17,7 +17,7 @@ from consensus.errors import LucidError
 from netsim.catalogue import SCENARIOS, UnknownScenarioError
 from netsim.engine.faults import without_empty_field
 from netsim.results.lines import SummaryTable, format_with_table
-from node.input_files import read_input
+from node.files.input_files import read_input
 from node.value_parsers import decode_text
 
 RESULT_BYTES_MAX: Final = 1 << 28

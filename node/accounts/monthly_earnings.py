@@ -12,8 +12,8 @@ from node.accounts.calls import (
     RewardPage,
     RewardsArguments,
 )
-from node.config import Home
 from node.control.client import ask
+from node.home.data_directory import Home
 
 
 class MonthTotals(HoldingRow):

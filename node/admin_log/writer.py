@@ -20,7 +20,7 @@ from node.admin_log.entries import (
     encode_entry,
 )
 from node.admin_log.files import LogFiles, LogPosition, encode_latest
-from node.file_lock import try_lock, unlock
+from node.files.file_lock import try_lock, unlock
 from pipeline import durable
 from pipeline.clock import wall_ms
 from pipeline.stores import free_bytes

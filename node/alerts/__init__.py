@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from consensus.ids import Millis
-from node.config import Home
-from node.ownership import as_owner
+from node.home.data_directory import Home
+from node.home.ownership import as_owner
 from pipeline import durable
 
 SAYS_MAX: Final = 2_000

@@ -18,8 +18,8 @@ from urllib.parse import urlsplit
 
 from node.alerts import Alert, AlertState, Severity
 from node.exits import CommandError, UnavailableError, reason
+from node.home.settings import Config
 from node.net.endpoints import Endpoint
-from node.settings import Config
 from pipeline.clock import wall_ms
 
 SILENCE_S: Final = 60.0

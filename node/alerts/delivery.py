@@ -12,12 +12,12 @@ import trio
 from consensus.ids import Millis
 from node.alerts import StoredAlert, load_alerts, prune_alerts, store_alert
 from node.alerts.channels import AlertChannel, channels_of
-from node.config import Home
 from node.exits import CommandError
+from node.home.data_directory import Home
+from node.home.settings import Config
+from node.home.settings_file import SettingsFollower
 from node.log import EventLog
 from node.net.endpoints import Endpoint
-from node.settings import Config
-from node.settings_file import SettingsFollower
 from pipeline.clock import wall_ms
 
 POLL_S: Final = 5.0

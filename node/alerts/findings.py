@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from node.config import Home
+from node.home.data_directory import Home
 
 DUPLICATE_IDENTITY: Final = (
     "another process is running with this node's keys, for example a copy of its data directory on another machine: "

@@ -9,7 +9,7 @@ from typing import Any
 from consensus.ids import Millis
 from node.alerts import UNREADABLE
 from node.alerts.rules import HeldAlert
-from node.config import Home
+from node.home.data_directory import Home
 from pipeline import durable
 
 

@@ -17,7 +17,7 @@ from typing import Final
 from node.alerts.findings import Finding
 from node.appliance import service
 from node.appliance.unit import FIREWALL, Reach, Service
-from node.config import Home
+from node.home.data_directory import Home
 from pipeline import durable
 
 TABLE: Final = "lucid_node"

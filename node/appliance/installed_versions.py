@@ -28,7 +28,7 @@ from consensus.records import Most, pack, unpack
 from node.appliance.release_info import NEVER
 from node.appliance.venv import compile_below, make_environment, reuse_bytecode
 from node.exits import UnavailableError, reason
-from node.file_lock import open_lock, try_lock
+from node.files.file_lock import open_lock, try_lock
 from pipeline import durable
 
 DEFAULT_DIRECTORY: Final = Path("/opt/lucid")

@@ -13,7 +13,7 @@ from typing import Final
 
 import trio
 
-from node.config import notify_socket, watchdog_s
+from node.home.data_directory import notify_socket, watchdog_s
 
 EXTEND_S: Final = 120
 """How long start-up may go without progress once the unit's own timeout has passed."""

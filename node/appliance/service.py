@@ -11,15 +11,15 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 import consensus
-from node import mounts
 from node.appliance.installed_versions import Versions
 from node.appliance.unit import CLOCK, CLOCK_UNIT, CREDENTIAL, NAME, Reach, Service, unit
-from node.config import Home
 from node.exits import UnavailableError, UsageError
+from node.home import mounts
+from node.home.data_directory import Home
+from node.home.settings import Config
 from node.net.endpoints import BadEndpointError, parse_endpoint
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import Carrier
-from node.settings import Config
 from pipeline import durable
 
 UNIT: Final = Path("/etc/systemd/system") / NAME

@@ -14,23 +14,23 @@ from typing import BinaryIO, Final
 
 from consensus.ids import Digest
 from consensus.records import pack
-from node.backup.cache import DestinationCache
 from node.backup.contents import PieceWriter, records, write_files
-from node.backup.destination import DestinationKey, identify
-from node.backup.digests import DigestTable
-from node.backup.inventory import Coverage, SessionInventory
+from node.backup.destinations.cache import DestinationCache
+from node.backup.destinations.destination import DestinationKey, identify
+from node.backup.destinations.digests import DigestTable
+from node.backup.destinations.inventory import Coverage, SessionInventory
+from node.backup.destinations.listing import cache_chunks, cached_chunks, digest_of, list_chunks
+from node.backup.destinations.locks import DestinationLocks, LockedError
+from node.backup.destinations.repository import OVERHEAD, HomeCopy, ObjectChangedError, SnapshotSeries, select_retained
+from node.backup.destinations.snapshots import SnapshotCatalog, StoredSnapshot
+from node.backup.destinations.vaults import store_vault
+from node.backup.destinations.workers import ProgressCallback, as_finished
 from node.backup.last_run import load_backup_status, save_backup_status
-from node.backup.listing import cache_chunks, cached_chunks, digest_of, list_chunks
 from node.backup.local_lock import BackupRunningError, backup_lock
-from node.backup.locks import DestinationLocks, LockedError
 from node.backup.options import BackupOptions
 from node.backup.paths import BackupPaths, BackupSource
 from node.backup.prune import Pruner, compare_all
 from node.backup.recordings import RecordingBackup
-from node.backup.repository import OVERHEAD, HomeCopy, ObjectChangedError, SnapshotSeries, select_retained
-from node.backup.snapshots import SnapshotCatalog, StoredSnapshot
-from node.backup.vaults import store_vault
-from node.backup.workers import ProgressCallback, as_finished
 from node.console import format_count
 from node.exits import CommandError, UnavailableError, reason
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore

@@ -4,15 +4,15 @@ from collections.abc import Collection
 from dataclasses import dataclass
 
 from consensus.ids import Millis
-from node.backup.cache import DestinationCache
-from node.backup.destination import DestinationKey, identify
-from node.backup.inventory import Coverage
+from node.backup.destinations.cache import DestinationCache
+from node.backup.destinations.destination import DestinationKey, identify
+from node.backup.destinations.inventory import Coverage
+from node.backup.destinations.locks import DestinationLocks
+from node.backup.destinations.repository import ObjectChangedError, SnapshotSeries
+from node.backup.destinations.snapshots import SnapshotCatalog, StoredSnapshot, no_snapshot, snapshot_id
 from node.backup.local_lock import backup_lock
-from node.backup.locks import DestinationLocks
 from node.backup.paths import BackupPaths
 from node.backup.prune import Pruner
-from node.backup.repository import ObjectChangedError, SnapshotSeries
-from node.backup.snapshots import SnapshotCatalog, StoredSnapshot, no_snapshot, snapshot_id
 from node.exits import UsageError
 from node.objectstore.backends import ObjectStore
 from node.wallet.vault import Secrets

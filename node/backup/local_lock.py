@@ -1,11 +1,11 @@
-"""The lock that allows one backup operation at a time in a data directory. See node/backup/locks for destinations."""
+"""The lock that allows one backup operation at a time in a data directory. Destinations have their own locks."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 from node.backup.paths import BackupPaths
 from node.exits import UnavailableError
-from node.file_lock import file_lock
+from node.files.file_lock import file_lock
 
 
 class BackupRunningError(UnavailableError):

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from node.settings import Config
+from node.home.settings import Config
 
 
 @dataclass(frozen=True, slots=True)

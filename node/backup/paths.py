@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from pathlib import Path
 
-from node.config import Home
+from node.home.data_directory import Home
 from node.sessions.local import LocalSessions
 
 

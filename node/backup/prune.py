@@ -7,13 +7,13 @@ Snapshots are deleted before their pieces, so an interrupted run leaves no snaps
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 
-from node.backup.inventory import Coverage
-from node.backup.locks import DestinationLocks
+from node.backup.destinations.inventory import Coverage
+from node.backup.destinations.locks import DestinationLocks
+from node.backup.destinations.repository import ObjectChangedError, SnapshotSeries
+from node.backup.destinations.snapshots import SnapshotCatalog, snapshot_id
+from node.backup.destinations.vaults import vault_names
+from node.backup.destinations.workers import as_finished
 from node.backup.recordings import RecordingBackup
-from node.backup.repository import ObjectChangedError, SnapshotSeries
-from node.backup.snapshots import SnapshotCatalog, snapshot_id
-from node.backup.vaults import vault_names
-from node.backup.workers import as_finished
 from node.console import format_count
 from node.objectstore.errors import ObjectNotFoundError
 from pipeline.proofs.manifest import Chunk

@@ -10,23 +10,23 @@ from consensus.encoding import MalformedError
 from consensus.errors import LucidError
 from consensus.ids import Digest
 from consensus.records import unpack
-from node import mounts
 from node.backup.contents import PieceWriter, file_key
-from node.backup.digests import DigestTable
+from node.backup.destinations.digests import DigestTable
+from node.backup.destinations.repository import OVERHEAD, ObjectChangedError, SnapshotSeries
+from node.backup.destinations.workers import as_finished
 from node.backup.paths import BackupPaths
-from node.backup.repository import OVERHEAD, ObjectChangedError, SnapshotSeries
-from node.backup.workers import as_finished
 from node.console import format_count
 from node.exits import reason
-from node.layout import Journals
+from node.home import mounts
+from node.home.layout import Journals
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
 from node.sessions.deletions.queries import DELETIONS
-from node.sessions.journal_lock import is_recording
+from node.sessions.recording.journal_lock import is_recording
 from node.sessions.records import HOLDS, Row
-from node.store.files import ChunkFiles
+from node.store.chunks.files import ChunkFiles
+from node.store.chunks.tiers import ChunksUnavailableError, TieredChunks
 from node.store.reading import Reader
-from node.store.tiers import ChunksUnavailableError, TieredChunks
 from pipeline.proofs.manifest import Chunk
 
 FAULTS_MAX: Final = 100
@@ -207,7 +207,7 @@ class RecordingBackup:
     def _is_unrecorded_chunk(self, file: Digest) -> bool:
         if file in self._chunk_files or (self._reader and self._reader.get("files", (file,)) is not None):
             return False
-        from node.sessions.orphans import describe  # it imports trio, which most backups do not need
+        from node.sessions.storage.orphans import describe  # it imports trio, which most backups do not need
 
         stray = describe(self._files, file)
         if stray is None or stray.session is None or is_recording(self._journals.of(stray.session)):

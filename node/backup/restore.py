@@ -20,32 +20,32 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest
 from consensus.records import unpack
 from node.alerts import Alert, Severity, queue_alert
-from node.backup.cache import DestinationCache
 from node.backup.contents import FILE, RECORD, path_from_key, rows_in
-from node.backup.destination import DestinationKey
-from node.backup.inventory import END, WITH_RECORDINGS, fetch_piece
-from node.backup.listing import list_chunks
-from node.backup.locks import DestinationLocks
+from node.backup.destinations.cache import DestinationCache
+from node.backup.destinations.destination import DestinationKey
+from node.backup.destinations.inventory import END, WITH_RECORDINGS, fetch_piece
+from node.backup.destinations.listing import list_chunks
+from node.backup.destinations.locks import DestinationLocks
+from node.backup.destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries
+from node.backup.destinations.snapshots import RestoreChoice, SnapshotCatalog, choose, read_catalog
+from node.backup.destinations.vaults import OpenedSeries
+from node.backup.destinations.workers import ProgressCallback, as_finished, in_order
 from node.backup.paths import BackupPaths
 from node.backup.recordings import FaultReport
-from node.backup.repository import HomeCopy, ObjectChangedError, SnapshotSeries
-from node.backup.snapshots import RestoreChoice, SnapshotCatalog, choose, read_catalog
-from node.backup.vaults import OpenedSeries
-from node.backup.workers import ProgressCallback, as_finished, in_order
-from node.config import Home
 from node.console import format_count, format_time
 from node.exits import UnavailableError, UsageError, reason
+from node.home.data_directory import Home
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
 from node.sessions.deletions.queries import DELETIONS
-from node.sessions.key_export import era_keys
+from node.sessions.keys.key_export import era_keys
 from node.sessions.open_home import open_store
 from node.sessions.records import Row
-from node.sessions.tiers import chunks_of
+from node.sessions.storage.tiers import chunks_of
 from node.store import Put
+from node.store.chunks.tiers import TieredChunks
 from node.store.reading import Reader, has_store, read_only
 from node.store.rows import decode
-from node.store.tiers import TieredChunks
 from node.wallet.eras import write
 from node.wallet.vault import Secrets
 from pipeline import durable

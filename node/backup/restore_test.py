@@ -10,24 +10,24 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from consensus.ids import Digest, Millis
-from node.backup.cache import DestinationCache
 from node.backup.create import DAMAGED
-from node.backup.destination import DestinationKey
+from node.backup.destinations.cache import DestinationCache
+from node.backup.destinations.destination import DestinationKey
+from node.backup.destinations.locks import DestinationLocks
+from node.backup.destinations.repository import ObjectChangedError, SnapshotSeries
+from node.backup.destinations.snapshots import SnapshotCatalog, choose, no_snapshot
+from node.backup.destinations.vaults import OpenedSeries, has_vault
+from node.backup.destinations.workers import ProgressCallback, as_finished
 from node.backup.last_run import load_backup_status, save_backup_status
 from node.backup.local_lock import backup_lock
-from node.backup.locks import DestinationLocks
 from node.backup.paths import BackupSource
 from node.backup.recordings import FaultReport
-from node.backup.repository import ObjectChangedError, SnapshotSeries
 from node.backup.restore import ChunkLocator, RestoredRecords, chunks_in, report_missing_chunks, restore_records
-from node.backup.snapshots import SnapshotCatalog, choose, no_snapshot
-from node.backup.vaults import OpenedSeries, has_vault
-from node.backup.workers import ProgressCallback, as_finished
-from node.config import Home
 from node.exits import UnavailableError
+from node.home.data_directory import Home
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
-from node.sessions.key_restore_test import check_exported_keys
+from node.sessions.keys.key_restore_test import check_exported_keys
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import load, sessions
 from node.store.reading import Reader, has_store, read_only

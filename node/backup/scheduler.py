@@ -20,14 +20,14 @@ import trio
 
 from consensus.ids import Millis
 from node.backup.create import back_up_and_record
+from node.backup.destinations.repository import SnapshotSeries
 from node.backup.last_run import DAY_MS, load_backup_status, save_backup_status
 from node.backup.options import options_from_config
 from node.backup.paths import BackupPaths, BackupSource
-from node.backup.repository import SnapshotSeries
 from node.backup.restore import OpenedSeries
 from node.backup.restore_test import RestoreTest
-from node.config import Home
 from node.exits import CheckFailedError, CommandError, UnavailableError
+from node.home.data_directory import Home
 from node.log import EventLog
 from node.net.leaks import forbid_leaks
 from node.objectstore.backends import ObjectStore, place_at, warnings_of

@@ -26,7 +26,6 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest
 from consensus.replicas.session_events import BUSY, IDLE, PayloadEvent, encode_payload, split
 from consensus.rewards.facts import NOBODY
-from node.chain import token_holders
 from node.chain.contract_calls import (
     HeadAnchoredLog,
     Order,
@@ -47,7 +46,8 @@ from node.chain.jsonrpc.methods import EthereumMethods
 from node.chain.jsonrpc.views import RpcError
 from node.chain.outbox_rows import CLOSE, COMMIT, HEAD, OPEN
 from node.chain.session_events import events_of
-from node.chain.token_holders import blocks_between
+from node.chain.voting import token_holders
+from node.chain.voting.token_holders import blocks_between
 
 _TO: Final = {0: 3, 1: 4, 2: 5}
 """The index of the recipient field for each transaction type."""

@@ -21,8 +21,8 @@ from node.chain.execution.transactions import Transaction, read
 from node.chain.execution.view import ContractCallResult
 from node.chain.execution.worker_protocol import encode_terms, number_of
 from node.chain.outbox_rows import CLOSE
-from node.worker_frames import VerbFault
-from node.worker_rpc import WorkerClient
+from node.runtime.worker_frames import VerbFault
+from node.runtime.worker_rpc import WorkerClient
 
 FULL_S: Final = 5.0
 """The retry interval when the disk is full."""

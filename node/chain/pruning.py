@@ -19,7 +19,7 @@ from node.chain.execution.accounts import STATE_ROOT, rows_below
 from node.chain.execution.evm import Evm
 from node.chain.execution.receipts import header_fields
 from node.chain.execution.rlp_limits import decode_rlp
-from node.chain.token_holders import GIVEN, accounts_in
+from node.chain.voting.token_holders import GIVEN, accounts_in
 from node.store.chainrows import LmdbRows
 
 SLICE_S: Final = 0.02

@@ -13,15 +13,15 @@ from pathlib import Path
 from select import select
 from typing import Any
 
-from node.startup import permanent_imports
+from node.runtime.startup import permanent_imports
 
 with permanent_imports():
     from node.chain.engine import Engine
     from node.chain.execution.evm import Evm, InvalidPayloadError
     from node.chain.execution.genesis import ChainLaw, ContractSet
     from node.chain.pruning import ChainPruner
+    from node.runtime.worker_frames import LENGTH_BYTES, READY, VerbFault, frame, length_of, read
     from node.store.chainrows import open_rows
-    from node.worker_frames import LENGTH_BYTES, READY, VerbFault, frame, length_of, read
 
 
 def answer(engine: Engine, question: list[Any]) -> list[Any]:

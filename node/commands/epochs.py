@@ -3,9 +3,9 @@
 from collections.abc import Callable
 from contextlib import suppress
 
-from node.config import Home
 from node.console import format_time
 from node.exits import CommandError
+from node.home.data_directory import Home
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import NetworkTerms
 from node.network_spec.timeline import calendar_of

@@ -5,10 +5,12 @@ import os
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from node import config, portability, value_parsers
+from node import value_parsers
 from node.commands import logged
 from node.commands.options import CommandParser
 from node.console import Console
+from node.home import data_directory
+from node.runtime import portability
 
 
 class Invocation:
@@ -19,7 +21,7 @@ class Invocation:
         self.home: str | None = self._args.home
         self.as_json: bool = self._args.json
 
-    def run(self, home: config.Home, console: Console, on_directory: Callable[[Path], None]) -> int:
+    def run(self, home: data_directory.Home, console: Console, on_directory: Callable[[Path], None]) -> int:
         """Run the command and return its exit code. `on_directory` gets the data directory once it may be written."""
         args = self._args
         if getattr(args, "from_network", False):
@@ -35,7 +37,7 @@ class Invocation:
         return code
 
 
-def _resolve_last(args: argparse.Namespace, home: config.Home) -> None:
+def _resolve_last(args: argparse.Namespace, home: data_directory.Home) -> None:
     """Replace the session name `last` with the ID of the newest session."""
     for argument in ("session", "what"):
         value = getattr(args, argument, None)
@@ -47,12 +49,12 @@ def _resolve_last(args: argparse.Namespace, home: config.Home) -> None:
             setattr(args, argument, names if isinstance(value, list) else names[0])
 
 
-def _work_as_owner(home: config.Home, console: Console) -> None:
+def _work_as_owner(home: data_directory.Home, console: Console) -> None:
     """Switch from root to the data directory's owner, so that the owner can use every file that is created."""
-    from node.ownership import become_owner
+    from node.home.ownership import become_owner
 
     if (owner := become_owner(home.path)) is not None:
         given = f"; changed the owner of {owner.given} files in it that belonged to root" if owner.given else ""
         console.warn(f"running as {owner.name}, the owner of {home.path}{given}")
         if owner.folder is not None:
-            config.set_user_home(owner.folder)
+            data_directory.set_user_home(owner.folder)

@@ -15,16 +15,16 @@ from typing import Any, Final
 
 import trio
 
-from node import entrypoint
 from node.commands.logged import local_actor
-from node.config import Home
 from node.console import Console
 from node.control.server import ControlServer, Request
+from node.home.data_directory import Home
 from node.jobs.directory import update_record
 from node.jobs.requests import ConnectJob, ShareJob, job_request
+from node.runtime import entrypoint
+from node.runtime.shutdown import quit_as_terminate
+from node.runtime.startup import permanent_imports
 from node.sessions.recording.request import RecordRequest
-from node.shutdown import quit_as_terminate
-from node.startup import permanent_imports
 from node.wallet.passphrases import use_unlocked
 from node.wallet.vault import Secrets, open_vault
 
@@ -112,15 +112,15 @@ def _run(job: RecordRequest | ShareJob | ConnectJob, home: Home, console: Consol
     """Run a job's action. Only the code of that action is loaded."""
     if isinstance(job, RecordRequest):
         with permanent_imports():
-            from node.commands.record import run_record_request
+            from node.commands.desktop.record import run_record_request
         return run_record_request(job, home, console, secrets, has_indicator=True)
     if isinstance(job, ConnectJob):
         with permanent_imports():
-            from node.commands.connect import run_connect_request
+            from node.commands.desktop.connect import run_connect_request
         return run_connect_request(job.target, job.request, home, console, secrets)
     with permanent_imports():
-        from node.commands.policy import load_policy
-        from node.commands.share import run_share_request
+        from node.commands.desktop.policy import load_policy
+        from node.commands.desktop.share import run_share_request
     request = replace(job.request, policy=load_policy(job.policy_file, console) if job.policy_file else None)
     return run_share_request(request.resolve(home), home, console, secrets, actor=local_actor())
 

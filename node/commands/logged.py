@@ -14,15 +14,15 @@ from typing import TYPE_CHECKING, Final
 
 from node.admin_log.details import loggable
 from node.admin_log.unlocked import take_identity
-from node.config import Home
 from node.console import Console
 from node.exits import DONE, NO, CommandError, reason
-from node.ownership import as_owner
+from node.home.data_directory import Home
+from node.home.ownership import as_owner
 
 if TYPE_CHECKING:
     from consensus.signing import KeyPair
     from node.admin_log.entries import AdminEvent
-    from node.sharing.host_commands import HostCommand
+    from node.sharing.host.host_commands import HostCommand
 
 READ_ONLY: Final = frozenset(
     {

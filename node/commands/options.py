@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from typing import Any, Final, NoReturn
 
 from node import value_parsers
-from node.config import Home
 from node.console import Console
 from node.exits import MEANINGS, UsageError
+from node.home.data_directory import Home
 
 CommandHandler = Callable[[argparse.Namespace, Home, Console], int]
 """The function that runs a command and returns its exit code."""

@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 from typing import Final
 
-from node.config import Home
 from node.console import Console, size
 from node.health.calls import TrafficStatus
+from node.home.data_directory import Home
 from node.network_spec.network_file import NetworkTerms
 from node.network_spec.timeline import calendar_of, replication_limits
 from node.overlay.expected_traffic import NODES_MIN, monthly_bytes

@@ -19,9 +19,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar, overload
 
-from node.config import Home
 from node.control.declaration import DaemonCall
 from node.exits import CODES, CommandError, NotFoundError, UnavailableError
+from node.home.data_directory import Home
 
 _Arguments = TypeVar("_Arguments", bound=Mapping[str, object])
 _Result = TypeVar("_Result", bound=Mapping[str, object])

@@ -17,11 +17,11 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 import trio
 
-from node.config import Home
 from node.control.client import DaemonStartingError, short_socket_path
 from node.control.declaration import DaemonCall
 from node.control.schema import check_arguments
 from node.exits import CommandError, NotFoundError, UnavailableError, UsageError
+from node.home.data_directory import Home
 from node.log import EventLog
 from node.net.serving import HANG_UPS, ConnectionServer
 

@@ -24,7 +24,7 @@ from node.exits import CommandError
 from node.log import EventLog
 from node.network_spec.consensus_rules import law_of
 from node.network_spec.network_file import NetworkTerms
-from node.payouts.month_close import PayrollCalculator
+from node.payouts.payrolls.period_close import PayrollCalculator
 from node.sessions.onchain.anchor_evidence import (
     EVIDENCE,
     NotAnchoredError,

@@ -35,15 +35,15 @@ from node.overlay.consensus.agreement import participant_rows
 from node.overlay.expected_traffic import NODES_MIN, monthly_bytes
 from node.overlay.feeds.reconcile import ReconcileLimits
 from node.overlay.peer import Peer, PeerDependencies, PeerLimits
-from node.sessions.key_restore_test import add_voting_key_fault, load_key_test, save_key_test
+from node.runtime.supervisor import TaskSupervisor
+from node.sessions.keys.key_restore_test import add_voting_key_fault, load_key_test, save_key_test
 from node.sessions.onchain.anchoring import SessionAnchorer
 from node.sessions.open_home import OpenHome
 from node.sessions.replicas.placement_seed import ChainSeedSource, InterimSeedSource, SeedSource
 from node.sessions.replicas.quota import StorageAdvertiser
 from node.sessions.services import StorageServices
 from node.store import Key
-from node.store.replicas import ReplicaFiles
-from node.supervisor import TaskSupervisor
+from node.store.chunks.replicas import ReplicaFiles
 from node.tor.interface import Tor
 from node.transport_setup import tron_of
 from node.wallet.eras import EraKeyFiles

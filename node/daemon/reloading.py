@@ -10,14 +10,14 @@ from typing import Final
 
 import trio
 
-from node.config import Home
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import CommandError
+from node.home.data_directory import Home
+from node.home.settings import SETTINGS, Config, check_onion_services, needing_restart
+from node.home.settings_calls import PENDING_SETTINGS, RESTART, PendingSettings
+from node.home.settings_file import SettingsEdit, SettingsFollower, settings_version
 from node.log import EventLog
-from node.settings import SETTINGS, Config, check_onion_services, needing_restart
-from node.settings_calls import PENDING_SETTINGS, RESTART, PendingSettings
-from node.settings_file import SettingsEdit, SettingsFollower, settings_version
 from node.transport_setup import settings_needing_tor
 from pipeline import durable
 from pipeline.session import cause

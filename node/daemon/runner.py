@@ -25,16 +25,17 @@ from node.appliance.notify import extend, extend_while_busy, ping_watchdog, send
 from node.backup.api import BackupApi
 from node.backup.paths import BackupPaths
 from node.backup.scheduler import BackupScheduler
-from node.config import Home
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.daemon.context import SupervisedTasks
+from node.daemon.features.search_feature import SearchFeature
 from node.daemon.reloading import ANSWER_S, SettingsReloader
-from node.daemon.search_feature import SearchFeature
 from node.daemon.standalone import StandaloneDaemon
 from node.daemon.wiring import Daemon, build
 from node.exits import UNAVAILABLE
 from node.health.monitor import HealthMonitor
+from node.home.data_directory import Home
+from node.home.settings import Config
 from node.joining.founding import FoundingApi
 from node.libp2p.swarm import Libp2pSwarm
 from node.log import EventLog
@@ -44,13 +45,12 @@ from node.network_spec.calls import RELOAD_NETWORK
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import NetworkTerms, newer, period_start, stages_of
 from node.overlay.machine import Received
-from node.sessions.key_api import KeyApi
+from node.runtime.supervisor import TaskSupervisor
+from node.sessions.keys.key_api import KeyApi
 from node.sessions.library import reclaim
-from node.sessions.offload import ChunkOffloader
 from node.sessions.open_home import OpenHome, open_for_writing
-from node.sessions.tiers import offload_settings
-from node.settings import Config
-from node.supervisor import TaskSupervisor
+from node.sessions.storage.offload import ChunkOffloader
+from node.sessions.storage.tiers import offload_settings
 from node.tor.interface import Tor
 from node.transport_setup import OpenTransport, onion_socks_endpoint, open_standalone_tor, open_transport
 from node.wallet.vault import Secrets

@@ -17,7 +17,7 @@ from node.call_catalog import CALLS
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.daemon.context import SupervisedTasks
-from node.daemon.local_features import register_local_calls
+from node.daemon.features.local_features import register_local_calls
 from node.daemon.status_api import (
     ServiceEndpoint,
     count_failures,
@@ -30,6 +30,7 @@ from node.health.calls import LEAKS, STATUS, DaemonStatus, DiskSpace
 from node.health.metrics import format_metrics
 from node.log import EventLog
 from node.network_spec.membership import no_network_error
+from node.runtime.supervisor import TaskSupervisor
 from node.sessions import summaries
 from node.sessions.calls import ANCHORS, SESSIONS, AnchorList, AnchorsArguments
 from node.sessions.deletions.api import DeletionApi
@@ -38,14 +39,13 @@ from node.sessions.deletions.retention import Retention
 from node.sessions.deletions.worker import enforce_retention
 from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import OpenHome
-from node.sessions.open_sessions import OpenSessions
-from node.sessions.progress import SessionProgress
+from node.sessions.recording.open_sessions import OpenSessions
 from node.sessions.records import HOLDS, load_open
-from node.sessions.replication_status import ReplicationTally
+from node.sessions.replicas.progress import SessionProgress
+from node.sessions.replicas.replication_status import ReplicationTally
 from node.sharing.desktop_api import DesktopApi
-from node.sharing.link_onion import LinkApi
-from node.store.replicas import ReplicaFiles
-from node.supervisor import TaskSupervisor
+from node.sharing.links.link_onion import LinkApi
+from node.store.chunks.replicas import ReplicaFiles
 from node.tor.interface import Tor
 from node.web.process import WebProcess
 from pipeline.clock import wall_ms

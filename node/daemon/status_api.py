@@ -13,7 +13,6 @@ from consensus.ids import Network, NodeId, SessionId
 from node.alerts.state import load_health_state
 from node.chain.follower import Chain
 from node.chain.jsonrpc.server import RpcServer
-from node.config import Home
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.daemon.chain_status import chain_status, credit_breakdown, session_storage
@@ -34,6 +33,7 @@ from node.health.calls import (
     TrafficStatus,
 )
 from node.health.metrics import format_metrics
+from node.home.data_directory import Home
 from node.net.host import Host
 from node.net.multiaddrs import format_multiaddr
 from node.net.presence import Presence
@@ -44,6 +44,7 @@ from node.network_spec.calls import EXPLAIN, CreditBreakdown, ExplainArguments
 from node.network_spec.network_file import NetworkTerms
 from node.overlay.feeds.entries import LogName
 from node.overlay.peer import Peer
+from node.runtime.supervisor import TaskSupervisor
 from node.sessions.calls import (
     ANCHORS,
     CHAIN_SESSIONS,
@@ -56,13 +57,12 @@ from node.sessions.calls import (
     SessionRows,
     SessionsArguments,
 )
-from node.sessions.lifecycle import SessionLifecycle
 from node.sessions.onchain.anchoring import ABANDONED_HOURS, SessionAnchorer, anchored_session_json
-from node.sessions.progress import SessionProgress
+from node.sessions.recording.lifecycle import SessionLifecycle
+from node.sessions.replicas.progress import SessionProgress
 from node.sessions.replicas.quota import StorageAdvertiser
 from node.sessions.services import StorageServices
-from node.store.replicas import ReplicaFiles
-from node.supervisor import TaskSupervisor
+from node.store.chunks.replicas import ReplicaFiles
 from node.tor.interface import Tor
 
 

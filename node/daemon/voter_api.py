@@ -16,6 +16,7 @@ from node.control.server import ControlServer, Request
 from node.daemon.context import DaemonContext
 from node.daemon.voter_status import ROLES, endorsers, finality_status, is_admitted, last_traces, role_of
 from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.home.peer_names import ID_DIGITS
 from node.net.contacts import read_contacts
 from node.network_spec.calls import (
     ENDORSE,
@@ -27,7 +28,6 @@ from node.network_spec.calls import (
     MemberRow,
 )
 from node.overlay.consensus.agreement import Endorsed
-from node.peer_names import ID_DIGITS
 
 _REFUSALS: Final = {
     Reason.NO_ENDORSEMENTS: (

@@ -19,13 +19,13 @@ import trio
 
 from node.chain.jsonrpc.server import RpcServer
 from node.daemon import host_events
-from node.daemon.chain_features import AnchoringFeature, ChainFeature, RpcFeature
-from node.daemon.contacts_feature import ContactsFeature
 from node.daemon.context import DaemonContext, Rows, SupervisedTasks
-from node.daemon.network_features import OnionFeature, PeerFeature, PresenceFeature, WebFeature
-from node.daemon.payout_features import PayoutFeature, TronFeature, register_tron_calls
-from node.daemon.payout_request_feature import PayoutRequestFeature
-from node.daemon.session_features import DeletionFeature, ReplicaFeature, SessionFeature
+from node.daemon.features.chain_features import AnchoringFeature, ChainFeature, RpcFeature
+from node.daemon.features.contacts_feature import ContactsFeature
+from node.daemon.features.network_features import OnionFeature, PeerFeature, PresenceFeature, WebFeature
+from node.daemon.features.payout_features import PayoutFeature, TronFeature, register_tron_calls
+from node.daemon.features.payout_request_feature import PayoutRequestFeature
+from node.daemon.features.session_features import DeletionFeature, ReplicaFeature, SessionFeature
 from node.daemon.status_api import StatusApi
 from node.log import EventLog
 from node.net.addresses import AddressBook
@@ -33,9 +33,9 @@ from node.net.host import TABLES, load
 from node.net.swarm import Swarm
 from node.network_spec.adoption import StoredChain
 from node.network_spec.network_file import NetworkTerms, payouts_of
-from node.payouts.stage_change import apply_stages
+from node.payouts.stages.stage_change import apply_stages
+from node.runtime.supervisor import TaskSupervisor
 from node.sessions.open_home import OpenHome
-from node.supervisor import TaskSupervisor
 from node.tor.interface import Tor
 from node.tor.rotation import RotatingOnion
 from node.web.process import WebProcess

@@ -12,9 +12,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from node import ownership
 from node.alerts.findings import Finding
-from node.config import Home
+from node.home import ownership
+from node.home.data_directory import Home
 
 _TABLES: Final = ("tcp", "tcp6", "udp", "udp6", "raw", "raw6")
 _LISTEN: Final = 0x0A

@@ -6,17 +6,17 @@ from itertools import islice
 from typing import Final
 
 from consensus.records import unpack
-from node import mounts
 from node.admin_log.files import LogFiles
 from node.alerts.findings import Finding
 from node.appliance import recovery
 from node.backup.last_run import incomplete_warning, load_backup_status, overdue_warning
-from node.config import Home
 from node.console import format_count, size
 from node.exits import CommandError, reason
+from node.home import mounts
+from node.home.data_directory import Home
 from node.sessions.deletions.queries import DUE, orphan_totals
-from node.sessions.key_restore_test import key_test_advice, load_key_test
-from node.sessions.missing_keys import KEYS_MISSING, is_missing_keys
+from node.sessions.keys.key_restore_test import key_test_advice, load_key_test
+from node.sessions.keys.missing_keys import KEYS_MISSING, is_missing_keys
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import newest
 from node.store.compaction import should_compact

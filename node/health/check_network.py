@@ -11,12 +11,12 @@ from pathlib import Path
 from typing import Final
 
 from node.alerts.findings import Finding
-from node.config import Home
 from node.exits import CommandError
+from node.home.data_directory import Home
+from node.home.settings import Config
 from node.net.endpoints import BadEndpointError, Endpoint, format_endpoint, parse_endpoint
 from node.network_spec.membership import carrier_of, joined_network
 from node.network_spec.network_file import Carrier
-from node.settings import Config
 from node.tor.bridges import NoTransportError, torrc_of
 from node.tor.interface import SYSTEM_SOCKS, TorOutdatedError, ensure_version, is_private
 from node.transport_setup import read_extra_torrc

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import trio
 
 from node.alerts.findings import Finding
-from node.config import Home, pipewire_socket, session_bus
+from node.home.data_directory import Home, pipewire_socket, session_bus
 from node.portal_access import token_file
 from pipeline.session import cause
 from pipeline.sources.portal.bus import PortalError, open_bus

@@ -15,12 +15,12 @@ from typing import Final
 
 from node.alerts.findings import Check, Finding
 from node.appliance import service
-from node.config import Home, display
 from node.console import format_time, size
 from node.exits import CommandError
+from node.home.data_directory import Home, display
 from node.network_spec.membership import joined_network
-from node.store.files import ChunkFiles
-from node.store.replicas import ReplicaFiles
+from node.store.chunks.files import ChunkFiles
+from node.store.chunks.replicas import ReplicaFiles
 
 QUOTA_GB_MAX: Final = 50
 """The most disk space that is offered to other nodes by default."""

@@ -5,7 +5,6 @@ from contextlib import suppress
 
 from node.alerts.findings import DUPLICATE_IDENTITY, Check, Finding
 from node.appliance import firewall
-from node.config import Home
 from node.console import size
 from node.control.client import PATIENCE_S, DaemonStartingError, NoDaemonError, ask, connect, peer_pid
 from node.exits import CommandError, reason
@@ -15,6 +14,7 @@ from node.health.calls import LEAKS, STATUS, DaemonStatus, TorSummary
 from node.health.clock_status import describe_clock, is_clock_suspect
 from node.health.finality import adoption_findings, finality_findings
 from node.health.isolation import ISOLATED, reaches_no_member
+from node.home.data_directory import Home
 from node.net.traffic import REMEDY as TRAFFIC_REMEDY
 from node.updates.status import updates
 

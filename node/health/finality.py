@@ -10,15 +10,15 @@ from typing import Final
 from consensus.blocks.finality import quorum_overlap, quorum_size
 from consensus.params import RULES_1
 from node.alerts.findings import Finding
-from node.config import Home
 from node.console import format_count, format_time
 from node.exits import CommandError
 from node.health.calls import DaemonStatus
 from node.health.isolation import ISOLATED
+from node.home.data_directory import Home
+from node.home.peer_names import ID_DIGITS
 from node.network_spec.calls import FinalityStatus
 from node.network_spec.membership import joined_network
 from node.network_spec.timeline import era_start
-from node.peer_names import ID_DIGITS
 
 _NAMED: Final = 5
 _SINGLE: Final = "only one voter: it should admit two members with `lucid-node network admit ID ID`"

@@ -1,11 +1,11 @@
 """Advice for the actions that need something to become final: `export` and `checkpoint save`."""
 
-from node.config import Home
 from node.control.client import NoDaemonError, ask
 from node.exits import CommandError
 from node.health.calls import STATUS
 from node.health.finality import describe_wait, is_waiting
 from node.health.isolation import ISOLATED, reaches_no_member
+from node.home.data_directory import Home
 
 
 def finality_obstacle(home: Home) -> str | None:

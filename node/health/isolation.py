@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from node.config import Home
 from node.exits import CommandError
 from node.health.calls import DaemonStatus
+from node.home.data_directory import Home
 from node.net.contacts import read_contacts
 from node.network_spec.membership import joined_network
 

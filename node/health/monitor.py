@@ -31,7 +31,6 @@ from node.alerts.findings import Check, Finding
 from node.alerts.rules import BLIND_MS, DAY_MS, evaluate_rules
 from node.alerts.state import HealthState, load_health_state, store_health_state
 from node.alerts.weekly_report import WEEKLY, report
-from node.config import Home
 from node.console import format_count, format_time, size, span
 from node.control.client import PATIENCE_S, connect, peer_pid
 from node.exits import DONE, UNAVAILABLE, CommandError, UnavailableError
@@ -43,6 +42,7 @@ from node.health.history import Measures, record_sample
 from node.health.isolation import reaches_no_member
 from node.health.report_data import collect_report_data
 from node.health.status import NodeStatus, RunningStatus, status_of
+from node.home.data_directory import Home
 from node.log import EventLog
 from node.net.leaks import forbid_leaks
 from node.network_spec.membership import joined_network
@@ -52,7 +52,7 @@ from node.sessions import summaries
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import HOLDS, RowSource, load, newest, opened_at
 from node.sessions.summaries import Summary, read_row
-from node.store.files import ChunkFiles
+from node.store.chunks.files import ChunkFiles
 from node.store.reading import has_store
 from node.transport_setup import onion_socks_endpoint
 from node.updates.status import updates

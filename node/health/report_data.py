@@ -12,15 +12,15 @@ from node.alerts.anomalies import PastSession
 from node.alerts.rules import DAY_MS, RULES
 from node.alerts.state import load_health_state
 from node.alerts.weekly_report import NodeWeek
-from node.config import Home
 from node.control.client import ask
 from node.exits import CommandError
 from node.health.status import status_of
+from node.home.data_directory import Home
 from node.network_spec.membership import joined_network
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import newest
 from node.sessions.replicas.placement import stored_replication
-from node.sessions.tiers import chunks_of
+from node.sessions.storage.tiers import chunks_of
 from node.store.reading import has_store
 
 _BEYOND_THE_HEAD: Final = 1 << 62

@@ -5,24 +5,24 @@ from typing import Literal, TypedDict, cast
 
 from node.alerts.state import load_health_state
 from node.backup.last_run import load_backup_status, overdue_warning
-from node.config import Home
 from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, ask
 from node.health.calls import STATUS, DaemonStatus, DiskSpace, ReplicaCounts
+from node.home.data_directory import Home
 from node.network_spec.membership import joined_network, ledger_mode_of
 from node.network_spec.stage_revisions import LedgerSpan, ledger_spans
 from node.overlay.replicas import custody_index
-from node.payouts.send_problems import read_problems
+from node.payouts.batches.send_problems import read_problems
 from node.sessions.calls import ReplicationSummary, SessionRow
 from node.sessions.deletions.queries import DUE, adjust_for_deletion, deletion_of, orphan_totals
 from node.sessions.index.catalog_rows import needs_other_keys
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import newest as summaries
 from node.sessions.replicas.placement import NEWEST, stored_replication
-from node.sessions.replication_status import ReplicationTally, read_totals
-from node.sessions.tiers import chunks_of
+from node.sessions.replicas.replication_status import ReplicationTally, read_totals
+from node.sessions.storage.tiers import chunks_of
+from node.store.chunks.replicas import ReplicaFiles
 from node.store.integrity import DATA, is_behind
 from node.store.reading import has_store
-from node.store.replicas import ReplicaFiles
 from pipeline.clock import wall_ms
 
 
@@ -166,7 +166,7 @@ def _payouts(home: Home) -> _WaitingPayouts:
     """Return the payout periods whose payment batches are waiting for KYC approval or for signatures."""
     if not any(home.inbox.glob("*")):
         return {"payouts_unattested": [], "payouts_unsigned": []}
-    from node.payouts.inbox import (
+    from node.payouts.batches.inbox import (
         incomplete_periods,  # imported late: it is slower to load than the rest of this module
     )
 

@@ -4,11 +4,11 @@ from dataclasses import dataclass
 
 import trio
 
-from node.config import Home
 from node.control.client import answers
+from node.home.data_directory import Home
 from node.sessions.read_home import open_for_reading
-from node.sessions.store_location import StoreMove, pending_move, problem
-from node.sessions.tiers import chunks_of
+from node.sessions.storage.store_location import StoreMove, pending_move, problem
+from node.sessions.storage.tiers import chunks_of
 from node.store.integrity import RECOVER_HINT, is_behind
 from node.store.reading import has_store
 

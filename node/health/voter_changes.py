@@ -6,8 +6,8 @@ from consensus.params import RULES_1
 from node.console import format_count, format_time
 from node.exits import CheckFailedError
 from node.health.finality import describe_tolerance, tolerance
+from node.home.peer_names import ID_DIGITS
 from node.network_spec.calls import MemberList, MemberRow
-from node.peer_names import ID_DIGITS
 
 
 def endorsement_warnings(facts: MemberList, rows: Sequence[MemberRow], *, admit: bool) -> tuple[list[str], bool]:

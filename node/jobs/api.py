@@ -9,9 +9,9 @@ from typing import Final
 
 import trio
 
-from node.config import Home
 from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UnavailableError, reason
+from node.home.data_directory import Home
 from node.jobs.calls import START_JOB, StartJobResult
 from node.jobs.directory import new_job, stored_jobs
 from node.jobs.options import RECORD

@@ -18,8 +18,8 @@ from typing import Final
 
 from node.control.client import ask
 from node.exits import CommandError, UnavailableError, UsageError
-from node.file_lock import file_lock
-from node.sessions.journal_lock import LOCK_FILE, is_recording
+from node.files.file_lock import file_lock
+from node.sessions.recording.journal_lock import LOCK_FILE, is_recording
 from pipeline import durable
 from pipeline.clock import wall_ms
 

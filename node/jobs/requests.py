@@ -5,14 +5,14 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from node.config import display, is_wayland, notify_socket
 from node.exits import UnavailableError, UsageError
+from node.home.data_directory import display, is_wayland, notify_socket
 from node.jobs.options import CONNECT, RECORD, SHARE, JobOption, options_of
 from node.sessions.recording.request import PICK_WINDOW, RecordRequest
 from node.sharing.guest.request import ConnectRequest, read_target
 from node.sharing.host.request import ShareRequest
 from node.sharing.invitation import Invitation
-from node.sharing.link import Link
+from node.sharing.links.link import Link
 from node.value_parsers import line
 from pipeline.proofs.rights import Right
 

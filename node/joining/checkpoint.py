@@ -24,17 +24,17 @@ from consensus.signing import verify_as_is
 from node.chain.execution.accounts import adopt, values
 from node.chain.execution.index import HEAD
 from node.chain.execution.rows import ChainRows, MemoryRows
-from node.config import Home
 from node.console import format_time
 from node.exits import CheckFailedError, UnavailableError, UsageError
-from node.input_files import read_input
+from node.files.input_files import read_input
+from node.files.output_files import output
+from node.home.data_directory import Home
 from node.network_spec.consensus_rules import law_of
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import NetworkTerms
 from node.network_spec.timeline import calendar_of
-from node.output_files import output
 from node.sessions.read_home import open_for_reading
-from node.sessions.store_location import engine
+from node.sessions.storage.store_location import engine
 from node.store import Delete, Put, StoreBusyError
 from node.store.chainrows import open_rows, read_rows
 

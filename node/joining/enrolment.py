@@ -9,8 +9,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from consensus.ids import NodeId
-from node.config import Home
 from node.exits import CommandError, UnavailableError, UsageError, reason
+from node.home.data_directory import Home
 from node.net.contacts import MemberContact, read_contacts, with_invited, write_contacts
 from node.network_spec.description import text_of
 from node.network_spec.membership import carrier_of, joined_network, save_network_file

@@ -11,9 +11,9 @@ import trio
 
 from consensus.encoding import MalformedError
 from node.command_tor import open_command_tor
-from node.config import Home
 from node.exits import UnavailableError, UsageError
-from node.input_files import read_input
+from node.files.input_files import read_input
+from node.home.data_directory import Home
 from node.joining.enrolment import FoundNetwork
 from node.joining.link import JoinLink, has_link, is_usable, read_link
 from node.joining.welcome import EXCHANGE_S, Welcome, request_welcome

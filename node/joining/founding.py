@@ -7,10 +7,11 @@ import trio
 from consensus.ids import NodeId
 from consensus.params import RULES_2, LeaderRule
 from consensus.signing import KeyPair
-from node.config import Home
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import UsageError
+from node.home.data_directory import Home
+from node.home.settings_file import parse_setting
 from node.joining.enrolment import FoundNetwork, join_network
 from node.network_spec.calls import CREATE_NETWORK, CreateNetworkArguments
 from node.network_spec.membership import sign_terms
@@ -24,7 +25,6 @@ from node.network_spec.network_file import (
     NetworkTerms,
     Timing,
 )
-from node.settings_file import parse_setting
 from node.transport_setup import own_address
 from node.wallet.eras import reset_for_new_network
 from pipeline.clock import wall_ms

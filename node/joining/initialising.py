@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from node.config import Home
+from node.home.data_directory import Home
 from node.joining.enrolment import FoundNetwork, remember_members
 from node.network_spec.membership import carrier_of, save_network_file
 from node.wallet.new_home import creating_home

@@ -1,7 +1,7 @@
 """Creating an invitation to the network of which this node is a member."""
 
-from node.config import Home
 from node.exits import UsageError
+from node.home.data_directory import Home
 from node.joining.link import MEMBERS_MAX, NETWORK_BYTES, JoinLink, is_usable
 from node.net.contacts import read_contacts, with_invited
 from node.net.multiaddrs import encode_multiaddr

@@ -10,13 +10,13 @@ import trio
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from consensus.records import pack, unpack
-from node.config import Home
 from node.exits import UnavailableError, UsageError
-from node.input_files import read_input
+from node.files.input_files import read_input
+from node.files.output_files import output
+from node.home.data_directory import Home
 from node.joining.enrolment import FoundNetwork
 from node.network_spec.membership import load
 from node.network_spec.network_file import open_terms
-from node.output_files import output
 from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import open_for_writing
 from node.store.index import NAME_MAX

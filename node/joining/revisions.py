@@ -9,16 +9,16 @@ from typing import TYPE_CHECKING, Final
 from consensus.ids import Millis
 from consensus.params import RULES_1
 from consensus.signing import KeyPair
-from node.config import Home
 from node.console import format_time, shell_word
 from node.exits import CheckFailedError, UsageError
+from node.files.output_files import output
+from node.home.data_directory import Home
+from node.home.peer_names import ID_DIGITS
 from node.joining.enrolment import FoundNetwork, remember_members
 from node.network_spec.membership import joined_network, save_network_file, sign_terms
 from node.network_spec.network_file import BootstrapNode, NetworkTerms, newer, stages_of
 from node.network_spec.stage_revisions import check_keeps_stages
 from node.network_spec.timeline import calendar_of, era_start
-from node.output_files import output
-from node.peer_names import ID_DIGITS
 from pipeline.clock import wall_ms
 
 if TYPE_CHECKING:

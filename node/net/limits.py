@@ -12,7 +12,7 @@ from node.overlay.consensus import agreement, clocks, witness_frames
 from node.overlay.feeds import reconcile_frames
 from node.overlay.kademlia import wire as kad_wire
 from node.overlay.machine import Channel
-from node.overlay.replicas import replica_frames
+from node.overlay.replica_protocol import replica_frames
 
 FRAME_BYTES_MAX: Final = {
     Channel.GOSSIP: wire.RPC_LIMITS.frame_bytes_max,

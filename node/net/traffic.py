@@ -15,7 +15,7 @@ import trio
 
 from node.log import EventLog
 from node.overlay.expected_traffic import MONTH_MS
-from node.overlay.replicas.limits import Shedding
+from node.overlay.replica_protocol.limits import Shedding
 from pipeline import durable
 
 POLL_S: Final = 5

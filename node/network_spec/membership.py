@@ -5,9 +5,10 @@ from pathlib import Path
 from consensus.encoding import MalformedError
 from consensus.ids import NO_NETWORK, Network
 from consensus.signing import KeyPair
-from node.config import Home
 from node.exits import UnavailableError, UsageError
-from node.input_files import read_input
+from node.files.input_files import read_input
+from node.home.data_directory import Home
+from node.home.settings import AUTO
 from node.network_spec.network_file import (
     FILE_CHARACTERS_MAX,
     Carrier,
@@ -19,7 +20,6 @@ from node.network_spec.network_file import (
     seal_terms,
 )
 from node.network_spec.payout_config import LedgerMode, Payouts, ledger_mode
-from node.settings import AUTO
 from node.value_parsers import decode_text
 from pipeline import durable
 from pipeline.clock import wall_ms

@@ -29,7 +29,7 @@ class Payouts:
     kyc_router: Annotated[Address, Size(20)]
     """The KYC router, which pays node operators."""
     compliance: Annotated[Address, Size(20)]
-    """The KYC router's first compliance key. The treasury can replace it (node/payouts/router_keys.py)."""
+    """The KYC router's first compliance key. The treasury can replace it (node/payouts/multisig/router_keys.py)."""
     signers: Annotated[tuple[Annotated[Address, Size(20)], ...], Most(3)]
     """The three initial signers, until a vote replaces them in the chain's SignerRegistry."""
     first_month: int

@@ -3,7 +3,7 @@
 from consensus.calendar import Timeline
 from consensus.ids import Millis
 from node.network_spec.network_file import NetworkTerms
-from node.overlay.replicas.limits import ReplicateLimits
+from node.overlay.replica_protocol.limits import ReplicateLimits
 
 
 def calendar_of(terms: NetworkTerms) -> Timeline:

@@ -8,8 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, Protocol
 
-from node import mounts
 from node.exits import UnavailableError, UsageError, reason
+from node.home import mounts
 from node.net.endpoints import Endpoint
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
 from pipeline import durable

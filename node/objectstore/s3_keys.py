@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 
 from node import value_parsers
 from node.exits import UsageError
-from node.input_files import read_input
+from node.files.input_files import read_input
 
 KEYS_FILE_BYTES_MAX: Final = 1 << 16
 _NAMES: Final = {

@@ -16,8 +16,9 @@ from consensus.params import WITNESSES
 from consensus.replicas.deposits import DEPOSIT_BYTES_MAX, RECEIPT_BYTES_MAX, Segment, segment_count
 from consensus.replicas.placement import REPLICAS
 from node.overlay.consensus import witness_frames as witness
-from node.overlay.replicas import replica_frames, sampling
-from node.overlay.replicas.limits import ReplicateLimits
+from node.overlay.replica_protocol import replica_frames
+from node.overlay.replica_protocol.limits import ReplicateLimits
+from node.overlay.replicas import sampling
 
 CHUNK_BYTES: Final = 12_000_000
 """The size of a typical sealed chunk."""

@@ -60,8 +60,8 @@ from node.overlay.pubsub import topics
 from node.overlay.pubsub.gossip import Gossip
 from node.overlay.pubsub.scoring import AuthorLimits, ScoreLimits
 from node.overlay.pubsub.topics import GossipLimits, Graylisted, Introduced
-from node.overlay.replicas.host_messages import SegmentsRead
-from node.overlay.replicas.limits import ReplicateLimits, Shedding
+from node.overlay.replica_protocol.host_messages import SegmentsRead
+from node.overlay.replica_protocol.limits import ReplicateLimits, Shedding
 from node.overlay.replicas.replicate import ORDERS, Replicator
 from node.overlay.rows import RowAccess
 

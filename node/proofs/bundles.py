@@ -6,16 +6,16 @@ from functools import partial
 from typing import Final
 
 from consensus.ids import Digest, SessionId
-from node.config import Home
 from node.exits import CheckFailedError, UnavailableError
 from node.health.finality_advice import finality_obstacle
+from node.home.data_directory import Home
 from node.sessions.deletions.queries import DELETIONS
+from node.sessions.export.proof_bundle import bundle, bundle_size, check_records, intact_chunk
 from node.sessions.local import LocalSessions
 from node.sessions.onchain.verdict import anchors_of
-from node.sessions.proof_bundle import bundle, bundle_size, check_records, intact_chunk
 from node.sessions.read_home import closed_session, open_for_reading, resolve_session
 from node.sessions.records import SessionRecords
-from node.sessions.repair_client import repair_session
+from node.sessions.replicas.repair_client import repair_session
 from pipeline.proofs.archive import OPTIONAL_FILES
 
 _WAIT_ADVICE: Final = "export it again in an epoch or two (an epoch is one hour on mainnet)"

@@ -7,13 +7,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
 from consensus.ids import Digest, SessionId
-from node.config import Home
 from node.exits import UsageError
-from node.output_files import output
+from node.files.output_files import output
+from node.home.data_directory import Home
 from node.proofs.bundles import BundleWarnings, prepare_bundle
 from node.proofs.progress import StageProgress, no_progress
+from node.sessions.export.proof_page import fits_in_page, page_beside, page_with
 from node.sessions.onchain.verdict import first_voters
-from node.sessions.proof_page import fits_in_page, page_beside, page_with
 from pipeline.proofs.manifest import Opening
 
 if TYPE_CHECKING:
@@ -138,7 +138,7 @@ def _handover(home: Home, request: ExportRequest, opening: Opening, secrets: "Se
     """Encrypt the session's secret for its recipients. Raise UsageError if there is no acceptable passphrase."""
     from node.wallet.handover import own_session_secret, passphrase_handover, to_identity
     from node.wallet.passphrases import new_passphrase, refuse_vault_passphrase, unlock
-    from pipeline.proofs.handover import RECIPIENTS_MAX, Handover, sign_handover
+    from pipeline.proofs.handover_record import RECIPIENTS_MAX, Handover, sign_handover
 
     if not (request.recipients or request.playable_passphrase_file or sys.stdin.isatty()):
         raise UsageError(

@@ -9,15 +9,15 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
-from node.config import Home
 from node.exits import CheckFailedError, UnavailableError, UsageError, reason
-from node.input_files import open_input
-from node.output_files import output
+from node.files.input_files import open_input
+from node.files.output_files import output
+from node.home.data_directory import Home
 from node.proofs.inputs import check_bundle_exists, names_visit_file
 from node.proofs.progress import StageProgress, no_progress
 from node.proofs.recordings import open_recording
 from node.proofs.verify import VerifyRequest, verify_visit_file
-from node.sessions.playback import Recording
+from node.sessions.export.playback import Recording
 from pipeline.proofs.manifest import Chunk
 from pipeline.sealing.restore import DamagedChunkError
 from pipeline.stream import Stream

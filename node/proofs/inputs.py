@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from node.config import Home
 from node.exits import UnavailableError, reason
-from node.input_files import map_input, open_input
+from node.files.input_files import map_input, open_input
+from node.home.data_directory import Home
 from node.sessions.id_prefix import is_id_prefix
 from pipeline.proofs.archive import VERSION_NAME
 from pipeline.proofs.packaging import EMPTY_PAGE, Unpacked, name_beside, unpack_bundle

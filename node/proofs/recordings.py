@@ -4,17 +4,17 @@ import contextlib
 import os
 from functools import partial
 
-from node.config import Home
 from node.console import format_time
 from node.exits import CheckFailedError, UnavailableError
+from node.home.data_directory import Home
 from node.proofs.inputs import open_bundle_file, starts_as_bundle
 from node.sessions.deletions.queries import deletion_of
+from node.sessions.export.playback import Recording
+from node.sessions.export.verification import check_in_parallel
 from node.sessions.local import LocalSessions
-from node.sessions.playback import Recording
 from node.sessions.read_home import closed_session, open_for_reading, resolve_session
-from node.sessions.repair_client import repair_session
-from node.sessions.tiers import chunks_of
-from node.sessions.verification import check_in_parallel
+from node.sessions.replicas.repair_client import repair_session
+from node.sessions.storage.tiers import chunks_of
 from node.wallet.passphrases import passphrase_from_others, unlock
 from pipeline.proofs.archive import chunk_name, entries
 from pipeline.proofs.bundle import Verdict, verify_bundle

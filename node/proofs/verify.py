@@ -9,17 +9,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
 from consensus.ids import NodeId, SessionId
-from node import config
-from node.config import Home
 from node.exits import UnavailableError, UsageError
-from node.input_files import open_input
+from node.files.input_files import open_input
+from node.home import data_directory
+from node.home.data_directory import Home
 from node.network_spec.membership import load
 from node.proofs.inputs import OWN_LOG, check_bundle_exists, open_bundle_file, starts_as_bundle
 from node.proofs.progress import StageProgress, no_progress
+from node.sessions.export.verification import VerificationResult, verify_session_or_bundle
 from node.sessions.local import LocalSessions
 from node.sessions.onchain.voter_list import load_trusted_voters
 from node.sessions.read_home import open_for_reading, resolve_session
-from node.sessions.verification import VerificationResult, verify_session_or_bundle
 from pipeline.proofs.bundle import NO_SIGNER, Fault
 from pipeline.proofs.visit import verify_visit
 from pipeline.proofs.visit_verdict import VisitVerdict
@@ -143,7 +143,7 @@ def verify(request: VerifyRequest, home: Home | None = None, *, progress: StageP
 
     Damage is reported in the result. Raises CommandError if an input cannot be read or trusted.
     """
-    home = home or config.home(None)
+    home = home or data_directory.home(None)
     # Report a bad network or checkpoint file even if there are no anchors to check with it.
     network = load(Path(request.network))[1] if request.network else None
     if request.checkpoint:

@@ -9,7 +9,7 @@ import trio
 from consensus.ids import SessionId
 from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError, reason
-from node.peer_names import PeerNames
+from node.home.peer_names import PeerNames
 from node.search import calls
 from node.search.calls import ANNOTATION_KINDS, KINDS, PAGE, PAGE_MAX, SearchArguments, SearchResults, SessionHits
 from node.search.index_files import SearchIndexFiles

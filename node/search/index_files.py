@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from consensus.encoding import MalformedError, decode, encode
 from consensus.ids import SessionId
-from node.layout import SearchDirectory
+from node.home.layout import SearchDirectory
 from node.search.matching import GUEST_DIGITS, SearchQuery, fold, fold_recognised, gram_filter
 from node.store.index_entry import key_id
 from pipeline import durable

@@ -20,21 +20,21 @@ import trio
 from consensus.encoding import MalformedError
 from consensus.errors import LucidError
 from consensus.ids import SessionId
-from node.config import Home
 from node.console import clock
 from node.exits import DONE, UNAVAILABLE, CommandError, UnavailableError, reason
-from node.file_lock import open_lock, try_lock
+from node.files.file_lock import open_lock, try_lock
+from node.home.data_directory import Home
 from node.log import EventLog
 from node.net.leaks import forbid_leaks
 from node.net.nursery import bare_nursery
 from node.search.index_files import IndexedSession, SearchEntry, SearchIndexFiles, encode_part
 from node.search.ocr_check import ocr_problem
 from node.sessions.deletions.queries import DELETIONS
-from node.sessions.journal_lock import is_recording
-from node.sessions.playback import Recording
+from node.sessions.export.playback import Recording
 from node.sessions.read_home import closed_session, open_for_reading
+from node.sessions.recording.journal_lock import is_recording
 from node.sessions.records import sessions
-from node.sessions.tiers import chunks_of
+from node.sessions.storage.tiers import chunks_of
 from node.store.reading import has_store
 from node.wallet.vault import Secrets, open_vault
 from pipeline.child import Child, child

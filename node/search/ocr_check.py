@@ -7,8 +7,8 @@ from contextlib import suppress
 from typing import Final
 
 from node.alerts.findings import Finding
-from node.config import Home
 from node.exits import CommandError
+from node.home.data_directory import Home
 
 _PATIENCE_S: Final = 60
 

@@ -7,11 +7,11 @@ from typing import Final
 
 import trio
 
-from node.config import Home
 from node.control.client import memory_file
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import DONE, CommandError, UnavailableError, reason
+from node.home.data_directory import Home
 from node.log import EventLog
 from node.search import calls
 from node.search.calls import SearchIndexingArguments

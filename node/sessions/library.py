@@ -9,14 +9,20 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
 from node.admin_log.writer import AdminLog
 from node.exits import UnavailableError
-from node.layout import Journals, SearchDirectory
-from node.sessions.journal_lock import LOCK_FILE, is_recording
-from node.sessions.orphans import OrphanFile, find_orphans, import_metadata_archives, save_orphan_totals, sealed_of
+from node.home.layout import Journals, SearchDirectory
+from node.sessions.recording.journal_lock import LOCK_FILE, is_recording
+from node.sessions.recording.spool import has_spool, import_spool
 from node.sessions.records import SessionRecords, StoreLedger, load_open
-from node.sessions.spool import has_spool, import_spool
+from node.sessions.storage.orphans import (
+    OrphanFile,
+    find_orphans,
+    import_metadata_archives,
+    save_orphan_totals,
+    sealed_of,
+)
 from node.sessions.timestamps.files import TimestampFiles
 from node.store import Store
-from node.store.files import ChunkFiles
+from node.store.chunks.files import ChunkFiles
 from node.wallet.vault import Secrets
 from pipeline.proofs.manifest import Manifest
 from pipeline.sealing import recovery
@@ -24,7 +30,7 @@ from pipeline.sealing.participants import remove_session_files
 from pipeline.session import SessionStorage
 
 _LEFT = (LOCK_FILE, "wanted", "doing", "missing", "display")
-"""The files that a recorder keeps beside its journals (node/sessions/pause_control, node/sharing/takeover)."""
+"""The files that a recorder keeps beside its journals, for pauses and takeovers."""
 
 
 @dataclass(frozen=True, slots=True)

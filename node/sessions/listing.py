@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypedDict, cast
 from consensus.ids import Millis, SessionId
 from node.control.client import PATIENCE_S, DaemonUnresponsiveError, NoDaemonError, ask
 from node.exits import CommandError, UnavailableError
-from node.layout import Journals
+from node.home.layout import Journals
 from node.sessions.calls import (
     ANCHORS,
     AnchorsArguments,
@@ -26,13 +26,13 @@ from node.sessions.calls import (
 from node.sessions.deletions.queries import adjust_for_deletion, deletion_of
 from node.sessions.index import entry_view
 from node.sessions.index.lookup_client import annotations_of
-from node.sessions.journal_lock import is_recording
 from node.sessions.local import LocalSessions
 from node.sessions.read_home import open_for_reading
+from node.sessions.recording.journal_lock import is_recording
 from node.sessions.records import HOLDS, newest
 from node.sessions.replicas.placement import stored_replication
 from node.sessions.summaries import Summary
-from node.store.files import ChunkFiles
+from node.store.chunks.files import ChunkFiles
 from node.store.reading import Reader, has_store
 from pipeline.clock import wall_ms
 from pipeline.proofs.deletion import DeletionJson, deletion_to_json
@@ -328,7 +328,7 @@ def _candidates(
 
 def recorder_of(journals: Journals, session: str) -> str | None:
     """Return "recording" or "paused" for an open session, or None if it has no recorder or that reports no state."""
-    from node.sessions.pause_control import recorder_state
+    from node.sessions.recording.pause_control import recorder_state
 
     folder = journals.of(SessionId(bytes.fromhex(session)))
     return (is_recording(folder) and recorder_state(folder)) or None

@@ -5,11 +5,11 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from node.config import Home
-from node.layout import Journals, RecordPaths
-from node.sessions.tiers import chunks_of
+from node.home.data_directory import Home
+from node.home.layout import Journals, RecordPaths
+from node.sessions.storage.tiers import chunks_of
 from node.sessions.timestamps.files import TimestampFiles
-from node.store.tiers import TieredChunks
+from node.store.chunks.tiers import TieredChunks
 
 
 @dataclass(frozen=True, slots=True)

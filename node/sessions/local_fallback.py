@@ -4,10 +4,10 @@ import time
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final, TypeVar, cast
 
-from node.config import Home
 from node.control.client import DaemonStartingError, NoDaemonError, ask
 from node.control.declaration import DaemonCall
 from node.exits import UnavailableError
+from node.home.data_directory import Home
 from pipeline.clock import wall_ms
 
 if TYPE_CHECKING:

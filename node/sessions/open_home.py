@@ -7,17 +7,17 @@ from dataclasses import dataclass, field
 import trio
 
 from node.admin_log.writer import AdminLog
-from node.config import Home
-from node.sessions.journal_lock import is_recording
+from node.home.data_directory import Home
+from node.home.settings import Config
 from node.sessions.library import SessionLibrary, import_spools
+from node.sessions.recording.journal_lock import is_recording
 from node.sessions.records import held_files, summarise
-from node.sessions.store_location import engine
-from node.sessions.tiers import chunks_of
+from node.sessions.storage.store_location import engine
+from node.sessions.storage.tiers import chunks_of
 from node.sessions.timestamps.files import TimestampFiles
-from node.settings import Config
 from node.store import Store
+from node.store.chunks.files import ChunkFiles
 from node.store.disk_full import BallastStore
-from node.store.files import ChunkFiles
 from node.wallet.vault import Secrets
 
 

@@ -8,7 +8,7 @@ from itertools import takewhile
 from consensus.encoding import MalformedError
 from consensus.ids import SessionId
 from node.exits import CheckFailedError, NotFoundError, UnavailableError, UsageError
-from node.layout import RecordPaths
+from node.home.layout import RecordPaths
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.records import SessionRecords, load, newest
 from node.store.integrity import RECOVER_HINT, REDO, is_behind

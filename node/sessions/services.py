@@ -15,17 +15,17 @@ from node.sessions.index.catalog import Catalog
 from node.sessions.index.catalog_reader import CatalogReader
 from node.sessions.index.index_log import IndexLog
 from node.sessions.index.sync import IndexSync
-from node.sessions.lifecycle import SessionLifecycle
 from node.sessions.open_home import OpenHome
+from node.sessions.recording.lifecycle import SessionLifecycle
 from node.sessions.replicas.custodian import Custodian
 from node.sessions.replicas.download_audit import DownloadAudit
 from node.sessions.replicas.placement_seed import SeedSource
 from node.sessions.replicas.replication import Replication
+from node.sessions.replicas.restoration import RETRY_S, Restoration
 from node.sessions.replicas.restore import ReplicaFetcher
+from node.sessions.replicas.review import SessionReview
 from node.sessions.replicas.survey import Survey
-from node.sessions.restoration import RETRY_S, Restoration
-from node.sessions.review import SessionReview
-from node.store.replicas import ReplicaFiles
+from node.store.chunks.replicas import ReplicaFiles
 
 
 class StorageServices:

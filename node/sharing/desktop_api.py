@@ -15,11 +15,11 @@ from typing import Final, TypeVar
 import trio
 
 from consensus.ids import SessionId
-from node.config import Home
 from node.control.client import short_socket_path
 from node.control.declaration import DaemonCall, NoFields
 from node.control.server import ControlServer, Request
 from node.exits import CODES, CommandError, UnavailableError, UsageError
+from node.home.data_directory import Home
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sharing import calls
 from node.sharing.calls import DeskArguments, DeskResult, DesktopList, DesktopRow

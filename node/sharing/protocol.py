@@ -77,7 +77,7 @@ class SharingMessageKind(IntEnum):
     PICTURE = ord("x")
     """Owner: {size} of a copied image that the guest may download, or the limit as {most} if it is too large."""
     KEY = ord("K")
-    """Both: the handshake of a link (node.sharing.link_handshake). To the page of `connect LINK`: {code}."""
+    """Both: the handshake of a link (node.sharing.links.link_handshake). To the page of `connect LINK`: {code}."""
     # Optional features. Release 0.2.0 closes the connection on these, so each side sends only what the other offers.
     OPTIONS = ord("O")
     """Guest: the features from WELCOME whose messages it wants, as a JSON list."""

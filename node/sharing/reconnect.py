@@ -27,8 +27,8 @@ from consensus.records import pack, unpack
 from consensus.signing import KeyPair, verify
 from node.console import format_time
 from node.exits import CheckFailedError, UnavailableError
-from node.sharing.entrance import HELLO_S
-from node.sharing.guests import GuestRefusedError
+from node.sharing.connections.entrance import HELLO_S
+from node.sharing.connections.guests import GuestRefusedError
 from node.sharing.invitation import Invitation, read
 from node.sharing.protocol import (
     GUEST_BYTES_MAX,

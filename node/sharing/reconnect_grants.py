@@ -16,7 +16,7 @@ from consensus.ids import Digest, Millis, Network, NodeId, SessionId
 from consensus.records import Most, Size, pack, unpack
 from consensus.signing import digest, verify
 from node.exits import UsageError
-from node.file_lock import file_lock
+from node.files.file_lock import file_lock
 from pipeline import durable
 from pipeline.proofs.manifest import Role
 

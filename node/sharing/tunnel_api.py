@@ -18,14 +18,14 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, Network, NodeId, SessionId
 from consensus.records import pack, unpack
 from consensus.signing import KeyPair
-from node.config import Home
 from node.control.client import short_socket_path
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.home.data_directory import Home
 from node.net.addresses import AddressBook
 from node.net.swarm import PeerRejectedError, PeerStream, PeerUnreachableError, Swarm
-from node.sessions.journal_lock import is_recording
+from node.sessions.recording.journal_lock import is_recording
 from node.sharing import calls
 from node.sharing.calls import AgreeArguments, ConsentArguments, NodeSignature, SeenArguments, VisitArguments
 from node.sharing.desktop_api import DesktopApi

@@ -17,7 +17,7 @@ from blake3 import blake3
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, Network, NodeId, SessionId
 from consensus.records import pack, unpack
-from node.sessions.playback import Recording
+from node.sessions.export.playback import Recording
 from pipeline.proofs.delivery import ReceiptClaim, SeenFrames, ViewReceipt
 from pipeline.proofs.manifest import Opening
 from pipeline.stream import Stream

@@ -3,7 +3,7 @@
 A record is opaque bytes under a table and a key. A key is a tuple, whose order `node.store.rows` defines. There are no
 queries: a secondary index is a second table, written in the same commit. Preconditions on the changes of a commit take
 the place of transactions, so that the engine can be replaced without affecting its users (docs/architecture.md).
-`node.store.memory` is an in-memory `Store` that passes the same tests.
+`node.testbed.doubles.memory_store` is an in-memory `Store` that passes the same tests.
 """
 
 from collections.abc import AsyncIterator, Collection, Iterator, Sequence

@@ -13,7 +13,7 @@ from typing import Final
 
 import lmdb
 
-from node.file_lock import open_lock, try_lock_first_byte
+from node.files.file_lock import open_lock, try_lock_first_byte
 from node.store.integrity import DATA, is_truncated
 from node.store.reading import free_bytes
 from pipeline.durable import sync

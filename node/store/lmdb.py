@@ -24,7 +24,7 @@ from typing import Final, Self, TypeVar
 import lmdb
 import trio
 
-from node.file_lock import open_lock, try_lock
+from node.files.file_lock import open_lock, try_lock
 from node.store import CommitConflictError, Delete, Key, Put, StoreBusyError
 from node.store.compaction import compact_store
 from node.store.counts import SEQUENCE, count_rows, recount, store_counts, stored_counts, total_rows, write_row

@@ -15,11 +15,11 @@ from typing import Any, Final
 import trio
 
 from consensus.ids import NodeId
-from node.config import Home
 from node.console import Console, clock
 from node.control.client import NoDaemonError
 from node.exits import CommandError, UnavailableError, UsageError
 from node.health.calls import STATUS, DaemonStatus
+from node.home.data_directory import Home
 from node.net.nursery import run_concurrently
 from node.network_spec.calls import MEMBERS
 from node.network_spec.network_file import Carrier

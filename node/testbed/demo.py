@@ -25,12 +25,12 @@ from typing import Any, Final
 import trio
 
 from consensus.ids import SessionId
-from node import entrypoint as program
-from node.config import Home, demo_source, display
 from node.console import Console, clock, size
 from node.control.client import NoDaemonError
 from node.exits import DONE, NO, CommandError, UnavailableError, UsageError
+from node.home.data_directory import Home, demo_source, display
 from node.network_spec.network_file import Carrier
+from node.runtime import entrypoint as program
 from node.sessions.calls import ANCHORS
 from node.sessions.records import load
 from node.store.reading import has_store, read_only

@@ -22,10 +22,10 @@ from typing import Final
 from consensus.ids import Millis, NodeId
 from consensus.params import RULES_2, LeaderRule
 from consensus.signing import KeyPair
-from node.config import Home
 from node.control.client import NoDaemonError
 from node.exits import CommandError, UnavailableError, UsageError
 from node.health.calls import STATUS, DaemonStatus
+from node.home.data_directory import Home
 from node.network_spec.membership import load
 from node.network_spec.network_file import (
     TIMINGS,
@@ -39,7 +39,7 @@ from node.network_spec.network_file import (
     write_file,
 )
 from node.testbed.cli_runner import ask_in_thread
-from node.tor.network import NoTorNetworkError, tor_network
+from node.testbed.tor_network import NoTorNetworkError, tor_network
 from node.transport_setup import own_address
 from node.wallet.vault import Secrets, open_vault, seal_vault
 from pipeline import durable

@@ -12,7 +12,7 @@ from node.exits import UnavailableError
 from node.log import EventLog
 from node.secp256k1 import address_of, sign_digest
 from node.store import Key
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
 from node.tron import routers
 from node.tron.outbox import TronOutbox
 from node.tron.responses import OutcomeState

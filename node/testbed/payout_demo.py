@@ -25,7 +25,6 @@ import trio
 
 from consensus.ids import Address
 from consensus.rewards.revenue import USDT
-from node import entrypoint as program
 from node.accounts.calls import REWARDS, RewardsArguments
 from node.console import Console, Progress, clock
 from node.control.client import ask
@@ -35,12 +34,13 @@ from node.net.nursery import run_concurrently
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import Carrier, Timing, payouts_of
 from node.payouts.calls import PAYOUTS, PAYROLL, PayrollArguments
-from node.sandbox.blocks import MAINNET_HEIGHT
-from node.sandbox.process import RunningFront, RunningSandbox, sandbox
+from node.runtime import entrypoint as program
 from node.testbed.cli_runner import ask_in_thread, run_command
 from node.testbed.demo import RUN
 from node.testbed.devnet import POLL_S, Devnet, create_nodes, devnet, run_daemon
 from node.testbed.faucet import Faucet, open_faucet
+from node.testbed.sandbox.blocks import MAINNET_HEIGHT
+from node.testbed.sandbox.process import RunningFront, RunningSandbox, sandbox
 from node.tron.addresses import format_address
 from node.tron.transactions import (
     TrxTransfer,

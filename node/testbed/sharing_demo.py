@@ -20,17 +20,17 @@ from typing import Final
 
 import trio
 
-from node import entrypoint
-from node.config import Home, display
 from node.console import Console
 from node.exits import DONE, UnavailableError
+from node.home.data_directory import Home, display
 from node.network_spec.network_file import Carrier
-from node.sharing.link import is_link
+from node.runtime import entrypoint
+from node.sharing.links.link import is_link
 from node.testbed.cli_runner import command
 from node.testbed.demo import RUN
 from node.testbed.devnet import POLL_S, devnet
 from node.testbed.tor_browser import browser_command
-from node.tor.network import tor_network
+from node.testbed.tor_network import tor_network
 from pipeline.child import child
 from pipeline.session import cause
 from pipeline.sources.desktop import NoDisplayError, virtual_display

@@ -1,8 +1,8 @@
 """The interface to Tor: dial an onion service, host one, and report status.
 
 Users of `Tor` need not know which implementation they have: a tor that we run (`ManagedTor`), the system's tor
-(`SystemTor`), an externally configured onion service (`ExternalOnion`) or local sockets (node.tor.loopback). All pass
-the same tests. node.tor.supervisor supervises the first two.
+(`SystemTor`), an externally configured onion service (`ExternalOnion`) or local sockets
+(node.testbed.doubles.loopback_tor). All pass the same tests. node.tor.supervisor supervises the first two.
 
     DOWN → CONNECTING → BOOTSTRAPPING → PUBLISHING → UP ⇄ DEGRADED        any state → DOWN when tor is lost
 

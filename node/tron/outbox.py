@@ -28,7 +28,7 @@ from consensus.records import Most, Size, pack, unpack
 from node.exits import UnavailableError
 from node.log import EventLog
 from node.store import ABSENT, Key, Put, Store
-from node.tron.quorum import BroadcastRefusedError
+from node.tron.nodes.quorum import BroadcastRefusedError
 from node.tron.responses import Outcome, OutcomeState
 from node.tron.transactions import RAW_BYTES_MAX, SignedTransaction, read, signer_of, txid
 

@@ -16,7 +16,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
 
-from node.startup import permanent_imports
+from node.runtime.startup import permanent_imports
 
 with permanent_imports():
     import trio
@@ -25,13 +25,13 @@ with permanent_imports():
     from node.exits import UnavailableError
     from node.net.endpoints import parse_endpoint
     from node.net.leaks import forbid_leaks
-    from node.tron.client import open_node
-    from node.tron.quorum import BroadcastRefusedError, TronNodes
-    from node.tron.scan_progress import ScanProgress
+    from node.runtime.worker_frames import READY, VerbFault, frame
+    from node.runtime.worker_rpc import MessageReader
+    from node.tron.nodes.client import open_node
+    from node.tron.nodes.quorum import BroadcastRefusedError, TronNodes
+    from node.tron.nodes.scan_progress import ScanProgress
     from node.tron.transactions import SignedTransaction
     from node.tron.worker_client import DIRECTLY, REFUSED
-    from node.worker_frames import READY, VerbFault, frame
-    from node.worker_rpc import MessageReader
 
 Verb = Callable[..., Awaitable[Any]]
 

@@ -19,9 +19,11 @@ from consensus.ids import Address, Digest, Millis
 from node.exits import UnavailableError, UsageError
 from node.net.endpoints import Endpoint, format_endpoint
 from node.net.nursery import run_concurrently
+from node.runtime.worker_frames import VerbFault
+from node.runtime.worker_rpc import WorkerClient
 from node.tron.node_settings import is_loopback, parse_nodes
-from node.tron.quorum import BroadcastRefusedError
-from node.tron.requirements import TronProblem
+from node.tron.nodes.quorum import BroadcastRefusedError
+from node.tron.nodes.requirements import TronProblem
 from node.tron.responses import (
     BlockAt,
     Outcome,
@@ -35,8 +37,6 @@ from node.tron.responses import (
     permission_from,
 )
 from node.tron.transactions import BlockRef, SignedTransaction
-from node.worker_frames import VerbFault
-from node.worker_rpc import WorkerClient
 
 DIRECTLY: Final = "-"
 """Passed to the worker instead of a SOCKS port if all nodes are on loopback."""

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Final
 from node.appliance import service
 from node.appliance.installed_versions import UpdateState, Versions
 from node.appliance.unit import EMPTIED, unit
-from node.config import Home
 from node.exits import CommandError, UnavailableError, UsageError
+from node.home.data_directory import Home
 from node.net.endpoints import Endpoint
 from node.transport_setup import onion_socks_endpoint
 from node.updates import systemd_units

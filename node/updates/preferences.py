@@ -9,8 +9,8 @@ from consensus.ids import Millis
 from consensus.records import Most, pack, unpack
 from node.appliance.release_info import NEVER
 from node.exits import UnavailableError, reason
-from node.input_files import read_input
-from node.ownership import as_owner
+from node.files.input_files import read_input
+from node.home.ownership import as_owner
 from pipeline import durable
 from pipeline.clock import wall_ms
 

@@ -6,7 +6,7 @@ from typing import Final, TypedDict
 from node.alerts.findings import Finding
 from node.appliance.installed_versions import Versions
 from node.appliance.release_info import HOUR_MS
-from node.config import Home
+from node.home.data_directory import Home
 from node.updates.preferences import load_preferences
 from pipeline.clock import wall_ms
 

@@ -13,8 +13,8 @@ from typing import Final
 from node.appliance import service
 from node.appliance.installed_versions import Versions
 from node.appliance.unit import Reach, network, quote_value
-from node.config import Home
 from node.exits import UnavailableError, reason
+from node.home.data_directory import Home
 from node.net.endpoints import Endpoint
 from pipeline import durable
 

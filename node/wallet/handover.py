@@ -28,7 +28,7 @@ from consensus.signing import KeyPair
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.wallet.pairing import USUAL, Cost
 from node.wallet.vault import Secrets
-from pipeline.proofs.handover import Handover, Recipient, sign_handover
+from pipeline.proofs.handover_record import Handover, Recipient, sign_handover
 from pipeline.proofs.manifest import Opening
 
 _NONCE: Final = 24

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
 from consensus.ids import Address, keccak256
-from node.output_files import output
+from node.files.output_files import output
 
 WORK: Final = {"n": 1 << 17, "r": 8, "p": 1}
 """The scrypt parameters: 128 MiB, like the vault. ethers uses the same, and MetaMask accepts them."""

@@ -4,9 +4,9 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
 from node.admin_log.unlocked import offer_identity
-from node.config import Home
-from node.output_files import output
-from node.settings import INITIAL_SETTINGS
+from node.files.output_files import output
+from node.home.data_directory import Home
+from node.home.settings import INITIAL_SETTINGS
 from node.wallet.passphrases import vault_bytes
 from node.wallet.vault import Secrets, open_vault, seal_vault
 

@@ -11,11 +11,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from node import portability, value_parsers
+from node import value_parsers
 from node.admin_log.unlocked import offer_identity
-from node.config import Home, passphrase_file
 from node.exits import UnavailableError, UsageError, reason
-from node.input_files import read_input
+from node.files.input_files import read_input
+from node.home.data_directory import Home, passphrase_file
+from node.runtime import portability
 from node.wallet.vault import MEMORY_BYTES, Secrets, WrongPassphraseError, memory_of, needs_passphrase, open_vault
 
 PASSPHRASE_BYTES_MIN = 8

@@ -13,7 +13,7 @@ import pkcs11
 from pkcs11 import Attribute, KeyType, Mechanism, MechanismFlag, ObjectClass, Session, SignMixin, Token, TokenFlag
 
 from node.exits import UnavailableError, UsageError
-from node.settings import Config
+from node.home.settings import Config
 from node.wallet.passphrases import pin
 
 SECP256K1: Final = bytes.fromhex("06052b8104000a")

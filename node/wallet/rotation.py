@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from node.exits import UnavailableError, UsageError
-from node.file_lock import file_lock
+from node.files.file_lock import file_lock
 from node.wallet.vault import Secrets, open_vault, seal_vault
 from pipeline import durable
 

@@ -5,14 +5,14 @@ import sys
 from pathlib import Path
 from typing import Any, Final
 
-from node.startup import permanent_imports
+from node.runtime.startup import permanent_imports
 
 with permanent_imports():
     import trio
     from hypercorn.config import Config
     from hypercorn.trio import serve
 
-    from node.config import Home
+    from node.home.data_directory import Home
     from node.net.leaks import forbid_leaks
     from node.web.app import make_app
 

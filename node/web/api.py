@@ -20,15 +20,15 @@ from fastapi.security import HTTPBearer
 
 from node.alerts.state import load_health_state
 from node.call_catalog import CALLS
-from node.config import Home
 from node.control.declaration import DaemonCall, HttpRoute, NoFields
 from node.exits import CheckFailedError, UsageError
 from node.health.calls import STATUS
 from node.health.metrics import format_metrics
+from node.home.data_directory import Home
 from node.sessions.calls import SESSIONS, SessionRow, SessionsArguments
+from node.sessions.export.proof_page import page_with
 from node.sessions.listing import Selection, list_sessions
 from node.sessions.local import LocalSessions
-from node.sessions.proof_page import page_with
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import opened_at
 from node.web import log_api
@@ -37,10 +37,10 @@ from node.web.auth import Authenticated, needs, rate_limit_key, still_has_scope
 from node.web.daemon_client import DaemonClientDep
 from node.web.events import KINDS, ChangeFeed, EventStream
 from node.web.openapi import ERROR_RESPONSES, arguments_model, result_model
-from node.web.pages.search import api_router as search_router
-from node.web.pages.sessions import selection
 from node.web.proofs import build_bundle
 from node.web.request_log import actor_of
+from node.web.session_pages.search import api_router as search_router
+from node.web.session_pages.sessions import selection
 
 PAGE_MAX: Final = 1_000
 _DATES: Final = "Give a day in the node's time zone, as `2026-12-31`, or a time, as `2026-12-31T14:30:00+01:00`."

@@ -17,8 +17,8 @@ from starlette.types import ASGIApp
 from starlette.types import Scope as AsgiScope
 
 from node.admin_log.writer import AdminLog
-from node.config import Home
 from node.exits import CheckFailedError, CommandError, NotFoundError, UnavailableError, UsageError
+from node.home.data_directory import Home
 from node.web import api, login, proofs
 from node.web.accounts import Accounts, Scope
 from node.web.auth import NotAuthenticatedError, RateLimitError, RequestRateLimiter, needs, visitor

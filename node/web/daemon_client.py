@@ -10,10 +10,10 @@ from typing import Annotated, Any, Final, TypeVar, cast
 import trio
 from fastapi import Depends, Request
 
-from node.config import Home
 from node.control.client import ask, memory_file, reachable
 from node.control.declaration import DaemonCall
 from node.health.calls import STATUS
+from node.home.data_directory import Home
 
 _Found = TypeVar("_Found")
 _Arguments = TypeVar("_Arguments", bound=Mapping[str, object])

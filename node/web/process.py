@@ -14,13 +14,13 @@ from typing import Final
 
 import trio
 
-from node.config import Home
 from node.control.client import short_socket_path
 from node.exits import UnavailableError, reason
+from node.home.data_directory import Home
+from node.home.settings import Config
 from node.log import EventLog
 from node.net.endpoints import Endpoint, format_endpoint, parse_endpoint
-from node.settings import Config
-from node.supervisor import TaskSupervisor
+from node.runtime.supervisor import TaskSupervisor
 from node.tor.interface import OnionService, Tor
 from node.tor.onion import SUFFIX, onion_of
 from node.transport_setup import onion_seed

@@ -7,10 +7,10 @@ from typing import Final
 from fastapi import APIRouter, Request
 from fastapi.responses import HTMLResponse, Response
 
-from node.config import Home
 from node.exits import CommandError
+from node.home.data_directory import Home
 from node.proofs.bundles import BundleWarnings, PreparedBundle, prepare_bundle
-from node.sessions.proof_page import fits_in_page, page_with, stream_page_with, zip_with_page
+from node.sessions.export.proof_page import fits_in_page, page_with, stream_page_with, zip_with_page
 from node.sessions.read_home import closed_session, open_for_reading, resolve_session
 from node.web.accounts import Scope
 from node.web.auth import accounts, needs

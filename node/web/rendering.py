@@ -9,8 +9,8 @@ from fastapi import Request
 from fastapi.responses import HTMLResponse, RedirectResponse, Response
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
-from node.config import is_desktop_session
-from node.peer_names import PeerNames
+from node.home.data_directory import is_desktop_session
+from node.home.peer_names import PeerNames
 from node.web.pages.i18n import Localizer, commands, iso, zone
 from pipeline.proofs.rights import Right
 

@@ -5,7 +5,7 @@
     opening.cbor  heads.cbor  listing.cbor  proofs.cbor  manifest.cbor  manifest.json
     anchors.cbor      optional: evidence from the network's chain, opaque to this package
     deletion.cbor     optional: when and why the chunks were deleted (pipeline.proofs.deletion)
-    handover.cbor     optional: who can play the session besides its owner (pipeline.proofs.handover)
+    handover.cbor     optional: who can play the session besides its owner (pipeline.proofs.handover_record)
     timestamps.cbor   optional: RFC 3161 tokens for the signed records (pipeline.proofs.timestamps)
     chunks/video-00000000.sealed …      only with --with-chunks
 

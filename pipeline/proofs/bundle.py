@@ -33,7 +33,7 @@ from pipeline.proofs.archive import (
     optional_files,
 )
 from pipeline.proofs.deletion import Deletion, verify_deletion
-from pipeline.proofs.handover import Handover, read_handover
+from pipeline.proofs.handover_record import Handover, read_handover
 from pipeline.proofs.link_guests import link_participants, unproven_by_link
 from pipeline.proofs.manifest import (
     Chunk,

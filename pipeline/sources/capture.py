@@ -22,9 +22,8 @@ from consensus.errors import LucidError
 from consensus.ids import Millis
 from pipeline.channels import send_promptly
 from pipeline.child import GRACE_S, Child, child
-from pipeline.sources.display import NoDisplayError
-from pipeline.sources.encoders import ENCODERS, Encoder
-from pipeline.sources.encoders import encoder as named
+from pipeline.sources.encoding.encoders import ENCODERS, Encoder
+from pipeline.sources.encoding.encoders import encoder as named
 from pipeline.sources.messages import (
     KEYFRAME,
     NEEDS_PORTAL,
@@ -36,6 +35,7 @@ from pipeline.sources.messages import (
 )
 from pipeline.sources.portal.feed import feed
 from pipeline.sources.portal.link import FIRST_PICTURE_S
+from pipeline.sources.x11.display import NoDisplayError
 from pipeline.stream import Fragment, Gap, Piece
 from pipeline.video.boxes import STILL_MS, frame
 from pipeline.video.fmp4 import MalformedVideoError

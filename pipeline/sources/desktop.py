@@ -18,9 +18,9 @@ from typing import Any, Final
 import trio
 
 from pipeline.child import child
-from pipeline.sources.display import COOKIE, FAMILY_LOCAL, AuthEntry, NoDisplayError, authority, open_display
 from pipeline.sources.sound import NoSoundError
-from pipeline.sources.viewport import XErrorTranslator
+from pipeline.sources.x11.display import COOKIE, FAMILY_LOCAL, AuthEntry, NoDisplayError, authority, open_display
+from pipeline.sources.x11.viewport import XErrorTranslator
 
 START_S: Final = 15.0
 _DISPLAYS: Final = range(1_000, 5_000)

@@ -22,19 +22,19 @@ from typing import Final
 
 import av
 
-from pipeline.sources.display import NoDisplayError
-from pipeline.sources.encoders import BASELINE, Encoder, encoder
-from pipeline.sources.ffmpeg import FfmpegEncoder, FfmpegError
-from pipeline.sources.library_encoder import LibraryEncoder
+from pipeline.sources.encoding.encoders import BASELINE, Encoder, encoder
+from pipeline.sources.encoding.ffmpeg import FfmpegEncoder, FfmpegError
+from pipeline.sources.encoding.library_encoder import LibraryEncoder
+from pipeline.sources.encoding.segment import SegmentEncoder, SendMessage
+from pipeline.sources.encoding.throttle import Thermometer, Throttle
 from pipeline.sources.messages import KEYFRAME, NEEDS_PORTAL, NO_SERVER, Flag, MessageKind, ScreenMessage
-from pipeline.sources.redaction import RedactionRules
-from pipeline.sources.segment import SegmentEncoder, SendMessage
 from pipeline.sources.source import GrabError, ScreenSource
-from pipeline.sources.throttle import Thermometer, Throttle
-from pipeline.sources.viewport import PICK_HINT, X_SESSION, Area, CaptureTarget, NoXServerError, PortalTarget
 from pipeline.sources.wayland import ScreencopyUnavailableError, describe_absent, find_socket
 from pipeline.sources.wayland_screen import WaylandScreen
-from pipeline.sources.x11_screen import XScreen
+from pipeline.sources.x11.display import NoDisplayError
+from pipeline.sources.x11.redaction import RedactionRules
+from pipeline.sources.x11.viewport import PICK_HINT, X_SESSION, Area, CaptureTarget, NoXServerError, PortalTarget
+from pipeline.sources.x11.x11_screen import XScreen
 from pipeline.video.boxes import STILL_MS, split_access_unit
 
 MISSING_MS: Final = 2 * STILL_MS

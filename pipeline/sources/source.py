@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 
-from pipeline.sources.display import NoDisplayError
 from pipeline.sources.rectangles import Rect
-from pipeline.sources.viewport import Area
+from pipeline.sources.x11.display import NoDisplayError
+from pipeline.sources.x11.viewport import Area
 from pipeline.video.tile_layer import Pixels
 
 

@@ -19,7 +19,7 @@ from Xlib import X
 
 from consensus.ids import Millis
 from pipeline.clock import wall_ms
-from pipeline.sources.display import open_display
+from pipeline.sources.x11.display import open_display
 
 COLUMNS: Final = 28
 ROWS: Final = 2

@@ -14,9 +14,9 @@ from collections.abc import Mapping
 from contextlib import closing, suppress
 from typing import Final, NamedTuple
 
-from pipeline.sources.display import NoDisplayError
 from pipeline.sources.rectangles import Rect
-from pipeline.sources.viewport import Area, CaptureTarget, NoXServerError
+from pipeline.sources.x11.display import NoDisplayError
+from pipeline.sources.x11.viewport import Area, CaptureTarget, NoXServerError
 
 SHM = "wl_shm"
 OUTPUT = "wl_output"

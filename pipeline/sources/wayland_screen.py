@@ -4,8 +4,8 @@ import numpy as np
 
 from pipeline.sources.rectangles import Rect, paint
 from pipeline.sources.source import Picture
-from pipeline.sources.viewport import Area, CaptureTarget
 from pipeline.sources.wayland import Compositor, SharedFrame
+from pipeline.sources.x11.viewport import Area, CaptureTarget
 from pipeline.sources.zones import Zones, locate_zones
 from pipeline.video.tile_layer import Pixels
 

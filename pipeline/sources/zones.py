@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
-from pipeline.sources.display import NoDisplayError
 from pipeline.sources.rectangles import Rect
+from pipeline.sources.x11.display import NoDisplayError
 
 Zones = Sequence[tuple[int, int, int, int]]
 """Areas as x, y, width and height."""

@@ -12,7 +12,7 @@ import trio
 
 from consensus.replicas.deposits import read_receipt
 from node.overlay.machine import Channel, Send
-from node.overlay.replicas import replica_frames
+from node.overlay.replica_protocol import replica_frames
 from tests.bench.measure import cpu_of, run, spread, table
 from tests.decade.__main__ import progress
 from tests.decade.scenario import FULL, Restored, decade

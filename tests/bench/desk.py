@@ -19,8 +19,8 @@ from matplotlib import get_data_path
 from PIL import Image, ImageDraw, ImageFont
 from Xlib import X
 
-from pipeline.sources.display import open_display
 from pipeline.sources.testcard import Card
+from pipeline.sources.x11.display import open_display
 
 LOADS = {"rest": 1.0, "typing": 0.15, "scrolling": 0.1, "video": 0.04}
 FRAMES = 25

@@ -22,11 +22,11 @@ from blake3 import blake3
 from consensus.ids import Digest, Millis
 from consensus.records import pack
 from node.cli import main as lucid_node
-from node.config import Home
+from node.home.data_directory import Home
 from node.sessions.open_home import open_store
 from node.sessions.records import Row
 from node.store import Put
-from node.store.files import ChunkFiles
+from node.store.chunks.files import ChunkFiles
 from node.wallet.vault import Secrets, seal_vault
 from pipeline.proofs.manifest import Chunk
 from pipeline.stream import Stream

@@ -25,8 +25,8 @@ from typing import Any, Final
 import trio
 
 from node.testbed.cli_runner import command
+from node.testbed.tor_network import tor_network
 from node.tor.interface import ManagedTor, OnionService, Tor, TorLimits
-from node.tor.network import tor_network
 from node.tor.onion import Onion
 from node.tor.socks import DialFailedError, dial_onion
 from node.tor.supervisor import open_tor

@@ -25,7 +25,7 @@ from node.overlay.kademlia.values import NamedValue, SignedValue, key_of, write
 from node.overlay.machine import Channel, Send, Verify
 from node.overlay.peer import Peer, PeerDependencies, PeerLimits
 from node.overlay.pubsub.topics import Delivered, GossipRefused, Publish, Subscribe
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
 from tests.bench.netlatency import Latency
 from tests.bench.netload import (
     HEAD,

@@ -26,7 +26,7 @@ from node.libp2p.swarm import Libp2pSwarm
 from node.net.loopback import HOST, Loopback
 from node.net.swarm import PeerStream
 from node.net.transfer import PROTOCOL, Readable, Replica, fetch, serve
-from node.store.replicas import ReplicaFiles
+from node.store.chunks.replicas import ReplicaFiles
 from tests.bench.measure import spread, table
 from tests.bench.netlatency import Latency
 

@@ -12,8 +12,8 @@ import numpy as np
 
 from pipeline.sealing.chunk import Bounds, Cutter, compress
 from pipeline.sealing.sealed_file import OVERHEAD
-from pipeline.sources.encoders import BASELINE, ENCODERS, Encoder
-from pipeline.sources.library_encoder import LibraryEncoder
+from pipeline.sources.encoding.encoders import BASELINE, ENCODERS, Encoder
+from pipeline.sources.encoding.library_encoder import LibraryEncoder
 from pipeline.stream import Stream
 from pipeline.video import boxes
 from pipeline.video.tile_layer import Pixels
@@ -26,7 +26,7 @@ SEED: Final = 35
 MODES: Final = {"record": (ENCODERS[0], 15, False), "share --link": (BASELINE, 25, True)}
 """The encoder, the default frame rate, and whether guests watch."""
 
-# Source: pipeline/sources/encoders.py and screen.py at 7bd35fb.
+# Source: pipeline/sources/encoding/encoders.py and screen.py at 7bd35fb.
 _RELEASED: Final = Encoder(
     "libx264",
     (

@@ -25,10 +25,10 @@ from typing import Any, Final
 
 import trio
 
-from node.config import Home
 from node.control.client import ask
+from node.home.data_directory import Home
+from node.testbed.tor_network import tor_network
 from node.tor.interface import ManagedTor, TorLimits
-from node.tor.network import tor_network
 from node.tor.onion import parse_onion, reader_key
 from node.tor.supervisor import open_tor
 from node.web.accounts import Accounts, Scope

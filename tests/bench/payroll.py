@@ -21,8 +21,8 @@ from node.chain.execution.genesis import PLACES
 from node.chain.execution.index import EmittedLog, TransactionReceipt
 from node.chain.execution.rows import UncommittedRows
 from node.network_spec.network_file import Timing
-from node.payouts.month_close import PayrollCalculator
-from node.payouts.payroll import read_payroll
+from node.payouts.payrolls.payroll import read_payroll
+from node.payouts.payrolls.period_close import PayrollCalculator
 from tests.bench.measure import spread, table
 from tests.node.chain.test_governance_api import Hall
 from tests.node.chain.test_outbox import LAW, ME

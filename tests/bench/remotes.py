@@ -24,7 +24,7 @@ from Xlib.ext import xtest
 
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
-from pipeline.sources.display import COOKIE, FAMILY_LOCAL, AuthEntry, NoDisplayError, open_display, screen_size
+from pipeline.sources.x11.display import COOKIE, FAMILY_LOCAL, AuthEntry, NoDisplayError, open_display, screen_size
 from tests.bench.desk import SIDE, SQUARES, band_top, decode_band
 from tests.reservations import free_port
 from tests.system.windows import FREERDP

@@ -12,7 +12,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from pipeline.sources.audit_buffer import line
+from pipeline.sources.activity.audit_buffer import line
 from tests.bench.measure import Cost, run, spread, table
 
 SHARES = {"H.264": 1_400_000_000, "audit log": 100_000_000, "incompressible": 520_000_000}

@@ -21,8 +21,8 @@ from typing import Final
 import trio
 
 from consensus.ids import SessionId
-from node.config import Home
 from node.control.client import ask
+from node.home.data_directory import Home
 from node.search.calls import SEARCH, SearchArguments
 from node.search.index_files import IndexedSession, SearchEntry, SearchIndexFiles, encode_part
 from node.search.matching import SearchQuery

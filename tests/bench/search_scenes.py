@@ -13,7 +13,7 @@ from typing import Final
 
 import trio
 
-from node.config import Home
+from node.home.data_directory import Home
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.bench.office import SEED

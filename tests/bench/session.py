@@ -26,7 +26,7 @@ import trio
 
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
-from pipeline.sources.display import NoDisplayError
+from pipeline.sources.x11.display import NoDisplayError
 from tests.bench.line import Line, line, onions
 from tests.bench.measure import table
 from tests.bench.novnc import NOVNC

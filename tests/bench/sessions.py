@@ -21,8 +21,8 @@ from consensus import merkle
 from consensus.ids import NO_NETWORK, Address, Digest, Millis, NodeId, SessionId, session_id
 from consensus.records import pack, unpack
 from consensus.signing import KeyPair
-from node.config import Home
 from node.control.client import answers
+from node.home.data_directory import Home
 from node.sessions.index.metadata_archive import Dossier, rows
 from node.sessions.open_home import open_store
 from node.sessions.records import Row

@@ -17,8 +17,8 @@ import trio
 from node.store import Put, Store
 from node.store.lmdb import LmdbStore
 from node.store.migrate import STORE_ID
-from node.store.mongo import MongoStore
-from node.store.mongorows import MongoRows
+from node.store.mongodb.mongo import MongoStore
+from node.store.mongodb.mongorows import MongoRows
 from node.store.rows import row_key
 from tests import mongod
 from tests.bench.measure import spread, table

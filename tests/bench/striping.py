@@ -22,8 +22,8 @@ from node.libp2p.swarm import Libp2pSwarm
 from node.net.striping import Source, gather
 from node.net.swarm import PeerStream
 from node.net.transfer import PROTOCOL, Readable, Replica, pieces, serve
+from node.testbed.tor_network import tor_network
 from node.tor.interface import ManagedTor, TorLimits, TorState
-from node.tor.network import tor_network
 from node.tor.supervisor import open_tor
 from node.tor.transport import OnionTransport
 from pipeline.sealing.replica import encode

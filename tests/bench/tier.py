@@ -16,13 +16,13 @@ import trio
 from blake3 import blake3
 
 from consensus.ids import Digest, Millis, SessionId
-from node.config import Home
-from node.sessions.offload import ChunkOffloader
+from node.home.data_directory import Home
 from node.sessions.open_home import open_store
+from node.sessions.storage.offload import ChunkOffloader
+from node.sessions.storage.tier_marker import TierRegistration
+from node.sessions.storage.tiers import chunks_of, offload_settings
 from node.sessions.summaries import Summary
-from node.sessions.tier_marker import TierRegistration
-from node.sessions.tiers import chunks_of, offload_settings
-from node.store.fanout import SETTLED_NS
+from node.store.chunks.fanout import SETTLED_NS
 from tests.bench.measure import table
 
 SESSIONS, CHUNKS_EACH = 100_000, 10

@@ -18,9 +18,9 @@ from typing import Final
 
 import trio
 
+from node.testbed.tor_network import tor_network
 from node.tor.control import open_control
 from node.tor.interface import ManagedTor, OnionService, Tor, TorLimits, TorState, TorStatus
-from node.tor.network import tor_network
 from node.tor.onion import Onion
 from node.tor.socks import DialFailedError
 from node.tor.supervisor import open_tor

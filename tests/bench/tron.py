@@ -10,7 +10,7 @@ from tempfile import TemporaryDirectory
 from typing import Any, Final, NamedTuple
 
 from consensus.ids import Address, keccak256
-from node.sandbox.blocks import FAUCET, FAUCET_ADDRESS
+from node.testbed.sandbox.blocks import FAUCET, FAUCET_ADDRESS
 from node.tron import routers
 from node.tron.transactions import (
     ContractCall,

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from consensus.ids import Address, keccak256
-from node.sandbox.tvm import CodeRun
+from node.testbed.sandbox.tvm import CodeRun
 from node.tron.routers import call, worthless_usdt
 from tests.contracts.tvm import ISSUER, OTHER, SUPPLY, USDT, V0, VOLUNTEER, Party, Tron, payment
 

@@ -16,8 +16,9 @@ import trio
 from consensus.ids import Digest, NodeId
 from consensus.reasons import Acceptance
 from consensus.replicas.deposits import Segment, prove_segments
-from node.config import Home
 from node.daemon.wiring import Daemon, build
+from node.home.data_directory import Home
+from node.home.settings import Config
 from node.libp2p.swarm import Libp2pSwarm
 from node.log import EventLog
 from node.net.addresses import AddressBook
@@ -30,10 +31,9 @@ from node.overlay.machine import Action, Channel, Send, SetTimer
 from node.overlay.peer import Peer
 from node.overlay.replicas.replicate import JOBS
 from node.sessions.open_home import OpenHome
-from node.settings import Config
 from node.store import Store
-from node.store.files import ChunkFiles
-from node.store.replicas import ReplicaFiles
+from node.store.chunks.files import ChunkFiles
+from node.store.chunks.replicas import ReplicaFiles
 from node.wallet.vault import Secrets
 from tests.decade.chainless import without_chain
 from tests.decade.history import REPLICA_BYTES

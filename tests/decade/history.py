@@ -19,8 +19,8 @@ from consensus.records import pack
 from consensus.replicas.deposits import Receipt, replica_key, term
 from consensus.replicas.placement import REPLICAS, REVEALED, Registrant
 from consensus.signing import KeyPair
+from node.overlay.replica_protocol.replica_frames import SignedReceipt
 from node.overlay.replicas.custody import Custody, HolderState
-from node.overlay.replicas.replica_frames import SignedReceipt
 from node.sessions.index import metadata_archive
 from node.sessions.records import Row, SessionRecords
 from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS, Placement

@@ -23,8 +23,8 @@ from blake3 import blake3
 
 from consensus.ids import Millis, NodeId, SessionId
 from consensus.params import LeaderRule
-from node.config import Home
 from node.daemon.wiring import Daemon
+from node.home.data_directory import Home
 from node.log import EventLog
 from node.network_spec.network_file import (
     TIMINGS,
@@ -40,7 +40,7 @@ from node.network_spec.timeline import calendar_of
 from node.sessions.open_home import open_for_writing
 from node.sessions.records import load
 from node.store import Store
-from node.store.files import ChunkFiles
+from node.store.chunks.files import ChunkFiles
 from node.store.lmdb import LmdbStore
 from node.store.reading import read_only
 from node.wallet.passphrases import unlock

@@ -29,7 +29,7 @@ from node.overlay.kademlia.values import NamedValue, key_of, write
 from node.overlay.machine import Rejected
 from node.overlay.peer import Peer, PeerDependencies, PeerLimits
 from node.overlay.pubsub.topics import Delivered, Publish, Subscribe
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
 from tests.interop.js import JsNode, JsNodeError, js_node, until
 from tests.node.net.swarms import keys_of
 

@@ -25,9 +25,9 @@ from netsim.replicas.population import MONTH_MS, PLACING_MS, exponential, lifeti
 from netsim.scenarios import keys_of, named, recipe
 from node.exits import USAGE
 from node.overlay.machine import Rejected
+from node.overlay.replica_protocol.host_messages import Repaired, ReplicaDamaged
 from node.overlay.replicas import challenges
 from node.overlay.replicas.custody import HOUR_MS
-from node.overlay.replicas.host_messages import Repaired, ReplicaDamaged
 
 DAY_MS = 24 * HOUR_MS
 TRUE = {"liars": 0}

@@ -9,9 +9,9 @@ import trio
 
 from consensus.ids import Millis, Network, NodeId, SessionId
 from consensus.signing import KeyPair
-from node.commands import connect
-from node.config import Home
+from node.commands.desktop import connect
 from node.exits import CheckFailedError, CommandError, UsageError
+from node.home.data_directory import Home
 from node.sharing.guest.standing_access import redeem_grant
 from node.sharing.reconnect_grants import DAY_MS, Agreements, GuestAgreement, SignedAgreement
 from node.wallet.reconnect_phrase import pair

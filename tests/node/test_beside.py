@@ -10,8 +10,8 @@ from typing import Self
 import pytest
 import trio
 
-from node.config import Home
 from node.exits import UNAVAILABLE
+from node.home.data_directory import Home
 from node.sessions.open_home import open_store
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed
 

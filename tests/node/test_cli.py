@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from node.cli import main
-from node.config import HOME_VERSION
+from node.home.data_directory import HOME_VERSION
 from pipeline.proofs.bundle import NO_SIGNER
 
 pytestmark = pytest.mark.component
@@ -130,7 +130,7 @@ def test_untrusted_signer_is_reported_and_fails_only_if_required(recorded: str, 
 @pytest.mark.parametrize("damage", ["flip", "truncate", "remove", "swap"])
 def test_damaged_chunk_is_named_by_verify_and_play(damage: str, recorded: str, typed: Typed, home: Path) -> None:
     from node.sessions.records import load
-    from node.store.files import ChunkFiles
+    from node.store.chunks.files import ChunkFiles
     from node.store.reading import read_only
 
     with read_only(home / "store") as reader:

@@ -4,9 +4,9 @@ import pytest
 import trio
 
 from node.command_tor import CommandTor
-from node.config import Home
 from node.exits import UnavailableError
-from node.settings import Config
+from node.home.data_directory import Home
+from node.home.settings import Config
 from node.tor.blocking import BOOTSTRAP_TIMEOUT_S
 from node.tor.interface import TorState, TorStatus
 

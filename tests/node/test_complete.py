@@ -11,9 +11,9 @@ import pytest
 import trio
 
 from consensus.records import pack, unpack
-from node.config import Home
 from node.control.server import ControlServer, Request
 from node.exits import UnavailableError
+from node.home.data_directory import Home
 from node.sessions.open_home import open_store
 from node.sessions.records import Row
 from node.store import Delete, Put

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from node.cli import main, parser
-from node.commands.completion import PLACES, install, remove
+from node.commands.installation.completion import PLACES, install, remove
 
 pytestmark = pytest.mark.component
 

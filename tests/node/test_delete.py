@@ -9,15 +9,15 @@ import pytest
 import trio
 
 from consensus.ids import Millis, SessionId
-from node.config import Home
+from node.home.data_directory import Home
+from node.home.settings import Config
 from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.deletions.retention import NOTICE_MS, Retention
 from node.sessions.index.annotations import Annotations
-from node.sessions.journal_lock import recording_lock
 from node.sessions.open_home import open_for_writing
-from node.settings import Config
-from node.store.files import ChunkFiles
+from node.sessions.recording.journal_lock import recording_lock
+from node.store.chunks.files import ChunkFiles
 from node.wallet.passphrases import unlock
 from pipeline.proofs.deletion import Cause
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed

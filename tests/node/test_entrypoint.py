@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from node.entrypoint import explain
 from node.exits import CRASHED, NO, UNAVAILABLE, USAGE, CheckFailedError, UsageError
+from node.runtime.entrypoint import explain
 from tests.node.test_cli import home, passphrase, recorded, typed
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
@@ -55,7 +55,7 @@ def test_crash_has_own_exit_code_and_writes_private_report(tmp_path: Path, monke
 PLANTED = """
 import sys
 from node import cli
-from node.commands import scrub
+from node.commands.library import scrub
 def crash(*_): raise ZeroDivisionError("planted")
 scrub.run_scrub = crash
 sys.exit(cli.main())
@@ -132,9 +132,9 @@ SLOW = """
 import signal, sys, threading, time, trio
 signal.signal(signal.SIGHUP, signal.SIG_DFL)  # also where the tests run under nohup
 signal.signal(signal.SIGQUIT, signal.SIG_DFL)
-from node import cli, entrypoint
-from node.commands import extract
-from node.output_files import output
+from node import cli; from node.runtime import entrypoint
+from node.commands.library import extract
+from node.files.output_files import output
 def blocking(console):
     console.say("begun")
     time.sleep(60)

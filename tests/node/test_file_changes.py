@@ -3,7 +3,7 @@
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from node.file_changes import watch_writes
+from node.files.file_changes import watch_writes
 
 
 async def test_waiting_ends_with_a_write_and_not_before(tmp_path):

@@ -7,8 +7,8 @@ import re
 import pytest
 
 from node.cli import main
-from node.commands.finality_text import plain_statement
-from node.config import Home
+from node.commands.library.finality_text import plain_statement
+from node.home.data_directory import Home
 from tests.node.test_cli import home, passphrase, recorded, typed
 from tests.pipeline import films
 from tests.vectors.stored import FOLDER

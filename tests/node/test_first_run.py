@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from node.commands.run import _announce
-from node.config import Home
+from node.commands.operation.run import _announce
 from node.console import Console
-from node.settings import INITIAL_SETTINGS
+from node.home.data_directory import Home
+from node.home.settings import INITIAL_SETTINGS
 from node.web.accounts import Accounts
 
 

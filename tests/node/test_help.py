@@ -12,7 +12,7 @@ from typing import Final
 import pytest
 
 from node.cli import main, parser
-from node.commands import completion, man_pages
+from node.commands.installation import completion, man_pages
 from node.commands.options import CommandParser
 from node.updates import debian
 
@@ -85,14 +85,16 @@ def test_only_commands_that_change_the_system_keep_running_as_root() -> None:
 
 
 @pytest.mark.component
-@pytest.mark.parametrize(("words", "modules"), [("--help", []), ("sessions --help", ["sessions"])])
+@pytest.mark.parametrize(("words", "modules"), [("--help", []), ("sessions --help", ["library", "library.sessions"])])
 def test_only_the_invoked_command_module_is_imported(words: str, modules: list[str]) -> None:
     probe = (
         "import atexit, sys; from node.cli import main; "
         "atexit.register(lambda: print(*sorted(m for m in sys.modules if m.startswith('node.commands.')))); main()"
     )
     done = subprocess.run([sys.executable, "-c", probe, *words.split()], capture_output=True, text=True, check=True)
-    assert done.stdout.splitlines()[-1].split() == [f"node.commands.{name}" for name in ("logged", "options", *modules)]
+    assert done.stdout.splitlines()[-1].split() == sorted(
+        f"node.commands.{name}" for name in ("invocation", "logged", "options", *modules)
+    )
 
 
 def test_the_man_pages_are_well_formed_and_name_every_option() -> None:

@@ -12,8 +12,8 @@ from typing import Final
 import pytest
 
 from node.cli import main, parser
-from node.config import Home
 from node.exits import UsageError
+from node.home.data_directory import Home
 from tests.node.hints import COMPUTED, ROOT, hints_in, source_hints
 
 TRON_ACCOUNT: Final = "TR7NHqjeKQxGTCi8q8ZY4pL8otSzgjLj6t"

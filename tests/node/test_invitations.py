@@ -13,8 +13,8 @@ from consensus.ids import Millis, NodeId
 from consensus.params import LeaderRule
 from consensus.signing import KeyPair
 from node.cli import parser
-from node.config import Home
 from node.exits import UnavailableError, UsageError
+from node.home.data_directory import Home
 from node.joining import fetch
 from node.joining.link import NETWORK_BYTES, PREFIX, JoinLink, read_link
 from node.joining.welcome import Welcome

@@ -9,15 +9,15 @@ import trio
 
 from consensus.ids import NO_NETWORK
 from node.cli import main
-from node.config import Home
 from node.control.server import ControlServer
 from node.exits import UnavailableError
+from node.home.data_directory import Home
 from node.joining.enrolment import public_node_id
 from node.sessions.index.catalog_rows import CATALOG
-from node.sessions.key_export import import_export
+from node.sessions.keys.key_export import import_export
 from node.sessions.records import load
 from node.store import Put
-from node.store.files import ChunkFiles
+from node.store.chunks.files import ChunkFiles
 from node.store.lmdb import LmdbStore
 from node.store.reading import read_only
 from node.tor.onion import reader_key

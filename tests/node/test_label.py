@@ -14,14 +14,14 @@ import trio
 from consensus.ids import Millis, SessionId
 from node.cli import main
 from node.commands.logged import local_actor
-from node.config import Home
 from node.console import format_time
 from node.control.server import ControlServer
+from node.home.data_directory import Home
+from node.home.settings import Config
 from node.sessions.index.annotation_api import AnnotationApi
 from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import OpenHome, open_for_writing
 from node.sessions.records import load_one
-from node.settings import Config
 from node.store import Delete, LegalHoldError
 from node.wallet.passphrases import unlock
 from node.web.accounts import Accounts, Scope

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from node.cli import main
-from node.commands import leave
+from node.commands.operation import leave
 from node.control.client import NoDaemonError
 
 pytestmark = pytest.mark.component
@@ -60,7 +60,7 @@ def test_leave_reports_replicas_at_risk_and_when_shutdown_is_safe(
         return answer
 
     monkeypatch.setattr(leave, "ask", ask)
-    monkeypatch.setattr("node.config.Home.check", lambda _: None)
+    monkeypatch.setattr("node.home.data_directory.Home.check", lambda _: None)
     monkeypatch.setattr("time.sleep", sleep)
     monkeypatch.setattr("time.monotonic", lambda: now[0])
     assert main(["leave", *words]) == code

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from node import mounts
-from node.config import Home
-from node.sessions.recorder_api import HomeLedger
+from node.home import mounts
+from node.home.data_directory import Home
+from node.sessions.recording.recorder_api import HomeLedger
 from pipeline.proofs.manifest import sign
 from tests.node.test_cli import Typed, home, passphrase, typed
 from tests.pipeline.sessions import small

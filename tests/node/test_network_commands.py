@@ -10,7 +10,7 @@ import pytest
 
 from consensus.ids import NO_NETWORK
 from node.cli import main
-from node.config import Home
+from node.home.data_directory import Home
 from node.net.multiaddrs import format_multiaddr
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import PayingTerms, seal_terms, write_file

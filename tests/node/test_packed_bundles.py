@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from node.cli import main
-from node.config import Home
 from node.console import Console
-from node.sessions import proof_page
+from node.home.data_directory import Home
+from node.sessions.export import proof_page
 from node.wallet.handover import passphrase_handover
 from node.wallet.passphrases import unlock
 from node.web.proofs import playable_download

@@ -9,7 +9,7 @@ import pytest
 
 from consensus.ids import Millis, NodeId
 from node.cli import main
-from node.config import Home
+from node.home.data_directory import Home
 from node.network_spec.membership import joined_network
 from node.wallet.pairing import CODE_LETTERS, Offer, new_code, seal
 from node.wallet.passphrases import unlock
@@ -76,9 +76,9 @@ def sync_index(home: Path, other: Path) -> None:
     """Merge the pending index entries of `home` into `other`."""
     import trio
 
+    from node.home.settings import Config
     from node.sessions.index.annotations import Annotations
     from node.sessions.open_home import open_for_writing
-    from node.settings import Config
 
     async def carry() -> None:
         bodies: list[bytes] = []

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from node.commands.share_terminal import describe_event
-from node.config import Home
-from node.peer_names import NAME_MAX, PeerNames
+from node.commands.desktop.share_terminal import describe_event
+from node.home.data_directory import Home
+from node.home.peer_names import NAME_MAX, PeerNames
 from node.web.accounts import ROLES
 from tests.node.test_cli import Typed, home, passphrase, typed
 from tests.node.web.test_app import served, signed_in

@@ -10,11 +10,11 @@ import trio
 
 from consensus.calendar import Timeline
 from consensus.ids import Millis
-from node.config import Home
+from node.home.data_directory import Home
 from node.log import EventLog
-from node.overlay.replicas.host_messages import KeepAtMost
+from node.overlay.replica_protocol.host_messages import KeepAtMost
 from node.sessions.replicas.quota import POLL_S, StorageAdvertiser
-from node.store.replicas import RESERVE_BYTES
+from node.store.chunks.replicas import RESERVE_BYTES
 
 GB = 10**9
 

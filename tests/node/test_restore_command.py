@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from node.cli import main
-from node.commands import restore
-from node.config import Home
+from node.commands.storage import restore
+from node.home.data_directory import Home
 
 
 def test_empty_restore_points_to_the_chain_and_to_backups(

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from node.store.files import ChunkFiles
+from node.store.chunks.files import ChunkFiles
 from tests.node.test_cli import Typed, home, passphrase, typed
 
 __all__ = ["home", "passphrase", "typed"]

@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from node import cli
-from node.config import Home
+from node.home.data_directory import Home
 from node.sessions import summaries
 from node.sessions.open_home import open_store
 from node.sessions.summaries import TABLE

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from node.config import Home
 from node.exits import UsageError
-from node.settings import SETTINGS, Config, set_values, template
+from node.home.data_directory import Home
+from node.home.settings import SETTINGS, Config, set_values, template
 
 WANTED = Config(fps=30, encoder="libx264", audit=False, quota_gb=50, transport="tor", rpc="127.0.0.1:8545")
 PLAIN = """\

@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from node.config import Home
 from node.exits import UnavailableError, UsageError
-from node.settings import Config
-from node.settings_file import SettingsEdit, SettingsFollower, settings_version
+from node.home.data_directory import Home
+from node.home.settings import Config
+from node.home.settings_file import SettingsEdit, SettingsFollower, settings_version
 
 WRITTEN = """\
 # my node

@@ -10,7 +10,7 @@ from types import ModuleType
 
 import pytest
 
-from node.startup import permanent_imports
+from node.runtime.startup import permanent_imports
 
 
 @pytest.mark.parametrize("imports", [False, True])

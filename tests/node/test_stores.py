@@ -34,7 +34,7 @@ def test_commands_work_after_moving_records_to_cluster(url: str, typed: Typed, r
 def test_records_are_queued_while_cluster_is_down(
     typed: Typed, home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.sessions.recorder_api.PATIENCE_S", 0.0)
+    monkeypatch.setattr("node.sessions.recording.recorder_api.PATIENCE_S", 0.0)
     with mongod.servers() as made:
         url = made.replica_set("rs", range(mongod.PORT, mongod.PORT + 1)).format("lucid")
         assert typed("store", "move", "--to", url)[0] == 0

@@ -20,7 +20,7 @@ from node.chain.evidence import AnchorEvidence
 from node.network_spec.network_file import Genesis
 from pipeline.proofs.deletion import Deletion
 from pipeline.proofs.delivery import Delivery
-from pipeline.proofs.handover import Handover
+from pipeline.proofs.handover_record import Handover
 from pipeline.proofs.manifest import Head, Listing, Manifest, Opening, Signed
 from pipeline.proofs.policy import Policy
 from pipeline.proofs.timestamps import Timestamps

@@ -8,8 +8,8 @@ from consensus.ids import Millis
 from consensus.signing import KeyPair
 from pipeline.proofs.manifest import GapNote, Participant, Role, consent
 from pipeline.sources import sound
-from pipeline.sources.audit_buffer import line
-from pipeline.sources.encoders import ENCODERS
+from pipeline.sources.activity.audit_buffer import line
+from pipeline.sources.encoding.encoders import ENCODERS
 from pipeline.stream import Stream
 from tests.pipeline import films
 from tests.pipeline.sessions import STARTED, Made, retold, seal, terms

@@ -8,8 +8,8 @@ import trio
 
 from consensus.ids import Millis
 from node.exits import UnavailableError
+from node.sessions.export.proof_page import page_with
 from node.sessions.onchain.voter_list import format_voter_list
-from node.sessions.proof_page import page_with
 from pipeline.proofs.manifest import Incident
 from tests.browser import Browser, browser
 from tests.node.sharing.test_viewer import visit

@@ -7,7 +7,7 @@ import pytest
 from consensus.ids import Millis
 from consensus.signing import KeyPair
 from node.cli import main
-from node.config import Home
+from node.home.data_directory import Home
 from pipeline.proofs.link_guests import LINK_CAVEAT, link_guest_incident
 from pipeline.proofs.manifest import Participant, Role, consent
 from tests.page.test_page import verify_with_both

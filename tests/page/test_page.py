@@ -18,12 +18,12 @@ from consensus.history.proof import HEADER_ALONE, InvalidProofError, TrustPoint,
 from consensus.ids import Millis
 from consensus.records import unpack
 from consensus.signing import KeyPair, verify_as_is
-from node.config import Home
+from node.home.data_directory import Home
 from node.network_spec.membership import load
 from node.network_spec.network_file import qr_text, read_file
+from node.sessions.export.verification import verify_session_or_bundle
 from node.sessions.local import LocalSessions
-from node.sessions.verification import verify_session_or_bundle
-from node.sharing.policy import describe_policy
+from node.sharing.policies.policy import describe_policy
 from pipeline.proofs.archive import ANCHORS, DELETION, HANDOVER, RECORDS, VERSION_NAME, entries, layout
 from pipeline.proofs.deletion import Cause, Deletion, sign_deletion
 from pipeline.proofs.manifest import Participant, Role, consent, identity

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import trio
 
-from node.sessions.proof_page import page_beside, page_with
+from node.sessions.export.proof_page import page_beside, page_with
 from tests.browser import BY_ID, Browser, browser
 from tests.page.recordings import MARKUP, WIDE, early_release, shared_desktop
 from tests.pipeline.packagings import PHRASE, playable, zipped

@@ -11,9 +11,9 @@ import pytest
 from cryptography import x509
 
 from consensus.records import pack
-from node.config import Home
+from node.home.data_directory import Home
+from node.sessions.export.verification import verify_session_or_bundle
 from node.sessions.local import LocalSessions
-from node.sessions.verification import verify_session_or_bundle
 from pipeline.proofs.archive import TIMESTAMPS, VERSION_NAME, layout
 from pipeline.proofs.bundle import NO_TIME
 from pipeline.proofs.manifest import sign

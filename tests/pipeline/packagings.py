@@ -11,11 +11,11 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
 
-from node.sessions.proof_page import PAGE, page_with, zip_with_page
+from node.sessions.export.proof_page import PAGE, page_with, zip_with_page
 from node.wallet.handover import to_passphrase
 from node.wallet.pairing import Cost
 from pipeline.proofs.archive import HANDOVER, VERSION_NAME, layout
-from pipeline.proofs.handover import Handover, sign_handover
+from pipeline.proofs.handover_record import Handover, sign_handover
 from pipeline.proofs.packaging import SLACK_BYTES
 from tests.pipeline.sessions import Made, archived, retold
 

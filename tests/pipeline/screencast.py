@@ -4,11 +4,11 @@ import subprocess
 
 import numpy as np
 
-from pipeline.sources.encoders import ENCODERS
+from pipeline.sources.encoding.encoders import ENCODERS
+from pipeline.sources.encoding.segment import SegmentEncoder
 from pipeline.sources.messages import Flag, MessageKind
-from pipeline.sources.segment import SegmentEncoder
 from pipeline.sources.source import Picture
-from pipeline.sources.viewport import Area
+from pipeline.sources.x11.viewport import Area
 from pipeline.video import boxes
 
 

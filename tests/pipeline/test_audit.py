@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.ids import Millis
-from pipeline.sources.audit_buffer import LINES_MAX, AuditBuffer, key_class, line
+from pipeline.sources.activity.audit_buffer import LINES_MAX, AuditBuffer, key_class, line
 
 texts = st.text(max_size=20)
 

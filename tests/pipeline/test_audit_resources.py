@@ -7,8 +7,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from pipeline.sources.audit_programs import ProgramScanner
-from pipeline.sources.audit_trace import EVENT_RATE_MAX, REPEAT_S, DesktopTrace
+from pipeline.sources.activity.audit_programs import ProgramScanner
+from pipeline.sources.activity.audit_trace import EVENT_RATE_MAX, REPEAT_S, DesktopTrace
 
 pytestmark = pytest.mark.component
 

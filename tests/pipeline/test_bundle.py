@@ -19,7 +19,7 @@ from consensus.records import pack, unpack
 from consensus.signing import KeyPair
 from pipeline.proofs.archive import ANCHORS, HANDOVER, RECORDS, VERSION_NAME, chunk_name, entries, header, layout
 from pipeline.proofs.bundle import Fault, Verdict, verify, verify_bundle
-from pipeline.proofs.handover import Handover, Recipient, sign_handover
+from pipeline.proofs.handover_record import Handover, Recipient, sign_handover
 from pipeline.proofs.manifest import (
     Chunk,
     Closer,

@@ -25,8 +25,8 @@ from pipeline.sources.capture import (
     probe,
     screen_size,
 )
-from pipeline.sources.display import NoDisplayError
-from pipeline.sources.encoders import ENCODERS
+from pipeline.sources.encoding.encoders import ENCODERS
+from pipeline.sources.x11.display import NoDisplayError
 from pipeline.stream import Fragment, Gap, Piece
 from pipeline.video.boxes import frame
 

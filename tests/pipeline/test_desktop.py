@@ -9,7 +9,7 @@ import trio
 
 from pipeline.child import child
 from pipeline.sources.desktop import NoDisplayError, virtual_display
-from pipeline.sources.display import screen_size
+from pipeline.sources.x11.display import screen_size
 
 LIMIT_S = 20
 

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pipeline.child import child
-from pipeline.sources.display import (
+from pipeline.sources.x11.display import (
     COOKIE,
     FAMILY_LOCAL,
     FAMILY_WILD,

@@ -6,13 +6,13 @@ import av
 import numpy as np
 import pytest
 
-from pipeline.sources import cells
-from pipeline.sources.encoders import BASELINE, ENCODERS, Search
-from pipeline.sources.frame_buffer import FrameBuffer
-from pipeline.sources.library_encoder import LibraryEncoder
+from pipeline.sources.encoding import cells
+from pipeline.sources.encoding.encoders import BASELINE, ENCODERS, Search
+from pipeline.sources.encoding.frame_buffer import FrameBuffer
+from pipeline.sources.encoding.library_encoder import LibraryEncoder
+from pipeline.sources.encoding.still_frames import StillFrames
 from pipeline.sources.messages import Flag
 from pipeline.sources.source import Picture
-from pipeline.sources.still_frames import StillFrames
 from tests.pipeline.test_tiles import Recording
 
 WIDTH, HEIGHT = 400, 320

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from pipeline.sources.ownership import RedactionRules, WindowProperties, WindowRole, covered_windows
+from pipeline.sources.x11.covered_windows import RedactionRules, WindowProperties, WindowRole, covered_windows
 
 BANK, NEWS, EDITOR, LEADER, POPUP, SUBMENU = range(1, 7)
 BROWSER, OTHER, HELPER = (frozenset({("connection", number)}) for number in range(3))

@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pipeline.sources.display import NoDisplayError
 from pipeline.sources.portal.layout import PortalStream, arrange
 from pipeline.sources.rectangles import Rect
+from pipeline.sources.x11.display import NoDisplayError
 from pipeline.sources.zones import locate_zones
 
 

@@ -4,9 +4,9 @@ import random
 from collections.abc import Iterable
 from itertools import product
 
-from pipeline.sources.ownership import RedactionRules
 from pipeline.sources.rectangles import Rect
-from pipeline.sources.stacking import Stack, _Window
+from pipeline.sources.x11.covered_windows import RedactionRules
+from pipeline.sources.x11.stacking import Stack, _Window
 
 SIDE = 12
 

@@ -10,14 +10,14 @@ import numpy as np
 import pytest
 
 from pipeline.sources import screen
-from pipeline.sources.display import NoDisplayError
-from pipeline.sources.encoders import ENCODERS
+from pipeline.sources.encoding.encoders import ENCODERS
+from pipeline.sources.encoding.segment import KEY_PICTURES
 from pipeline.sources.messages import Flag, MessageKind, ScreenMessage
-from pipeline.sources.redaction import RedactionRules
 from pipeline.sources.screen import ScreenCapture
-from pipeline.sources.segment import KEY_PICTURES
 from pipeline.sources.source import Picture
-from pipeline.sources.viewport import Area, CaptureTarget, NoXServerError
+from pipeline.sources.x11.display import NoDisplayError
+from pipeline.sources.x11.redaction import RedactionRules
+from pipeline.sources.x11.viewport import Area, CaptureTarget, NoXServerError
 from pipeline.video.boxes import STILL_MS
 
 BOOTED, INTERVAL = 1_000_000, 50

@@ -8,7 +8,7 @@ import av
 import numpy as np
 import pytest
 
-from pipeline.sources.encoders import BASELINE, ENCODERS, Encoder
+from pipeline.sources.encoding.encoders import BASELINE, ENCODERS, Encoder
 from pipeline.video import boxes, sharp_encoder
 from pipeline.video.fmp4 import MalformedVideoError
 from pipeline.video.playback import RecordedStream, movie

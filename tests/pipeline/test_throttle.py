@@ -1,6 +1,6 @@
 """The frame rate on an overloaded or hot machine."""
 
-from pipeline.sources.throttle import FPS_MIN, HOT, OVERLOADED, RateLimit, Thermometer, Throttle
+from pipeline.sources.encoding.throttle import FPS_MIN, HOT, OVERLOADED, RateLimit, Thermometer, Throttle
 
 
 def run(throttle, start, seconds, cost_ms):

@@ -9,12 +9,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pipeline.sources import segment, sharpener
-from pipeline.sources.encoders import BASELINE, ENCODERS
+from pipeline.sources.encoding import segment, sharpener
+from pipeline.sources.encoding.encoders import BASELINE, ENCODERS
+from pipeline.sources.encoding.segment import SegmentEncoder
 from pipeline.sources.messages import Flag, MessageKind
-from pipeline.sources.segment import SegmentEncoder
 from pipeline.sources.source import Picture
-from pipeline.sources.viewport import Area
+from pipeline.sources.x11.viewport import Area
 from pipeline.video.fmp4 import MalformedVideoError
 from pipeline.video.tile_layer import TileLayer, decode_image, encode_image
 from pipeline.video.tiles import Region, TileCopy, TileImage, TileUpdate, pack_update, parse_update, payloads

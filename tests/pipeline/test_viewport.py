@@ -7,8 +7,8 @@ from Xlib import X
 from Xlib.ext import xtest
 
 from pipeline.sources.desktop import virtual_display
-from pipeline.sources.display import open_display
-from pipeline.sources.viewport import CaptureTarget, Viewport
+from pipeline.sources.x11.display import open_display
+from pipeline.sources.x11.viewport import CaptureTarget, Viewport
 
 pytestmark = pytest.mark.component
 
@@ -37,11 +37,11 @@ async def test_each_change_is_reported_once_and_wakes_the_waiter() -> None:
 async def test_resting_pointer_is_not_polled_and_its_first_move_wakes_the_waiter(monkeypatch):
     async with virtual_display(320, 240) as display:
         view, mouse = Viewport(display, CaptureTarget()), open_display(display)
-        monkeypatch.setattr("pipeline.sources.viewport.POINTER_REST_S", 0)
+        monkeypatch.setattr("pipeline.sources.x11.viewport.POINTER_REST_S", 0)
         while view.changed() or view.changed():
             mouse.sync()
         assert not view.needs_polling()
-        monkeypatch.setattr("pipeline.sources.viewport.POINTER_REST_S", 3600)
+        monkeypatch.setattr("pipeline.sources.x11.viewport.POINTER_REST_S", 3600)
         news = view.change_fd()
         xtest.fake_input(mouse, X.MotionNotify, x=10, y=10)
         mouse.sync()

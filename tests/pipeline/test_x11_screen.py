@@ -9,12 +9,12 @@ import pytest
 from Xlib import X, Xcursorfont
 
 from pipeline.sources.desktop import x_server
-from pipeline.sources.display import open_display
-from pipeline.sources.frame_buffer import FrameBuffer
-from pipeline.sources.redaction import RedactionRules
+from pipeline.sources.encoding.frame_buffer import FrameBuffer
 from pipeline.sources.source import Picture
-from pipeline.sources.viewport import CaptureTarget
-from pipeline.sources.x11_screen import XScreen
+from pipeline.sources.x11.display import open_display
+from pipeline.sources.x11.redaction import RedactionRules
+from pipeline.sources.x11.viewport import CaptureTarget
+from pipeline.sources.x11.x11_screen import XScreen
 
 pytestmark = pytest.mark.component
 

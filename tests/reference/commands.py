@@ -5,8 +5,8 @@ from typing import Final
 
 from node.cli import parser
 from node.commands.options import GLOBAL_OPTIONS, CommandParser, HelpSection
-from node.entrypoint import STOP_GRACE_S
 from node.exits import MEANINGS
+from node.runtime.entrypoint import STOP_GRACE_S
 from tests.reference._markdown import page, paragraph, table
 
 INTRODUCTION: Final = """
@@ -64,7 +64,7 @@ VERIFY_FIELDS: Final = (
 SEE_ALSO: Final[Mapping[str, str]] = {
     "lucid-node verify": table(("field of `verify --json`", "meaning"), VERIFY_FIELDS),
     "lucid-node doctor": "Each finding has a code, which the [`doctor` reference](doctor.md) explains.",
-    "lucid-node sandbox": "See also [the simulator's README](../node/sandbox/README.md).",
+    "lucid-node sandbox": "See also [the simulator's README](../node/testbed/sandbox/README.md).",
 }
 
 

@@ -3,7 +3,7 @@
 import json
 from typing import Final
 
-from node.settings import SECTIONS, SETTINGS
+from node.home.settings import SECTIONS, SETTINGS
 from tests.reference._markdown import page, paragraph
 
 INTRODUCTION: Final = """
@@ -40,4 +40,4 @@ def pages() -> dict[str, str]:
                 paragraph(spec.description),
                 paragraph(f"{TYPES[type(spec.default)]}. Default: `{json.dumps(spec.default)}`.{values}{array}"),
             ]
-    return {"docs/configuration.md": page("Configuration reference", "node/settings.py", blocks)}
+    return {"docs/configuration.md": page("Configuration reference", "node/home/settings.py", blocks)}

@@ -8,7 +8,7 @@ from typing import Final
 import pytest
 
 from node.tor.interface import TorState
-from node.tron.requirements import REQUIREMENTS
+from node.tron.nodes.requirements import REQUIREMENTS
 from tests.reference import doctor
 from tests.reference.__main__ import ROOT, main
 

@@ -3,9 +3,9 @@
 `COMMIT.tar.zst` contains an owner's data directory with four sessions (one a screen recording), a label, a note and a
 legal hold, plus bundles, exported keys and each session's playback digest. It also contains the data directories of
 three nodes with their chain. From 7bd35fb on it adds a backup, a deleted session, a policy, an API token, a playable
-bundle and a guest's receipts. From c0da4dcd on it adds a node without a network, with timestamps, tiles, a search index,
-names and the administrative log. `offered.txt` lists the released settings, metrics, `status --json` fields and API
-routes.
+bundle and a guest's receipts. From c0da4dcd on it adds a node without a network, with timestamps, tiles, a search
+index, names and the administrative log. `offered.txt` lists the released settings, metrics, `status --json` fields and
+API routes.
 """
 
 import contextlib
@@ -28,9 +28,9 @@ import trio
 from blake3 import blake3
 
 from node.cli import main
-from node.config import Home
 from node.control.client import NoDaemonError, ask
 from node.exits import CommandError
+from node.home.data_directory import Home
 from pipeline.child import child
 from tests.released.archives import CLOCK_SHIFT, unpack_data
 

@@ -8,8 +8,8 @@ from functools import partial
 from Xlib import X
 
 from pipeline.child import Child, child
-from pipeline.sources.display import open_display
 from pipeline.sources.testcard import read_clock
+from pipeline.sources.x11.display import open_display
 from tests.system.waiting import awaited
 
 

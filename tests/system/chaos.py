@@ -33,13 +33,13 @@ from typing import Final
 import trio
 
 from consensus.errors import LucidError
-from node.backup.repository import SnapshotSeries
+from node.backup.destinations.repository import SnapshotSeries
 from node.backup.restore import OpenedSeries, restore
-from node.config import Home
 from node.exits import DONE, UNAVAILABLE
+from node.home.data_directory import Home
 from node.objectstore.backends import DirectoryObjectStore
 from node.testbed.cli_runner import command
-from node.tor.network import NoTorNetworkError, TorNetwork, TorNode, tor_network
+from node.testbed.tor_network import NoTorNetworkError, TorNetwork, TorNode, tor_network
 from node.wallet.vault import open_vault
 from pipeline.child import Child
 from tests.reservations import free_port

@@ -27,8 +27,8 @@ from typing import Any
 import trio
 
 from pipeline.child import child
-from pipeline.sources.display import COOKIE, FAMILY_LOCAL, AuthEntry
 from pipeline.sources.testcard import read_clock
+from pipeline.sources.x11.display import COOKIE, FAMILY_LOCAL, AuthEntry
 from tests.reservations import free_display
 from tests.system.cards import card
 from tests.system.crash import answer, lucid

@@ -5,7 +5,7 @@ from typing import Final
 
 import trio
 
-from pipeline.sources.display import open_display
+from pipeline.sources.x11.display import open_display
 from tests.browser import Browser
 
 BITS, SQUARE = 24, 16

@@ -11,7 +11,7 @@ from Xlib import X, error
 from node.sharing.indicator import OwnerDesktop
 from node.sharing.indicator.canvas import Box
 from node.sharing.indicator.panel import DISABLED
-from pipeline.sources.display import open_display
+from pipeline.sources.x11.display import open_display
 from tests.system.waiting import awaited, within
 from tests.windowed import xdotool
 

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from consensus.ids import Digest
 from consensus.replicas.deposits import Segment
 from node.cli import main
-from node.store.replicas import ReplicaFiles
+from node.store.chunks.replicas import ReplicaFiles
 
 _segments, _read = ReplicaFiles.segments, ReplicaFiles.read
 

@@ -7,11 +7,11 @@ import trio
 from PIL import ImageGrab
 
 from consensus.ids import Millis
-from pipeline.sources.encoders import BASELINE
+from pipeline.sources.encoding.encoders import BASELINE
+from pipeline.sources.encoding.segment import SegmentEncoder
 from pipeline.sources.messages import Flag, MessageKind
-from pipeline.sources.segment import SegmentEncoder
 from pipeline.sources.source import Picture
-from pipeline.sources.viewport import Area
+from pipeline.sources.x11.viewport import Area
 from pipeline.stream import Fragment
 from pipeline.video.boxes import STILL_MS, frame
 from tests.pipeline.textcard import HEIGHT, LEGIBLE_DB, WIDTH, as_bgra, psnr, text_card

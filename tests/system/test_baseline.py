@@ -5,7 +5,7 @@ from io import BytesIO
 import av
 import pytest
 
-from node.sessions.recorder import DesktopOptions
+from node.sessions.recording.recorder import DesktopOptions
 from pipeline.sources.desktop import virtual_display
 from pipeline.stream import Stream
 from tests.system.test_selection import recording

@@ -20,10 +20,10 @@ from Xlib.display import Display
 
 from consensus.ids import Millis
 from pipeline.child import child
-from pipeline.sources.audit import _AuditSender, audit
-from pipeline.sources.audit_buffer import key_class
+from pipeline.sources.activity.audit import _AuditSender, audit
+from pipeline.sources.activity.audit_buffer import key_class
 from pipeline.sources.desktop import virtual_display
-from pipeline.sources.display import COOKIE, FAMILY_LOCAL, AuthEntry
+from pipeline.sources.x11.display import COOKIE, FAMILY_LOCAL, AuthEntry
 from pipeline.stream import Fragment, Gap, Piece
 from tests.reservations import free_display
 from tests.system.waiting import awaited, within
@@ -254,8 +254,8 @@ async def test_trail_resumes_after_x_server_restart_with_gap(monkeypatch: pytest
 
 
 async def test_stalled_x_server_leaves_gap_and_trail_resumes(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    monkeypatch.setattr("pipeline.sources.audit.BEAT_S", 0.1)
-    monkeypatch.setattr("pipeline.sources.audit.SILENT_S", 1.0)
+    monkeypatch.setattr("pipeline.sources.activity.audit.BEAT_S", 0.1)
+    monkeypatch.setattr("pipeline.sources.activity.audit.SILENT_S", 1.0)
     monkeypatch.setenv("XAUTHORITY", str(tmp_path / "keys"))
     number, trail = free_display(), Trail()
     async with trio.open_nursery() as nursery, x_server(number, tmp_path / "keys") as server:
@@ -285,7 +285,7 @@ async def test_crashed_watcher_is_restarted(monkeypatch: pytest.MonkeyPatch, tmp
             raise ValueError("a key that nobody expects")
         return key_class(keysym)
 
-    monkeypatch.setattr("pipeline.sources.audit.key_class", strange)
+    monkeypatch.setattr("pipeline.sources.activity.audit.key_class", strange)
     async with trio.open_nursery() as nursery, x_server(number, tmp_path / "keys"):
         await nursery.start(trail.run, number)
         await trail.until(lambda: len(trail.gaps) == 1)

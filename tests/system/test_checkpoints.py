@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from consensus.history.handover_log import HAND_OVERS
-from node.config import Home
-from node.sessions.store_location import engine
+from node.home.data_directory import Home
+from node.sessions.storage.store_location import engine
 from node.store import Delete
 from tests.system.crash import answer, lucid
 from tests.system.homes import Facts, Homes, poll_until, typed

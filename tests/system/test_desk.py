@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from node.network_spec.network_file import Carrier
-from node.sharing.x11_clipboard import X11Clipboard
+from node.sharing.clipboards.x11_clipboard import X11Clipboard
 from node.testbed.cli_runner import command
 from node.testbed.devnet import devnet
 from pipeline.child import child

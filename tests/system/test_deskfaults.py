@@ -14,7 +14,7 @@ import trio
 from trio_websocket import ConnectionClosed, HandshakeError, wrap_client_stream
 
 from node.sharing.protocol import SharingMessageKind
-from pipeline.sources.display import open_display
+from pipeline.sources.x11.display import open_display
 from tests.system.homes import Homes, typed
 from tests.system.test_desk import Program, program
 from tests.system.test_screen import MODE, paint_async, resizable, xrandr

@@ -15,7 +15,7 @@ import httpx
 import pytest
 import trio
 
-from node.config import Home
+from node.home.data_directory import Home
 from node.web.accounts import Accounts, Scope
 from tests.oracle.eels import PYTHON as SEPARATE_PYTHON  # the generator requires an older httpx than Lucid
 from tests.reservations import free_port

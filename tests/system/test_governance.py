@@ -9,8 +9,8 @@ import pytest
 import trio
 
 from consensus.blocks.block import BlockHeader, read_block
-from node.config import Home
 from node.health.calls import STATUS
+from node.home.data_directory import Home
 from node.network_spec.membership import load
 from node.network_spec.network_file import Carrier
 from node.network_spec.timeline import calendar_of

@@ -13,10 +13,10 @@ from Xlib.protocol import event
 
 from node.sharing.indicator import DesktopView, GuestView, Question, canvas, view
 from node.sharing.indicator.hotkey import KEYS
-from node.sharing.wayland_input import WaylandInputInjector
+from node.sharing.input.wayland_input import WaylandInputInjector
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
-from pipeline.sources.display import open_display
+from pipeline.sources.x11.display import open_display
 from tests.system.indicator import centre, click_button, enabled_button, find_indicator, indicator, owner_desktop
 from tests.system.test_screen import MODE, resizable, xrandr
 from tests.system.test_wayland import session

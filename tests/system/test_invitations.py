@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.config import Home
+from node.home.data_directory import Home
 from node.net.contacts import read_contacts
 from node.network_spec.membership import joined_network
 from node.web.pages.network import join as join_in_web_ui

@@ -14,10 +14,10 @@ import httpx
 import pytest
 import trio
 
-from node.config import Home
 from node.exits import CommandError
+from node.home.data_directory import Home
 from node.jobs.directory import stop_job, stored_jobs
-from node.sharing.link import read_link
+from node.sharing.links.link import read_link
 from node.web.accounts import Accounts
 from pipeline.child import Child, child
 from pipeline.sources.desktop import virtual_display

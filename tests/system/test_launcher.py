@@ -12,8 +12,8 @@ from urllib.parse import urlsplit
 import pytest
 import trio
 
-from node.config import Home
 from node.control.client import answers, stop_daemon
+from node.home.data_directory import Home
 from node.web.accounts import STEP_S, code_at
 from pipeline.child import child
 from tests.browser import Browser, browser, downloaded

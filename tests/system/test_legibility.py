@@ -8,9 +8,9 @@ import trio
 from Xlib import X
 
 from pipeline.sources.desktop import virtual_display
-from pipeline.sources.display import open_display
 from pipeline.sources.rectangles import Rect
-from pipeline.sources.redaction import RedactionRules
+from pipeline.sources.x11.display import open_display
+from pipeline.sources.x11.redaction import RedactionRules
 from pipeline.video.boxes import split_fragment
 from pipeline.video.tile_layer import TileLayer, decode_image
 from pipeline.video.tiles import parse_update, payloads

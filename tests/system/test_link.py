@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.sharing.link import read_link
+from node.sharing.links.link import read_link
 from node.tor.socks import DialFailedError, dial_onion
 from pipeline.sources.desktop import virtual_display
 from tests.system.homes import Homes, typed

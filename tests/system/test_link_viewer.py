@@ -15,8 +15,8 @@ from PIL import Image
 from consensus.ids import Millis
 from consensus.records import pack
 from consensus.signing import KeyPair, digest
-from node.sharing.input_queue import LostKeys
-from node.sharing.policy_file import parse_policy
+from node.sharing.input.input_queue import LostKeys
+from node.sharing.policies.policy_file import parse_policy
 from node.testbed.tor_browser import PREFERENCES
 from pipeline.proofs.policy import sign_policy
 from pipeline.proofs.visit import verify_visit

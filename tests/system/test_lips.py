@@ -15,7 +15,7 @@ import trio
 from Xlib import X
 
 from pipeline.sources.desktop import virtual_display
-from pipeline.sources.display import open_display
+from pipeline.sources.x11.display import open_display
 from tests.pipeline.speaker import beep, onsets, sound_server
 from tests.system.crash import answer, lucid
 from tests.system.waiting import PATIENCE_S, awaited

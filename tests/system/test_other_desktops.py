@@ -9,7 +9,7 @@ import pytest
 import trio
 from PIL import Image
 
-from node.sharing.devices import Devices, open_devices
+from node.sharing.input.devices import Devices, open_devices
 from pipeline.sources.portal import dialog, session
 from pipeline.sources.portal.layout import PortalStream
 from pipeline.sources.rectangles import Rect

@@ -12,8 +12,8 @@ import pytest
 import trio
 
 from consensus.ids import Millis
-from node.config import Home
 from node.health.monitor import check_once
+from node.home.data_directory import Home
 from node.web.accounts import Accounts
 from pipeline.sources.desktop import virtual_display
 from tests.browser import SIZE as DESKTOP

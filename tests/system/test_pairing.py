@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from node.config import Home
+from node.home.data_directory import Home
 from node.testbed.devnet import run_daemon
 from tests.reservations import free_port
 from tests.system.homes import Facts, poll_until, typed

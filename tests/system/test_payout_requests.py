@@ -9,7 +9,7 @@ import pytest
 
 from node.network_spec.membership import load
 from node.network_spec.network_file import Carrier, PayingTerms, Timing, seal_terms, write_file
-from node.payouts.batch import read_address
+from node.payouts.batches.batch import read_address
 from node.testbed.devnet import create_nodes, run_daemon
 from node.tron.addresses import format_address
 from node.web.accounts import Accounts

@@ -11,8 +11,8 @@ import httpx
 import pytest
 import trio
 
-from node.config import Home
 from node.exits import NO, UNAVAILABLE, USAGE
+from node.home.data_directory import Home
 from node.network_spec.membership import load
 from node.network_spec.network_file import PayingTerms, seal_terms, stages_of, write_file
 from node.testbed.payout_demo import TRX

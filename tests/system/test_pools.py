@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from consensus.blocks.block import read_block
-from node.config import Home
+from node.home.data_directory import Home
 from node.store.lmdb import LmdbStore
 from tests.system.homes import Homes, poll_until, typed
 

@@ -12,12 +12,12 @@ from Xlib import X, error
 
 from pipeline.child import child
 from pipeline.clock import SessionClock
-from pipeline.sources.audit import audit
+from pipeline.sources.activity.audit import audit
 from pipeline.sources.desktop import virtual_display
-from pipeline.sources.display import open_display
-from pipeline.sources.redaction import RedactionRules
-from pipeline.sources.viewport import CaptureTarget
-from pipeline.sources.x11_screen import XScreen
+from pipeline.sources.x11.display import open_display
+from pipeline.sources.x11.redaction import RedactionRules
+from pipeline.sources.x11.viewport import CaptureTarget
+from pipeline.sources.x11.x11_screen import XScreen
 from pipeline.stream import Fragment, Piece
 from tests.system import popups
 from tests.system.waiting import within
@@ -104,7 +104,7 @@ def _move(place: list[int]) -> tuple[object, ...]:
 @pytest.fixture(autouse=True)
 def _no_lingering(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the stripes of the window behind a pop-up would hide it for its first second."""
-    monkeypatch.setattr("pipeline.sources.redaction.LINGER_MS", 0)
+    monkeypatch.setattr("pipeline.sources.x11.redaction.LINGER_MS", 0)
 
 
 @asynccontextmanager

@@ -12,18 +12,18 @@ import pytest
 import trio
 from PIL import Image
 
-from node.config import Home
 from node.health.check_portal import check_portal
+from node.home.data_directory import Home
 from node.portal_access import open_desktop_portal, token_file
 from pipeline.sources.capture import CaptureView, screen_size
-from pipeline.sources.display import NoDisplayError
 from pipeline.sources.portal import dialog, libpipewire, session
 from pipeline.sources.portal.bus import PortalError
 from pipeline.sources.portal.consent import store_token
 from pipeline.sources.portal.dialog import InputDevices
 from pipeline.sources.portal.session import CRASHED, LOCKED, STOPPED, PortalSession
 from pipeline.sources.rectangles import Rect
-from pipeline.sources.redaction import RedactionRules
+from pipeline.sources.x11.display import NoDisplayError
+from pipeline.sources.x11.redaction import RedactionRules
 from tests.desktops.bus import BACKEND_NAME
 from tests.desktops.desktop import WINDOW_COLOUR, WINDOW_SIZE, Colour, Desktop
 from tests.desktops.fake import fake_gnome

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import trio
 
-from node.sessions.recorder import DesktopOptions, Recorder
+from node.sessions.recording.recorder import DesktopOptions, Recorder
 from pipeline.session import SourceLostError
 from pipeline.sources.portal.session import LOCKED
 from pipeline.stream import Fragment, Gap, Piece, Stream

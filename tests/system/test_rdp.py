@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from node.network_spec.network_file import Carrier
-from node.sharing.x11_clipboard import X11Clipboard
+from node.sharing.clipboards.x11_clipboard import X11Clipboard
 from node.testbed.devnet import devnet
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
@@ -33,7 +33,7 @@ ANSWERS = """
 import os, sys
 from pathlib import Path
 import trio
-from node.sharing.x11_clipboard import X11Clipboard
+from node.sharing.clipboards.x11_clipboard import X11Clipboard
 async def main():
     here = X11Clipboard(os.environ["DISPLAY"])
     Path(sys.argv[1]).touch()

@@ -8,8 +8,8 @@ import pytest
 import trio
 from Xlib.ext import xinput
 
-from node.sharing.rdp_host import rdp_server
-from node.sharing.x11_input import X11InputInjector
+from node.sharing.host.rdp_host import rdp_server
+from node.sharing.input.x11_input import X11InputInjector
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.keyboards import CTRL, Keyboard, Setting, receiver, text_of

@@ -9,7 +9,7 @@ import pytest
 import trio
 from trio_websocket import ConnectionClosed, WebSocketConnection
 
-from node.config import Home
+from node.home.data_directory import Home
 from node.web.accounts import Accounts
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display

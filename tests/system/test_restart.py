@@ -8,9 +8,9 @@ import trio
 
 from node.alerts import Alert, queue_alert
 from node.backup.last_run import load_backup_status
-from node.config import Home
 from node.control.client import ask
 from node.exits import UsageError
+from node.home.data_directory import Home
 from tests.system.homes import Homes, poll_until
 from tests.system.waiting import awaited
 

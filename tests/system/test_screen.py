@@ -22,9 +22,9 @@ from pipeline.child import child
 from pipeline.clock import SessionClock
 from pipeline.sources.capture import CaptureControl, CaptureView, capture, probe, screen_size
 from pipeline.sources.desktop import virtual_display
-from pipeline.sources.display import NoDisplayError, open_display
-from pipeline.sources.encoders import ENCODERS, Encoder
+from pipeline.sources.encoding.encoders import ENCODERS, Encoder
 from pipeline.sources.testcard import read_clock
+from pipeline.sources.x11.display import NoDisplayError, open_display
 from pipeline.stream import Fragment, Gap, Piece
 from pipeline.video.fmp4 import segment_offsets
 from tests.reservations import free_display

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.config import Home
+from node.home.data_directory import Home
 from node.web.accounts import Accounts
 from pipeline.child import child
 from tests.browser import Browser, browser, downloaded

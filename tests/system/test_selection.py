@@ -12,10 +12,10 @@ import pytest
 import trio
 from Xlib import X
 
-from node.sessions.recorder import DesktopOptions, Recorder
+from node.sessions.recording.recorder import DesktopOptions, Recorder
 from pipeline.sources.capture import CaptureView, resolve
 from pipeline.sources.desktop import virtual_display
-from pipeline.sources.display import NoDisplayError, open_display
+from pipeline.sources.x11.display import NoDisplayError, open_display
 from pipeline.stream import Fragment, Gap, Piece, Stream
 from tests.pipeline.speaker import sound_server
 from tests.system.test_screen import (

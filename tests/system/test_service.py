@@ -35,7 +35,7 @@ def torrc(machine: SystemdContainer) -> Iterator[str]:
     """torrc lines for a private Tor network in the container. Its first client's sockets stand in for the system
     tor's.
     """
-    command = machine.enters(sys.executable, "-P", "-m", "node.tor.network", "/run/net", "--clients", "1")
+    command = machine.enters(sys.executable, "-P", "-m", "node.testbed.tor_network", "/run/net", "--clients", "1")
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as net:
         assert net.stdout is not None
         output = json.loads(net.stdout.readline())

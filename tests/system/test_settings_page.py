@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node.config import Home
+from node.home.data_directory import Home
 from node.web.accounts import STEP_S, Accounts, code_at
 from tests.browser import Browser, browser
 from tests.node.web.test_accounts import new_code

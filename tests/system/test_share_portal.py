@@ -13,21 +13,21 @@ import trio
 
 from consensus.ids import Millis, Network, SessionId
 from consensus.signing import KeyPair
-from node.config import Home
 from node.control.client import short_socket_path
-from node.sharing.devices import WINDOW_ONLY
-from node.sharing.grants import CONFIRMING
+from node.home.data_directory import Home
+from node.sharing.connections.guest_rights import CONFIRMING
+from node.sharing.host.owner_view import NO_INDICATOR
+from node.sharing.host.portal_consent import WITHHELD
 from node.sharing.indicator.view import ARMING_S
-from node.sharing.link import read_link
-from node.sharing.owner_view import NO_INDICATOR
-from node.sharing.portal_consent import WITHHELD
-from node.sharing.portal_input import NOT_IN_LAYOUT
+from node.sharing.input.devices import WINDOW_ONLY
+from node.sharing.input.portal_input import NOT_IN_LAYOUT
+from node.sharing.links.link import read_link
 from node.sharing.protocol import GUESTS, SharingMessage, SharingMessageReader
 from node.sharing.protocol import SharingMessageKind as Kind
 from pipeline.proofs.manifest import consent
 from pipeline.sources.desktop import virtual_display
-from pipeline.sources.display import open_display
 from pipeline.sources.portal.session import ASKING, EXTENDING, LOCKED, STOPPED
+from pipeline.sources.x11.display import open_display
 from tests.desktops.desktop import WINDOW_SIZE, Desktop
 from tests.desktops.fake import fake_gnome
 from tests.node.sharing.test_portal_devices import CLICK, GNOMES

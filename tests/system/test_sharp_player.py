@@ -11,9 +11,9 @@ from hypercorn.config import Config
 from hypercorn.trio import serve
 from PIL import Image
 
-from node.config import Home
+from node.home.data_directory import Home
 from node.web.middleware import SecurityMiddleware
-from pipeline.sources.encoders import ENCODERS
+from pipeline.sources.encoding.encoders import ENCODERS
 from tests.node.web.test_app import served
 from tests.node.web.test_playback import recorded, store_records
 from tests.node.web.test_remote import DESK

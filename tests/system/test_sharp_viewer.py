@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 import trio
 
-from pipeline.sources.encoders import BASELINE, ENCODERS
-from pipeline.sources.monitors import Monitor
+from pipeline.sources.encoding.encoders import BASELINE, ENCODERS
+from pipeline.sources.x11.monitors import Monitor
 from pipeline.video.tiles import UUID
 from tests.node.sharing.linked import linked_desktop
 from tests.pipeline.textcard import LEGIBLE_DB

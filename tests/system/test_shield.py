@@ -10,8 +10,8 @@ from Xlib import X
 
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
-from pipeline.sources.display import open_display
-from pipeline.sources.redaction import LINGER_MS, RedactionRules
+from pipeline.sources.x11.display import open_display
+from pipeline.sources.x11.redaction import LINGER_MS, RedactionRules
 from pipeline.video.boxes import STILL_MS
 from tests.system.test_screen import SCREEN, CapturedStream, _ready, capture_during, decoded, near, pixel
 from tests.system.windows import window_manager

@@ -15,12 +15,12 @@ from node.exits import NO, USAGE
 from node.network_spec.membership import load
 from node.network_spec.network_file import Carrier, period_at, period_start, stages_of
 from node.network_spec.payout_config import Payouts
-from node.payouts.prepare import balance
-from node.sandbox.process import sandbox
 from node.testbed.devnet import create_nodes, run_daemon
 from node.testbed.faucet import Faucet, open_faucet
 from node.testbed.payout_demo import BLOCK_MS, LAG, LEAD_S, PRICE, TIMING, TRX
+from node.testbed.sandbox.process import sandbox
 from node.tron.addresses import format_address
+from node.tron.reader import read_balance
 from node.tron.transactions import TrxTransfer
 from node.tron.worker_client import Tron, tron
 from node.wallet.vault import open_vault
@@ -149,7 +149,7 @@ class Club:
         return batch, fee
 
     async def balances(self, chain: TronChain, payouts: Payouts) -> list[int]:
-        return [await balance(chain.client, payouts, account) for account in self.accounts]
+        return [await read_balance(chain.client, payouts.usdt, account) for account in self.accounts]
 
     def due(self, payroll: Facts) -> list[int]:
         """Return what a payroll owes each node, including an amount that it carries over."""
@@ -194,7 +194,7 @@ async def test_payday_after_going_live_owes_nothing_from_the_rehearsal(tmp_path:
         await club.run(0, "payout", "send")
         paid = [club.due(test)[0] - fee, 0, 0]
         assert await club.balances(old, rehearsal) == paid
-        assert await balance(old.client, rehearsal, EXCHANGE) == club.due(test)[1] - fee
+        assert await read_balance(old.client, rehearsal.usdt, EXCHANGE) == club.due(test)[1] - fee
         unsent, _ = await club.approve(test["month"], "unsent")
         assert (await club.earn(old, 20 * USDT))["rolled"] == len(NODES)
 

@@ -15,9 +15,9 @@ from typing import Any
 import pytest
 
 from node.cli import main
-from node.commands.timestamps import ask_once
-from node.config import Home
+from node.commands.desktop.timestamps import ask_once
 from node.console import Console
+from node.home.data_directory import Home
 from node.tor.interface import OnionService, SystemTor, TorLimits
 from node.tor.supervisor import open_tor
 from tests.node.tor.conftest import PrivateTor

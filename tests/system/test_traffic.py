@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from node.overlay.expected_traffic import audit_traffic
-from node.overlay.replicas.limits import ReplicateLimits
+from node.overlay.replica_protocol.limits import ReplicateLimits
 from tests.system.homes import Homes
 
 pytestmark = pytest.mark.long

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.config import Home
 from node.exits import NO, USAGE
+from node.home.data_directory import Home
 from node.network_spec.membership import load
 from node.network_spec.network_file import seal_terms, write_file
 from node.network_spec.timeline import calendar_of, era_start

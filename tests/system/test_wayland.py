@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.sessions.recorder import DesktopOptions
+from node.sessions.recording.recorder import DesktopOptions
 from pipeline.child import child
 from pipeline.sources.capture import CaptureView, resolve, screen_size
-from pipeline.sources.display import NoDisplayError
-from pipeline.sources.redaction import RedactionRules
+from pipeline.sources.x11.display import NoDisplayError
+from pipeline.sources.x11.redaction import RedactionRules
 from pipeline.stream import Stream
 from tests.system.test_screen import CapturedStream, capture_during, decoded, near, pixel
 from tests.system.test_selection import recording

@@ -10,9 +10,9 @@ import pytest
 import trio
 from Xlib.display import Display
 
-from node.sharing import key_readers
-from node.sharing.clipboard import PICTURE
-from node.sharing.devices import open_devices, session_of
+from node.sharing.clipboards.clipboard import PICTURE
+from node.sharing.input import key_readers
+from node.sharing.input.devices import open_devices, session_of
 from pipeline.sources.desktop import virtual_display
 from tests.keyboards import TEXTS
 from tests.node.sharing.test_x11_input import RARE, stopped

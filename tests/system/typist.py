@@ -11,7 +11,7 @@ import trio
 from Xlib import X
 
 from pipeline.child import child
-from pipeline.sources.display import open_display
+from pipeline.sources.x11.display import open_display
 from tests.system.waiting import within
 from tests.windowed import Window
 

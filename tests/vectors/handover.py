@@ -10,7 +10,7 @@ from consensus.signing import KeyPair
 from node.wallet.handover import to_passphrase
 from node.wallet.pairing import Cost
 from pipeline.proofs.archive import HANDOVER, RECORDS, VERSION_NAME, entries, layout
-from pipeline.proofs.handover import Handover, Recipient, sign_handover
+from pipeline.proofs.handover_record import Handover, Recipient, sign_handover
 from tests.pipeline.sessions import archived
 from tests.vectors.make_session import golden_terms
 from tests.vectors.stored import FOLDER

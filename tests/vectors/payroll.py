@@ -5,10 +5,10 @@ from typing import Any, Final
 from consensus.ids import Address, Digest, Millis, Network
 from consensus.records import pack
 from consensus.rewards.revenue import USDT
-from node.payouts.cashbook_page import CashbookAccount, CashbookPage, CashbookTransfer
-from node.payouts.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll
-from node.payouts.received import PaymentsSeen, SeenPayment
-from node.payouts.request_slots import address_orders, fee_share_spender, sign_address
+from node.payouts.address_requests.request_slots import address_orders, fee_share_spender, sign_address
+from node.payouts.books.cashbook_page import CashbookAccount, CashbookPage, CashbookTransfer
+from node.payouts.books.received import PaymentsSeen, SeenPayment
+from node.payouts.payrolls.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll
 
 NETWORK: Final = Network(b"\x0a" * 32)
 RICH, POOR, GONE = (Address(bytes([at]) * 20) for at in (3, 1, 2))

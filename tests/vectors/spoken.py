@@ -34,12 +34,12 @@ from node.overlay.feeds.reconcile_frames import (
     write_frame,
 )
 from node.overlay.kademlia.values import NamedValue, SignedValue
-from node.overlay.replicas import replica_frames as replicas
+from node.overlay.replica_protocol import replica_frames as replicas
 from node.overlay.replicas.custody import Custody, HolderState, incoming_row, read_incoming, read_row
 from node.sessions.index import metadata_archive
 from node.sessions.index.metadata_archive import Dossier
 from node.sessions.index.pointer import write_pointer
-from node.sessions.key_restore_test import Drill
+from node.sessions.keys.key_restore_test import Drill
 from node.sessions.records import Row, SessionRecords
 from node.sessions.replicas.placement import Placement
 from node.tor.rotation import OnionKeys

@@ -7,9 +7,9 @@ import cbor2
 
 from consensus.records import pack, unpack
 from node.chain.outbox_rows import read_wanted
-from node.store.memory import MemoryStore
 from node.store.redo import LoggedStore
 from node.store.rows import row_key
+from node.testbed.doubles.memory_store import MemoryStore
 from node.tron.outbox import TronOutboxEntry
 from pipeline.proofs.deletion import Deletion
 from pipeline.video.samples import read

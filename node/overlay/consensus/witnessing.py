@@ -64,9 +64,9 @@ from node.overlay.consensus.witness_frames import (
 )
 from node.overlay.feeds.logs import Out
 from node.overlay.machine import Channel, Noted, Rejected, Send, SetTimer, TimerKey
-from node.overlay.replicas.host_messages import ReadSegments, SegmentsRead, Want
+from node.overlay.replica_protocol.host_messages import ReadSegments, SegmentsRead, Want
+from node.overlay.replica_protocol.limits import Shedding
 from node.overlay.replicas.inventory import Inventory, ReplicaEvidence
-from node.overlay.replicas.limits import Shedding
 
 if TYPE_CHECKING:
     from random import Random

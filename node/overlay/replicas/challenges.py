@@ -24,15 +24,15 @@ from consensus.replicas.deposits import CHALLENGED, Deposit, Segment, challenge,
 from consensus.replicas.placement import REPLICAS
 from consensus.signing import digest
 from node.overlay.machine import Action, Channel, Noted, Rejected, Send, SetTimer, TimerKey
-from node.overlay.replicas import replica_frames as frames
+from node.overlay.replica_protocol import replica_frames as frames
+from node.overlay.replica_protocol.host_messages import Challenged, ReadSegments, SegmentsRead, Want
+from node.overlay.replica_protocol.limits import ReplicateLimits, Shedding
+from node.overlay.replica_protocol.replica_frames import ITEMS_MAX, SampleRequest, SegmentsAsked, SegmentsShown
 from node.overlay.replicas import sampling
 from node.overlay.replicas.custody import Custody, HolderState
 from node.overlay.replicas.custody_index import HOLDINGS, read_fields
 from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.replicas.holder_health import HolderHealth, Presumption
-from node.overlay.replicas.host_messages import Challenged, ReadSegments, SegmentsRead, Want
-from node.overlay.replicas.limits import ReplicateLimits, Shedding
-from node.overlay.replicas.replica_frames import ITEMS_MAX, SampleRequest, SegmentsAsked, SegmentsShown
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

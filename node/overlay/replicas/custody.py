@@ -17,10 +17,10 @@ from consensus.replicas.deposits import (
 from consensus.replicas.placement import REPLICAS
 from consensus.signing import digest
 from node.overlay.machine import Persist
-from node.overlay.replicas.host_messages import Place
-from node.overlay.replicas.limits import HOUR_MS as HOUR_MS  # noqa: PLC0414 - released under this module
-from node.overlay.replicas.limits import ReplicateLimits as ReplicateLimits  # noqa: PLC0414
-from node.overlay.replicas.replica_frames import SignedReceipt
+from node.overlay.replica_protocol.host_messages import Place
+from node.overlay.replica_protocol.limits import HOUR_MS as HOUR_MS  # noqa: PLC0414 - released under this module
+from node.overlay.replica_protocol.limits import ReplicateLimits as ReplicateLimits  # noqa: PLC0414
+from node.overlay.replica_protocol.replica_frames import SignedReceipt
 
 TABLE: Final = "replicas"
 """The table for per-chunk rows: ("at", chunk) is a custody, ("in", chunk) an incoming transfer, and ("barred", chunk,

@@ -20,8 +20,8 @@ from consensus.encoding import MalformedError, decode, encode
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.replicas.placement import REPLICAS
 from node.overlay.machine import Persist
+from node.overlay.replica_protocol.index_pages import is_page
 from node.overlay.replicas.custody import TABLE, Custody, read_row
-from node.overlay.replicas.index_pages import is_page
 from node.overlay.rows import RowAccess, RowKey, walk
 
 HOLDINGS: Final = "holdings"

@@ -14,10 +14,10 @@ from typing import Final
 from consensus.ids import Millis
 from consensus.replicas.placement import REPLICAS
 from node.overlay.machine import Action
+from node.overlay.replica_protocol.host_messages import KeepAtMost
 from node.overlay.replicas.custody import Custody, ReplicateLimits
 from node.overlay.replicas.custody_index import HOLDINGS, read_held
 from node.overlay.replicas.custody_table import CustodyTable
-from node.overlay.replicas.host_messages import KeepAtMost
 from node.overlay.replicas.offers import OfferHandler
 from node.overlay.replicas.placement_jobs import PlacementJobs
 from node.overlay.rows import RowCursor

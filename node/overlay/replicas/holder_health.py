@@ -3,7 +3,7 @@
 from enum import Enum
 
 from consensus.ids import Millis, NodeId
-from node.overlay.replicas.limits import ReplicateLimits
+from node.overlay.replica_protocol.limits import ReplicateLimits
 
 
 class Presumption(Enum):

@@ -8,15 +8,15 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, Network, NodeId
 from consensus.replicas.deposits import Deposit
 from consensus.replicas.placement import REPLICAS
+from node.overlay.replica_protocol.host_messages import Place, SignedCustody
+from node.overlay.replica_protocol.index_pages import page_prefix
+from node.overlay.replica_protocol.replica_frames import SignedReceipt
 from node.overlay.replicas.custody import TABLE, Custody, live_holders
 from node.overlay.replicas.custody_index import HOLDINGS, HeldReplica, Totals, is_owned, read_held
 from node.overlay.replicas.custody_table import CustodyTable
-from node.overlay.replicas.host_messages import Place, SignedCustody
-from node.overlay.replicas.index_pages import page_prefix
 from node.overlay.replicas.offers import OfferHandler
 from node.overlay.replicas.placement_jobs import PlacementJobs
 from node.overlay.replicas.register import PlacementRegistry
-from node.overlay.replicas.replica_frames import SignedReceipt
 from node.overlay.rows import walk
 
 

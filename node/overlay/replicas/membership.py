@@ -11,15 +11,15 @@ from consensus.replicas.deposits import Deposit, Receipt, discrepancy, read_depo
 from consensus.replicas.placement import MEMBERS_MAX, REPLICAS
 from consensus.signing import domain
 from node.overlay.machine import Action, Noted, Rejected, Verify
+from node.overlay.replica_protocol.host_messages import AdoptReplicas, Repaired, SignedCustody, Uncounted
+from node.overlay.replica_protocol.replica_frames import ReceiptsNotice, SignedReceipt
 from node.overlay.replicas import receipt_rules
 from node.overlay.replicas.challenges import ChallengeScheduler
 from node.overlay.replicas.custody import Custody, HolderState, ReplicateLimits
 from node.overlay.replicas.custody_table import CustodyTable
-from node.overlay.replicas.host_messages import AdoptReplicas, Repaired, SignedCustody, Uncounted
 from node.overlay.replicas.placement_jobs import PlacementJobs
 from node.overlay.replicas.register import PlacementRegistry
 from node.overlay.replicas.repair import Repairs
-from node.overlay.replicas.replica_frames import ReceiptsNotice, SignedReceipt
 from node.overlay.replicas.withdrawal import Withdrawals
 
 

@@ -19,13 +19,8 @@ from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.replicas.deposits import Deposit, Receipt, discrepancy, read_deposit, read_receipt, signable
 from consensus.replicas.placement import MEMBERS_MAX, REPLICAS, REVEALED, accepted_opening_range
 from node.overlay.machine import Action, Channel, Noted, Rejected, Send, Verify
-from node.overlay.replicas.custody import TABLE, Custody, HolderState, ReplicateLimits, incoming_row, read_incoming
-from node.overlay.replicas.custody_index import HOLDINGS
-from node.overlay.replicas.custody_table import CustodyTable
-from node.overlay.replicas.host_messages import Discard, Fetch, Fetched
-from node.overlay.replicas.receipt_rules import span
-from node.overlay.replicas.register import PlacementRegistry
-from node.overlay.replicas.replica_frames import (
+from node.overlay.replica_protocol.host_messages import Discard, Fetch, Fetched
+from node.overlay.replica_protocol.replica_frames import (
     OfferAnswer,
     ReplicaOffer,
     SignedReceipt,
@@ -33,6 +28,11 @@ from node.overlay.replicas.replica_frames import (
     encode_transfer_failed,
     reply,
 )
+from node.overlay.replicas.custody import TABLE, Custody, HolderState, ReplicateLimits, incoming_row, read_incoming
+from node.overlay.replicas.custody_index import HOLDINGS
+from node.overlay.replicas.custody_table import CustodyTable
+from node.overlay.replicas.receipt_rules import span
+from node.overlay.replicas.register import PlacementRegistry
 
 LEAST_SHARE: Final = 4
 """However large the network is, an owner may fill the capacity divided by this."""

@@ -21,13 +21,13 @@ from consensus.ids import Digest, Millis, NodeId
 from consensus.replicas.deposits import Deposit
 from consensus.replicas.placement import REPLICAS, REVEALED, next_holder, opening_range
 from node.overlay.machine import Action, Channel, Noted, Rejected, Send
-from node.overlay.replicas import replica_frames as frames
+from node.overlay.replica_protocol import replica_frames as frames
+from node.overlay.replica_protocol.host_messages import DepositRefused, RepairStarted, Serve, Unplaced, Untimely
+from node.overlay.replica_protocol.replica_frames import OfferAnswer, ReplicaOffer
 from node.overlay.replicas.custody import Custody, ReplicateLimits
 from node.overlay.replicas.custody_table import CustodyTable
-from node.overlay.replicas.host_messages import DepositRefused, RepairStarted, Serve, Unplaced, Untimely
 from node.overlay.replicas.receipt_rules import valid_receipts
 from node.overlay.replicas.register import PlacementRegistry
-from node.overlay.replicas.replica_frames import OfferAnswer, ReplicaOffer
 
 JobKey: TypeAlias = tuple[Digest, int]
 NEVER: Final = Millis(1 << 62)

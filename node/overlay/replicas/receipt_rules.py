@@ -10,10 +10,10 @@ from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.replicas.deposits import Receipt, discrepancy, read_receipt
 from consensus.replicas.placement import REPLICAS, SKEW_HOURS
 from node.overlay.machine import Action, Channel, Noted, Send
+from node.overlay.replica_protocol.host_messages import Placed, Uncounted
+from node.overlay.replica_protocol.replica_frames import ITEMS_MAX, SignedReceipt, encode_receipts_notice
 from node.overlay.replicas.custody import Custody, HolderState, ReplicateLimits
-from node.overlay.replicas.host_messages import Placed, Uncounted
 from node.overlay.replicas.register import PlacementRegistry
-from node.overlay.replicas.replica_frames import ITEMS_MAX, SignedReceipt, encode_receipts_notice
 
 
 def span(limits: ReplicateLimits, receipt: Receipt, slot: int) -> tuple[int, int]:

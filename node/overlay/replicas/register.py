@@ -6,8 +6,8 @@ from typing import Final
 from consensus.ids import Network, NodeId
 from consensus.replicas.deposits import Deposit, Receipt
 from consensus.replicas.placement import Registrant, order, placement_key
-from node.overlay.replicas.index_pages import is_page
-from node.overlay.replicas.limits import ReplicateLimits
+from node.overlay.replica_protocol.index_pages import is_page
+from node.overlay.replica_protocol.limits import ReplicateLimits
 
 ERAS_KEPT: Final = 3
 """A valid receipt began in this era or the previous one, and is checked against that era and the one before it."""

@@ -6,12 +6,12 @@ from consensus.ids import Millis, NodeId
 from consensus.records import pack
 from consensus.replicas.deposits import Receipt, term
 from node.overlay.machine import Action
+from node.overlay.replica_protocol.replica_frames import SignedReceipt
 from node.overlay.replicas import receipt_rules
 from node.overlay.replicas.custody import Custody, ReplicateLimits, Signs
 from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.replicas.register import PlacementRegistry
 from node.overlay.replicas.repair import Repairs
-from node.overlay.replicas.replica_frames import SignedReceipt
 
 
 class Renewals:

@@ -11,15 +11,15 @@ from collections.abc import Callable, Mapping
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.replicas.placement import MEMBERS_MAX, REPLICAS, lots, repairer
 from node.overlay.machine import Action, Channel, Noted, Rejected, Send
-from node.overlay.replicas import replica_frames as frames
+from node.overlay.replica_protocol import replica_frames as frames
+from node.overlay.replica_protocol.host_messages import Discard, Lost, RejectReplica
+from node.overlay.replica_protocol.replica_frames import OfferAnswer
 from node.overlay.replicas.challenges import ChallengeScheduler
 from node.overlay.replicas.custody import Custody, ReplicateLimits
 from node.overlay.replicas.custody_index import is_short
 from node.overlay.replicas.custody_table import CustodyTable
-from node.overlay.replicas.host_messages import Discard, Lost, RejectReplica
 from node.overlay.replicas.placement_jobs import PlacementJobs
 from node.overlay.replicas.register import PlacementRegistry
-from node.overlay.replicas.replica_frames import OfferAnswer
 
 
 class Repairs:

@@ -34,14 +34,8 @@ from node.overlay.machine import (
     Unreadable,
     Verify,
 )
-from node.overlay.replicas import receipt_rules
-from node.overlay.replicas import replica_frames as frames
-from node.overlay.replicas.challenges import ASKS, ChallengeScheduler
-from node.overlay.replicas.custody import TABLE, Custody, ReplicateLimits, Signs
-from node.overlay.replicas.custody_index import HOLDINGS
-from node.overlay.replicas.custody_table import CustodyTable
-from node.overlay.replicas.eviction import Evictor
-from node.overlay.replicas.host_messages import (
+from node.overlay.replica_protocol import replica_frames as frames
+from node.overlay.replica_protocol.host_messages import (
     AdoptReplicas,
     Fetched,
     KeepAtMost,
@@ -52,8 +46,14 @@ from node.overlay.replicas.host_messages import (
     Stored,
     WithdrawChunk,
 )
+from node.overlay.replica_protocol.limits import Shedding
+from node.overlay.replicas import receipt_rules
+from node.overlay.replicas.challenges import ASKS, ChallengeScheduler
+from node.overlay.replicas.custody import TABLE, Custody, ReplicateLimits, Signs
+from node.overlay.replicas.custody_index import HOLDINGS
+from node.overlay.replicas.custody_table import CustodyTable
+from node.overlay.replicas.eviction import Evictor
 from node.overlay.replicas.inventory import Inventory
-from node.overlay.replicas.limits import Shedding
 from node.overlay.replicas.membership import Membership
 from node.overlay.replicas.offers import OfferHandler, Transfer
 from node.overlay.replicas.placement_jobs import PlacementJobs

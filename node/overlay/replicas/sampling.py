@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from consensus.ids import Digest
 from consensus.replicas.deposits import Deposit
-from node.overlay.replicas.limits import ReplicateLimits
+from node.overlay.replica_protocol.limits import ReplicateLimits
 
 if TYPE_CHECKING:
     from random import Random

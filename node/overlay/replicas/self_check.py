@@ -11,10 +11,10 @@ from typing import Final
 from consensus.ids import Digest, Millis
 from consensus.replicas.deposits import CHALLENGED, segment_count
 from node.overlay.machine import Action, Noted, SetTimer, TimerKey
+from node.overlay.replica_protocol.host_messages import ReadSegments, SegmentsRead, Want
+from node.overlay.replica_protocol.limits import ReplicateLimits
 from node.overlay.replicas.custody_index import HOLDINGS, HeldReplica, read_held
 from node.overlay.replicas.custody_table import CustodyTable
-from node.overlay.replicas.host_messages import ReadSegments, SegmentsRead, Want
-from node.overlay.replicas.limits import ReplicateLimits
 from node.overlay.rows import RowCursor
 
 SELF_CHECK: Final[TimerKey] = ("replicate", "self check")

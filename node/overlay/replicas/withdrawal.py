@@ -15,9 +15,9 @@ from consensus.encoding import Value, encode
 from consensus.ids import Digest, Network, NodeId
 from consensus.replicas.deposits import read_receipt
 from node.overlay.machine import Action, Channel, Send
+from node.overlay.replica_protocol.replica_frames import OfferAnswer, SignedReceipt, encode_released, reply
 from node.overlay.replicas.custody import TABLE, Custody
 from node.overlay.replicas.custody_index import HOLDINGS, read_fields
-from node.overlay.replicas.replica_frames import OfferAnswer, SignedReceipt, encode_released, reply
 from node.overlay.rows import RowAccess, RowCursor
 
 REMINDED: Final = 1024

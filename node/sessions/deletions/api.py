@@ -21,9 +21,9 @@ from node.sessions.calls import (
 from node.sessions.deletions.deletion import DeletionPlan, SessionDeleter
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.library import reclaim
-from node.sessions.orphans import orphans_json
+from node.sessions.recording.spool import has_spool
 from node.sessions.records import held_sessions
-from node.sessions.spool import has_spool
+from node.sessions.storage.orphans import orphans_json
 from pipeline.proofs.deletion import REASON_MAX, Cause, deletion_to_json
 from pipeline.stores import NoSpaceError
 

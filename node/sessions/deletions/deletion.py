@@ -25,11 +25,11 @@ from node.sessions.deletions.queries import DELETING, DELETIONS, LEAVING
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.index.editions import editions_of
-from node.sessions.journal_lock import is_recording
 from node.sessions.library import SessionLibrary, close_one
+from node.sessions.recording.journal_lock import is_recording
 from node.sessions.records import HOLDS, SessionRecords, load_one
 from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS
-from node.sessions.replication_status import stale_row
+from node.sessions.replicas.replication_status import stale_row
 from node.store import ABSENT, CommitConflictError, Delete, Put
 from node.store.index import IndexEntry
 from pipeline.durable import sync

@@ -1,6 +1,7 @@
 """Read-only queries about deletions and orphaned files.
 
-The tables are written by node/sessions/deletions/deletion, node/sessions/deletions/retention and node/sessions/orphans.
+The tables are written by node/sessions/deletions/deletion, node/sessions/deletions/retention and
+node/sessions/storage/orphans.
 """
 
 from typing import Final

@@ -11,7 +11,7 @@ import trio
 from consensus.ids import Digest
 from node.log import EventLog
 from node.net.host import Host
-from node.overlay.replicas.host_messages import WithdrawChunk
+from node.overlay.replica_protocol.host_messages import WithdrawChunk
 from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.queries import LEAVING
 from node.sessions.deletions.retention import Retention

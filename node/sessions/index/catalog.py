@@ -20,10 +20,10 @@ from consensus.replicas.deposits import replica_key
 from consensus.replicas.placement import REPLICAS, REVEALED
 from node.net.host import Host
 from node.net.transfer import Readable
+from node.overlay.replica_protocol.host_messages import Place, Untimely, WithdrawChunk
+from node.overlay.replica_protocol.index_pages import is_page, page_name
 from node.overlay.replicas.custody_index import read_fields
 from node.overlay.replicas.custody_table import CopiesChanged
-from node.overlay.replicas.host_messages import Place, Untimely, WithdrawChunk
-from node.overlay.replicas.index_pages import is_page, page_name
 from node.overlay.replicas.inventory import Inventory
 from node.sessions.calls import IndexSummary
 from node.sessions.index.catalog_format import (

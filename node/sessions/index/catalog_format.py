@@ -18,7 +18,7 @@ from consensus.merkle import segment_root
 from consensus.records import Between, Most, Size, pack, unpack
 from consensus.replicas.deposits import REPLICA_BYTES_MAX, replica_key
 from consensus.replicas.placement import MEMBERS_MAX, REPLICAS
-from node.overlay.replicas.host_messages import Place
+from node.overlay.replica_protocol.host_messages import Place
 from node.sessions.index.pointer import open_body, seal_body
 from node.store.index_entry import key_id
 from node.wallet.vault import Secrets

@@ -1,7 +1,7 @@
 """Reads the session index back: from the node's own log and pages after a loss, and from the owner's other devices.
 
     own log, own pages ──→ index updates ──→ annotations
-                       ├─→ pointers to unknown sessions ──→ "unrestored" (node/sessions/restoration.py)
+                       ├─→ pointers to unknown sessions ──→ "unrestored" (node/sessions/replicas/restoration.py)
                        └─→ holder records ──→ "holders"
 
 Data is stored before it is acted on, so the log may drop it and a restart continues where it stopped.
@@ -16,8 +16,8 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, NodeId
 from consensus.records import pack
 from node.log import EventLog
-from node.overlay.replicas.host_messages import Place
-from node.overlay.replicas.index_pages import page_name
+from node.overlay.replica_protocol.host_messages import Place
+from node.overlay.replica_protocol.index_pages import page_name
 from node.overlay.replicas.inventory import Inventory
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.index import pointer

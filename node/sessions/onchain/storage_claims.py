@@ -21,7 +21,7 @@ from node.chain.contract_calls import hold_chunks, show_replica
 from node.chain.follower import Chain
 from node.chain.outbox import Outbox
 from node.net.host import Host
-from node.overlay.replicas.host_messages import Challenged
+from node.overlay.replica_protocol.host_messages import Challenged
 from node.overlay.replicas.inventory import Inventory
 from node.store import Key
 

@@ -19,7 +19,7 @@ from consensus.ids import Digest, SessionId
 from consensus.records import pack
 from consensus.signing import verify_as_is
 from node.exits import UsageError
-from node.input_files import open_input
+from node.files.input_files import open_input
 from node.network_spec.consensus_rules import chain_law_of, law_of
 from node.network_spec.membership import terms_in
 from node.network_spec.network_file import NetworkTerms

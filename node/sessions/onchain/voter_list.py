@@ -13,7 +13,7 @@ from typing import Final
 
 from consensus.ids import Digest
 from node.exits import UsageError
-from node.input_files import read_input
+from node.files.input_files import read_input
 
 HEADER: Final = "lucid-voters 1"
 FILE_BYTES_MAX: Final = 32 << 20

@@ -9,8 +9,8 @@ from node.store import CommitConflictError, StoreBusyError
 from node.store.integrity import RECOVER_HINT
 from pipeline.session import SessionNotClosedError, cause
 from pipeline.sources.capture import NoEncoderError
-from pipeline.sources.display import NoDisplayError
 from pipeline.sources.sound import NoSoundError
+from pipeline.sources.x11.display import NoDisplayError
 from pipeline.stores import NoSpaceError
 
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from consensus.ids import SessionId
-from node.sessions.recorder import Recorder, RecordingInput, RecordingStats
+from node.sessions.recording.recorder import Recorder, RecordingInput, RecordingStats
 from node.sessions.recording.recovery import Cleanup
 from pipeline.proofs.manifest import Manifest
 

@@ -12,21 +12,21 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from node.config import Home, display
 from node.exits import CommandError, UnavailableError, UsageError
+from node.home.data_directory import Home, display
 from node.network_spec.membership import network_in
-from node.sessions.disk_space import check_space, watch_space
-from node.sessions.journal_lock import recording_lock
 from node.sessions.local import LocalSessions
 from node.sessions.open_home import open_for_writing
-from node.sessions.pause_control import serve_pause_requests
-from node.sessions.recorder import DesktopOptions, Recorder, RecordingInput, new_session_terms
-from node.sessions.recorder_api import HomeLedger
+from node.sessions.recording.disk_space import check_space, watch_space
 from node.sessions.recording.failures import explained_failures
+from node.sessions.recording.journal_lock import recording_lock
 from node.sessions.recording.observer import RecordObserver, RecordResult
+from node.sessions.recording.pause_control import serve_pause_requests
+from node.sessions.recording.recorder import DesktopOptions, Recorder, RecordingInput, new_session_terms
+from node.sessions.recording.recorder_api import HomeLedger
 from node.sessions.recording.recovery import clean_up
 from node.sessions.recording.request import NEEDS_AUDIT, PICK_WINDOW, RecordRequest
-from node.sessions.spool import has_spool
+from node.sessions.recording.spool import has_spool
 from node.store import StoreBusyError
 from node.store.migrate import ClusterUnavailableError
 from node.wallet.vault import Secrets
@@ -36,13 +36,13 @@ from pipeline.proofs.policy import POLICY_FILE, Policy, policy_incidents, sign_p
 from pipeline.sealing.chunk import Bounds
 from pipeline.sealing.participants import remove_session_files
 from pipeline.session import SessionStorage
-from pipeline.sources.audit_programs import EventSink, poll_programs
+from pipeline.sources.activity.audit_programs import EventSink, poll_programs
 from pipeline.stores import Ledger
 
 if TYPE_CHECKING:
     from node.command_tor import CommandTor
     from node.sessions.timestamps.stamper import Stamper
-    from pipeline.sources.audit_trace import DesktopTrace
+    from pipeline.sources.activity.audit_trace import DesktopTrace
     from pipeline.sources.portal.session import PortalSession
 
 FINAL_WAIT_S: Final = 30

@@ -7,12 +7,12 @@ from pathlib import Path
 import trio
 
 from consensus.ids import SessionId
-from node.config import Home
+from node.home.data_directory import Home
 from node.sessions.deletions.queries import DELETING, DUE
 from node.sessions.library import close_interrupted, reclaim
 from node.sessions.open_home import OpenHome, open_for_writing
-from node.sessions.orphans import OrphanFile
 from node.sessions.recording.failures import explained_failures
+from node.sessions.storage.orphans import OrphanFile
 from node.store.lmdb import set_damaged_aside
 from node.wallet.vault import Secrets
 from pipeline.clock import wall_ms

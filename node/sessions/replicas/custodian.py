@@ -19,11 +19,11 @@ from consensus.replicas.deposits import Segment
 from node.net.host import Host
 from node.net.swarm import PeerRejectedError, PeerStream, Swarm
 from node.net.transfer import PROTOCOL, STREAMS_A_PEER, Readable, Replica, fetch, serve
-from node.overlay.replicas.host_messages import Discard, Fetch, Fetched, ReadSegments, SegmentsRead, Serve
-from node.overlay.replicas.index_pages import is_page
+from node.overlay.replica_protocol.host_messages import Discard, Fetch, Fetched, ReadSegments, SegmentsRead, Serve
+from node.overlay.replica_protocol.index_pages import is_page
 from node.overlay.replicas.inventory import Inventory
 from node.sessions.replicas import survey
-from node.store.replicas import ReplicaFiles
+from node.store.chunks.replicas import ReplicaFiles
 from pipeline.stores import NoSpaceError
 
 GRANTS_MAX: Final = 4096

@@ -19,9 +19,9 @@ from node.log import EventLog
 from node.net.host import Host
 from node.net.swarm import PeerRejectedError, Swarm
 from node.net.transfer import Replica, fetch
-from node.overlay.replicas.host_messages import Challenged, RejectReplica
+from node.overlay.replica_protocol.host_messages import Challenged, RejectReplica
+from node.overlay.replica_protocol.limits import ReplicateLimits, Shedding
 from node.overlay.replicas.inventory import Inventory
-from node.overlay.replicas.limits import ReplicateLimits, Shedding
 
 CREDIT_BYTES: Final = 64 << 10
 """The download credit that a passed challenge adds for its storage node."""

@@ -5,7 +5,7 @@ from node.exits import UnavailableError
 from node.network_spec import calls
 from node.network_spec.calls import LeaveArguments, LeaveResult
 from node.sessions.replicas.quota import StorageAdvertiser
-from node.sessions.review import SessionReview
+from node.sessions.replicas.review import SessionReview
 
 
 class LeaveApi:

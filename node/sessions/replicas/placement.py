@@ -18,10 +18,10 @@ from consensus.ids import Digest, SessionId
 from consensus.records import Between, Most, Size, unpack
 from consensus.replicas.deposits import REPLICA_BYTES_MAX
 from consensus.replicas.placement import REPLICAS
+from node.overlay.replica_protocol.host_messages import Place
 from node.overlay.replicas.custody import TABLE as CUSTODIES
 from node.overlay.replicas.custody import live_holders
 from node.overlay.replicas.custody_index import read_fields
-from node.overlay.replicas.host_messages import Place
 from node.sessions.calls import SessionRow
 from node.sessions.summaries import Summary
 from node.store import Key

@@ -19,9 +19,9 @@ from node.net.host import Host
 from node.net.presence import Presence
 from node.network_spec.calls import DepartureProgress
 from node.overlay.feeds.advert import STORAGE_2, Advert
-from node.overlay.replicas.host_messages import KeepAtMost
+from node.overlay.replica_protocol.host_messages import KeepAtMost
 from node.overlay.replicas.inventory import Inventory
-from node.store.replicas import RESERVE_BYTES, ReplicaFiles
+from node.store.chunks.replicas import RESERVE_BYTES, ReplicaFiles
 
 POLL_S: Final = 60
 """The interval between checks of the free disk space."""

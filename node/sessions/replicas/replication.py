@@ -23,15 +23,15 @@ from consensus.replicas.deposits import replica_key
 from consensus.replicas.placement import PLACING_HOURS, REPLICAS, REVEALED, SKEW_HOURS
 from node.net.host import Host
 from node.net.transfer import Readable
-from node.overlay.replicas.host_messages import Untimely
+from node.overlay.replica_protocol.host_messages import Untimely
 from node.overlay.replicas.inventory import Inventory
 from node.sessions.index.metadata_archive_parts import files_of
 from node.sessions.records import Row
 from node.sessions.replicas.placement import DOSSIERS, NO_SEED, PLACEMENTS, Placement, read_copies_wanted
 from node.sessions.replicas.placement_seed import PlacementSeed, SeedSource
 from node.store import ABSENT, CommitConflictError, Delete, Put, Store
-from node.store.files import ChunkFiles
-from node.store.tiers import ChunksUnavailableError
+from node.store.chunks.files import ChunkFiles
+from node.store.chunks.tiers import ChunksUnavailableError
 from node.wallet.vault import Secrets
 from pipeline.proofs.manifest import Signed, open_opening
 from pipeline.sealing.replica import BLOCK, encode, replica_secret, roots

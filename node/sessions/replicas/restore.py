@@ -22,15 +22,15 @@ from node.net.host import Host
 from node.net.striping import Source, gather
 from node.net.swarm import Swarm
 from node.net.transfer import Replica
-from node.overlay.replicas.host_messages import Place, RejectReplica
+from node.overlay.replica_protocol.host_messages import Place, RejectReplica
 from node.overlay.replicas.inventory import Inventory
 from node.sessions.index.catalog_format import FILE_PREFIX, HolderRecord, Holders
 from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.replicas.placement import Placement
 from node.sessions.replicas.survey import Survey
 from node.store import Store
-from node.store.files import ChunkFiles
-from node.store.tiers import ChunksUnavailableError
+from node.store.chunks.files import ChunkFiles
+from node.store.chunks.tiers import ChunksUnavailableError
 from node.wallet.vault import Secrets
 from pipeline import durable
 from pipeline.sealing.replica import encode, replica_secret

@@ -25,9 +25,9 @@ from node.net.host import Host
 from node.net.presence import Presence
 from node.net.swarm import PeerRejectedError, PeerStream, PeerUnreachableError, Swarm
 from node.net.transfer import IDLE_S, read_exactly
-from node.overlay.replicas.host_messages import AdoptReplicas, SignedCustody
+from node.overlay.replica_protocol.host_messages import AdoptReplicas, SignedCustody
+from node.overlay.replica_protocol.replica_frames import SignedReceipt
 from node.overlay.replicas.inventory import Inventory
-from node.overlay.replicas.replica_frames import SignedReceipt
 from node.store import Put, Store
 
 PROTOCOL: Final = "/lucid/holdings/1"

@@ -9,8 +9,8 @@ import trio
 
 from consensus.ids import SessionId
 from node.command_tor import CommandTor, open_command_tor
-from node.config import Home
 from node.exits import CommandError, UnavailableError, UsageError, reason
+from node.home.data_directory import Home
 from node.net.nursery import bare_nursery
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.read_home import closed_session, open_for_reading, resolve_session

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Final
 
 from consensus.encoding import MalformedError
 from node.exits import UsageError
-from node.input_files import read_input
+from node.files.input_files import read_input
 
 if TYPE_CHECKING:
     from pipeline.proofs.rfc3161 import Certificate

@@ -15,7 +15,7 @@ import trio
 from consensus.ids import SessionId
 from consensus.records import pack, unpack
 from node.exits import reason
-from node.layout import RecordPaths
+from node.home.layout import RecordPaths
 from node.net.endpoints import Endpoint
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.read_home import open_for_reading

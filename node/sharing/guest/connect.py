@@ -10,22 +10,22 @@ import trio
 
 from consensus.ids import NodeId, SessionId
 from node.command_tor import open_command_tor
-from node.config import Home, display
 from node.control.client import NoDaemonError, answers, ask, start_hint
 from node.control.declaration import DaemonCall
 from node.exits import UnavailableError, UsageError
+from node.home.data_directory import Home, display
 from node.net.nursery import bare_nursery
 from node.network_spec.membership import no_network_error
+from node.sharing.guest.link_guest import ADVICE, LinkConnector, LinkVisit
+from node.sharing.guest.rdp_guest import RdpVisit
 from node.sharing.guest.request import ConnectRequest, GrantAccess
 from node.sharing.guest.standing_access import accept_grant, redeem_grant, wait_until_ended
+from node.sharing.guest.viewer import Visit, visit
+from node.sharing.guest.visit_file import VisitFile
 from node.sharing.invitation import Invitation
-from node.sharing.link import PORT, Link
-from node.sharing.link_guest import ADVICE, LinkConnector, LinkVisit
-from node.sharing.rdp_guest import RdpVisit
+from node.sharing.links.link import PORT, Link
 from node.sharing.reconnect_grants import Agreements, GuestAgreement
 from node.sharing.tunnel import Arguments, Result
-from node.sharing.viewer import Visit, visit
-from node.sharing.visit_file import VisitFile
 from node.wallet.vault import Secrets
 
 

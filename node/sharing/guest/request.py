@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from node.exits import UsageError
 from node.sharing.invitation import Invitation, read
-from node.sharing.link import Link, is_link, read_link
+from node.sharing.links.link import Link, is_link, read_link
 from node.sharing.reconnect_grants import SignedAgreement
 
 

@@ -7,13 +7,13 @@ import trio
 
 from consensus.signing import KeyPair
 from node.command_tor import CommandTor
-from node.config import Home
+from node.home.data_directory import Home
 from node.net.serving import BACKLOG
-from node.sharing.entrance import Entrance
-from node.sharing.gateway import Gateway
+from node.sharing.connections.entrance import Entrance
 from node.sharing.host.observer import ShareObserver
-from node.sharing.link import FINGERPRINT_BYTES, Link
-from node.sharing.link_onion import publish_link
+from node.sharing.links.gateway import Gateway
+from node.sharing.links.link import FINGERPRINT_BYTES, Link
+from node.sharing.links.link_onion import publish_link
 from node.tor.onion import onion_of
 
 

@@ -4,11 +4,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from consensus.ids import Millis, NodeId, SessionId
-from node.sessions.recorder import Recorder
 from node.sessions.recording.observer import RecordObserver, RecordResult
-from node.sharing.grants import Grants
-from node.sharing.guests import LinkGuest
-from node.sharing.host_commands import HostCommand, HostCommandHandler
+from node.sessions.recording.recorder import Recorder
+from node.sharing.connections.guest_rights import Grants
+from node.sharing.connections.guests import LinkGuest
+from node.sharing.host.host_commands import HostCommand, HostCommandHandler
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,11 +4,11 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, Self
 
-from node.config import Home, display
 from node.control.client import answers, start_hint
 from node.exits import UnavailableError, UsageError
+from node.home.data_directory import Home, display
 from node.sessions.recording.request import NEEDS_AUDIT
-from node.sharing.policy import UNRESTRICTED
+from node.sharing.policies.policy import UNRESTRICTED
 from pipeline.proofs.policy import Policy
 from pipeline.proofs.rights import CONTROL, Right
 

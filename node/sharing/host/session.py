@@ -14,40 +14,40 @@ from consensus.signing import KeyPair
 from node.alerts import queue_alert
 from node.alerts.anomalies import RefusedGuests
 from node.command_tor import CommandTor
-from node.config import Home, display, downloads
 from node.control.client import ask
 from node.exits import CommandError
+from node.home.data_directory import Home, display, downloads
 from node.net.multiaddrs import encode_multiaddr
 from node.overlay.kademlia.rendezvous import REPUBLISH_CHECK_MS
-from node.sessions.recorder import Recorder
+from node.sessions.recording.recorder import Recorder
 from node.sharing.calls import AGREE, MEET, AgreeArguments, MeetArguments
-from node.sharing.desktop import SharedDesktop
-from node.sharing.devices import Devices
-from node.sharing.entrance import Entrance, serve_guest
-from node.sharing.guest_messages import handle_message
+from node.sharing.connections.entrance import Entrance, serve_guest
+from node.sharing.connections.guest_messages import handle_message
+from node.sharing.files.shared_folder import Permission, SharedFiles
 from node.sharing.host.calls import ADDRESSES
+from node.sharing.host.desktop import SharedDesktop
+from node.sharing.host.host_commands import HostCommandHandler
 from node.sharing.host.links import LinkSharing
 from node.sharing.host.observer import IssuedInvitation, ShareObserver
+from node.sharing.host.owner_view import OwnerView
+from node.sharing.host.portal_consent import PortalConsent
+from node.sharing.host.rdp_host import RdpServer
 from node.sharing.host.request import FPS, ShareRequest
+from node.sharing.host.resizing import DisplayResizer
 from node.sharing.host.sockets import accept_guests, serve_owner
-from node.sharing.host_commands import HostCommandHandler
+from node.sharing.host.takeover import take_over_display
+from node.sharing.input.devices import Devices
 from node.sharing.invitation import Invitation
-from node.sharing.owner_view import OwnerView
-from node.sharing.policy import UNRESTRICTED, file_refusal
-from node.sharing.portal_consent import PortalConsent
+from node.sharing.policies.policy import UNRESTRICTED, file_refusal
 from node.sharing.protocol import AGAIN, GUESTS, OWNER
-from node.sharing.rdp_host import RdpServer
 from node.sharing.reconnect import ReconnectEndpoint
 from node.sharing.reconnect_grants import Agreements, GuestAgreement
-from node.sharing.resizing import DisplayResizer
-from node.sharing.shared_folder import Permission, SharedFiles
-from node.sharing.takeover import take_over_display
 from pipeline.proofs.link_guests import link_guest_incident, link_guests
 from pipeline.proofs.manifest import Opening, Role
 from pipeline.proofs.policy import extract_policy
 from pipeline.proofs.rights import known_rights
 from pipeline.sealing.participants import save_link_guests, save_participants
-from pipeline.sources.audit_trace import DesktopTrace
+from pipeline.sources.activity.audit_trace import DesktopTrace
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,22 +9,22 @@ import trio
 
 from consensus.ids import NodeId
 from node.command_tor import open_command_tor
-from node.config import Home
 from node.control.client import answers
-from node.sessions.recorder import Recorder
+from node.home.data_directory import Home
 from node.sessions.recording.failures import explained_failures
 from node.sessions.recording.record import Hosting, record
+from node.sessions.recording.recorder import Recorder
 from node.sessions.recording.request import RecordRequest
-from node.sharing.devices import open_devices
 from node.sharing.host.observer import IssuedInvitation, ShareObserver, ShareResult
+from node.sharing.host.rdp_host import rdp_server
 from node.sharing.host.request import ShareRequest
+from node.sharing.host.resizing import resizable_display
 from node.sharing.host.session import HostContext, SharedDisplay, SharingHost
-from node.sharing.rdp_host import rdp_server
-from node.sharing.resizing import resizable_display
-from node.sharing.virtual_desktop import fresh_desktop
+from node.sharing.host.virtual_desktop import fresh_desktop
+from node.sharing.input.devices import open_devices
 from node.wallet.vault import Secrets
 from pipeline.proofs.manifest import Opening
-from pipeline.sources.audit_trace import DesktopTrace
+from pipeline.sources.activity.audit_trace import DesktopTrace
 from pipeline.sources.desktop import virtual_display, virtual_speaker
 
 FRESH_SIZE: Final = (1280, 720)

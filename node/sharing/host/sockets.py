@@ -7,15 +7,15 @@ from pathlib import Path
 import trio
 
 from consensus.ids import NodeId
-from node.config import Home
 from node.control.client import short_socket_path
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
+from node.home.data_directory import Home
 from node.log import EventLog
 from node.net.serving import ConnectionServer
 from node.sharing.calls import DeskArguments, DeskResult, DesktopRow
 from node.sharing.host.calls import DESCRIBE, FILM, OBEY
-from node.sharing.host_commands import HostCommandHandler, command_from_args
+from node.sharing.host.host_commands import HostCommandHandler, command_from_args
 from node.sharing.protocol import GUESTS_MAX
 
 

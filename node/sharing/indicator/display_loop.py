@@ -14,7 +14,7 @@ from node.sharing.indicator.hotkey import Hotkey
 from node.sharing.indicator.panel import Action
 from node.sharing.indicator.view import DesktopView, Question
 from node.sharing.indicator.window import IndicatorWindow
-from pipeline.sources.display import NoDisplayError, open_display
+from pipeline.sources.x11.display import NoDisplayError, open_display
 
 CHECK_S: Final = 0.25
 """The least time between two checks, which keeps a contest with another topmost window from using the CPU."""

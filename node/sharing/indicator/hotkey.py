@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from Xlib import XK, X, error
 
-from pipeline.sources.monitors import is_xwayland
+from pipeline.sources.x11.monitors import is_xwayland
 
 KEYS: Final = ("End", "Insert", "Pause")
 """The candidate keys, each with Ctrl+Alt. The first one that no other program has taken is used."""

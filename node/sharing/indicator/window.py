@@ -18,7 +18,7 @@ from node.sharing.indicator import view as rules
 from node.sharing.indicator.canvas import Box, Canvas
 from node.sharing.indicator.panel import WIDTH, Action, PanelLayout, PanelPlace, lay_out
 from node.sharing.indicator.view import DesktopView, Question
-from pipeline.sources.monitors import is_xwayland, monitors, select_monitor
+from pipeline.sources.x11.monitors import is_xwayland, monitors, select_monitor
 
 WINDOW_CLASS: Final = "lucid-indicator"
 _REQUEST_BYTES: Final = 200_000

@@ -6,13 +6,13 @@ from typing import Final, TypedDict
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
-from node.backup.cache import read_cached_snapshots
 from node.backup.calls import BACKUPS, BackupsArguments
+from node.backup.destinations.cache import read_cached_snapshots
+from node.backup.destinations.repository import HomeCopy
 from node.backup.last_run import BackupAccount, load_backup_status, overdue_warning
-from node.backup.repository import HomeCopy
-from node.config import Home
 from node.control.client import ask
 from node.exits import CommandError
+from node.home.data_directory import Home
 from node.web.accounts import Scope
 from node.web.auth import Form, needs
 from node.web.daemon_client import DaemonClientDep

@@ -8,9 +8,9 @@ from itertools import groupby, pairwise
 from pathlib import Path
 from typing import Final
 
-from node.config import Home
 from node.exits import UsageError
 from node.health.history import PERIODS, Measures, load_history
+from node.home.data_directory import Home
 from pipeline.clock import wall_ms
 
 HEIGHT: Final = 100

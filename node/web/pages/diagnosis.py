@@ -14,9 +14,9 @@ from typing import Final
 from node.alerts.findings import Finding
 from node.alerts.rules import RULES
 from node.alerts.state import load_health_state
-from node.config import Home
 from node.health.doctor import machine_checks, run_checks
 from node.health.status import StoredStatus, stored_status
+from node.home.data_directory import Home
 
 REUSE_S: Final = 60.0
 

@@ -7,13 +7,13 @@ import trio
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
-from node.config import Home, display
 from node.exits import CheckFailedError, CommandError, UsageError
+from node.home.data_directory import Home, display
 from node.jobs.calls import START_JOB
 from node.jobs.directory import dismiss_job, stop_job
 from node.jobs.options import CONNECT, RECORD, SHARE, JobOption, options_of
 from node.jobs.requests import is_headless_service
-from node.sessions.pause_control import PAUSE, RESUME, request_end, request_state
+from node.sessions.recording.pause_control import PAUSE, RESUME, request_end, request_state
 from node.sharing.calls import DESKS
 from node.web.accounts import Scope
 from node.web.auth import Form, check_totp_if_remote, may_be_remote, needs, requires_login

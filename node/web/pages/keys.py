@@ -7,11 +7,11 @@ from typing import Final
 from fastapi import APIRouter, Depends, Request
 from fastapi.responses import Response
 
-from node.config import Home
 from node.control.client import ask
 from node.health import check_home as at_home
 from node.health.calls import STATUS
-from node.sessions.key_calls import (
+from node.home.data_directory import Home
+from node.sessions.keys.key_calls import (
     DRILL_KEYS,
     EXPORT_KEYS,
     ROTATE_KEYS,
@@ -19,7 +19,7 @@ from node.sessions.key_calls import (
     ExportKeysArguments,
     RotateKeysArguments,
 )
-from node.sessions.key_restore_test import FAULTS_MAX, load_key_test
+from node.sessions.keys.key_restore_test import FAULTS_MAX, load_key_test
 from node.wallet.passphrases import validate_new_passphrase
 from node.web.accounts import Scope
 from node.web.auth import Form, needs, requires_totp

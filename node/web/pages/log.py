@@ -9,14 +9,14 @@ from fastapi.responses import Response, StreamingResponse
 from node.admin_log.export import export_log
 from node.admin_log.search import LogQuery, search_log
 from node.admin_log.verification import verify_folder
-from node.config import Home
 from node.exits import UsageError
+from node.home.data_directory import Home
 from node.web.accounts import Scope
 from node.web.auth import needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.log_api import JSON_LINES
-from node.web.pages.sessions import selection
 from node.web.rendering import page
+from node.web.session_pages.sessions import selection
 
 PAGE: Final = 100
 FILTERS: Final = ("search", "session", "outcome", "from", "to")

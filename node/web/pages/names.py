@@ -6,8 +6,8 @@ from typing import Final
 from fastapi import APIRouter
 from fastapi.responses import Response
 
-from node.config import Home
-from node.peer_names import PeerNames
+from node.home.data_directory import Home
+from node.home.peer_names import PeerNames
 from node.web.accounts import Scope
 from node.web.auth import Form, needs
 from node.web.daemon_client import DaemonClientDep

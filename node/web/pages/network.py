@@ -6,10 +6,10 @@ from typing import Final, TypedDict
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
-from node.config import Home
 from node.control.client import ask
 from node.exits import CommandError, UsageError
 from node.health.calls import STATUS, DaemonStatus
+from node.home.data_directory import Home
 from node.joining.enrolment import join_network
 from node.joining.link import read_link
 from node.network_spec.calls import EXPLAIN, CreditBreakdown

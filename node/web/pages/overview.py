@@ -6,12 +6,12 @@ from typing import Any, Final
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
-from node.config import Home
 from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, ask
 from node.health.calls import STATUS
 from node.health.doctor import check_daemon, run_checks, status_findings
 from node.health.isolation import reaches_no_member
 from node.health.status import status_of
+from node.home.data_directory import Home
 from node.sessions.index.lookup_client import annotations_of
 from node.sessions.listing import recorder_of
 from node.web.accounts import Accounts

@@ -13,15 +13,15 @@ from fastapi.responses import Response
 
 from consensus.ids import Network
 from consensus.records import unpack
-from node.config import Home
 from node.console import shell_word
 from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError, reason
+from node.home.data_directory import Home
 from node.network_spec.membership import network_of
 from node.sessions.read_home import open_for_reading, records_of
 from node.sessions.records import newest
-from node.sharing.filenames import clean
-from node.sharing.policy import describe_policy
-from node.sharing.policy_file import parse_policy, read_policy
+from node.sharing.files.filenames import clean
+from node.sharing.policies.policy import describe_policy
+from node.sharing.policies.policy_file import parse_policy, read_policy
 from node.store.reading import Reader, has_store
 from node.value_parsers import line
 from node.web.accounts import Scope

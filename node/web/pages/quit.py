@@ -7,9 +7,9 @@ from fastapi import APIRouter, Depends, Request
 from fastapi.responses import Response
 from starlette.background import BackgroundTask
 
-from node.config import is_desktop_session
 from node.control.client import stop_daemon
 from node.exits import CheckFailedError
+from node.home.data_directory import is_desktop_session
 from node.net.endpoints import LOCAL_HOSTS
 from node.web.accounts import Scope
 from node.web.auth import check_totp_if_remote, may_be_remote, needs, requires_login

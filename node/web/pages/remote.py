@@ -8,11 +8,11 @@ from typing import Any, Final
 from fastapi import APIRouter, Request
 from fastapi.responses import Response, StreamingResponse
 
-from node.config import Home
 from node.exits import CommandError, NotFoundError, UsageError
+from node.home.data_directory import Home
 from node.jobs.directory import current_jobs
 from node.jobs.options import SHARE
-from node.sessions.pause_control import PAUSED, missing_video, recorder_state, screen_recorders
+from node.sessions.recording.pause_control import PAUSED, missing_video, recorder_state, screen_recorders
 from node.sharing.calls import DESK, DESKS, DeskArguments
 from node.sharing.desktop_api import OVER, stream_live_video
 from node.web.accounts import Scope

@@ -21,10 +21,6 @@ from node.web.accounts import Scope
 from node.web.auth import Authenticated, Form, accounts, needs, requires_totp
 from node.web.daemon_client import DaemonClientDep
 from node.web.pages.backups import router as copying
-from node.web.pages.deleting import router as deleting
-from node.web.pages.earnings import earnings
-from node.web.pages.exporting import router as exporting
-from node.web.pages.governance import governance, vote
 from node.web.pages.jobs import router as jobs
 from node.web.pages.keys import keys
 from node.web.pages.keys import router as keeping
@@ -32,20 +28,24 @@ from node.web.pages.log import router as admin_log
 from node.web.pages.names import router as naming
 from node.web.pages.network import router as joining
 from node.web.pages.overview import router as dashboard
-from node.web.pages.payout_requests import router as payout_requests
-from node.web.pages.payout_stages import router as payout_stages
-from node.web.pages.payouts import payouts
-from node.web.pages.payouts import router as paying
 from node.web.pages.policies import policies
 from node.web.pages.policies import router as allowing
 from node.web.pages.quit import router as quitting
 from node.web.pages.remote import router as remote
-from node.web.pages.search import router as searching
-from node.web.pages.session import session
-from node.web.pages.sessions import sessions
 from node.web.pages.updates import set_preference, updates
+from node.web.payout_pages.earnings import earnings
+from node.web.payout_pages.governance import governance, vote
+from node.web.payout_pages.payout_requests import router as payout_requests
+from node.web.payout_pages.payout_stages import router as payout_stages
+from node.web.payout_pages.payouts import payouts
+from node.web.payout_pages.payouts import router as paying
 from node.web.rendering import page, see_other
 from node.web.request_log import actor_of
+from node.web.session_pages.deleting import router as deleting
+from node.web.session_pages.exporting import router as exporting
+from node.web.session_pages.search import router as searching
+from node.web.session_pages.session import session
+from node.web.session_pages.sessions import sessions
 from node.web.settings.restart import find_pending_settings
 from node.web.settings.routes import router as settings
 

@@ -1,8 +1,8 @@
 """The updates page: the running release and the owner's update preferences."""
 
 from node.appliance.installed_versions import HISTORY_MAX, Versions
-from node.config import Home
 from node.exits import UsageError
+from node.home.data_directory import Home
 from node.updates.preferences import request_update, unpin_version
 from node.updates.status import update_status
 

@@ -18,17 +18,17 @@ from threading import Lock
 from typing import Final
 
 from consensus.ids import SessionId
-from node.config import Home
 from node.control.client import ask
 from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.home.data_directory import Home
 from node.sessions.deletions.queries import deletion_of
-from node.sessions.key_calls import SESSION_KEY, SessionKeyArguments
+from node.sessions.export.playback import Recording
+from node.sessions.keys.key_calls import SESSION_KEY, SessionKeyArguments
 from node.sessions.local import LocalSessions
-from node.sessions.playback import Recording
 from node.sessions.read_home import open_for_reading, records_of, resolve_session
 from node.sessions.records import SessionRecords
-from node.sessions.repair_client import repair_session
-from node.sessions.tiers import chunks_of
+from node.sessions.replicas.repair_client import repair_session
+from node.sessions.storage.tiers import chunks_of
 from node.web.playback.timeline import Span, VideoPeriod, idle_spans, screen_changes
 from node.web.playback.trail import AuditTrail
 from pipeline.proofs.manifest import GapNote

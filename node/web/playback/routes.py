@@ -10,7 +10,7 @@ from fastapi import APIRouter, Depends, Query, Request
 from fastapi.responses import JSONResponse, Response, StreamingResponse
 
 from node.console import clock
-from node.peer_names import PeerNames
+from node.home.peer_names import PeerNames
 from node.sessions.calls import ANNOTATIONS, BOOKMARKS, AnnotationsArguments, SessionArguments
 from node.web.accounts import Scope
 from node.web.auth import needs, still_has_scope

@@ -9,8 +9,8 @@ from fastapi.responses import Response
 
 from node.alerts import load_alerts
 from node.alerts.channels import channels_of, send_test_alert
-from node.config import Home
 from node.exits import CommandError, UnavailableError, UsageError
+from node.home.data_directory import Home
 from node.joining.enrolment import public_node_id
 from node.transport_setup import onion_socks_endpoint
 from node.web.auth import Authenticated, Form

@@ -13,12 +13,17 @@ from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
 from node.backup.calls import BACKUPS, BackupsArguments
-from node.backup.connection import create_directory, destination_warnings, open_destination, probe_destination
-from node.config import Home
+from node.backup.destinations.connection import (
+    create_directory,
+    destination_warnings,
+    open_destination,
+    probe_destination,
+)
 from node.control.client import memory_file
 from node.exits import CommandError, UnavailableError, UsageError, reason
-from node.settings import Config
-from node.settings_file import SettingsEdit, parse_setting
+from node.home.data_directory import Home
+from node.home.settings import Config
+from node.home.settings_file import SettingsEdit, parse_setting
 from node.transport_setup import open_exit_socks
 from node.value_parsers import line
 from node.web.auth import Authenticated, Form, check_totp

@@ -8,11 +8,11 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from node.config import Home
 from node.exits import UsageError, reason
+from node.home.data_directory import Home
+from node.home.settings import AUTO, SECTIONS, SETTINGS
+from node.home.settings_file import SettingsEdit, parse_setting
 from node.network_spec.membership import joined_network
-from node.settings import AUTO, SECTIONS, SETTINGS
-from node.settings_file import SettingsEdit, parse_setting
 
 HARMLESS: Final = frozenset(
     {"fps", "quota_gb", "replicas_gb", "traffic_gb_per_month", "stripes", "search_index", "search_languages"}

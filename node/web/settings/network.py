@@ -7,13 +7,15 @@ from typing import Annotated, Final
 from fastapi import APIRouter, Query, Request
 from fastapi.responses import Response
 
-from node.config import Home
 from node.control.client import ask as ask_daemon
 from node.exits import CommandError, UsageError
 from node.health.calls import STATUS
 from node.health.check_system import default_offer_gb
 from node.health.finality import describe_finality
 from node.health.voter_changes import endorsement_warnings
+from node.home.data_directory import Home
+from node.home.peer_names import ID_DIGITS
+from node.home.settings_file import parse_setting
 from node.joining.inviting import create_invitation
 from node.network_spec.calls import (
     CREATE_NETWORK,
@@ -25,8 +27,6 @@ from node.network_spec.calls import (
     MemberRow,
 )
 from node.network_spec.membership import joined_network
-from node.peer_names import ID_DIGITS
-from node.settings_file import parse_setting
 from node.value_parsers import line
 from node.web.auth import Authenticated, Form, check_totp
 from node.web.daemon_client import DaemonClientDep

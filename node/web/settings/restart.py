@@ -7,9 +7,9 @@ from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
 from node.exits import CommandError
-from node.settings import SETTINGS
-from node.settings_calls import PENDING_SETTINGS, RESTART
-from node.settings_file import settings_stamp
+from node.home.settings import SETTINGS
+from node.home.settings_calls import PENDING_SETTINGS, RESTART
+from node.home.settings_file import settings_stamp
 from node.web.accounts import Scope
 from node.web.auth import Authenticated
 from node.web.daemon_client import DaemonClientDep

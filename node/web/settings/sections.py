@@ -1,4 +1,4 @@
-"""The forms for the sections of config.toml, which are generated from the declarations in node/settings.py."""
+"""The forms for the sections of config.toml, which are generated from the declarations in node/home/settings.py."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -6,10 +6,10 @@ from typing import Final
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
-from node.config import Home, notify_socket
 from node.exits import CommandError
-from node.settings import READ_AT_EACH_USE, SECTIONS, SETTINGS, Config, TextFormat
-from node.settings_file import is_editable, settings_version
+from node.home.data_directory import Home, notify_socket
+from node.home.settings import READ_AT_EACH_USE, SECTIONS, SETTINGS, Config, TextFormat
+from node.home.settings_file import is_editable, settings_version
 from node.web.accounts import Scope, Visitor
 from node.web.auth import Authenticated, Form, check_totp, requires_login
 from node.web.daemon_client import DaemonClient, DaemonClientDep

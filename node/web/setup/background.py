@@ -5,10 +5,10 @@ import subprocess
 import sys
 from typing import Final
 
-from node.config import Home
 from node.control.client import DaemonStartingError, NoDaemonError, ask
 from node.exits import UnavailableError, UsageError, reason
 from node.health.calls import STATUS
+from node.home.data_directory import Home
 from node.web.accounts import Accounts
 
 FOLLOW: Final = "#follow"

@@ -3,9 +3,9 @@
 from dataclasses import replace
 from enum import StrEnum
 
-from node.config import Home
 from node.exits import CheckFailedError, UnavailableError, UsageError
-from node.sessions.key_export import check_export, export
+from node.home.data_directory import Home
+from node.sessions.keys.key_export import check_export, export
 from node.wallet.new_home import create_home
 from node.wallet.passphrases import open_typed, validate_new_passphrase, vault_bytes
 from node.wallet.vault import Secrets, WrongPassphraseError, is_vault

@@ -1,4 +1,4 @@
-// Describes a signed policy. The sentences must equal those of node/sharing/policy.py.
+// Describes a signed policy. The sentences must equal those of node/sharing/policies/policy.py.
 import { hex } from "./cbor.mjs"
 import { RIGHTS } from "./rights.mjs"
 

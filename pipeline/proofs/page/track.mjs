@@ -172,7 +172,7 @@ export class Track {
     return this.#segments.get(offset)
   }
 
-  /** Returns when a segment starts whose times count from its own first frame, as in node/sessions/playback.py. */
+  /** Returns when a segment starts whose times count from its own first frame, as in sessions/export/playback.py. */
   #startOf(offset, previousEnd) {
     if (previousEnd === undefined) return Number(this.recording.chunksOf(this.stream)[0].first) - this.zero
     const gap = this.gaps.findLast((one) => one.offset === offset)

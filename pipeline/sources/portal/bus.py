@@ -8,7 +8,7 @@ import trio
 from jeepney import DBusAddress, HeaderFields, MatchRule, MessageType, new_method_call
 from jeepney.io.trio import open_dbus_connection
 
-from pipeline.sources.display import NoDisplayError
+from pipeline.sources.x11.display import NoDisplayError
 
 DAEMON: Final = "org.freedesktop.DBus"
 REPLY_S: Final = 30.0

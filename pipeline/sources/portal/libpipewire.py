@@ -9,7 +9,7 @@ from ctypes import CDLL, CFUNCTYPE, POINTER, Structure, c_char_p, c_int, c_int32
 from functools import cache
 from typing import Any, Final
 
-from pipeline.sources.display import NoDisplayError
+from pipeline.sources.x11.display import NoDisplayError
 
 LIBRARY: Final = "libpipewire-0.3.so.0"
 

@@ -16,8 +16,8 @@ import time
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
-from pipeline.sources.display import NoDisplayError
 from pipeline.sources.portal.layout import PortalStream
+from pipeline.sources.x11.display import NoDisplayError
 
 PACKET_BYTES: Final = 1 << 16
 FIRST_PICTURE_S: Final = 8.0

@@ -11,11 +11,11 @@ from typing import Any, Final
 
 import numpy as np
 
-from pipeline.sources.display import NoDisplayError
 from pipeline.sources.pointer import PointerShape
 from pipeline.sources.portal import libpipewire, pods
 from pipeline.sources.portal.libpipewire import Buffer, NoPipeWireError, load_library
 from pipeline.sources.rectangles import Rect
+from pipeline.sources.x11.display import NoDisplayError
 from pipeline.video.tile_layer import Pixels
 
 FROZEN: Final = "the desktop stopped sending pictures, as it does when a monitor is changed or a window is closed"

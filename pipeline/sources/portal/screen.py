@@ -8,14 +8,14 @@ from typing import Final
 
 import numpy as np
 
-from pipeline.sources.display import NoDisplayError
 from pipeline.sources.pointer import PointerShape
 from pipeline.sources.portal.layout import arrange
 from pipeline.sources.portal.link import FIRST_PICTURE_S, RecorderLink
 from pipeline.sources.portal.pipewire import FROZEN, PipeWire, VideoStream
 from pipeline.sources.rectangles import Rect, paint
 from pipeline.sources.source import Picture
-from pipeline.sources.viewport import Area
+from pipeline.sources.x11.display import NoDisplayError
+from pipeline.sources.x11.viewport import Area
 from pipeline.sources.zones import Zones, locate_zones
 from pipeline.video.tile_layer import Pixels
 

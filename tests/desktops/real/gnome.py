@@ -11,7 +11,7 @@ import numpy as np
 import trio
 from PIL import Image
 
-from node.sharing.keysyms import of_character
+from node.sharing.input.keysyms import of_character
 from tests.desktops.bus import path_of
 from tests.desktops.desktop import MONITORS, TEXT, WINDOW_COLOUR, WINDOW_SIZE, Colour, Desktop, Notification, Size
 from tests.desktops.real.login import login_services

@@ -11,14 +11,14 @@ import trio
 from consensus.ids import Address, Millis
 from node.accounts.rewards_api import RewardsApi
 from node.chain.execution.index import number_key
-from node.commands import earnings
-from node.config import Home
+from node.commands.money import earnings
 from node.console import Console
 from node.control.server import ControlServer
 from node.exits import UsageError
-from node.payouts.month_close import PayrollCalculator
-from node.payouts.payroll_api import PayrollApi
-from node.store.memory import MemoryStore
+from node.home.data_directory import Home
+from node.payouts.payrolls.payroll_api import PayrollApi
+from node.payouts.payrolls.period_close import PayrollCalculator
+from node.testbed.doubles.memory_store import MemoryStore
 from tests.node.chain.test_governance_api import Hall
 from tests.node.chain.test_outbox import LAW, ME
 from tests.node.control.declared import checked_call

@@ -12,7 +12,7 @@ from node.chain.execution.transactions import FEE_WEI
 from node.chain.outbox import Outbox
 from node.log import EventLog
 from node.secp256k1 import address_of
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
 from tests.node.chain.test_governance_api import Hall, served
 from tests.node.chain.test_outbox import LAW, ME
 from tests.node.control.declared import checked_call, control_of

@@ -13,8 +13,8 @@ import pytest
 from node import cli
 from node.admin_log.files import LogFiles
 from node.commands.logged import READ_ONLY, ROUTINE, WITHOUT_HOME, is_logged, local_actor
-from node.config import Home
 from node.health.check_home import check_admin_log
+from node.home.data_directory import Home
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed
 from tests.system.breaking import namespace_error, within_namespaces
 

@@ -11,9 +11,9 @@ from consensus.ids import Millis, SessionId
 from node.accounts import monthly_earnings
 from node.alerts.rules import DAY_MS, HOUR_MS, MINUTE_MS
 from node.alerts.weekly_report import NodeWeek, report
-from node.config import Home
 from node.health import monitor, report_data
 from node.health.monitor import held_bytes, session_alerts
+from node.home.data_directory import Home
 from node.sessions.open_home import open_store
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import HOLDS

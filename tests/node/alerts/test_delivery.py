@@ -15,10 +15,10 @@ from node.alerts import Alert, AlertState, Severity, StoredAlert, load_alerts, q
 from node.alerts.channels import AlertFile, channels_of
 from node.alerts.delivery import PAUSE_MOST_S, AlertSender
 from node.alerts.state import HealthState, load_health_state
-from node.config import Home
 from node.exits import UnavailableError, UsageError
+from node.home.data_directory import Home
+from node.home.settings import Config
 from node.log import EventLog
-from node.settings import Config
 from tests.examples import examples
 from tests.node.alerts.receivers import receiver
 from tests.node.backup.servers import socks_to

@@ -15,11 +15,11 @@ import pytest
 
 from node.alerts.findings import Check
 from node.appliance import service
-from node.commands import doctor
-from node.config import Home
+from node.commands.getting_started import doctor
 from node.health import check_exposure, check_network, check_system
 from node.health import check_home as at_home
 from node.health import doctor as examination
+from node.home.data_directory import Home
 from node.tor.onion import onion_of
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed
 

@@ -14,11 +14,11 @@ from node.alerts import AlertState, load_alerts
 from node.alerts.findings import Finding
 from node.alerts.rules import DAY_MS, HOUR_MS, MINUTE_MS, evaluate_rules
 from node.alerts.state import load_health_state
-from node.config import Home
 from node.exits import UNAVAILABLE
 from node.health import monitor
 from node.health.check_system import check_disk_errors
 from node.health.monitor import SENT, check_once, check_uncredited, main
+from node.home.data_directory import Home
 from tests.node.alerts.receivers import receiver
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed
 

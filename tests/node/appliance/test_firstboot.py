@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from node.appliance import recovery
-from node.config import Home
 from node.health.check_home import vault
+from node.home.data_directory import Home
 from tests.node.appliance.test_cloud_init import read, required_options
 from tests.node.test_cli import Typed, passphrase, typed
 

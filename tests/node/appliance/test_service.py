@@ -8,8 +8,8 @@ import pytest
 from node.appliance import service
 from node.appliance.unit import Reach, Service, unit
 from node.cli import main
-from node.config import Home
 from node.exits import UsageError
+from node.home.data_directory import Home
 from tests.node.test_cli import Typed, home, passphrase, typed
 
 __all__ = ["home", "passphrase", "typed"]

@@ -18,8 +18,8 @@ from node.appliance import firstboot
 from node.appliance.installed_versions import Versions
 from node.appliance.service import describe_service
 from node.appliance.unit import CLOCK, CLOCK_UNIT, NAME, Reach, Service, unit
-from node.config import Home
 from node.exits import UsageError
+from node.home.data_directory import Home
 from node.net.endpoints import Endpoint
 from node.updates.systemd_units import units
 from tests.examples import examples

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from node.cli import main
-from node.config import Home
+from node.home.data_directory import Home
 from node.wallet.vault import Secrets, open_vault
 from tests.node.backup.fake_s3 import FakeS3, fake_s3
 from tests.node.backup.servers import KEYS

@@ -13,17 +13,17 @@ import trio
 
 from consensus.ids import Millis
 from node.backup.create import back_up
+from node.backup.destinations.repository import HomeCopy, SnapshotSeries, select_retained
 from node.backup.last_run import load_backup_status, overdue_warning
 from node.backup.options import BackupOptions
 from node.backup.paths import BackupSource
-from node.backup.repository import HomeCopy, SnapshotSeries, select_retained
 from node.backup.restore import OpenedSeries, restore
 from node.cli import main
-from node.config import Home
+from node.home.data_directory import Home
 from node.objectstore.backends import DirectoryObjectStore
 from node.sessions.index import metadata_archive
 from node.sessions.open_home import open_store
-from node.sessions.tiers import chunks_of
+from node.sessions.storage.tiers import chunks_of
 from node.store import Put
 from node.wallet.eras import EraKeyFiles
 from node.wallet.vault import open_vault, seal_vault

@@ -7,10 +7,11 @@ from unittest.mock import patch
 
 import pytest
 
-from node.backup import create, listing, recordings
+from node.backup import create, recordings
+from node.backup.destinations import listing
+from node.backup.destinations.repository import SnapshotSeries
 from node.backup.local_lock import backup_lock
 from node.backup.paths import BackupPaths
-from node.backup.repository import SnapshotSeries
 from tests.node.backup.fake_s3 import FakeS3
 from tests.node.backup.machines import Machine, files_in, flip_a_bit
 

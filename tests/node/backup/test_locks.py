@@ -9,11 +9,11 @@ from unittest.mock import patch
 
 import pytest
 
-from node.backup import locks
-from node.backup.cache import DestinationCache
 from node.backup.create import back_up
-from node.backup.destination import DestinationKey
-from node.backup.locks import DestinationLocks, LockedError, LockLostError
+from node.backup.destinations import locks
+from node.backup.destinations.cache import DestinationCache
+from node.backup.destinations.destination import DestinationKey
+from node.backup.destinations.locks import DestinationLocks, LockedError, LockLostError
 from node.backup.options import BackupOptions
 from node.backup.paths import BackupPaths, BackupSource
 from node.exits import UnavailableError

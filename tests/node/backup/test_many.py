@@ -5,8 +5,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.backup import contents, listing
+from node.backup import contents
 from node.backup.create import back_up
+from node.backup.destinations import listing
 from node.backup.options import BackupOptions
 from node.backup.paths import BackupSource
 from node.objectstore.backends import DirectoryObjectStore

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from node.backup.repository import SnapshotSeries
-from node.backup.vaults import store_vault
+from node.backup.destinations.repository import SnapshotSeries
+from node.backup.destinations.vaults import store_vault
 from node.objectstore.backends import DirectoryObjectStore
 from node.wallet.vault import seal_vault
 from tests.node.backup.machines import Machine

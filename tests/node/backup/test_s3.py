@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from node.backup.create import back_up
+from node.backup.destinations.repository import SnapshotSeries
 from node.backup.options import BackupOptions
 from node.backup.paths import BackupSource
-from node.backup.repository import SnapshotSeries
 from node.backup.restore import OpenedSeries, restore
-from node.config import Home
 from node.exits import UnavailableError, UsageError
+from node.home.data_directory import Home
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
 from node.objectstore.s3 import Bucket, BucketKeys, open_bucket

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from node.config import Home
 from node.exits import CommandError, UnavailableError, UsageError
+from node.home.data_directory import Home
 from node.objectstore.backends import place_at
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
 from node.objectstore.s3 import Bucket, BucketKeys

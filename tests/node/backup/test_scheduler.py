@@ -10,9 +10,9 @@ from consensus.ids import Millis
 from node.backup.last_run import DAY_MS, load_backup_status, save_backup_status
 from node.backup.paths import BackupPaths
 from node.backup.scheduler import BackupScheduler
-from node.config import Home
 from node.health.check_home import check_backup
 from node.health.status import status_of
+from node.home.data_directory import Home
 from node.log import EventLog
 from node.wallet.vault import open_vault
 from tests.node.test_cli import home, passphrase, typed

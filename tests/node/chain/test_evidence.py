@@ -36,7 +36,7 @@ from node.log import EventLog
 from node.secp256k1 import address_of
 from node.sessions.onchain import anchor_evidence
 from node.store import Put
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
 from pipeline.proofs.manifest import Closer, Head, Manifest, Opening, Signed, identity
 from pipeline.proofs.manifest import sign as signed_record
 from pipeline.stream import Stream

@@ -15,12 +15,12 @@ from consensus.blocks.block import GENESIS_PAYLOAD
 from consensus.blocks.payload import GRANT_GWEI, PayloadAttributes
 from consensus.ids import Address, Digest
 from consensus.replicas.session_events import BUSY, IDLE
-from node import worker_rpc
 from node.chain.contract_calls import SessionOpenedLog, decode_anchor_event, open_session
 from node.chain.execution.genesis import ChainLaw
 from node.chain.execution.transactions import hash_of, sign
 from node.chain.executor import Executor, PayloadRefusedError
 from node.exits import UnavailableError
+from node.runtime import worker_rpc
 from node.secp256k1 import address_of
 from tests.consensus.worlds import named
 

@@ -30,25 +30,25 @@ from consensus.rewards.facts import (
     voters_entries,
 )
 from consensus.rewards.governed import STABILISER, parameter_ranges
-from node.chain import governance_api
 from node.chain.contract_calls import Order, VoterEntry, calldata, enrol_voters, mint
 from node.chain.engine import Engine
 from node.chain.execution.evm import Attributes, Grant
 from node.chain.execution.genesis import PLACES, ContractSet
 from node.chain.execution.transactions import sign
 from node.chain.executor import Executor
-from node.chain.governance import periods_of, set_parameter
-from node.chain.governance_api import GovernanceApi
-from node.chain.governed_parameters import FIXED
 from node.chain.outbox import Outbox
-from node.commands import governance
-from node.commands.governance import _DESCRIPTIONS, _format_overview
-from node.config import Home
+from node.chain.voting import governance_api
+from node.chain.voting.governance import periods_of, set_parameter
+from node.chain.voting.governance_api import GovernanceApi
+from node.chain.voting.governed_parameters import FIXED
+from node.commands.money import governance
+from node.commands.money.governance import _DESCRIPTIONS, _format_overview
 from node.console import Console, format_time
 from node.exits import CheckFailedError, UsageError
+from node.home.data_directory import Home
 from node.log import EventLog
 from node.secp256k1 import address_of
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
 from node.tron.addresses import format_address
 from tests.consensus.worlds import Village, named
 from tests.contracts.world import World

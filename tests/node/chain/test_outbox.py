@@ -36,7 +36,7 @@ from node.chain.outbox_rows import WantedCall, read_wanted
 from node.log import EventLog
 from node.secp256k1 import address_of
 from node.store import Delete, Put
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
 from tests.consensus.worlds import named
 
 pytestmark = pytest.mark.component

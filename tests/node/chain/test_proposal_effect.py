@@ -18,7 +18,7 @@ from node.chain.execution.evm import Evm, InvalidPayloadError
 from node.chain.execution.genesis import PLACES, ContractSet
 from node.chain.execution.rows import MemoryRows
 from node.chain.execution.worker_protocol import encode_terms
-from node.chain.governance import (
+from node.chain.voting.governance import (
     Periods,
     Proposal,
     Support,

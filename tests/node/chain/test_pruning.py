@@ -17,7 +17,7 @@ from node.chain.execution.transactions import sign
 from node.chain.jsonrpc.methods import EthereumMethods
 from node.chain.jsonrpc.views import RpcError
 from node.chain.pruning import ChainPruner
-from node.chain.token_holders import accounts_in, blocks_between
+from node.chain.voting.token_holders import accounts_in, blocks_between
 from node.secp256k1 import address_of
 from node.store.chainrows import LmdbRows, open_rows
 from tests.node.chain.test_accounts import LAW, SECRETS, append_block, attributes

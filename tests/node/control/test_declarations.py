@@ -9,11 +9,11 @@ import pytest
 import trio
 
 from node.call_catalog import BY_FEATURE, CALLS
-from node.config import Home
 from node.control.client import DaemonStartingError, ask
 from node.control.schema import check_arguments, mismatches
 from node.control.server import ControlServer, Request
 from node.exits import UsageError
+from node.home.data_directory import Home
 from node.sessions.calls import KEEP_HEAD, SESSIONS, KeepArguments, SessionsArguments
 from node.sessions.open_home import open_store
 from node.store import Put
@@ -60,7 +60,7 @@ def test_declarations_import_nothing_heavy() -> None:
     script = "import sys, node.call_catalog; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", script], check=True, capture_output=True, text=True).stdout.split()
     assert "node.payouts.calls" in loaded
-    assert not {"trio", "pydantic", "nacl", "lmdb", "eth", "node.config"} & {*loaded}
+    assert not {"trio", "pydantic", "nacl", "lmdb", "eth", "node.home.data_directory"} & {*loaded}
 
 
 @pytest.mark.parametrize(

@@ -16,17 +16,17 @@ import trio
 
 from consensus.ids import Millis, NodeId
 from node.cli import main
-from node.config import Home
 from node.daemon.wiring import Daemon, build
+from node.home.data_directory import Home
+from node.home.settings import Config
 from node.libp2p.swarm import Libp2pSwarm
 from node.log import EventLog
 from node.net.addresses import AddressBook
 from node.network_spec.network_file import Carrier
 from node.sessions.open_home import OpenHome
-from node.settings import Config
-from node.store.files import ChunkFiles
-from node.store.memory import MemoryStore
-from node.tor.loopback import LoopbackOnions
+from node.store.chunks.files import ChunkFiles
+from node.testbed.doubles.loopback_tor import LoopbackOnions
+from node.testbed.doubles.memory_store import MemoryStore
 from node.tor.onion import onion_of
 from node.tor.rotation import OVERLAP_MS, RotatingOnion
 from node.tor.transport import OnionTransport, multiaddr

@@ -12,11 +12,11 @@ from consensus.ids import Address, Network
 from consensus.machine.pool_terms import new_terms
 from node.chain.pool_api import read_code, write_code
 from node.cli import parser
-from node.commands.pool import _format_own_state, _format_pool_state, _format_terms
-from node.config import Home
+from node.commands.money.pool import _format_own_state, _format_pool_state, _format_terms
 from node.console import Console
 from node.exits import CheckFailedError, UsageError
-from node.peer_names import PeerNames
+from node.home.data_directory import Home
+from node.home.peer_names import PeerNames
 from node.wallet.vault import Secrets
 from tests.consensus.worlds import NETWORK, key
 from tests.node.control.declared import checked_call
@@ -99,8 +99,8 @@ async def test_commands_accept_the_ids_that_members_prints(tmp_path: Path, monke
             return out.getvalue()
 
         monkeypatch.setattr(Home, "check", lambda _home: None)
-        monkeypatch.setattr("node.commands.pool.ask", ask)
-        monkeypatch.setattr("node.commands.explain.ask", ask)
+        monkeypatch.setattr("node.commands.money.pool.ask", ask)
+        monkeypatch.setattr("node.commands.money.explain.ask", ask)
         with pytest.raises(UsageError, match=r"no known node has the ID 0{12}: check it for typos"):
             await run("pool", "create", "0" * 12)
         with pytest.raises(UsageError, match="is not a node ID"):

@@ -9,8 +9,8 @@ from node.commands.traffic_text import show_expected_traffic
 from node.console import Console, size
 from node.overlay.consensus import witness_frames
 from node.overlay.expected_traffic import monthly_bytes
-from node.overlay.replicas import replica_frames
-from node.overlay.replicas.limits import ReplicateLimits
+from node.overlay.replica_protocol import replica_frames
+from node.overlay.replica_protocol.limits import ReplicateLimits
 from tests.node.control.declared import checked_call
 from tests.node.sessions.test_network import Network
 

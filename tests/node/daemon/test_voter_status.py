@@ -13,14 +13,14 @@ from consensus.calendar import Timeline
 from consensus.ids import Millis
 from consensus.members.endorsement import Ballot
 from node.cli import parser
-from node.commands import voters
-from node.config import Home
+from node.commands.operation import voters
 from node.console import Console
 from node.daemon.chain_status import chain_status
 from node.daemon.voter_api import VoterApi
 from node.daemon.voter_status import endorsers, finality_status, last_traces, role_of
 from node.exits import CheckFailedError, UsageError
 from node.health.finality import describe_finality, explain_stall, finality_findings, tolerance
+from node.home.data_directory import Home
 from node.network_spec.calls import MEMBERS, RESUME_VOTING, FinalityStatus
 from tests.consensus.test_club import Club
 from tests.consensus.towns import LASTING

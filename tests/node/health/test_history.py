@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from node.config import Home
 from node.health.history import PERIODS, History, Measures, load_history, record_sample
+from node.home.data_directory import Home
 from node.web.pages.charts import charts_of
 from tests.node.web.test_app import served, signed_in
 

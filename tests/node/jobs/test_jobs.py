@@ -8,10 +8,10 @@ import trio
 
 from consensus.ids import Millis, NodeId, SessionId
 from node.commands.job import MESSAGES_KEPT, JobConsole
-from node.config import Home
 from node.control.client import ask
 from node.control.server import ControlServer
 from node.exits import CheckFailedError, CommandError, UsageError
+from node.home.data_directory import Home
 from node.jobs.api import JOBS_MAX, JobApi
 from node.jobs.calls import START_JOB
 from node.jobs.directory import ENDED_KEPT, KILLED, current_jobs, dismiss_job, new_job, stored_jobs
@@ -20,7 +20,7 @@ from node.sessions.recording.request import PICK_WINDOW, RecordRequest
 from node.sharing.guest.request import ConnectRequest
 from node.sharing.host.request import ShareRequest
 from node.sharing.invitation import Invitation
-from node.sharing.link import Link, read_link
+from node.sharing.links.link import Link, read_link
 from node.tor.onion import onion_of
 from node.wallet.vault import Secrets
 from pipeline.proofs.rights import Right

@@ -13,13 +13,13 @@ import trio
 
 from consensus.ids import NodeId
 from consensus.signing import KeyPair
-from node.libp2p.memory import MemoryNetwork
 from node.libp2p.swarm import Libp2pSwarm
 from node.net.limits import SwarmLimits
 from node.net.loopback import Loopback
 from node.net.swarm import Swarm, Transport
 from node.overlay.machine import Channel, Event, Failed, PeerLost, Received, Send
-from node.tor.loopback import LoopbackOnions
+from node.testbed.doubles.loopback_tor import LoopbackOnions
+from node.testbed.doubles.memory_swarm import MemoryNetwork
 from node.tor.transport import OnionTransport
 
 PATIENCE_S: Final = 30.0

@@ -29,7 +29,7 @@ from node.overlay.machine import (
     TimerFired,
 )
 from node.store import Delete, Put
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
 
 PEER = NodeId(bytes(32))
 START = 1_700_000_000_000

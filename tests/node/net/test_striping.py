@@ -13,11 +13,11 @@ import trio.testing
 from hypothesis import given
 
 from consensus.ids import Digest, NodeId
-from node.libp2p.memory import MemoryNetwork, MemorySwarm
 from node.net import striping
 from node.net.striping import BLOCK, SPLIT_BYTES_MIN, Source, Stripes, gather
 from node.net.swarm import PeerStream
 from node.net.transfer import PIECE_BYTES, PROTOCOL, Readable, Replica, serve
+from node.testbed.doubles.memory_swarm import MemoryNetwork, MemorySwarm
 from pipeline.sealing.replica import BLOCK as CIPHER_BLOCK
 from pipeline.sealing.replica import encode
 

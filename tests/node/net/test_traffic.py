@@ -8,7 +8,7 @@ import trio
 
 from node.log import EventLog
 from node.net.traffic import MonthlyTraffic, TrafficMeter
-from node.overlay.replicas.limits import Shedding
+from node.overlay.replica_protocol.limits import Shedding
 
 
 class Line:

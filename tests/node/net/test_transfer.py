@@ -10,10 +10,10 @@ import trio
 import trio.testing
 
 from consensus.ids import Digest, NodeId
-from node.libp2p.memory import MemoryNetwork, MemorySwarm
 from node.net import transfer
 from node.net.swarm import PeerRejectedError, PeerStream
 from node.net.transfer import PIECE_BYTES, PROTOCOL, Find, Readable, Replica, fetch, pieces, serve
+from node.testbed.doubles.memory_swarm import MemoryNetwork, MemorySwarm
 
 ASKER, HOLDER = NodeId(b"a" * 32), NodeId(b"h" * 32)
 CHUNK, ROOT = Digest(b"c" * 32), Digest(b"r" * 32)

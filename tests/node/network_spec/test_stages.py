@@ -26,8 +26,8 @@ from node.network_spec.network_file import (
 from node.network_spec.payout_config import TETHER, Payouts
 from node.network_spec.stage_revisions import check_keeps_stages, choose_period, describe_spans, ledger_spans
 from node.network_spec.stages import STAGES_MAX, PayoutStage
-from node.payouts.batch import transactions
-from node.payouts.stage_change import OUTDATED, apply_stages, read_applied
+from node.payouts.batches.batch import transactions
+from node.payouts.stages.stage_change import OUTDATED, apply_stages, read_applied
 from tests.node.network_spec.test_network_file import AUTHOR, GENESIS, PAYOUTS, read
 from tests.node.payouts.test_batch import BATCH
 from tests.vectors.stored import vector

@@ -41,7 +41,7 @@ from node.overlay.machine import (
 )
 from node.overlay.peer import DIRECTORY, Peer, PeerDependencies, PeerLimits, Row
 from node.overlay.pubsub import topics
-from node.overlay.replicas.host_messages import Fetch, Fetched, Place, ReadSegments, SegmentsRead
+from node.overlay.replica_protocol.host_messages import Fetch, Fetched, Place, ReadSegments, SegmentsRead
 from node.overlay.wire import RPC_LIMITS
 
 CHANNELS: Final = tuple(Channel)

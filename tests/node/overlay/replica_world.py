@@ -15,9 +15,17 @@ from consensus.replicas.deposits import prove_segments, replica_key
 from consensus.replicas.placement import Registrant
 from consensus.signing import domain
 from node.overlay.machine import Action, Finished, Noted, Persist, Rejected, Send, SetTimer
+from node.overlay.replica_protocol.host_messages import (
+    Discard,
+    Fetch,
+    Fetched,
+    Place,
+    ReadSegments,
+    SegmentsRead,
+    Serve,
+)
+from node.overlay.replica_protocol.limits import Shedding
 from node.overlay.replicas.custody import HOUR_MS, ReplicateLimits
-from node.overlay.replicas.host_messages import Discard, Fetch, Fetched, Place, ReadSegments, SegmentsRead, Serve
-from node.overlay.replicas.limits import Shedding
 from node.overlay.replicas.replicate import Replicator
 
 NETWORK = Network(b"n" * 32)

@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from node.overlay.replicas.host_messages import AdoptReplicas, Place, RejectReplica, Untimely
-from node.overlay.replicas.replica_frames import OfferAnswer
+from node.overlay.replica_protocol.host_messages import AdoptReplicas, Place, RejectReplica, Untimely
+from node.overlay.replica_protocol.replica_frames import OfferAnswer
 from node.overlay.replicas.replicate import ROUND
 from tests.node.overlay.replica_world import FAST, World, seed_of
 from tests.node.overlay.test_lasting_replicas import run

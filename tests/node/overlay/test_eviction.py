@@ -2,7 +2,7 @@
 
 from consensus.ids import Digest, NodeId
 from node.overlay.machine import Finished
-from node.overlay.replicas.host_messages import KeepAtMost, Lost
+from node.overlay.replica_protocol.host_messages import KeepAtMost, Lost
 from tests.node.overlay.replica_world import World
 from tests.node.overlay.test_replicate import DATA, OWNER, facts, settled
 

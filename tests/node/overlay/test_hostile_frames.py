@@ -51,10 +51,10 @@ from node.overlay.kademlia import wire as kad_wire
 from node.overlay.machine import Action, Channel, Command, Noted, PeerUp, Persist, Received, Rejected, Send
 from node.overlay.peer import DIRECTORY, Peer
 from node.overlay.pubsub.topics import Delivered
-from node.overlay.replicas import replica_frames
+from node.overlay.replica_protocol import replica_frames
+from node.overlay.replica_protocol.host_messages import Fetch
+from node.overlay.replica_protocol.replica_frames import OfferAnswer, ReplicaOffer
 from node.overlay.replicas.custody import HOUR_MS
-from node.overlay.replicas.host_messages import Fetch
-from node.overlay.replicas.replica_frames import OfferAnswer, ReplicaOffer
 from tests.examples import examples
 from tests.node.overlay.gossip_world import START
 from tests.node.overlay.peer_world import IDS, KEYS, REGISTRY, VERIFY, peer, seed_of

@@ -6,10 +6,10 @@ import pytest
 
 from consensus.replicas.placement import Registrant
 from node.overlay.machine import Finished, Noted, Rejected
-from node.overlay.replicas import replica_frames as frames
-from node.overlay.replicas.host_messages import AdoptReplicas, Place, RejectReplica, Uncounted
+from node.overlay.replica_protocol import replica_frames as frames
+from node.overlay.replica_protocol.host_messages import AdoptReplicas, Place, RejectReplica, Uncounted
+from node.overlay.replica_protocol.replica_frames import OfferAnswer, ReplicaOffer
 from node.overlay.replicas.offers import allowance
-from node.overlay.replicas.replica_frames import OfferAnswer, ReplicaOffer
 from tests.node.overlay.replica_world import FAST, Site, World, node_id
 from tests.node.overlay.test_replicate import DATA, OWNER, custody, facts, receipt_of, reply_to, settled
 

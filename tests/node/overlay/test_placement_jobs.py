@@ -23,10 +23,10 @@ from consensus.replicas.placement import (
     placement_key,
 )
 from node.overlay.machine import Channel, Noted, Persist, Rejected, Send, SetTimer
-from node.overlay.replicas import replica_frames as frames
+from node.overlay.replica_protocol import replica_frames as frames
+from node.overlay.replica_protocol.host_messages import DepositRefused, Fetch, Fetched, Place, Serve, Unplaced, Untimely
+from node.overlay.replica_protocol.replica_frames import OfferAnswer, ReplicaOffer
 from node.overlay.replicas.custody import HOUR_MS
-from node.overlay.replicas.host_messages import DepositRefused, Fetch, Fetched, Place, Serve, Unplaced, Untimely
-from node.overlay.replicas.replica_frames import OfferAnswer, ReplicaOffer
 from tests.node.overlay.replica_world import FAST, NETWORK, FakeSigner, Site, World, node_id, seed_of
 from tests.node.overlay.test_replicate import (
     DATA,

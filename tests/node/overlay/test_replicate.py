@@ -16,9 +16,8 @@ from consensus.records import pack
 from consensus.replicas.deposits import Receipt, Segment, challenge, discrepancy, prove_segments, read_receipt, signable
 from consensus.replicas.placement import MEMBERS_MAX, Registrant
 from node.overlay.machine import Action, Channel, Noted, Persist, Rejected, Send, SetTimer, Unreadable
-from node.overlay.replicas import replica_frames as frames
-from node.overlay.replicas.custody import HOUR_MS, Custody, live_holders, read_incoming, read_row
-from node.overlay.replicas.host_messages import (
+from node.overlay.replica_protocol import replica_frames as frames
+from node.overlay.replica_protocol.host_messages import (
     Challenged,
     Discard,
     Fetch,
@@ -36,8 +35,7 @@ from node.overlay.replicas.host_messages import (
     Uncounted,
     Unplaced,
 )
-from node.overlay.replicas.register import ERAS_KEPT, PlacementRegistry
-from node.overlay.replicas.replica_frames import (
+from node.overlay.replica_protocol.replica_frames import (
     OfferAnswer,
     ReplicaFrame,
     ReplicaOffer,
@@ -45,6 +43,8 @@ from node.overlay.replicas.replica_frames import (
     SegmentsAsked,
     SignedReceipt,
 )
+from node.overlay.replicas.custody import HOUR_MS, Custody, live_holders, read_incoming, read_row
+from node.overlay.replicas.register import ERAS_KEPT, PlacementRegistry
 from node.overlay.replicas.replicate import ROUND
 from node.overlay.replicas.self_check import FIRST_REF
 from tests.examples import examples

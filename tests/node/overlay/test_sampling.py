@@ -9,10 +9,10 @@ from consensus.encoding import MalformedError, encode
 from consensus.merkle import SEGMENT
 from node.overlay.expected_traffic import audit_traffic, challenge_bytes
 from node.overlay.machine import Noted
-from node.overlay.replicas import replica_frames as frames
+from node.overlay.replica_protocol import replica_frames as frames
+from node.overlay.replica_protocol.host_messages import Challenged, ReadSegments, RepairStarted, ReplicaDamaged
+from node.overlay.replica_protocol.limits import HOUR_MS, ReplicateLimits, Shedding
 from node.overlay.replicas import sampling
-from node.overlay.replicas.host_messages import Challenged, ReadSegments, RepairStarted, ReplicaDamaged
-from node.overlay.replicas.limits import HOUR_MS, ReplicateLimits, Shedding
 from node.overlay.replicas.self_check import FIRST_REF
 from tests.node.overlay.replica_world import FAST, World
 from tests.node.overlay.test_replicate import DATA, OWNER, custody, facts, refused, settled

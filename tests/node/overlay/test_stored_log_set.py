@@ -13,7 +13,7 @@ from node.overlay.feeds.entries import LogEntry, LogName, sign_entry
 from node.overlay.feeds.logs import AUTHOR_BYTES, INDEX_SHARE, SWEEP, LogsLimits
 from node.overlay.machine import Persist
 from node.overlay.rows import TransientRows, walk
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
 from tests.node.overlay.log_world import DAY, LATER, NETWORK, NOW, entry, give_all, make_logs
 
 INDEX = LogName.INDEX

@@ -7,9 +7,9 @@ import pytest
 from consensus.ids import Digest
 from consensus.replicas.deposits import read_receipt
 from node.overlay.machine import Persist, Send
+from node.overlay.replica_protocol.host_messages import Challenged, KeepAtMost, WithdrawChunk
 from node.overlay.replicas import custody_table
 from node.overlay.replicas.custody_index import HOLDINGS, rebuild
-from node.overlay.replicas.host_messages import Challenged, KeepAtMost, WithdrawChunk
 from node.overlay.rows import TransientRows, walk
 from tests.node.overlay.replica_world import FAST, NETWORK, World
 from tests.node.overlay.test_replicate import OWNER, candidate, custody, offer_of, reply_to, settled

@@ -4,8 +4,8 @@ from typing import Any
 
 from consensus.ids import Digest
 from node.overlay.machine import Finished
-from node.overlay.replicas.host_messages import Lost, RepairStarted, WithdrawChunk
-from node.overlay.replicas.replica_frames import encode_released
+from node.overlay.replica_protocol.host_messages import Lost, RepairStarted, WithdrawChunk
+from node.overlay.replica_protocol.replica_frames import encode_released
 from tests.node.overlay.replica_world import World
 from tests.node.overlay.test_replicate import DATA, OWNER, facts, settled
 

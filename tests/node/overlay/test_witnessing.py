@@ -38,7 +38,7 @@ from node.overlay.consensus.witness_frames import (
 from node.overlay.consensus.witnessing import SERVED_MAX, ReportMade, Witnessed, WitnessProtocol
 from node.overlay.feeds.logs import Out
 from node.overlay.machine import Action, Channel, Event, Failed, Noted, Persist, Received, Rejected, Send, TimerFired
-from node.overlay.replicas.host_messages import ReadSegments, SegmentsRead
+from node.overlay.replica_protocol.host_messages import ReadSegments, SegmentsRead
 from node.overlay.replicas.inventory import ReplicaEvidence
 from tests.examples import examples
 

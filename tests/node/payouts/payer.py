@@ -19,21 +19,21 @@ from consensus.rewards.revenue import USDT
 from node.control.server import ControlServer, Request
 from node.log import EventLog
 from node.network_spec.payout_config import Payouts
-from node.payouts.batch import Approval, BatchFile, PayrollBatch, read_batch, transactions
-from node.payouts.batch_api import PayoutPauseApi
-from node.payouts.disburse import PayoutSender
-from node.payouts.income import ignore_progress
-from node.payouts.kyc import attest_payments
-from node.payouts.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll
-from node.payouts.preflight import BatchChecker
-from node.payouts.prepare import BatchBuilder
-from node.payouts.setup import PayoutSetup, PayoutsWanted
-from node.sandbox.process import RunningSandbox, sandbox
+from node.payouts.batches.batch import Approval, BatchFile, PayrollBatch, read_batch, transactions
+from node.payouts.batches.batch_api import PayoutPauseApi
+from node.payouts.batches.disburse import PayoutSender
+from node.payouts.batches.kyc import attest_payments
+from node.payouts.batches.preflight import BatchChecker
+from node.payouts.batches.prepare import BatchBuilder
+from node.payouts.books.income import ignore_progress
+from node.payouts.multisig.setup import PayoutSetup, PayoutsWanted
+from node.payouts.payrolls.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll
 from node.secp256k1 import address_of, sign_digest
 from node.store import Store
 from node.store.lmdb import LmdbStore
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
 from node.testbed.payout_demo import TRX, Faucet
+from node.testbed.sandbox.process import RunningSandbox, sandbox
 from node.tron import routers
 from node.tron.outbox import TronOutbox
 from node.tron.reader import read_balance

@@ -14,7 +14,7 @@ from consensus.ids import Address, Digest, Millis, Network
 from consensus.records import pack
 from consensus.rewards.revenue import USDT
 from node.network_spec.payout_config import Payouts
-from node.payouts.batch import (
+from node.payouts.batches.batch import (
     Approval,
     BatchFile,
     KycAttestation,
@@ -30,7 +30,7 @@ from node.payouts.batch import (
     transactions,
     with_attestations,
 )
-from node.payouts.payroll import payment_id
+from node.payouts.payrolls.payroll import payment_id
 from node.secp256k1 import address_of, sign_digest
 from node.tron import routers
 from node.tron.transactions import ContractCall, read, txid

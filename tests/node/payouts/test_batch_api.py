@@ -15,12 +15,12 @@ from consensus.records import pack
 from node.control.client import memory_file
 from node.control.server import ControlServer
 from node.log import EventLog
-from node.payouts.batch import read_batch
-from node.payouts.batch_api import BatchApi, PayoutPauseApi
-from node.payouts.inbox import BatchInbox
-from node.payouts.signature_exchange import SignatureExchange
-from node.payouts.signing_api import SigningApi
-from node.payouts.treasury_api import TreasuryApi
+from node.payouts.batches.batch import read_batch
+from node.payouts.batches.batch_api import BatchApi, PayoutPauseApi
+from node.payouts.batches.inbox import BatchInbox
+from node.payouts.batches.signature_exchange import SignatureExchange
+from node.payouts.batches.signing_api import SigningApi
+from node.payouts.multisig.treasury_api import TreasuryApi
 from node.secp256k1 import address_of
 from tests.node.control.declared import checked_call
 from tests.node.net.swarms import SocketRig

@@ -12,11 +12,11 @@ from consensus.records import pack, unpack
 from consensus.rewards.revenue import USDT
 from node.exits import UnavailableError
 from node.network_spec.payout_config import Payouts
-from node.payouts.cashbook import Cashbook
-from node.payouts.cashbook_page import CashbookPage
-from node.payouts.income import READINGS, UnreconciledError, ignore_progress
-from node.payouts.month_close import PayrollCalculator
-from node.payouts.payroll import MonthSpan
+from node.payouts.books.cashbook import Cashbook
+from node.payouts.books.cashbook_page import CashbookPage
+from node.payouts.books.income import READINGS, UnreconciledError, ignore_progress
+from node.payouts.payrolls.payroll import MonthSpan
+from node.payouts.payrolls.period_close import PayrollCalculator
 from node.tron.responses import SolidView, TronLog
 from tests.node.payouts.test_month_close import (
     CALENDAR,

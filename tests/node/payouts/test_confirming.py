@@ -13,14 +13,14 @@ import trio
 from consensus.records import pack
 from node.cli import parser
 from node.commands.confirming import describe_cost, explain_interruption
-from node.config import Home
 from node.console import Console
 from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.home.data_directory import Home
 from node.network_spec.membership import current_payouts, joined_network, network_of
 from node.network_spec.network_file import TIMINGS, Carrier, Mode
-from node.payouts.batch import BatchFile, read_batch
-from node.payouts.batch_api import PayoutSetupApi
+from node.payouts.batches.batch import BatchFile, read_batch
+from node.payouts.batches.batch_api import PayoutSetupApi
 from node.payouts.calls import REVIEW_BATCH, SEND_BATCH, SendBatchArguments, SendBatchResult
 from node.testbed.devnet import create_nodes
 from node.tron.addresses import format_address

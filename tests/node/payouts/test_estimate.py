@@ -9,9 +9,9 @@ from consensus.ids import Address
 from consensus.rewards.revenue import USDT
 from node.amounts import TRX
 from node.exits import UnavailableError, UsageError
-from node.payouts.income import ignore_progress
-from node.payouts.prepare import FEE_MAX
-from node.payouts.setup import PayoutSetup
+from node.payouts.batches.prepare import FEE_MAX
+from node.payouts.books.income import ignore_progress
+from node.payouts.multisig.setup import PayoutSetup
 from node.secp256k1 import address_of
 from node.tron.addresses import format_address
 from node.tron.responses import OutcomeState

@@ -12,7 +12,14 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, Millis
 from consensus.records import pack
 from consensus.rewards.revenue import FEE_SHARE, USDT, split
-from node.payouts.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll, first_difference, read_payroll
+from node.payouts.payrolls.payroll import (
+    MonthSpan,
+    Payroll,
+    Snapshot,
+    calculate_payroll,
+    first_difference,
+    read_payroll,
+)
 from tests.vectors.payroll import NETWORK, months, months_v2
 
 FEE = 6_180_000

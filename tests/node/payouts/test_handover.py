@@ -12,17 +12,17 @@ from consensus.rewards.revenue import USDT
 from node.exits import CheckFailedError, UnavailableError
 from node.log import EventLog
 from node.network_spec.payout_config import Payouts
-from node.payouts.batch import BatchFile
-from node.payouts.cashbook_page import CashbookPage, CashbookTransfer
-from node.payouts.handover import StageHandover
-from node.payouts.income import ignore_progress
-from node.payouts.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll, payment_id
-from node.payouts.prepare import BatchBuilder
-from node.payouts.setup import PayoutSetup
-from node.payouts.stage_change import APPLIED, OUTDATED, AppliedStages
-from node.payouts.stage_plans import check_elected
+from node.payouts.batches.batch import BatchFile
+from node.payouts.batches.prepare import BatchBuilder
+from node.payouts.books.cashbook_page import CashbookPage, CashbookTransfer
+from node.payouts.books.income import ignore_progress
+from node.payouts.multisig.setup import PayoutSetup
+from node.payouts.payrolls.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll, payment_id
+from node.payouts.stages.double_payment import StageHandover
+from node.payouts.stages.stage_change import APPLIED, OUTDATED, AppliedStages
+from node.payouts.stages.stage_plans import check_elected
 from node.secp256k1 import address_of, sign_digest
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
 from node.testbed.payout_demo import TRX
 from node.tron import routers
 from node.tron.outbox import TronOutbox

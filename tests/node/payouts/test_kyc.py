@@ -3,7 +3,7 @@
 import pytest
 
 from node.exits import UsageError
-from node.payouts.kyc_list import decode_list, read_kyc_list
+from node.payouts.batches.kyc_list import decode_list, read_kyc_list
 from node.tron.addresses import parse
 
 ANN = "TR7NHqjeKQxGTCi8q8ZY4pL8otSzgjLj6t"

@@ -24,16 +24,16 @@ from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
 from node.daemon.chain_retention import ChainRetention
 from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.home.settings import Config
 from node.log import EventLog
 from node.network_spec.network_file import PayingTerms, Timing
-from node.payouts import month_close
-from node.payouts.income import TRANSFER
-from node.payouts.month_close import ListVerdict, PayrollCalculator
-from node.payouts.payroll import Payroll, payment_id
-from node.payouts.received import STEP_MS, PaymentsSeen, SeenPayment, find_payments
-from node.settings import Config
+from node.payouts.books.income import TRANSFER
+from node.payouts.books.received import STEP_MS, PaymentsSeen, SeenPayment, find_payments
+from node.payouts.payrolls import period_close
+from node.payouts.payrolls.payroll import Payroll, payment_id
+from node.payouts.payrolls.period_close import ListVerdict, PayrollCalculator
 from node.store import Put
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
 from node.tron.responses import BlockAt, SolidView, TronLog
 from node.tron.transactions import BlockRef
 from tests.node.chain.test_governance_api import Direct, Hall
@@ -207,8 +207,8 @@ async def test_all_nodes_with_the_chain_compute_the_same_payroll(
     ]
     assert (second.income, second.close().books.rolled) == (100 * USDT, {ME: 2_666_666, BOUGHT: 666_666})
     assert [row.account for row in second.rows() if row.is_worker] == [ME]
-    monkeypatch.setattr(month_close, "PAGE_BLOCKS", 2)
-    monkeypatch.setattr(month_close, "PAGE_ACCOUNTS", 1)
+    monkeypatch.setattr(period_close, "PAGE_BLOCKS", 2)
+    monkeypatch.setattr(period_close, "PAGE_ACCOUNTS", 1)
     assert await calculator_of(hall, tmp_path / "two").closed(2) == second
     assert (
         (tmp_path / "two" / "2.payroll").read_bytes() == pack(second) == (tmp_path / "one" / "2.payroll").read_bytes()

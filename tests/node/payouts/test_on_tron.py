@@ -8,16 +8,16 @@ import pytest
 from consensus.ids import Address, Digest, Millis
 from consensus.rewards.revenue import USDT
 from node.exits import UnavailableError
-from node.payouts.batch import SIGNING
-from node.payouts.cashbook import Cashbook
-from node.payouts.cashbook_page import DESTROYED
-from node.payouts.income import TransferReader, ignore_progress, income
-from node.payouts.payroll import MonthSpan, payment_id
-from node.payouts.received import SeenPayment, find_payments
-from node.payouts.statement import Bookkeeper, Fund, funds_after
-from node.sandbox.blocks import FAUCET_ADDRESS
-from node.sandbox.process import RunningSandbox, sandbox
+from node.payouts.batches.batch import SIGNING
+from node.payouts.books.cashbook import Cashbook
+from node.payouts.books.cashbook_page import DESTROYED
+from node.payouts.books.income import TransferReader, ignore_progress, income
+from node.payouts.books.received import SeenPayment, find_payments
+from node.payouts.books.statement import Bookkeeper, Fund, funds_after
+from node.payouts.payrolls.payroll import MonthSpan, payment_id
 from node.secp256k1 import sign_digest
+from node.testbed.sandbox.blocks import FAUCET_ADDRESS
+from node.testbed.sandbox.process import RunningSandbox, sandbox
 from node.tron import routers
 from node.tron.routers import Caps, Disbursement
 from node.tron.transactions import ContractCall, Deploy, SignedTransaction, deployed_at, draft, txid

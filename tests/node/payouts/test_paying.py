@@ -16,11 +16,11 @@ from consensus.records import pack
 from consensus.rewards.revenue import USDT
 from node.amounts import TRX
 from node.exits import CheckFailedError, UnavailableError, UsageError
-from node.payouts.batch import BatchFile, net
-from node.payouts.disburse import PayoutSender
-from node.payouts.preflight import BatchChecker
-from node.payouts.setup import PayoutSetup, PayoutsWanted
-from node.store.memory import MemoryStore
+from node.payouts.batches.batch import BatchFile, net
+from node.payouts.batches.disburse import PayoutSender
+from node.payouts.batches.preflight import BatchChecker
+from node.payouts.multisig.setup import PayoutSetup, PayoutsWanted
+from node.testbed.doubles.memory_store import MemoryStore
 from node.tron.responses import OutcomeState
 from node.tron.routers import Caps
 from node.tron.transactions import Delegate, FreezeTrx, Staked

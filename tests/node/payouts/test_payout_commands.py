@@ -9,9 +9,9 @@ import pytest
 
 from consensus.ids import Millis
 from consensus.records import pack
-from node.config import Home
-from node.payouts.batch import BatchFile
-from node.payouts.send_problems import SHOWN_S, note_problem
+from node.home.data_directory import Home
+from node.payouts.batches.batch import BatchFile
+from node.payouts.batches.send_problems import SHOWN_S, note_problem
 from tests.node.payouts.test_batch import BATCH, NETWORK, SIGNERS, approved
 from tests.node.test_cli import Typed, home, passphrase, typed
 

@@ -14,7 +14,8 @@ from consensus.ids import Address, Digest, Millis, Network
 from consensus.merkle import included, leaf, prove
 from consensus.records import pack, unpack
 from consensus.rewards.revenue import PAYABLE_MIN, USDT
-from node.payouts.payroll import (
+from node.payouts.books.received import PaymentsSeen
+from node.payouts.payrolls.payroll import (
     Entitlement,
     MonthSpan,
     Payroll,
@@ -26,7 +27,6 @@ from node.payouts.payroll import (
     read_payroll,
     root_of,
 )
-from node.payouts.received import PaymentsSeen
 from tests.vectors.payroll import GONE, LUCID, NETWORK, POOR, RECEIVED, RICH, months
 from tests.vectors.stored import vector
 

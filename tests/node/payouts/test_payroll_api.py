@@ -16,17 +16,16 @@ from consensus.records import pack
 from consensus.rewards.revenue import USDT
 from node.accounts.rewards_api import RewardsApi
 from node.cli import parser
-from node.commands import earnings, payroll, statement
-from node.commands import payroll as payroll_recompute
-from node.config import Home
+from node.commands.money import earnings, payroll, statement
 from node.console import Console
 from node.control.server import ControlServer
 from node.exits import CommandError, UnavailableError, UsageError
-from node.payouts.month_close import PayrollCalculator
-from node.payouts.payroll import payment_id, read_payroll
-from node.payouts.payroll_api import PayrollApi
-from node.payouts.statement_api import TreasuryBooks
-from node.store.memory import MemoryStore
+from node.home.data_directory import Home
+from node.payouts.books.statement_api import TreasuryBooks
+from node.payouts.payrolls.payroll import payment_id, read_payroll
+from node.payouts.payrolls.payroll_api import PayrollApi
+from node.payouts.payrolls.period_close import PayrollCalculator
+from node.testbed.doubles.memory_store import MemoryStore
 from node.tron.addresses import format_address
 from tests.node.control.declared import checked_call
 from tests.node.payouts.test_month_close import (

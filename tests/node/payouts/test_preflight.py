@@ -8,9 +8,9 @@ import pytest
 from consensus.rewards.revenue import USDT
 from node.amounts import TRX
 from node.exits import CheckFailedError, UnavailableError
-from node.payouts.batch import PayrollBatch
-from node.payouts.disburse import PayoutSender
-from node.payouts.send_problems import read_problems
+from node.payouts.batches.batch import PayrollBatch
+from node.payouts.batches.disburse import PayoutSender
+from node.payouts.batches.send_problems import read_problems
 from node.secp256k1 import address_of
 from node.tron import routers
 from node.tron.addresses import format_address

@@ -12,11 +12,11 @@ from consensus.ids import Digest, Millis
 from consensus.records import pack
 from consensus.rewards.revenue import USDT
 from node.exits import CheckFailedError, UnavailableError, UsageError
-from node.payouts.batch import Approval, BatchFile, PayrollBatch
-from node.payouts.income import ignore_progress
-from node.payouts.month_close import PayrollCalculator, WrongPayrollError
-from node.payouts.payroll import payment_id, payroll_hash, read_payroll
-from node.payouts.recompute import PayrollRecomputer
+from node.payouts.batches.batch import Approval, BatchFile, PayrollBatch
+from node.payouts.books.income import ignore_progress
+from node.payouts.payrolls.payroll import payment_id, payroll_hash, read_payroll
+from node.payouts.payrolls.period_close import PayrollCalculator, WrongPayrollError
+from node.payouts.payrolls.recompute import PayrollRecomputer
 from tests.node.payouts.test_month_close import (
     CALENDAR,
     LATE,

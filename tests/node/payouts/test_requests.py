@@ -22,16 +22,16 @@ from node.log import EventLog
 from node.network_spec.network_file import StagedTerms
 from node.network_spec.payout_config import Payouts
 from node.network_spec.stages import PayoutStage
-from node.payouts.batch import BatchFile, PayoutAddress, PayrollBatch, PayrollPayment, read_batch
-from node.payouts.month_close import ListVerdict, PayrollCalculator
-from node.payouts.payroll import MonthSpan, Snapshot, calculate_payroll
-from node.payouts.prepare import BatchBuilder
-from node.payouts.request_api import RequestApi
-from node.payouts.request_rules import RequestRules
-from node.payouts.request_slots import address_orders, address_spender, fee_share_spender, sign_address
-from node.payouts.requests import RequestBook
+from node.payouts.address_requests.request_api import RequestApi
+from node.payouts.address_requests.request_rules import RequestRules
+from node.payouts.address_requests.request_slots import address_orders, address_spender, fee_share_spender, sign_address
+from node.payouts.address_requests.requests import RequestBook
+from node.payouts.batches.batch import BatchFile, PayoutAddress, PayrollBatch, PayrollPayment, read_batch
+from node.payouts.batches.prepare import BatchBuilder
+from node.payouts.payrolls.payroll import MonthSpan, Snapshot, calculate_payroll
+from node.payouts.payrolls.period_close import ListVerdict, PayrollCalculator
 from node.secp256k1 import address_of
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
 from node.tron.addresses import format_address
 from tests.node.chain.test_governance_api import OTHER, Hall
 from tests.node.chain.test_outbox import LAW, ME, SECRET

@@ -8,9 +8,9 @@ import pytest
 from node.exits import UsageError
 from node.network_spec.network_file import period_start
 from node.network_spec.stages import REFERENCE_FEE_MAX, REFERENCE_FEE_MIN
-from node.payouts.income import ignore_progress
-from node.payouts.stage_calls import UPGRADE, StageArguments
-from node.payouts.stage_plans import StagePlanner, StageTools
+from node.payouts.books.income import ignore_progress
+from node.payouts.stages.stage_calls import UPGRADE, StageArguments
+from node.payouts.stages.stage_plans import StagePlanner, StageTools
 from tests.node.network_spec.test_stages import FIRST
 
 

@@ -11,10 +11,10 @@ import pytest
 from consensus.ids import Address, Digest, Millis
 from consensus.rewards.revenue import GOAL_FIRST, USDT, Books
 from node.exits import UsageError
-from node.payouts.cashbook_page import CashbookAccount, CashbookPage, CashbookTransfer
-from node.payouts.payroll import payment_id
-from node.payouts.purposes import Purpose
-from node.payouts.statement import Bookkeeper, EntryKind, Fund, available_amounts, funds_after
+from node.payouts.books.cashbook_page import CashbookAccount, CashbookPage, CashbookTransfer
+from node.payouts.books.statement import Bookkeeper, EntryKind, Fund, available_amounts, funds_after
+from node.payouts.multisig.purposes import Purpose
+from node.payouts.payrolls.payroll import payment_id
 from node.tron.routers import PayoutReason
 from tests.node.payouts.test_month_close import ME, OTHER, PAYOUTS, TERMS, period_end
 from tests.node.payouts.test_payroll_api import Shell

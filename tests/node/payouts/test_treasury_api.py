@@ -14,18 +14,18 @@ from hypothesis import strategies as st
 
 from consensus.ids import Address, Digest
 from node.cli import main
-from node.config import Home
 from node.control.server import ControlServer
 from node.exits import UsageError
+from node.home.data_directory import Home
 from node.log import EventLog
 from node.network_spec.payout_config import Payouts
-from node.payouts.transaction_files import read_transaction
-from node.payouts.treasury import multisig_permissions
-from node.payouts.treasury_api import TreasuryApi
-from node.sandbox.blocks import FAUCET, FAUCET_ADDRESS
-from node.sandbox.process import sandbox
+from node.payouts.multisig.transaction_files import read_transaction
+from node.payouts.multisig.treasury import multisig_permissions
+from node.payouts.multisig.treasury_api import TreasuryApi
 from node.secp256k1 import address_of, sign_digest
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
+from node.testbed.sandbox.blocks import FAUCET, FAUCET_ADDRESS
+from node.testbed.sandbox.process import sandbox
 from node.tron.addresses import format_address
 from node.tron.outbox import TronOutbox
 from node.tron.transactions import Operation, SignedTransaction, TrxTransfer, draft, txid

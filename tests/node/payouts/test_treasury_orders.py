@@ -13,29 +13,29 @@ import trio
 from consensus.ids import Address, Digest, Millis
 from consensus.rewards.revenue import USDT
 from node.cli import main
-from node.config import Home
 from node.control.client import ask
 from node.control.server import ControlServer
 from node.exits import CheckFailedError, UnavailableError
+from node.home.data_directory import Home
 from node.log import EventLog
 from node.network_spec.payout_config import Payouts
-from node.payouts.batch_files import compliance_key
+from node.payouts.batches.batch_files import compliance_key
+from node.payouts.batches.signing_api import SigningApi
+from node.payouts.books.income import ignore_progress
+from node.payouts.books.received import find_payments
+from node.payouts.books.statement_api import TreasuryBooks
 from node.payouts.calls import PAYOUT_DUTIES
-from node.payouts.handover import check_pair
-from node.payouts.income import ignore_progress
-from node.payouts.month_close import PayrollCalculator
-from node.payouts.order_api import TreasuryOrderApi, read_transactions
-from node.payouts.order_files import ORDER_BYTES_MAX
-from node.payouts.order_plans import PARTS_MAX, OrderPlanner
-from node.payouts.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll, payment_id
-from node.payouts.payroll_api import _receipt
-from node.payouts.received import find_payments
-from node.payouts.router_keys import RouterKeyTracker
-from node.payouts.setup import PayoutSetup
-from node.payouts.signing_api import SigningApi
-from node.payouts.statement_api import TreasuryBooks
+from node.payouts.multisig.order_api import TreasuryOrderApi, read_transactions
+from node.payouts.multisig.order_files import ORDER_BYTES_MAX
+from node.payouts.multisig.order_plans import PARTS_MAX, OrderPlanner
+from node.payouts.multisig.router_keys import RouterKeyTracker
+from node.payouts.multisig.setup import PayoutSetup
+from node.payouts.payrolls.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll, payment_id
+from node.payouts.payrolls.payroll_api import _receipt
+from node.payouts.payrolls.period_close import PayrollCalculator
+from node.payouts.stages.double_payment import check_pair
 from node.secp256k1 import address_of
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
 from node.testbed.payout_demo import TRX
 from node.tron import routers
 from node.tron.addresses import format_address

@@ -13,16 +13,16 @@ import trio
 
 from consensus.ids import Address, Digest
 from node.cli import parser
-from node.config import Home
 from node.console import Console
 from node.control.server import ControlServer
 from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError
+from node.home.data_directory import Home
 from node.log import EventLog
 from node.network_spec.payout_config import Payouts
 from node.payouts.tron_account_api import TronAccountApi
-from node.sandbox.process import RunningSandbox, sandbox
 from node.secp256k1 import address_of, sign_digest
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
+from node.testbed.sandbox.process import RunningSandbox, sandbox
 from node.tron import routers
 from node.tron.addresses import format_address
 from node.tron.outbox import TronOutbox

@@ -6,8 +6,8 @@ import httpx
 import pytest
 import trio
 
-from node.config import Home
 from node.control.server import ControlServer, Request
+from node.home.data_directory import Home
 from node.proofs import bundles
 from node.proofs.export import ExportRequest, export
 from node.proofs.extract import ExtractRequest, extract

@@ -8,8 +8,8 @@ from unittest.mock import Mock
 import pytest
 
 from node.exits import UnavailableError
-from node.sandbox.blocks import FAUCET, FAUCET_ADDRESS, MAINNET_HEIGHT, Sandbox
-from node.sandbox.ledger import execute
+from node.testbed.sandbox.blocks import FAUCET, FAUCET_ADDRESS, MAINNET_HEIGHT, Sandbox
+from node.testbed.sandbox.ledger import execute
 from node.tron.transactions import TrxTransfer
 from tests.node.sandbox.stage import PEOPLE, TRX, Stage
 
@@ -114,7 +114,7 @@ def test_low_chain_cannot_be_resumed_as_a_high_one(tmp_path: Path) -> None:
 def test_pool_executed_once_gives_the_blocks_of_a_replay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     stage = Stage(tmp_path / "blocks")
     executed = Mock(wraps=execute)
-    monkeypatch.setattr("node.sandbox.blocks.execute", executed)
+    monkeypatch.setattr("node.testbed.sandbox.blocks.execute", executed)
     for person in PEOPLE:
         assert stage.broadcast(stage.signed(TrxTransfer(FAUCET_ADDRESS, person, TRX), FAUCET)) == ""
         stage.ms += 400

@@ -16,10 +16,10 @@ import trio
 
 from consensus.ids import Address
 from node.exits import UnavailableError
-from node.sandbox.blocks import FAUCET, FAUCET_ADDRESS, MAINNET_HEIGHT
-from node.sandbox.fronts import Front
-from node.sandbox.process import sandbox
-from node.sandbox.server import SandboxServer, serve_sandbox
+from node.testbed.sandbox.blocks import FAUCET, FAUCET_ADDRESS, MAINNET_HEIGHT
+from node.testbed.sandbox.fronts import Front
+from node.testbed.sandbox.process import sandbox
+from node.testbed.sandbox.server import SandboxServer, serve_sandbox
 from node.tron.transactions import ContractCall, Deploy, SignedTransaction, TrxTransfer, txid
 from tests.node.sandbox.stage import KEYS, PEOPLE, STORES, TRX, Stage, creation
 

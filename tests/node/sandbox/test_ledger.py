@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from consensus.ids import Address
-from node.sandbox.blocks import FAUCET, FAUCET_ADDRESS, Sandbox
+from node.testbed.sandbox.blocks import FAUCET, FAUCET_ADDRESS, Sandbox
 from node.tron.transactions import (
     CancelUnfreezes,
     ContractCall,

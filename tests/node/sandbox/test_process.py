@@ -13,9 +13,9 @@ import trio
 
 from consensus.ids import Digest
 from node.exits import UnavailableError
-from node.sandbox.blocks import FAUCET_ADDRESS
-from node.sandbox.process import RunningSandbox, sandbox
 from node.secp256k1 import sign_digest
+from node.testbed.sandbox.blocks import FAUCET_ADDRESS
+from node.testbed.sandbox.process import RunningSandbox, sandbox
 from node.tron import routers
 from node.tron.addresses import format_address, parse
 from node.tron.transactions import (

@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 from trio.testing import memory_stream_pair
 
 from consensus.ids import Address
-from node.sandbox.blocks import FAUCET, FAUCET_ADDRESS
-from node.sandbox.server import SandboxServer
-from node.sandbox.wallet_api import WalletApi
+from node.testbed.sandbox.blocks import FAUCET, FAUCET_ADDRESS
+from node.testbed.sandbox.server import SandboxServer
+from node.testbed.sandbox.wallet_api import WalletApi
 from node.tron.transactions import ContractCall, Deploy, FreezeTrx, Staked, TrxTransfer
 from tests.node.sandbox.stage import PEOPLE, STORES, TRX, Stage, creation
 

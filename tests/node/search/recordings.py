@@ -9,11 +9,11 @@ from matplotlib import get_data_path
 from PIL import Image, ImageDraw, ImageFont
 
 from consensus.ids import Millis
-from node.config import Home
+from node.home.data_directory import Home
 from node.sessions.open_home import open_store
-from node.store.files import ChunkFiles
+from node.store.chunks.files import ChunkFiles
 from node.wallet.passphrases import unlock
-from pipeline.sources.audit_buffer import line
+from pipeline.sources.activity.audit_buffer import line
 from pipeline.stream import Stream
 from tests.node.sessions.test_records import store_session
 from tests.pipeline.screencast import Screencast

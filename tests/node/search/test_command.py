@@ -13,13 +13,13 @@ import trio
 from consensus.ids import SessionId
 from node.backup.paths import BackupSource
 from node.cli import main
-from node.config import Home
-from node.peer_names import PeerNames
+from node.home.data_directory import Home
+from node.home.peer_names import PeerNames
 from node.search.index_files import SearchIndexFiles
 from node.search.indexer import SHARE_WHILE_RECORDING, SearchIndexer, _throttle
 from node.search.ocr_check import check_ocr
-from node.sessions.journal_lock import recording_lock
-from node.store.files import ChunkFiles
+from node.sessions.recording.journal_lock import recording_lock
+from node.store.chunks.files import ChunkFiles
 from node.wallet.passphrases import unlock
 from pipeline.child import child
 from tests.node.search.recordings import GUEST, add_session, event, video

@@ -15,7 +15,7 @@ from node.sessions.onchain.anchoring import HEAD_SLOTS, SessionAnchorer, anchore
 from node.sessions.records import StoreLedger
 from node.sessions.replicas.placement import Placement
 from node.store import Delete, Key, Put
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
 from pipeline.proofs.manifest import Signed, identity, sign
 from tests.pipeline.sessions import Made, small
 

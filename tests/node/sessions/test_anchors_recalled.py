@@ -11,7 +11,7 @@ from node.chain.outbox import TRIES
 from node.sessions.onchain.anchoring import HEAD_SLOTS, SessionAnchorer
 from node.sessions.onchain.commitments import COMMITMENTS
 from node.sessions.records import StoreLedger
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
 from pipeline.proofs.manifest import Signed
 from pipeline.stream import Stream
 from tests.node.chain.test_governance_api import Hall

@@ -12,7 +12,7 @@ from node.sessions.index.annotations import OWED, ROWS_MAX, TABLE, Annotations
 from node.sessions.records import held_files, held_sessions
 from node.store import Delete, Key, LegalHoldError, Put, Store
 from node.store.index import KIND, Index
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
 from node.wallet.vault import Secrets
 from pipeline.stores import NoSpaceError
 from tests.examples import examples

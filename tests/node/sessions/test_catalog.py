@@ -9,10 +9,10 @@ import trio
 from consensus.ids import Millis, NodeId, SessionId
 from consensus.records import pack, unpack
 from node.cli import main
-from node.commands.status import safety
+from node.commands.getting_started.status import safety
 from node.exits import UnavailableError
 from node.overlay.feeds.own_log import Append
-from node.overlay.replicas.host_messages import Discard, ReadSegments, SegmentsRead, Want
+from node.overlay.replica_protocol.host_messages import Discard, ReadSegments, SegmentsRead, Want
 from node.sessions.index import annotations as annotations_module
 from node.sessions.index import catalog, index_log, metadata_archive, metadata_archive_parts
 from node.sessions.index.annotation_api import run_locally
@@ -24,7 +24,7 @@ from node.sessions.index.pointer import write_pointer
 from node.sessions.records import load_one
 from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS, Placement
 from node.store import Delete, Put
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
 from node.wallet.vault import Secrets
 from tests.node.sessions.test_network import Network, record, until
 from tests.node.store.memory_chunks import MemoryChunks

@@ -12,10 +12,10 @@ import trio.testing
 from consensus.ids import Digest, Millis, NodeId
 from node.net.host import Host
 from node.net.swarm import Swarm
-from node.overlay.replicas.host_messages import Discard, Fetch, Fetched
+from node.overlay.replica_protocol.host_messages import Discard, Fetch, Fetched
 from node.overlay.replicas.inventory import Inventory
 from node.sessions.replicas.custodian import IDLE_TIMEOUT_S, PACE, Custodian
-from node.store.replicas import ReplicaFiles
+from node.store.chunks.replicas import ReplicaFiles
 
 ROOT = Digest(bytes(32))
 

@@ -8,8 +8,8 @@ import trio
 from trio.testing import MockClock
 
 from node.exits import UnavailableError
-from node.sessions.disk_space import TYPICAL_RATE, check_space, watch_space
-from node.store.files import ChunkFiles
+from node.sessions.recording.disk_space import TYPICAL_RATE, check_space, watch_space
+from node.store.chunks.files import ChunkFiles
 
 
 class FillingDisk:

@@ -6,9 +6,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.config import Home
 from node.exits import UnavailableError, UsageError
-from node.sessions.key_api import KeyApi
+from node.home.data_directory import Home
+from node.sessions.keys.key_api import KeyApi
 from node.wallet import vault
 from node.wallet.vault import Secrets, open_vault, seal_vault
 from tests.node.control.declared import checked_call, control_of

@@ -6,8 +6,8 @@ import pytest
 from blake3 import blake3
 
 from consensus.ids import Digest
-from node.config import Home
 from node.exits import UnavailableError, UsageError
+from node.home.data_directory import Home
 from node.sessions.local import LocalSessions
 from node.sessions.read_home import open_for_reading
 

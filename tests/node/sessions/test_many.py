@@ -7,8 +7,8 @@ import pytest
 
 from consensus.ids import SessionId
 from node.store import Key
-from node.store.memory import MemoryStore
 from node.store.rows import Interval, decode
+from node.testbed.doubles.memory_store import MemoryStore
 from node.wallet.vault import Secrets
 from tests.bench.sessions import rows_of
 from tests.node.sessions.test_network import Network, record, until

@@ -11,7 +11,7 @@ from node.sessions.index.index_log import SNAPSHOT, expand_snapshot
 from node.sessions.index.pointer import read_pointer, write_pointer
 from node.sessions.records import SessionRecords, load_one
 from node.sessions.replicas.placement import Placement
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
 from node.wallet.vault import Secrets
 from tests.node.sessions.test_records import store_session
 from tests.pipeline.sessions import small

@@ -17,24 +17,24 @@ import trio
 from consensus.ids import Digest, Millis, NodeId, SessionId
 from consensus.params import LeaderRule
 from consensus.replicas.placement import REPLICAS, REVEALED
-from node.config import Home
 from node.daemon.wiring import Daemon, build
-from node.libp2p.memory import MemoryNetwork
+from node.home.data_directory import Home
+from node.home.settings import Config
 from node.log import EventLog
 from node.net.addresses import AddressBook
 from node.network_spec.network_file import BootstrapNode, Carrier, Genesis, Mode, NetworkTerms, Timing
-from node.overlay.replicas.host_messages import Untimely
+from node.overlay.replica_protocol.host_messages import Untimely
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.pointer import KIND
-from node.sessions.journal_lock import recording_lock
 from node.sessions.open_home import OpenHome
+from node.sessions.recording.journal_lock import recording_lock
 from node.sessions.records import load_one, summarise
 from node.sessions.replicas.placement import DOSSIERS, stored_replication
-from node.sessions.restoration import RestoreProgress
-from node.settings import Config
+from node.sessions.replicas.restoration import RestoreProgress
 from node.store import Key, Put, Store
-from node.store.files import ChunkFiles
-from node.store.memory import MemoryStore
+from node.store.chunks.files import ChunkFiles
+from node.testbed.doubles.memory_store import MemoryStore
+from node.testbed.doubles.memory_swarm import MemoryNetwork
 from node.wallet.vault import Secrets
 from pipeline.proofs.bundle import verify
 from tests.node.sessions.test_records import store_session

@@ -7,7 +7,7 @@ import pytest
 from consensus.ids import Digest, Millis, SessionId
 from consensus.replicas.placement import REPLICAS
 from node.sessions.replicas.placement import Placement, session_replication
-from node.sessions.replication_status import ReplicationTally, standing_of
+from node.sessions.replicas.replication_status import ReplicationTally, standing_of
 from node.sessions.summaries import Summary
 
 A, B, C = (Digest(bytes([number]) * 32) for number in range(3))

@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.config import Home
+from node.home.data_directory import Home
 from node.sessions import summaries
 from node.sessions.open_home import open_for_writing
-from node.sessions.progress import RECHECK_S, SessionProgress
+from node.sessions.replicas.progress import RECHECK_S, SessionProgress
 from node.wallet.passphrases import unlock
 from tests.bench.sessions import fill, rows_of
 from tests.system.homes import typed_here

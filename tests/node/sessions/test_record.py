@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.config import Home
 from node.exits import UnavailableError, UsageError
+from node.home.data_directory import Home
 from node.sessions.recording.observer import RecordObserver
 from node.sessions.recording.record import record
 from node.sessions.recording.request import RecordRequest
@@ -56,6 +56,6 @@ async def test_failures_are_plain_errors(home, options, error, message):
 
 
 def test_the_command_loads_no_code_that_a_plain_recording_does_not_use():
-    program = "import sys, node.commands.record; print(*sys.modules)"
+    program = "import sys, node.commands.desktop.record; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", program], check=True, capture_output=True, text=True).stdout.split()
     assert not {"pycrdt", "jeepney", "node.tor", "node.sharing", "node.sessions.timestamps.stamper"} & {*loaded}

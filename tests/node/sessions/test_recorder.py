@@ -8,7 +8,7 @@ from pathlib import Path
 import trio
 import trio.testing
 
-from node.sessions.recorder import NOTES_MAX, Recorder, RecordingInput
+from node.sessions.recording.recorder import NOTES_MAX, Recorder, RecordingInput
 from pipeline.clock import ClockSet, SessionClock
 from pipeline.proofs.bundle import verify
 from pipeline.stream import Fragment, Piece, Stream

@@ -14,20 +14,20 @@ import trio
 
 from consensus.ids import SessionId
 from consensus.records import unpack
-from node.config import Home
 from node.control.client import DaemonUnresponsiveError, NoDaemonError
 from node.control.server import ControlServer
-from node.sessions import recorder_api as remote
+from node.home.data_directory import Home
 from node.sessions import records
-from node.sessions.journal_lock import is_recording, recording_lock
 from node.sessions.open_home import open_for_writing
-from node.sessions.recorder_api import HomeLedger, RecorderApi
+from node.sessions.recording import recorder_api as remote
+from node.sessions.recording.journal_lock import is_recording, recording_lock
+from node.sessions.recording.recorder_api import HomeLedger, RecorderApi
+from node.sessions.recording.spool import has_spool, import_spool, read_spool
+from node.sessions.recording.spool import store_record as keep_one
 from node.sessions.records import load_one
-from node.sessions.spool import has_spool, import_spool, read_spool
-from node.sessions.spool import store_record as keep_one
 from node.store import Put, Store
 from node.store.lmdb import LmdbStore
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
 from node.wallet.vault import Secrets
 from pipeline.proofs.bundle import verify
 from pipeline.proofs.manifest import GAPS_MAX, GapNote, Signed, sign

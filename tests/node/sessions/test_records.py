@@ -8,10 +8,10 @@ import pytest
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
 from consensus.records import pack, unpack
-from node.sessions.proof_bundle import proofs
+from node.sessions.export.proof_bundle import proofs
 from node.sessions.records import SessionRecords, StoreLedger, load, load_open, sessions
 from node.store import CommitConflictError, Key, Put
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
 from pipeline.proofs.bundle import verify
 from pipeline.proofs.manifest import GapNote, Manifest, Signed, sign
 from pipeline.stream import Stream

@@ -13,12 +13,12 @@ from consensus.ids import Digest, Millis, SessionId
 from consensus.records import pack
 from consensus.replicas.placement import REVEALED
 from consensus.replicas.storage import StoredChunk
-from node.overlay.replicas.host_messages import Place, Untimely
+from node.overlay.replica_protocol.host_messages import Place, Untimely
 from node.sessions.replicas.placement import DOSSIERS, NO_SEED, Placement
 from node.sessions.replicas.replication import COMMIT_WAIT_SLOTS, Replication
 from node.store import Put
-from node.store.files import ChunkFiles
-from node.store.memory import MemoryStore
+from node.store.chunks.files import ChunkFiles
+from node.testbed.doubles.memory_store import MemoryStore
 from node.wallet.vault import Secrets
 from tests.consensus.worlds import named
 

@@ -14,7 +14,7 @@ from consensus.replicas.placement import REPLICAS
 from consensus.replicas.session_events import roots_digest
 from consensus.replicas.storage import Storage, StoredChunk, StoredSession
 from node.chain.contract_calls import Order, hold_chunks, show_replica
-from node.overlay.replicas.host_messages import Challenged
+from node.overlay.replica_protocol.host_messages import Challenged
 from node.sessions.onchain.storage_claims import HOLD, PROBE, SPAN, StorageClaimer
 from node.store import Key
 from tests.consensus.worlds import NETWORK, Village, named

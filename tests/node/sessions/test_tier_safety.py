@@ -12,17 +12,17 @@ import trio
 from blake3 import blake3
 
 from consensus.ids import Digest, Millis, SessionId
-from node.config import Home
+from node.home.data_directory import Home
 from node.objectstore.backends import DirectoryObjectStore
-from node.sessions import offload
-from node.sessions.offload import ChunkOffloader
-from node.sessions.offload_destination import destination_warnings
+from node.sessions.storage import offload
+from node.sessions.storage.offload import ChunkOffloader
+from node.sessions.storage.offload_destination import destination_warnings
+from node.sessions.storage.tier_marker import TierRegistration
+from node.sessions.storage.tiers import chunks_of, offload_settings
 from node.sessions.summaries import Summary
-from node.sessions.tier_marker import TierRegistration
-from node.sessions.tiers import chunks_of, offload_settings
-from node.store import fanout
-from node.store.memory import MemoryStore
-from node.store.tiers import ChunksUnavailableError, TieredChunks
+from node.store.chunks import fanout
+from node.store.chunks.tiers import ChunksUnavailableError, TieredChunks
+from node.testbed.doubles.memory_store import MemoryStore
 from tests.node.backup.fake_s3 import PAGE, PROXY_404, FakeS3, Reply, Request, error, etag, fake_s3
 from tests.node.backup.servers import KEYS
 from tests.node.sessions.test_tiers import offload_all

@@ -10,12 +10,12 @@ from blake3 import blake3
 
 from consensus.ids import Digest
 from node.cli import main
-from node.config import Home
+from node.home.data_directory import Home
 from node.objectstore.backends import DirectoryObjectStore
-from node.sessions.offload import ChunkOffloader
 from node.sessions.open_home import open_store
-from node.sessions.tiers import chunks_of, offload_settings
-from node.store.tiers import ChunksUnavailableError, TieredChunks
+from node.sessions.storage.offload import ChunkOffloader
+from node.sessions.storage.tiers import chunks_of, offload_settings
+from node.store.chunks.tiers import ChunksUnavailableError, TieredChunks
 from tests.node.backup.servers import KEYS, bucket, seaweedfs
 from tests.node.backup.test_backups import restore_with_keys
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed

@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 import zstandard
 
-from node.config import Home
+from node.home.data_directory import Home
 from node.network_spec.network_file import NetworkTerms, open_terms, read_file
+from node.sessions.export.verification import verify_session_or_bundle
 from node.sessions.local import LocalSessions
-from node.sessions.verification import verify_session_or_bundle
 from pipeline.proofs.archive import ANCHORS, entries
 
 pytestmark = pytest.mark.component

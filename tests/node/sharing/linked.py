@@ -8,10 +8,10 @@ import trio
 
 from consensus.ids import NodeId
 from consensus.signing import KeyPair
-from node.sharing.gateway import Gateway
-from node.sharing.link import FINGERPRINT_BYTES, Link
-from node.sharing.link_guest import LinkConnector
-from node.sharing.shared_folder import Permission, SharedFiles
+from node.sharing.files.shared_folder import Permission, SharedFiles
+from node.sharing.guest.link_guest import LinkConnector
+from node.sharing.links.gateway import Gateway
+from node.sharing.links.link import FINGERPRINT_BYTES, Link
 from tests.node.sharing.test_desktop import OPENING, DesktopHarness
 
 OWNER = KeyPair.from_seed(b"o" * 32)

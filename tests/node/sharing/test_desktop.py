@@ -12,16 +12,16 @@ from trio.testing import memory_stream_pair
 
 from consensus.ids import Address, Millis, Network, NodeId, SessionId
 from consensus.signing import KeyPair
-from node.sessions.recorder import Recorder
-from node.sharing.clipboard import Clipboard
-from node.sharing.desktop import SharedDesktop
-from node.sharing.entrance import Entrance, serve_guest
-from node.sharing.guests import GONE_S, NOTES_BURST, SOUNDS_MAX, Guest
-from node.sharing.input_queue import InputInjector, LostKeys
+from node.sessions.recording.recorder import Recorder
+from node.sharing.clipboards.clipboard import Clipboard
+from node.sharing.connections.entrance import Entrance, serve_guest
+from node.sharing.connections.guests import GONE_S, NOTES_BURST, SOUNDS_MAX, Guest
+from node.sharing.host.desktop import SharedDesktop
+from node.sharing.input.input_queue import InputInjector, LostKeys
 from node.sharing.protocol import GUESTS_MAX, SharingMessage, SharingMessageKind, SharingMessageReader
 from pipeline.proofs.manifest import Opening, Participant, Role, consent
 from pipeline.proofs.rights import RIGHT_NAMES
-from pipeline.sources.monitors import Monitor
+from pipeline.sources.x11.monitors import Monitor
 from pipeline.stream import Fragment, Stream
 from pipeline.video.boxes import frame, segment_header
 from tests.system.waiting import PATIENCE_S

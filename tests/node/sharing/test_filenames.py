@@ -6,7 +6,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from node.sharing.filenames import NAME_BYTES_MAX, NAMELESS, clean, free_names
+from node.sharing.files.filenames import NAME_BYTES_MAX, NAMELESS, clean, free_names
 
 
 @given(st.text(alphabet=st.characters(), max_size=300) | st.text(alphabet="a./\\ \0\u202econ-ü€😀", max_size=300))

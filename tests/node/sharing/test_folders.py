@@ -13,12 +13,13 @@ import pytest
 import trio
 from blake3 import blake3
 
-from node.sharing import folder_archive, folder_uploads, guest_files
-from node.sharing.file_transfer import FileRefusedError
-from node.sharing.folder_archive import ARCHIVE_BYTES_MAX, FolderArchive
-from node.sharing.folder_uploads import DEPTH_MAX
-from node.sharing.policy import UNRESTRICTED
-from node.sharing.shared_folder import build_file_list
+from node.sharing.files import folder_archive, folder_uploads
+from node.sharing.files.file_transfer import FileRefusedError
+from node.sharing.files.folder_archive import ARCHIVE_BYTES_MAX, FolderArchive
+from node.sharing.files.folder_uploads import DEPTH_MAX
+from node.sharing.files.shared_folder import build_file_list
+from node.sharing.guest import guest_files
+from node.sharing.policies.policy import UNRESTRICTED
 from pipeline.proofs.rights import Right
 from tests.node.sharing.test_shared_folder import CONTENT, _impatient, transfer_harness
 

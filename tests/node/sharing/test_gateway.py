@@ -14,20 +14,20 @@ from trio.testing import memory_stream_pair, wait_all_tasks_blocked
 
 from consensus.records import unpack
 from node.exits import CheckFailedError, UsageError
-from node.sharing.gateway import (
+from node.sharing.connections.guests import GuestRefusedError
+from node.sharing.guest.visit_file import VisitFile
+from node.sharing.links.gateway import (
     GUEST_CONNECTIONS_MAX,
     STRANGER_BYTES_MAX,
     STRANGER_S,
     STRANGERS_MAX,
     GatewayConnections,
 )
-from node.sharing.guests import GuestRefusedError
-from node.sharing.link import Link, is_link, read_link
-from node.sharing.link_handshake import GuestHandshake, OwnerHandshake
+from node.sharing.links.link import Link, is_link, read_link
+from node.sharing.links.link_handshake import GuestHandshake, OwnerHandshake
 from node.sharing.protocol import BadMessageError, SharingMessage
 from node.sharing.protocol import SharingMessageKind as Kind
 from node.sharing.view_receipts import receipt_fields
-from node.sharing.visit_file import VisitFile
 from node.tor.onion import onion_of
 from pipeline.proofs.delivery import Delivery, ReceiptClaim, SeenFrames, receipt_message
 from pipeline.proofs.manifest import Signed

@@ -7,10 +7,10 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from node.exits import CheckFailedError
-from node.sharing.confirmations import ANSWER_S
-from node.sharing.desktop import GAP_PATIENCE_S
-from node.sharing.guests import display_name
-from node.sharing.input_queue import LostKeys
+from node.sharing.connections.confirmations import ANSWER_S
+from node.sharing.connections.guests import display_name
+from node.sharing.host.desktop import GAP_PATIENCE_S
+from node.sharing.input.input_queue import LostKeys
 from node.sharing.protocol import SharingMessageKind
 from tests.node.sharing.test_desktop import KEYS, at_once, desktop_harness
 from tests.node.sharing.test_host_commands import Owner

@@ -8,15 +8,15 @@ from typing import Any, cast
 import pytest
 
 from consensus.ids import NodeId
-from node.config import Home
 from node.exits import UsageError
-from node.sessions.recorder import Recorder
-from node.sharing.devices import Devices, NoInputInjector
-from node.sharing.guests import GuestRefusedError
+from node.home.data_directory import Home
+from node.sessions.recording.recorder import Recorder
+from node.sharing.connections.guests import GuestRefusedError
 from node.sharing.host.observer import ShareObserver
 from node.sharing.host.request import ShareRequest
 from node.sharing.host.session import HostContext, SharedDisplay, SharingHost
-from node.sharing.policy import UNRESTRICTED
+from node.sharing.input.devices import Devices, NoInputInjector
+from node.sharing.policies.policy import UNRESTRICTED
 from pipeline.proofs.manifest import Role
 from pipeline.proofs.rights import Right
 from tests.node.sharing.test_desktop import KEYS, OPENING

@@ -13,16 +13,16 @@ import trio
 from consensus.ids import NodeId
 from node.admin_log.files import LogFiles
 from node.commands.logged import log_host_command
-from node.config import Home
 from node.control.schema import check_arguments
 from node.exits import CheckFailedError, UsageError
-from node.sessions.recorder import Recorder
+from node.home.data_directory import Home
+from node.sessions.recording.recorder import Recorder
+from node.sharing.files.shared_folder import Permission, SharedFiles
 from node.sharing.host.calls import OBEY
-from node.sharing.host_commands import HostCommand, HostCommandHandler, command_from_args, parse_command
-from node.sharing.policy import UNRESTRICTED
+from node.sharing.host.host_commands import HostCommand, HostCommandHandler, command_from_args, parse_command
+from node.sharing.policies.policy import UNRESTRICTED
 from node.sharing.protocol import SharingMessageKind
 from node.sharing.reconnect import ReconnectEndpoint
-from node.sharing.shared_folder import Permission, SharedFiles
 from pipeline.proofs.manifest import Role
 from pipeline.proofs.rights import CONTROL, RIGHT_NAMES
 from tests.node.sharing.test_desktop import KEYS, OPENING, DesktopHarness, desktop_harness

@@ -10,10 +10,10 @@ import pytest
 import trio
 
 from consensus.ids import Millis, NodeId
-from node.sharing.clipboard import Clipboard
-from node.sharing.desktop import SharedDesktop
-from node.sharing.input_queue import InputInjector
-from node.sharing.policy import UNRESTRICTED, PolicyViolationError, file_refusal
+from node.sharing.clipboards.clipboard import Clipboard
+from node.sharing.host.desktop import SharedDesktop
+from node.sharing.input.input_queue import InputInjector
+from node.sharing.policies.policy import UNRESTRICTED, PolicyViolationError, file_refusal
 from node.sharing.protocol import SharingMessageKind
 from pipeline.proofs.manifest import consent
 from pipeline.proofs.policy import Policy, policy_digest

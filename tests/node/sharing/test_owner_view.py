@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.sharing import owner_view
-from node.sharing.grants import CONFIRMING
-from node.sharing.owner_view import OwnerView
+from node.sharing.connections.guest_rights import CONFIRMING
+from node.sharing.host import owner_view
+from node.sharing.host.owner_view import OwnerView
 from node.sharing.protocol import SharingMessageKind
 from tests.node.sharing.test_desktop import KEYS, desktop_harness
 from tests.node.sharing.test_host_commands import Owner

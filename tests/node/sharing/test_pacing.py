@@ -8,8 +8,8 @@ import trio
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from node.sharing.broadcast import KEY_FRAMES, KEY_REST_S, Broadcast
-from node.sharing.pacing import RETRY_S, FramePacer
+from node.sharing.connections.broadcast import KEY_FRAMES, KEY_REST_S, Broadcast
+from node.sharing.connections.pacing import RETRY_S, FramePacer
 from pipeline.stream import Fragment
 from pipeline.video import boxes
 from pipeline.video.tiles import Region, TileImage, TileUpdate, pack_update

@@ -10,9 +10,9 @@ import pytest
 import trio
 
 from consensus.ids import Millis, NodeId, SessionId
+from node.sharing.guest.viewer import Visit
 from node.sharing.invitation import Invitation
 from node.sharing.protocol import SharingMessage, SharingMessageKind
-from node.sharing.viewer import Visit
 from tests.browser import Browser, browser
 
 pytestmark = pytest.mark.component

@@ -11,8 +11,15 @@ import pytest
 from consensus.ids import Millis, NodeId
 from consensus.records import pack
 from node.exits import UsageError
-from node.sharing.policy import UNRESTRICTED, describe_policy, file_refusal, focused_classes, guest_refusal, is_open
-from node.sharing.policy_file import read_policy
+from node.sharing.policies.policy import (
+    UNRESTRICTED,
+    describe_policy,
+    file_refusal,
+    focused_classes,
+    guest_refusal,
+    is_open,
+)
+from node.sharing.policies.policy_file import read_policy
 from pipeline.proofs.policy import Hours, Policy, Zone
 from pipeline.proofs.rights import RIGHT_NAMES
 

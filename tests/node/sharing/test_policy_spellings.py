@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from node.cli import main, parser
-from node.commands.policy import policy_from_options
+from node.commands.desktop.policy import policy_from_options
 from node.exits import UsageError
-from node.sharing.policy import UNRESTRICTED, describe_policy, file_refusal, hours_text
-from node.sharing.policy_file import parse_policy, parsed_entries
+from node.sharing.policies.policy import UNRESTRICTED, describe_policy, file_refusal, hours_text
+from node.sharing.policies.policy_file import parse_policy, parsed_entries
 from pipeline.proofs.policy import Hours, Policy
-from pipeline.sources.redaction import RedactionRules
+from pipeline.sources.x11.redaction import RedactionRules
 
 SECTIONS = {
     **dict.fromkeys(("may", "begin"), "rights"),

@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 import trio
 
-from node.sharing.clipboard import PICTURE, TEXT_BYTES_MAX
-from node.sharing.devices import NO_CLIPBOARD, Devices, open_devices
-from node.sharing.input_queue import NO_VIDEO
-from node.sharing.portal_input import IBUS, NOT_IN_LAYOUT, REFUSED, UNKNOWN_LAYOUT, layout_in_settings
+from node.sharing.clipboards.clipboard import PICTURE, TEXT_BYTES_MAX
+from node.sharing.input.devices import NO_CLIPBOARD, Devices, open_devices
+from node.sharing.input.input_queue import NO_VIDEO
+from node.sharing.input.portal_input import IBUS, NOT_IN_LAYOUT, REFUSED, UNKNOWN_LAYOUT, layout_in_settings
 from pipeline.sources.portal.bus import DAEMON
 from pipeline.sources.portal.layout import arrange
 from pipeline.sources.portal.session import PortalOptions, PortalSession, open_portal

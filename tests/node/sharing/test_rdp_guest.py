@@ -9,8 +9,8 @@ import pytest
 import trio
 
 from node.exits import UnavailableError
+from node.sharing.guest.rdp_guest import SOCKETS, RdpVisit, owner_of
 from node.sharing.protocol import SharingMessage, SharingMessageKind
-from node.sharing.rdp_guest import SOCKETS, RdpVisit, owner_of
 from tests.node.sharing.test_viewer import INVITATION
 from tests.system.waiting import PATIENCE_S
 

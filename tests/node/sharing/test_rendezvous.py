@@ -12,11 +12,10 @@ from trio.testing import MockClock
 
 from consensus.ids import NO_NETWORK, NodeId, SessionId
 from consensus.records import pack
-from node.config import Home
 from node.control.client import short_socket_path
 from node.control.server import Request
 from node.exits import UnavailableError, UsageError
-from node.libp2p.memory import MemoryNetwork
+from node.home.data_directory import Home
 from node.net.addresses import AddressBook
 from node.net.clock import SteadyClock
 from node.net.host import Host
@@ -25,7 +24,8 @@ from node.overlay.kademlia.rendezvous import MeetingPlace, addresses_in
 from node.sharing.protocol import GUESTS
 from node.sharing.rendezvous import Rendezvous
 from node.sharing.tunnel_api import TunnelApi
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
+from node.testbed.doubles.memory_swarm import MemoryNetwork
 from tests.node.overlay.peer_world import IDS, KEYS, peer
 
 SESSION = SessionId(b"s" * 32)

@@ -10,12 +10,12 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from node.sharing import resizing
-from node.sharing.resizing import INTERVAL_S, DisplayResizer, fit_size
-from node.sharing.virtual_desktop import fresh_desktop
-from node.sharing.x11_input import X11InputInjector
+from node.sharing.host import resizing
+from node.sharing.host.resizing import INTERVAL_S, DisplayResizer, fit_size
+from node.sharing.host.virtual_desktop import fresh_desktop
+from node.sharing.input.x11_input import X11InputInjector
 from pipeline.sources.desktop import resize_display, virtual_display
-from pipeline.sources.display import NoDisplayError, open_display, screen_size
+from pipeline.sources.x11.display import NoDisplayError, open_display, screen_size
 from tests.system.test_screen import CapturedStream, capture_during
 from tests.system.waiting import within
 

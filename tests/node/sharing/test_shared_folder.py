@@ -17,16 +17,16 @@ from trio.testing import memory_stream_pair
 
 from consensus.ids import NodeId
 from node.net.http import HttpConnection
-from node.sharing import guest_files
-from node.sharing import shared_folder as hosting_files
-from node.sharing.clipboard import FILES, PICTURE, PICTURE_BYTES_MAX
-from node.sharing.entrance import Entrance, serve_guest
-from node.sharing.file_transfer import SendWindow
-from node.sharing.guest_files import GuestFiles
-from node.sharing.policy import UNRESTRICTED, file_refusal
+from node.sharing.clipboards.clipboard import FILES, PICTURE, PICTURE_BYTES_MAX
+from node.sharing.connections.entrance import Entrance, serve_guest
+from node.sharing.files import shared_folder as hosting_files
+from node.sharing.files.file_transfer import SendWindow
+from node.sharing.files.shared_folder import FILE_BYTES_MAX, LISTED_MAX, Permission, SharedFiles, build_file_list
+from node.sharing.files.transfer_storage import PNG, PartialUpload
+from node.sharing.guest import guest_files
+from node.sharing.guest.guest_files import GuestFiles
+from node.sharing.policies.policy import UNRESTRICTED, file_refusal
 from node.sharing.protocol import PIECE_BYTES, SharingMessage, SharingMessageKind
-from node.sharing.shared_folder import FILE_BYTES_MAX, LISTED_MAX, Permission, SharedFiles, build_file_list
-from node.sharing.transfer_storage import PNG, PartialUpload
 from pipeline.proofs.rights import Right
 from tests.node.sharing.test_desktop import KEYS, DesktopHarness, desktop_harness
 from tests.system.waiting import PATIENCE_S

@@ -10,13 +10,13 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from consensus.ids import SessionId
-from node.config import Home
 from node.control.client import short_socket_path
-from node.sessions.journal_lock import recording_lock
-from node.sessions.pause_control import serve_pause_requests
-from node.sessions.recorder import Recorder
+from node.home.data_directory import Home
+from node.sessions.recording.journal_lock import recording_lock
+from node.sessions.recording.pause_control import serve_pause_requests
+from node.sessions.recording.recorder import Recorder
+from node.sharing.host.takeover import take_over_display
 from node.sharing.protocol import GUESTS
-from node.sharing.takeover import take_over_display
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed
 from tests.system.waiting import PATIENCE_S
 

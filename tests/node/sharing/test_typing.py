@@ -13,11 +13,11 @@ import trio
 from Xlib import X
 
 from consensus.ids import Millis, NodeId, SessionId
+from node.sharing.clipboards.x11_clipboard import X11Clipboard
+from node.sharing.guest.viewer import Visit
+from node.sharing.input.x11_input import X11InputInjector
 from node.sharing.invitation import Invitation
 from node.sharing.protocol import SharingMessage, SharingMessageKind
-from node.sharing.viewer import Visit
-from node.sharing.x11_clipboard import X11Clipboard
-from node.sharing.x11_input import X11InputInjector
 from pipeline.child import child
 from tests.keyboards import CTRL, SETTINGS, SHIFT, SHORTCUTS, TEXTS, Keyboard, Received, Setting, names_of, text_of
 from tests.node.sharing.test_page import MONITORS

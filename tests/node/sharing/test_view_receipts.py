@@ -19,7 +19,7 @@ from node.sharing.view_receipts import (
     frames,
     receipts,
 )
-from pipeline.sources.audit_buffer import line
+from pipeline.sources.activity.audit_buffer import line
 from pipeline.video.boxes import frame, segment_header
 
 NETWORK, SESSION = Network(bytes(32)), SessionId(b"s" * 32)

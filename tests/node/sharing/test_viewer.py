@@ -10,8 +10,8 @@ from trio_websocket import ConnectionClosed, wrap_client_stream
 
 from consensus.ids import Millis, NodeId, SessionId
 from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.sharing.guest.viewer import Visit
 from node.sharing.invitation import Invitation, read
-from node.sharing.viewer import Visit
 from tests.system.waiting import PATIENCE_S
 
 INVITATION = Invitation(NodeId(b"n" * 32), (b"address",), SessionId(b"s" * 32), b"0123456789abcdef", Millis(9))

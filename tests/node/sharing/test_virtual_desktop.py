@@ -10,8 +10,8 @@ import pytest
 import trio
 
 from node.exits import UnavailableError
-from node.sharing.virtual_desktop import fresh_desktop
-from node.sharing.x11_clipboard import X11Clipboard
+from node.sharing.clipboards.x11_clipboard import X11Clipboard
+from node.sharing.host.virtual_desktop import fresh_desktop
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.system.waiting import awaited, within
@@ -21,8 +21,8 @@ OWNER = """
 import sys
 from pathlib import Path
 import trio
-from node.sharing.virtual_desktop import fresh_desktop
-from node.sharing.x11_input import X11InputInjector
+from node.sharing.host.virtual_desktop import fresh_desktop
+from node.sharing.input.x11_input import X11InputInjector
 from pipeline.sources.desktop import virtual_display, virtual_speaker
 async def main():
     async with (

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.sharing import clipboard as hosting_clipboard
-from node.sharing.clipboard import FILES, PICTURE, TEXT, TEXT_BYTES_MAX
-from node.sharing.x11_clipboard import X11Clipboard
+from node.sharing.clipboards import clipboard as hosting_clipboard
+from node.sharing.clipboards.clipboard import FILES, PICTURE, TEXT, TEXT_BYTES_MAX
+from node.sharing.clipboards.x11_clipboard import X11Clipboard
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.system.waiting import PATIENCE_S, awaited

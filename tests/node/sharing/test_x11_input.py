@@ -14,11 +14,11 @@ import pytest
 import trio
 from Xlib import X
 
-from node.sharing import input_queue, key_readers, keysyms, owner_activity
-from node.sharing.input_queue import NOT_ALLOWED, NOT_RESPONDING, OWNER_MOVED_ON, LostKeys
-from node.sharing.spare_keys import SpareKeys
-from node.sharing.x11_input import X11InputInjector
-from node.sharing.xkb import LockState
+from node.sharing.input import input_queue, key_readers, keysyms, owner_activity
+from node.sharing.input.input_queue import NOT_ALLOWED, NOT_RESPONDING, OWNER_MOVED_ON, LostKeys
+from node.sharing.input.spare_keys import SpareKeys
+from node.sharing.input.x11_input import X11InputInjector
+from node.sharing.input.xkb import LockState
 from pipeline.sources.desktop import virtual_display
 from tests.keyboards import (
     ALT,

@@ -21,7 +21,7 @@ from blake3 import blake3
 
 from consensus.ids import Digest
 from node.store import ABSENT, Put
-from node.store.files import ChunkFiles
+from node.store.chunks.files import ChunkFiles
 from node.store.lmdb import LmdbStore
 from node.store.reading import read_only
 

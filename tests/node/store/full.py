@@ -13,7 +13,7 @@ from blake3 import blake3
 
 from consensus.ids import Digest
 from node.store import Put
-from node.store.files import ChunkFiles
+from node.store.chunks.files import ChunkFiles
 from node.store.lmdb import LmdbStore
 from pipeline.stores import NoSpaceError
 

@@ -16,15 +16,15 @@ from hypothesis import strategies as st
 
 from consensus.ids import Digest
 from node.store import ABSENT, ANY, Chunks, CommitConflictError, Delete, Key, LegalHoldError, Put, Store
-from node.store.files import ChunkFiles
+from node.store.chunks.files import ChunkFiles
 from node.store.lmdb import LmdbStore
-from node.store.memory import MemoryStore
 from node.store.migrate import STORE_ID
-from node.store.mongo import MongoStore
-from node.store.mongorows import MongoRows
+from node.store.mongodb.mongo import MongoStore
+from node.store.mongodb.mongorows import MongoRows
 from node.store.reading import PAGE_BYTES, PAGE_ROWS
 from node.store.redo import LoggedStore
 from node.store.rows import KEY_BYTES_MAX, encode, row_key
+from node.testbed.doubles.memory_store import MemoryStore
 from pipeline.stores import NoSpaceError
 from tests import mongod
 from tests.examples import examples

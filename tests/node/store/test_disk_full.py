@@ -10,7 +10,7 @@ from trio.testing import MockClock
 from node.store import Delete, Put
 from node.store import disk_full as module
 from node.store.disk_full import BALLAST_BYTES, BallastStore, create_ballast
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
 from pipeline.stores import NoSpaceError, free_bytes
 
 

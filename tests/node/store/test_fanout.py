@@ -7,8 +7,8 @@ import pytest
 from blake3 import blake3
 
 from consensus.ids import Digest
-from node.store import fanout
-from node.store.files import ChunkFiles
+from node.store.chunks import fanout
+from node.store.chunks.files import ChunkFiles
 
 COUNT = 60
 

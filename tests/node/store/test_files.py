@@ -11,7 +11,7 @@ import pytest
 from blake3 import blake3
 
 from consensus.ids import Digest
-from node.store.files import ChunkFiles, Damage
+from node.store.chunks.files import ChunkFiles, Damage
 
 ROOT = Path(__file__).parents[3]
 LENGTHS = [0, 1, 4095, 4096, 4097, 8191, 8192, 12_000_000, 12 * 1024 * 1024]
@@ -269,7 +269,7 @@ def test_chunk_deleted_during_scrub_is_not_a_fault(tmp_path: Path) -> None:
 
 
 def test_files_can_be_used_without_trio() -> None:
-    program = "import sys, node.store.files, node.store.reading; sys.exit('trio' in sys.modules)"
+    program = "import sys, node.store.chunks.files, node.store.reading; sys.exit('trio' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", program], check=False).returncode == 0
 
 

@@ -8,9 +8,9 @@ import pytest
 from node.sessions.records import load_open
 from node.store import Delete, Key, Put, counts, residency
 from node.store.lmdb import LmdbStore
-from node.store.memory import MemoryStore
 from node.store.reading import read_only
 from node.store.rows import row_key
+from node.testbed.doubles.memory_store import MemoryStore
 
 
 def refuse_to_walk(*_: object) -> int:

@@ -12,15 +12,15 @@ import trio
 from pymongo import MongoClient
 from pymongo.database import Database
 
-from node.config import Home
 from node.exits import UnavailableError, UsageError
-from node.sessions import store_location
+from node.home.data_directory import Home
 from node.sessions.open_home import open_store
+from node.sessions.storage import store_location
 from node.store import Key, Put
 from node.store.lmdb import LmdbStore
 from node.store.migrate import COMPARED, PAGE_ROWS, STORE_ID, ignore_progress
-from node.store.mongo import ClusterMismatchError
-from node.store.mongorows import VALUE_BYTES_MAX, MongoRows
+from node.store.mongodb.mongo import ClusterMismatchError
+from node.store.mongodb.mongorows import VALUE_BYTES_MAX, MongoRows
 from node.store.rows import row_key
 from tests import mongod
 from tests.node.store.test_contract import many_rows

@@ -13,15 +13,15 @@ import pytest
 import trio
 from pymongo.client_session import ClientSession
 
-from node.config import Home
 from node.exits import UnavailableError, UsageError
-from node.sessions import store_location
+from node.home.data_directory import Home
 from node.sessions.open_home import open_store
+from node.sessions.storage import store_location
 from node.store import Put
 from node.store.lmdb import LmdbStore
 from node.store.migrate import BEGIN, STORE_ID
-from node.store.mongorows import MongoRows, OtherWriterError, _check
-from node.store.mongourl import InvalidClusterUrlError, validate_url
+from node.store.mongodb.mongorows import MongoRows, OtherWriterError, _check
+from node.store.mongodb.mongourl import InvalidClusterUrlError, validate_url
 from node.store.rows import decode
 from pipeline import durable
 from tests import mongod

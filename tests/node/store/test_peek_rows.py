@@ -4,7 +4,7 @@ import random
 
 from node.store import Put
 from node.store.lmdb import LmdbStore
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
 
 
 async def test_pages_cover_a_prefix_exactly_once_in_every_engine(tmp_path):

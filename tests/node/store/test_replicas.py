@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from consensus.ids import Digest
 from consensus.merkle import SEGMENT, segment_root
 from consensus.replicas.deposits import prove_segments, verify_segment
-from node.store.replicas import ReplicaFiles
+from node.store.chunks.replicas import ReplicaFiles
 from tests.examples import examples
 
 DATA = random.Random(1).randbytes(5 * SEGMENT + 77)

@@ -15,7 +15,7 @@ import pytest
 
 @dataclass(frozen=True, slots=True)
 class PrivateTor:
-    """The description printed by `python -m node.tor.network`: a torrc for more clients, and the running clients."""
+    """The description that `node.testbed.tor_network` prints: a torrc for more clients, and the running clients."""
 
     folder: Path
     torrc: str
@@ -44,7 +44,7 @@ def private_tor() -> Iterator[PrivateTor]:
         yield parse_network(Path(os.environ["TMPDIR"]), os.environ[RUNNING])
         return
     with tempfile.TemporaryDirectory(prefix="tn") as folder:
-        command = [sys.executable, "-P", "-m", "node.tor.network", folder, "--clients", "3"]
+        command = [sys.executable, "-P", "-m", "node.testbed.tor_network", folder, "--clients", "3"]
         running = subprocess.Popen(
             ["setpriv", "--pdeathsig", "TERM", "--", *command], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE
         )

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.config import Home
 from node.exits import UsageError
+from node.home.data_directory import Home
 from node.tor.bridges import NoTransportError, torrc_of
 from node.tor.control import open_control
 from node.tor.interface import ManagedTor, TorState, is_private

@@ -11,8 +11,8 @@ import trio
 
 from consensus.ids import Millis, NodeId
 from consensus.params import LeaderRule
-from node.config import Home
 from node.exits import UnavailableError, UsageError
+from node.home.data_directory import Home
 from node.log import EventLog
 from node.net.swarm import PeerUnreachableError
 from node.network_spec.network_file import TIMINGS, Carrier, Genesis, Mode, NetworkTerms

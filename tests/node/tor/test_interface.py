@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from node.testbed.doubles.loopback_tor import LoopbackOnions
 from node.tor.interface import (
     ManagedTor,
     OnionService,
@@ -19,7 +20,6 @@ from node.tor.interface import (
     TorState,
     ensure_version,
 )
-from node.tor.loopback import LoopbackOnions
 from node.tor.onion import Onion, onion_of, reader_key
 from node.tor.socks import DialFailedError
 from node.tor.supervisor import open_tor

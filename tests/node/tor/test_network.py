@@ -14,10 +14,10 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.tor import network
+from node.testbed import tor_network as network
+from node.testbed.tor_network import NoTorNetworkError, TorNetwork, tor_network
 from node.tor.control import COLLISION, TorCommandError, TorControl, open_control
 from node.tor.interface import is_private
-from node.tor.network import NoTorNetworkError, TorNetwork, tor_network
 from node.tor.onion import Onion, reader_key
 from node.tor.socks import DialFailedError, dial_onion
 from tests.node.tor.conftest import PrivateTor
@@ -124,7 +124,7 @@ def tors_of(folder: Path) -> list[int]:
 async def test_tors_exit_with_parent_and_network_restarts_unchanged() -> None:
     with tempfile.TemporaryDirectory(prefix="tn") as place:
         folder = Path(place)
-        command = [sys.executable, "-P", "-m", "node.tor.network", place, "--relays", "3"]
+        command = [sys.executable, "-P", "-m", "node.testbed.tor_network", place, "--relays", "3"]
         running = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
         assert running.stdout is not None
         output = json.loads(await trio.to_thread.run_sync(running.stdout.readline))

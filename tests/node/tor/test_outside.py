@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.config import Home
 from node.exits import UnavailableError
+from node.home.data_directory import Home
+from node.home.settings import Config
 from node.net.endpoints import parse_endpoint
-from node.sandbox.process import sandbox
-from node.settings import Config
+from node.testbed.sandbox.process import sandbox
 from node.tor.interface import ManagedTor, OnionService, SystemTor, TorLimits
 from node.tor.supervisor import open_tor
 from node.transport_setup import open_exit_socks

@@ -16,8 +16,8 @@ from consensus.ids import Millis, Network, NodeId
 from consensus.records import pack, unpack
 from consensus.signing import KeyPair
 from node.net.nursery import bare_nursery
+from node.testbed.doubles.loopback_tor import LoopbackOnions
 from node.tor.interface import Tor
-from node.tor.loopback import LoopbackOnions
 from node.tor.onion import Onion, OnionRotation, key_of, onion_of
 from node.tor.rotation import OVERLAP_MS, NewOnionUnreachableError, OnionKeys, RotatingOnion, RotationUnderwayError
 from node.tor.socks import DialFailedError

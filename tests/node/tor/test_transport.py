@@ -18,8 +18,8 @@ from node.exits import UnavailableError
 from node.libp2p.swarm import Libp2pSwarm
 from node.net.swarm import PeerUnreachableError
 from node.overlay.machine import Channel, Failed, Received
+from node.testbed.doubles.loopback_tor import LoopbackOnions
 from node.tor.interface import SystemTor, TorLimits, TorState
-from node.tor.loopback import LoopbackOnions
 from node.tor.onion import Onion, onion_of
 from node.tor.supervisor import open_tor
 from node.tor.transport import OnionTransport, multiaddr, parse_multiaddr

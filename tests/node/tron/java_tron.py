@@ -16,9 +16,9 @@ import trio
 
 from consensus.ids import Address, Digest, Millis
 from node.tor.http import HttpResponse
-from node.tron.client import TronNode
-from node.tron.quorum import TronNodes
-from node.tron.scan_progress import ScanProgress
+from node.tron.nodes.client import TronNode
+from node.tron.nodes.quorum import TronNodes
+from node.tron.nodes.scan_progress import ScanProgress
 
 SOLID: Final = 88_000_000
 DAY: Final = 28_800

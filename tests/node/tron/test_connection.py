@@ -10,13 +10,13 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from node.config import Home
 from node.exits import UnavailableError, UsageError
+from node.home.data_directory import Home
+from node.home.settings_file import parse_setting
 from node.net.nursery import run_concurrently
-from node.settings_file import parse_setting
-from node.tron.connection import _ALLOWED
 from node.tron.node_settings import parse_node
-from node.tron.pacing import RequestPacer
+from node.tron.nodes.connection import _ALLOWED
+from node.tron.nodes.pacing import RequestPacer
 from node.tron.transactions import SignedTransaction
 from tests.node.tron.java_tron import USDT, JavaTron, quorum_of
 

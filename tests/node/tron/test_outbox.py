@@ -16,9 +16,9 @@ from node.exits import UnavailableError
 from node.log import EventLog
 from node.secp256k1 import address_of, sign_digest
 from node.store import Delete, Put
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
+from node.tron.nodes.quorum import BroadcastRefusedError
 from node.tron.outbox import AlreadySentError, TronOutbox
-from node.tron.quorum import BroadcastRefusedError
 from node.tron.responses import Outcome, OutcomeState
 from node.tron.transactions import BlockRef, SignedTransaction, TrxTransfer, draft, read, txid
 from tests.system.waiting import PATIENCE_S

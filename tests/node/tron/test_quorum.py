@@ -22,9 +22,9 @@ from hypothesis import strategies as st
 from consensus.ids import Address, Digest
 from node.exits import UnavailableError, UsageError
 from node.tron import responses
-from node.tron.client import TronNode, open_node
-from node.tron.connection import PAUSES_S
-from node.tron.quorum import BroadcastRefusedError
+from node.tron.nodes.client import TronNode, open_node
+from node.tron.nodes.connection import PAUSES_S
+from node.tron.nodes.quorum import BroadcastRefusedError
 from node.tron.responses import BadTronResponseError, Outcome, OutcomeState
 from node.tron.transactions import SignedTransaction
 from node.tron.worker_client import check_urls
@@ -317,7 +317,7 @@ def self_signed_certificate(host: str, place: Path) -> ssl.SSLContext:
 
 
 async def test_man_in_the_middle_behind_tor_fails_certificate_check(tmp_path: Path, monkeypatch: Any) -> None:
-    monkeypatch.setattr("node.tron.connection.PAUSES_S", ())
+    monkeypatch.setattr("node.tron.nodes.connection.PAUSES_S", ())
     context = self_signed_certificate("tron.example", tmp_path / "pem")
     asked_for: list[str | None] = []
     context.sni_callback = lambda _sock, name, _context: asked_for.append(name)
@@ -338,7 +338,7 @@ async def test_man_in_the_middle_behind_tor_fails_certificate_check(tmp_path: Pa
 
 
 async def test_missing_tor_is_reported(monkeypatch: Any) -> None:
-    monkeypatch.setattr("node.tron.connection.PAUSES_S", ())
+    monkeypatch.setattr("node.tron.nodes.connection.PAUSES_S", ())
     async with open_node("https://api.example.org", Path("/nowhere/socks")) as node:
         with pytest.raises(UnavailableError, match="is tor running"):
             await node.chain.solid()
@@ -355,8 +355,8 @@ async def node_on_loopback(serve: Any) -> AsyncIterator[TronNode]:
 
 
 async def test_oversized_response_is_refused(monkeypatch: Any) -> None:
-    monkeypatch.setattr("node.tron.connection.PAUSES_S", ())
-    monkeypatch.setattr("node.tron.connection.ANSWER_BYTES_MAX", 10)
+    monkeypatch.setattr("node.tron.nodes.connection.PAUSES_S", ())
+    monkeypatch.setattr("node.tron.nodes.connection.ANSWER_BYTES_MAX", 10)
 
     async def serve(stream: trio.SocketStream) -> None:
         await stream.send_all(b"HTTP/1.1 200 OK\r\ncontent-length: 11\r\n\r\n" + bytes(11))

@@ -11,7 +11,7 @@ from consensus.ids import Digest, Millis
 from node.exits import UnavailableError
 from node.net.nursery import run_concurrently
 from node.tor.http import HttpError
-from node.tron.quorum import BroadcastRefusedError, TronNodes
+from node.tron.nodes.quorum import BroadcastRefusedError, TronNodes
 from node.tron.responses import Outcome, OutcomeState
 from node.tron.transactions import SignedTransaction
 from tests.node.tron.java_tron import DAY, OURS, SOLID, USDT, JavaTron, quorum_of, time_of, transfer_in
@@ -212,7 +212,7 @@ async def test_refusal_survives_the_duplicate_answer(autojump_clock: MockClock) 
 async def test_unmet_requirements_are_named(
     node: JavaTron, unmet: list[str], monkeypatch: pytest.MonkeyPatch, autojump_clock: MockClock
 ) -> None:
-    monkeypatch.setattr("node.tron.requirements.time.time", lambda: time_of(SOLID) / 1000 + 60)
+    monkeypatch.setattr("node.tron.nodes.requirements.time.time", lambda: time_of(SOLID) / 1000 + 60)
     async with quorum_of(node) as nodes:
         assert [problem.requirement for problem in await nodes.check(await nodes.genesis(), USDT)] == unmet
         assert [problem.requirement for problem in await nodes.check(UNKNOWN, USDT)] == ["network"]

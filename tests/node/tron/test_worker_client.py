@@ -10,9 +10,9 @@ import trio
 from consensus.ids import Address, Digest
 from node.exits import UnavailableError, UsageError
 from node.log import EventLog
-from node.sandbox.process import sandbox
 from node.secp256k1 import address_of, sign_digest
-from node.store.memory import MemoryStore
+from node.testbed.doubles.memory_store import MemoryStore
+from node.testbed.sandbox.process import sandbox
 from node.tron.outbox import TronOutbox
 from node.tron.responses import OutcomeState
 from node.tron.transactions import SignedTransaction, TrxTransfer, draft, txid

@@ -22,9 +22,9 @@ from consensus.ids import Millis, SessionId
 from node.alerts import load_alerts
 from node.appliance.installed_versions import Versions
 from node.appliance.release_info import HOUR_MS, Release, RolloutStage
-from node.config import Home
 from node.exits import CheckFailedError, UnavailableError
-from node.sessions.journal_lock import recording_lock
+from node.home.data_directory import Home
+from node.sessions.recording.journal_lock import recording_lock
 from node.updates.preferences import UpdatePreferences, store_preferences
 from node.updates.rollback import OFFLINE, ProgramCheck, settle, switch
 from node.updates.status import update_status, updates

@@ -16,7 +16,7 @@ from node.exits import CheckFailedError, UsageError
 from node.wallet.handover import open_with_identity, open_with_passphrase, to_identity, to_passphrase
 from node.wallet.pairing import Cost
 from node.wallet.vault import Secrets
-from pipeline.proofs.handover import Handover, Recipient, read_handover
+from pipeline.proofs.handover_record import Handover, Recipient, read_handover
 from pipeline.sealing.seal import SessionKeys
 from tests.pipeline.sessions import terms
 from tests.vectors.make_session import golden_terms

@@ -8,8 +8,8 @@ import pytest
 from coincurve import PublicKey
 
 from consensus.ids import Address, keccak256
-from node.config import Home
 from node.exits import UsageError
+from node.home.data_directory import Home
 from node.secp256k1 import address_of
 from node.tron.addresses import format_address
 from node.wallet.signers import TronSigner, VaultSigner, signer

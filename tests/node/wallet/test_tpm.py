@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from node.cli import main
-from node.config import Home
 from node.exits import UnavailableError
 from node.health.check_home import vault as findings
+from node.home.data_directory import Home
 from node.wallet import tpm, vault
 from node.wallet.passphrases import unlock
 from node.wallet.vault import Secrets, seal_vault

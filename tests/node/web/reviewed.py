@@ -8,18 +8,18 @@ from pathlib import Path
 import httpx
 
 from consensus.ids import Digest, Millis
-from node.config import Home
+from node.home.data_directory import Home
+from node.home.settings import Config
 from node.sessions.index.annotation_api import AnnotationApi
 from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import open_for_writing
-from node.settings import Config
-from node.store.files import ChunkFiles
+from node.store.chunks.files import ChunkFiles
 from node.wallet.passphrases import unlock
 from node.web.accounts import Accounts
 from pipeline.proofs.manifest import GapNote, Head
 from pipeline.sealing.chunk import Bounds
-from pipeline.sources.audit_buffer import line
-from pipeline.sources.encoders import ENCODERS
+from pipeline.sources.activity.audit_buffer import line
+from pipeline.sources.encoding.encoders import ENCODERS
 from pipeline.stream import Stream
 from tests.node.sessions.test_records import store_session
 from tests.node.web.test_app import served

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from node.config import Home
 from node.exits import CheckFailedError, UsageError
+from node.home.data_directory import Home
 from node.web.accounts import LINK_S, LOGIN_S, MEMORY_BYTES, OPS, ROLES, STEP_S, Accounts, Scope, code_at
 
 NOON = 1_000_000_020.0

@@ -17,10 +17,10 @@ from fastapi import Depends
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.config import Home
 from node.control.server import ControlServer, Request
 from node.exits import UsageError
 from node.health.metrics import format_metrics
+from node.home.data_directory import Home
 from node.web.accounts import Accounts, Scope, code_at
 from node.web.app import make_app
 from node.web.auth import BOUNDARY, _parts, needs, requires_totp, visitor

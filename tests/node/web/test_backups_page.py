@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 
 from consensus.ids import Millis
-from node.backup.cache import DestinationCache
+from node.backup.destinations.cache import DestinationCache
+from node.backup.destinations.repository import HomeCopy
 from node.backup.last_run import BackupAccount, save_backup_status
 from node.backup.paths import BackupPaths
-from node.backup.repository import HomeCopy
-from node.config import Home
+from node.home.data_directory import Home
 from node.objectstore.backends import DirectoryObjectStore
 from tests.node.web.test_app import served, signed_in
 

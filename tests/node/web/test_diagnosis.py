@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from node.config import Home
+from node.home.data_directory import Home
 from node.web.pages.diagnosis import Diagnoses, Diagnosis
 from tests.system.homes import Homes
 

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from node.commands.job_options import add_job_options
+from node.commands.desktop.job_options import add_job_options
 from node.commands.options import CommandParser
-from node.config import Home
 from node.control.schema import fields_of
+from node.home.data_directory import Home
 from node.jobs import calls, options
 from node.jobs.directory import new_job, update_record
 from node.jobs.requests import job_request

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from consensus.ids import Millis
-from node.config import Home
+from node.home.data_directory import Home
 from node.web.pages.policies import policies
-from node.web.pages.session import recorded_spans
+from node.web.session_pages.session import recorded_spans
 from tests.node.web.test_playback import part, recorded, store_records
 from tests.node.web.test_templates import render
 from tests.pipeline.sessions import small

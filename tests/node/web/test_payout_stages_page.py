@@ -8,10 +8,10 @@ import httpx
 import pytest
 import trio
 
-from node.config import Home
 from node.control.server import ControlServer, Request
+from node.home.data_directory import Home
 from node.network_spec.network_file import seal_terms, write_file
-from node.payouts.stage_calls import REVIEW_STAGE, STAGE_PROGRESS
+from node.payouts.stages.stage_calls import REVIEW_STAGE, STAGE_PROGRESS
 from node.tron.addresses import format_address
 from node.web.accounts import Accounts
 from node.web.app import make_app

@@ -13,16 +13,16 @@ import trio
 from consensus.ids import Address, Millis, NodeId
 from consensus.params import LeaderRule
 from consensus.signing import KeyPair
-from node.config import Home
 from node.control.server import ControlServer, Request
+from node.home.data_directory import Home
+from node.home.settings import Config
 from node.network_spec.network_file import TIMINGS, Carrier, Genesis, Mode, PayingTerms, seal_terms, write_file
 from node.network_spec.payout_config import Payouts
-from node.payouts.batch_api import BatchApi
-from node.payouts.inbox import BatchInbox
-from node.payouts.signing_api import SigningApi
+from node.payouts.batches.batch_api import BatchApi
+from node.payouts.batches.inbox import BatchInbox
+from node.payouts.batches.signing_api import SigningApi
 from node.payouts.tron_account_api import TronAccountApi
 from node.secp256k1 import address_of
-from node.settings import Config
 from node.testbed.payout_demo import TRX
 from node.tron.addresses import format_address
 from node.tron.transactions import TrxTransfer

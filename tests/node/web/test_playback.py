@@ -12,16 +12,16 @@ import pytest
 import trio
 
 from consensus.ids import Digest, Millis
-from node.config import Home
+from node.home.data_directory import Home
+from node.sessions.export.playback import CACHED_CHUNKS_MAX
 from node.sessions.open_home import open_store
-from node.sessions.playback import CACHED_CHUNKS_MAX
 from node.sessions.records import StoreLedger
-from node.store.files import ChunkFiles
+from node.store.chunks.files import ChunkFiles
 from node.web.playback.routes import PART_BYTES_MAX, PIECE_BYTES, stream_while_allowed
 from pipeline.proofs.manifest import Head
 from pipeline.sealing.chunk import Bounds
 from pipeline.sealing.writer import seal_chunk, sealing_buffer
-from pipeline.sources.audit_buffer import line
+from pipeline.sources.activity.audit_buffer import line
 from pipeline.stream import Stream
 from pipeline.video.boxes import frame, segment_header
 from tests.node.sessions.test_records import store_session

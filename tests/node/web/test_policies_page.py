@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from node.sharing.policy_file import read_policy
+from node.sharing.policies.policy_file import read_policy
 from tests.node.web.test_app import served, signed_in
 
 

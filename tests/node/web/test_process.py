@@ -9,11 +9,11 @@ import httpx
 import pytest
 import trio
 
-from node.config import Home
 from node.exits import UnavailableError
+from node.home.data_directory import Home
+from node.home.settings import Config
 from node.log import EventLog
-from node.settings import Config
-from node.supervisor import TaskSupervisor
+from node.runtime.supervisor import TaskSupervisor
 from node.tor.interface import Tor
 from node.tor.onion import parse_onion, reader_key
 from node.tor.socks import DialFailedError

@@ -5,7 +5,7 @@ from typing import Any
 
 import trio
 
-from node.config import Home
+from node.home.data_directory import Home
 from node.web.accounts import Scope
 from node.web.daemon_client import DaemonClient
 from node.web.events import ChangeFeed

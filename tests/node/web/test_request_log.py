@@ -15,7 +15,7 @@ from node.admin_log.entries import REFUSED, AdminEvent
 from node.admin_log.files import LogFiles
 from node.admin_log.search import LogQuery, search_log
 from node.admin_log.writer import AdminLog
-from node.config import Home
+from node.home.data_directory import Home
 from node.web.accounts import STEP_S, Scope, code_at
 from node.web.auth import RequestRateLimiter
 from node.web.pages.log import PAGE

@@ -8,9 +8,9 @@ import httpx
 import pytest
 import trio
 
-from node.config import Home
 from node.control.schema import mismatches
 from node.control.server import ControlServer
+from node.home.data_directory import Home
 from node.log import EventLog
 from node.search.api import SearchApi
 from node.search.calls import SearchResults

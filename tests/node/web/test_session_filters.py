@@ -11,9 +11,9 @@ import httpx
 import pytest
 import trio
 
-from node.config import Home
 from node.control.server import ControlServer, Request
 from node.exits import NotFoundError
+from node.home.data_directory import Home
 from node.sessions.calls import SessionRow
 from node.sessions.read_home import open_for_reading
 from node.web.accounts import Accounts, Scope

@@ -12,11 +12,11 @@ import httpx
 import pytest
 
 from node.admin_log.files import LogFiles
-from node.config import Home
+from node.home.data_directory import Home
+from node.home.settings import SETTINGS
+from node.home.settings_file import settings_version
 from node.objectstore.s3_keys import read_keys
-from node.sessions.key_calls import EXPORT_KEYS
-from node.settings import SETTINGS
-from node.settings_file import settings_version
+from node.sessions.keys.key_calls import EXPORT_KEYS
 from node.web.accounts import ROLES, STEP_S, Accounts, Scope, code_at
 from node.web.auth import RequestRateLimiter
 from node.web.settings.network import MEMBERS_SHOWN

@@ -9,9 +9,9 @@ from pathlib import Path
 import httpx
 import pytest
 
-from node.config import Home
 from node.exits import UnavailableError
-from node.sessions.key_restore_test import load_key_test
+from node.home.data_directory import Home
+from node.sessions.keys.key_restore_test import load_key_test
 from node.wallet.new_home import create_home
 from node.wallet.vault import Secrets, seal_vault
 from node.web.accounts import STEP_S, Accounts, Scope, code_at

@@ -10,9 +10,9 @@ import pytest
 
 from consensus.ids import Millis
 from consensus.rewards.revenue import USDT
-from node.config import Home
-from node.peer_names import PeerNames
-from node.sessions.key_restore_test import Drill
+from node.home.data_directory import Home
+from node.home.peer_names import PeerNames
+from node.sessions.keys.key_restore_test import Drill
 from node.wallet.new_home import create_home
 from node.web.accounts import ROLES, Visitor
 from node.web.pages.diagnosis import Diagnoses

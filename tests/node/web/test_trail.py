@@ -11,7 +11,7 @@ from node.web.pages.i18n import Localizer
 from node.web.playback.timeline import GUEST_LANES_MAX, MARKS, WIDTH, VideoPeriod, idle_spans
 from node.web.playback.trail import PAGE_EVENTS, AuditTrail, TrailFilter
 from pipeline.sealing.restore import DamagedChunkError
-from pipeline.sources.audit_buffer import line
+from pipeline.sources.activity.audit_buffer import line
 from tests.limits import ROOT
 
 ANN = "a1" * 32

@@ -8,7 +8,7 @@ import pytest
 
 from consensus.ids import Millis
 from node.appliance.installed_versions import Switch, Versions
-from node.config import Home
+from node.home.data_directory import Home
 from node.updates.preferences import load_preferences
 from node.web.accounts import code_at
 from tests.node.web.test_app import csrf_of, served, signed_in

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from node.commands.web import SCOPES
-from node.config import Home
+from node.commands.operation.web import SCOPES
+from node.home.data_directory import Home
 from node.web.accounts import STEP_S, Scope, code_at
 from tests.node.web.test_app import bearer, served, signed_in
 from tests.node.web.test_playback import part, recorded, store_records

@@ -1,0 +1,1 @@
+"""What a backup destination holds: its marker, locks, vaults, snapshots and chunks."""

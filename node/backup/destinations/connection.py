@@ -1,0 +1,76 @@
+"""Opening a backup destination, and testing whether it can hold backups."""
+
+import os
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+from node.exits import UnavailableError, UsageError, reason
+from node.home import mounts
+from node.home.settings import Config
+from node.net.endpoints import Endpoint
+from node.objectstore.backends import DirectoryObjectStore, ObjectStore, place_at, warnings_of
+from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
+
+PROBE: Final = "lucid-connection-test"
+"""The name of the object that a test writes."""
+
+
+@contextmanager
+def open_destination(
+    config: Config, open_socks: Callable[[], AbstractContextManager[Endpoint]], option: str = "--to"
+) -> Iterator[ObjectStore]:
+    """Open the configured destination. Only a bucket needs `open_socks`, and errors name `option`."""
+    with ExitStack() as stack:
+        store = place_at(
+            config.backup_to,
+            config.backup_keys_file,
+            lambda: stack.enter_context(open_socks()),
+            option=option,
+            region=config.backup_region,
+            addressing=config.backup_addressing,
+        )
+        with closing(store):
+            yield store
+
+
+def destination_warnings(store: ObjectStore, data_directory: Path) -> list[str]:
+    """Return the warnings about a destination. It may be inside the data directory only as a separate disk."""
+    warnings = [*warnings_of(store)]
+    if (
+        isinstance(store, DirectoryObjectStore)
+        and store.root.resolve().is_relative_to(data_directory.resolve())
+        and store.root.stat().st_dev == data_directory.stat().st_dev
+    ):
+        warnings.append(f"{store.title} is inside the data directory, and would be lost with it: use another disk")
+    return warnings
+
+
+def create_directory(directory: Path) -> None:
+    """Create only the last part of a path: a missing parent is usually a disk that is not connected."""
+    if (point := mounts.missing_mount(directory)) is not None:
+        raise UnavailableError(mounts.unmounted_message(directory, point))
+    try:
+        directory.mkdir(mode=0o700, exist_ok=True)
+    except FileNotFoundError:
+        raise UsageError(f"there is no directory {directory.parent}: connect its disk, or check the path") from None
+    except OSError as error:
+        raise UnavailableError(f"cannot create {directory}: {reason(error)}") from error
+
+
+def probe_destination(store: ObjectStore, *, append_only: bool) -> None:
+    """Write, list, read and delete an object, as a backup does."""
+    name = f"{PROBE}-{os.urandom(8).hex()}"
+    data = os.urandom(32)
+    store.put(name, data)
+    is_stored = False
+    with suppress(ObjectNotFoundError):
+        is_stored = name in store.names(name) and store.get(name) == data
+    if not is_stored:
+        raise UnavailableError(f"{store.title} did not return what was written to it: choose another destination")
+    if not append_only:
+        try:
+            store.remove(name)
+        except DeleteRefusedError as error:
+            raise UsageError(f"{error}: allow deleting, or choose never to delete anything there") from error

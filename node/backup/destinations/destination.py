@@ -1,0 +1,93 @@
+"""The marker that identifies a destination, so that an empty mount point or emptied bucket is not mistaken for it."""
+
+import os
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from node.backup.destinations.cache import DestinationCache
+from node.backup.destinations.repository import ObjectChangedError, SnapshotSeries, read_sealed
+from node.backup.last_run import load_backup_status
+from node.exits import UnavailableError
+from node.objectstore.backends import ObjectStore
+from node.objectstore.errors import ObjectNotFoundError
+from node.wallet.vault import Secrets
+from pipeline.sealing.seal import RecordKey, expand, extract
+
+_SALT: Final = b"lucid/backup"
+
+
+@dataclass(frozen=True, slots=True)
+class DestinationKey:
+    """The key that names and encrypts a destination's locks and the marker object that identifies it.
+
+    It depends only on the identity, so it survives `keys rotate`.
+    """
+
+    owner: str
+    key: RecordKey = field(repr=False)
+
+    @classmethod
+    def of(cls, secrets: Secrets) -> "DestinationKey":
+        """Derive the key from a node's secrets."""
+        owner = expand(extract(_SALT, secrets.identity_seed), b"lucid/backup owner/v1", 16).hex()
+        return cls(owner, RecordKey.derive(_SALT, secrets.identity_seed, b"lucid/backup destination/v1"))
+
+    @property
+    def marker(self) -> str:
+        """The name of the marker object."""
+        return f"destination-{self.owner}"
+
+    def put(self, place: ObjectStore, name: str, plain: bytes) -> None:
+        """Encrypt and store an object."""
+        place.put(name, self.key.seal(plain, name.encode()))
+
+    def get(self, place: ObjectStore, name: str) -> bytes:
+        """Fetch and decrypt an object. Raises ObjectNotFoundError, ObjectChangedError, UnavailableError."""
+        return read_sealed(place, name, lambda sealed: self.key.open(sealed, name.encode()))
+
+    def marker_id(self, place: ObjectStore) -> str | None:
+        """Return the ID in a destination's marker, or None if the marker is missing or damaged."""
+        try:
+            return self.get(place, self.marker).hex()
+        except (ObjectNotFoundError, ObjectChangedError):
+            return None
+
+
+def identify(
+    status_directory: Path, secrets: Secrets, place: ObjectStore, known: DestinationCache, *, init: bool = False
+) -> list[str]:
+    """Check that a destination is one of this node's, and mark a new one. Return warnings.
+
+    Raises UnavailableError, before anything is written, if this node's backups have vanished from it, unless `init` is
+    set.
+    """
+    key = DestinationKey.of(secrets)
+    found = key.marker_id(place)
+    expected = known.marker_id()
+    cached = known.cached_snapshots()
+    is_replaced = None not in (found, expected) and found != expected
+    if found is None:
+        account = load_backup_status(status_directory)
+        expects_backups = bool(cached) or expected is not None or (account.made > 0 and account.place == place.title)
+    else:
+        expects_backups = bool(cached) and not is_replaced
+    if expects_backups and not any(series.list_snapshots(place) for series in SnapshotSeries.all_of(secrets)):
+        if not init:
+            raise UnavailableError(
+                f"{place.title} has none of the snapshots that this node stored there, so nothing was written: mount "
+                "its disk or check its name. To start a new backup there on purpose, add --init to `lucid-node backup`"
+            )
+        known.clear()
+        expected = None
+    elif expected is None:
+        known.claim(sorted(cached))  # earlier releases had no marker and kept only this cache
+    if found is None:
+        found = expected or os.urandom(16).hex()
+        key.put(place, key.marker, bytes.fromhex(found))
+    warnings = []
+    if is_replaced:
+        known.clear()
+        warnings.append(f"{place.title} holds a different backup of this node than last time, such as a second disk")
+    known.save_marker_id(found)
+    return warnings

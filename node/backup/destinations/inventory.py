@@ -1,0 +1,158 @@
+"""Which sessions a snapshot holds, and the proof that one snapshot holds every session of another.
+
+A snapshot starts with its inventory, in pieces of its own:
+
+    "I" ‖ session      the first 8 bytes of its manifest's BLAKE3, or nothing while the session is open
+    "J"                the last row: 01 if the recordings were to be backed up as well, else 00
+
+Snapshots of earlier releases have no inventory, so their records are read instead. Sessions are compared and not
+counted: a data directory that lost ten sessions and recorded ten more has as many as before.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from blake3 import blake3
+
+from consensus.encoding import MalformedError
+from node.backup.contents import RECORD, PieceWriter, rows_in
+from node.backup.destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries
+from node.objectstore.backends import ObjectStore
+from node.objectstore.errors import ObjectNotFoundError
+from node.store.rows import decode, encode
+
+ENTRY = b"I"
+END = b"J"
+WITH_RECORDINGS: Final = b"\x01"
+_SESSIONS: Final = RECORD + encode(("sessions",))
+_MANIFESTS: Final = RECORD + encode(("manifests",))
+
+
+class SessionInventory:
+    """The sessions of one snapshot."""
+
+    def __init__(self) -> None:
+        self.sessions = dict[bytes, bytes]()
+
+    def observe(self, key: bytes, value: bytes) -> None:
+        """Add the session of a snapshot row, if it has one."""
+        if (entry := _entry(key, value)) is not None:
+            session, manifest = entry
+            self.sessions[session] = manifest or self.sessions.get(session, b"")
+
+    def write(self, pieces: PieceWriter, *, with_recordings: bool) -> None:
+        """Write the inventory's rows."""
+        for session in sorted(self.sessions):
+            pieces.add(ENTRY + session, self.sessions[session])
+        pieces.add(END, WITH_RECORDINGS if with_recordings else b"\0")
+        pieces.end()
+
+    def missing_sessions(self, piece: bytes) -> Iterator[bytes]:
+        """Yield the sessions in a batch of snapshot rows that are missing here, or in an earlier or different state."""
+        for key, value in rows_in(piece):
+            if (entry := _entry(key, value)) is not None:
+                session, manifest = entry
+                if session not in self.sessions or manifest not in (b"", self.sessions[session]):
+                    yield session
+
+
+def _entry(key: bytes, value: bytes) -> tuple[bytes, bytes] | None:
+    if key.startswith(ENTRY):
+        return key[len(ENTRY) :], value
+    if not key.startswith((_SESSIONS, _MANIFESTS)):
+        return None
+    try:
+        session = decode(key[len(RECORD) :])[1]
+    except (ValueError, IndexError) as error:
+        raise MalformedError("a session's row has no valid key") from error
+    if not isinstance(session, bytes):
+        raise MalformedError("a session's row has no valid key")
+    return session, blake3(value).digest(8) if key.startswith(_MANIFESTS) else b""
+
+
+def _ends_inventory(piece: bytes) -> bool:
+    return any(key == END for key, _ in rows_in(piece))
+
+
+@dataclass(frozen=True, slots=True)
+class SnapshotComparison:
+    """How a snapshot relates to the reference snapshot."""
+
+    is_covered: bool
+    """Whether the reference provably holds all of its sessions."""
+    extra: int
+    """Its sessions that are neither in the reference nor in a snapshot that was compared earlier."""
+    is_readable: bool
+
+
+class _PieceResult(NamedTuple):
+    is_covered: bool
+    ends_inventory: bool
+
+
+class Coverage:
+    """A comparison of snapshots with one reference snapshot. Pieces that they share with it are not fetched."""
+
+    def __init__(
+        self, place: ObjectStore, inventory: SessionInventory, series: SnapshotSeries, copy: HomeCopy, end: int
+    ) -> None:
+        """Set the reference. `end` is the number of pieces in its inventory, or 0 if it has none."""
+        self._place = place
+        self._inventory = inventory
+        self._results = {
+            series.object_of(piece): _PieceResult(True, number == end) for number, piece in enumerate(copy.pieces, 1)
+        }
+        self._lacking = set[bytes]()
+
+    @classmethod
+    def load(cls, place: ObjectStore, series: SnapshotSeries, copy: HomeCopy) -> "Coverage":
+        """Use a stored snapshot as the reference. Raises ObjectChangedError if it is damaged."""
+        inventory = SessionInventory()
+        for number, digest in enumerate(copy.pieces, 1):
+            piece = fetch_piece(series, place, series.object_of(digest))
+            for key, value in rows_in(piece):
+                inventory.observe(key, value)
+            if _ends_inventory(piece):
+                return cls(place, inventory, series, copy, number)
+        return cls(place, inventory, series, copy, 0)
+
+    def compare(self, series: SnapshotSeries, copy: HomeCopy) -> SnapshotComparison:
+        """Compare a snapshot with the reference. If its inventory is damaged, its records are compared instead."""
+        before = len(self._lacking)
+        is_covered = True
+        unreadable = 0
+        in_inventory = True
+        for digest in copy.pieces:
+            try:
+                result = self._result(series, series.object_of(digest))
+            except ObjectChangedError:
+                unreadable += 1
+                continue
+            is_covered &= result.is_covered
+            if result.ends_inventory and in_inventory:
+                if not unreadable:
+                    break
+                unreadable = 0
+                in_inventory = False
+        return SnapshotComparison(is_covered and not unreadable, len(self._lacking) - before, not unreadable)
+
+    def covers_piece(self, series: SnapshotSeries, name: str) -> bool:
+        """Return whether the reference snapshot has every session in a batch of rows. Raises ObjectChangedError."""
+        return self._result(series, name).is_covered
+
+    def _result(self, series: SnapshotSeries, name: str) -> _PieceResult:
+        if name not in self._results:
+            piece = fetch_piece(series, self._place, name)
+            lacking = set(self._inventory.missing_sessions(piece))
+            self._lacking |= lacking
+            self._results[name] = _PieceResult(not lacking, _ends_inventory(piece))
+        return self._results[name]
+
+
+def fetch_piece(series: SnapshotSeries, place: ObjectStore, name: str) -> bytes:
+    """Fetch a piece (a batch of snapshot rows). Raises ObjectChangedError if it is damaged or missing."""
+    try:
+        return series.get(place, name)
+    except ObjectNotFoundError:
+        raise ObjectChangedError(name, place.title, "is missing") from None

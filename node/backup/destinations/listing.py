@@ -1,0 +1,98 @@
+"""Lists the chunks at a destination with little memory, and caches the listing of a large bucket.
+
+Some servers read every object to list it, and over Tor each thousand names take seconds.
+"""
+
+import secrets
+from collections.abc import Collection, Iterator
+from functools import partial
+from itertools import islice
+from typing import Final
+
+from blake3 import blake3
+
+from consensus.ids import Millis
+from node.backup.destinations.cache import DestinationCache
+from node.backup.destinations.digests import DigestTable
+from node.backup.destinations.repository import SnapshotSeries
+from node.backup.destinations.workers import as_finished
+from node.backup.last_run import DAY_MS
+from node.objectstore.backends import DirectoryObjectStore, ObjectStore
+
+CACHED_MS: Final = 7 * DAY_MS
+SMALL_OBJECTS: Final = 1000
+SMALL_BYTES: Final = 500_000_000
+"""A bucket within both bounds is listed on every run, as every directory is."""
+_SHARD_OBJECTS: Final = 40
+"""With more in the first of the 256 shards, there are over 10,000 chunks, and they are listed shard by shard."""
+
+
+def list_chunks(series: SnapshotSeries, place: ObjectStore) -> DigestTable:
+    """Return the size of every chunk that is backed up under one master key (`series`), keyed by chunk ID."""
+    table = DigestTable()
+    for objects in _listings(series, place):
+        for name, size in objects.items():
+            table.put(digest_of(name), size)
+    return table
+
+
+def digest_of(name: str) -> bytes:
+    """Return the digest at the end of an object's name."""
+    return bytes.fromhex(name[-64:])
+
+
+def _listings(series: SnapshotSeries, place: ObjectStore) -> Iterator[dict[str, int]]:
+    first = series.objects(place, "chunks", "00")
+    if len(first) <= _SHARD_OBJECTS:
+        yield series.objects(place, "chunks")
+    else:
+        yield first
+        yield from as_finished(partial(series.objects, place, "chunks"), (f"{shard:02x}" for shard in range(1, 256)))
+
+
+def cached_chunks(
+    series: SnapshotSeries, place: ObjectStore, known: DestinationCache, snapshots: Collection[str], now: Millis
+) -> tuple[Millis, DigestTable]:
+    """Return the chunks that are backed up under one master key (`series`), and when they were listed.
+
+    The cache is used for a week, as long as no other machine has changed the snapshots and a random shard still matches
+    it.
+    """
+    data = memoryview(known.take_listing())
+    check = data[:32]
+    body = data[32:]
+    listed = Millis(int.from_bytes(body[:8], "big"))
+    if check == _check(series, snapshots, body) and 0 <= now - listed < CACHED_MS:
+        table = DigestTable(body[8:])
+        if len(table) and _sample_matches(series, place, table):
+            return listed, table
+    return now, list_chunks(series, place)
+
+
+def cache_chunks(
+    series: SnapshotSeries,
+    place: ObjectStore,
+    known: DestinationCache,
+    snapshots: Collection[str],
+    listed: Millis,
+    table: DigestTable,
+) -> None:
+    """Cache the listing at the end of a successful run, unless listing again is cheap."""
+    if isinstance(place, DirectoryObjectStore):
+        return
+    if len(table) > SMALL_OBJECTS or sum(size for _, size in table.entries()) > SMALL_BYTES:
+        body = listed.to_bytes(8, "big") + table.dump()
+        known.save_listing(_check(series, snapshots, body) + body)
+
+
+def _check(series: SnapshotSeries, snapshots: Collection[str], body: bytes | memoryview) -> bytes:
+    return blake3(" ".join([series.name, *sorted(snapshots)]).encode()).update(body).digest()
+
+
+def _sample_matches(series: SnapshotSeries, place: ObjectStore, table: DigestTable) -> bool:
+    """Compare one shard, which reveals a loss of many objects, as by a bucket's lifecycle rule."""
+    shard = next(islice(table.entries(), secrets.randbelow(len(table)), None))[0][0]
+    stored = DigestTable()
+    for name, size in series.objects(place, "chunks", f"{shard:02x}").items():
+        stored.put(digest_of(name), size)
+    return all(stored.get(digest) == size for digest, size in table.entries() if digest[0] == shard)

@@ -1,0 +1,176 @@
+"""The snapshots at a destination under all of a node's master keys, and the choice of the one to restore."""
+
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import pairwise
+from typing import Final
+
+from node.backup.destinations.cache import DestinationCache
+from node.backup.destinations.inventory import Coverage
+from node.backup.destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries
+from node.backup.destinations.workers import in_order
+from node.console import format_count, format_time
+from node.exits import UnavailableError, UsageError
+from node.objectstore.backends import ObjectStore
+from node.wallet.vault import Secrets
+
+COMPARED_MAX: Final = 100
+"""A restore compares this many of the newest snapshots session by session, and an older one only if it has more
+sessions than its successor. An append-only destination can hold thousands.
+"""
+
+
+def snapshot_id(name: str) -> str:
+    """Return the ID by which users name a snapshot."""
+    return f"{int(name.rpartition('/')[2], 16):012x}"
+
+
+@dataclass(frozen=True, slots=True)
+class StoredSnapshot:
+    """A readable snapshot."""
+
+    series: SnapshotSeries
+    name: str
+    copy: HomeCopy
+
+    @property
+    def title(self) -> str:
+        """The description of the snapshot in messages."""
+        return f"snapshot {snapshot_id(self.name)} of {format_time(self.copy.at)}"
+
+    def pieces(self) -> set[str]:
+        """Return the names of the objects that it refers to."""
+        return {self.series.object_of(piece) for piece in self.copy.pieces}
+
+
+class SnapshotCatalog:
+    """All snapshots of some series, the oldest first. With `known`, cached snapshots are not fetched."""
+
+    def __init__(self, place: ObjectStore, series: list[SnapshotSeries], known: DestinationCache | None = None) -> None:
+        self.place = place
+        self.series = series
+        self.readable = dict[str, StoredSnapshot]()
+        self.damaged = dict[str, int]()
+        """The sizes of the snapshots that fail authentication."""
+        sizes = dict[str, int]()
+        for listed in in_order(lambda key_series: key_series.objects(place, "copies"), series):
+            sizes |= listed
+        for name in sorted(sizes, key=lambda name: name.rpartition("/")[2]):
+            owner = self.series_of(name)
+            try:
+                copy = owner.read(place, name) if known is None else known.read(owner, name)
+            except ObjectChangedError:
+                self.damaged[name] = sizes[name]
+            else:
+                self.readable[name] = StoredSnapshot(owner, name, copy)
+
+    def series_of(self, name: str) -> SnapshotSeries:
+        """Return the series (the backups under one master key) that the named object belongs to."""
+        return next(series for series in self.series if name.startswith(f"{series.name}/"))
+
+    def names(self, series: SnapshotSeries | None = None) -> list[str]:
+        """Return the names of all snapshots, or those of one series, including the damaged ones."""
+        every = sorted([*self.readable, *self.damaged], key=lambda name: name.rpartition("/")[2])
+        return [name for name in every if series is None or name.startswith(f"{series.name}/")]
+
+    def find_by_id(self, wanted: str) -> list[str]:
+        """Return the names of the snapshots with an ID. Raises UsageError if there is none."""
+        found = [name for name in self.names() if snapshot_id(name).lstrip("0") == wanted.strip().lower().lstrip("0")]
+        if not found:
+            raise UsageError(f"{self.place.title} has no snapshot {wanted}: `lucid-node backup list` shows their IDs")
+        return found
+
+    def unreferenced(self, series: SnapshotSeries, pieces: Iterable[str]) -> set[str]:
+        """Return those of the given pieces (stored batches of rows) that no readable snapshot refers to."""
+        left = set(pieces)
+        for snapshot in self.readable.values():
+            if snapshot.series == series:
+                left -= snapshot.pieces()
+        return left
+
+
+def read_catalog(store: ObjectStore, secrets: Secrets, warn: Callable[[str], None]) -> SnapshotCatalog:
+    """Read the snapshots under all master keys, and warn about the damaged ones."""
+    catalog = SnapshotCatalog(store, SnapshotSeries.all_of(secrets))
+    for name in catalog.damaged:
+        warn(f"the snapshot {name} at {store.title} was changed or damaged, and is skipped")
+    return catalog
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreChoice:
+    """The snapshot to restore."""
+
+    snapshot: StoredSnapshot
+    faults: list[str] = field(default_factory=list)
+    """Data that the destination holds or held, but that a restore of this snapshot omits."""
+    warnings: list[str] = field(default_factory=list)
+
+
+def choose(catalog: SnapshotCatalog) -> RestoreChoice:
+    """Choose the newest snapshot that holds every session at the destination, or else the newest.
+
+    Raises UnavailableError if there is none, and ObjectChangedError if the newest is damaged.
+    """
+    place = catalog.place
+    snapshots = list(reversed(catalog.readable.values()))
+    if not snapshots:
+        raise no_snapshot(catalog)
+    choice = RestoreChoice(snapshots[0])
+    if len(catalog.names()) > 1:
+        coverage, others = _uncovered(catalog, snapshots[0])
+        if others:
+            with suppress(ObjectChangedError):
+                fuller = others[0][0]
+                its_coverage, beyond = _uncovered(catalog, fuller)
+                if not beyond:
+                    warning = f"restoring {fuller.title}, because some of its sessions are missing from the newer ones"
+                    choice = RestoreChoice(fuller, warnings=[warning])
+                    coverage = its_coverage
+                    others = []
+        choice.faults.extend(
+            f"{other.title} has {format_count(count, 'more session')}: restore it into another directory with "
+            f"`lucid-node backup restore DIR --snapshot {snapshot_id(other.name)}`"
+            for other, count in others
+        )
+        choice.faults.extend(_lost_with_damaged(catalog, coverage))
+    if place.names(catalog.series[0].rotated):
+        choice.faults.append(
+            "the backups continue under a newer master key than these keys hold: restore with the vault's passphrase, "
+            "or with keys that were exported after the last `keys rotate`"
+        )
+    return choice
+
+
+def no_snapshot(catalog: SnapshotCatalog) -> UnavailableError:
+    """Return the error for a destination without a readable snapshot."""
+    return UnavailableError(
+        f"{catalog.place.title} has no {'intact ' if catalog.damaged else ''}snapshot that these keys open: check that "
+        "its disk is mounted, and that exported keys are newer than the last `keys rotate`"
+    )
+
+
+def _uncovered(catalog: SnapshotCatalog, chosen: StoredSnapshot) -> tuple[Coverage, list[tuple[StoredSnapshot, int]]]:
+    """Return the snapshots that add sessions to `chosen`, the newest first, and how many each adds."""
+    coverage = Coverage.load(catalog.place, chosen.series, chosen.copy)
+    snapshots = list(reversed(catalog.readable.values()))
+    shrinking = [
+        older for newer, older in pairwise(snapshots[COMPARED_MAX - 1 :]) if older.copy.sessions > newer.copy.sessions
+    ]
+    others = [
+        (other, coverage.compare(other.series, other.copy).extra) for other in (*snapshots[:COMPARED_MAX], *shrinking)
+    ]
+    return coverage, [(snapshot, count) for snapshot, count in others if count]
+
+
+def _lost_with_damaged(catalog: SnapshotCatalog, coverage: Coverage) -> list[str]:
+    """Report damaged snapshots whose pieces contain sessions that are missing from the chosen snapshot."""
+    for series in dict.fromkeys(map(catalog.series_of, catalog.damaged)):
+        for piece in sorted(catalog.unreferenced(series, series.objects(catalog.place, "pieces"))):
+            with suppress(ObjectChangedError):
+                if not coverage.covers_piece(series, piece):
+                    return [
+                        "a damaged snapshot had more sessions: `lucid-node restore --all` asks the network for them"
+                    ]
+    return []

@@ -1,0 +1,133 @@
+"""The key vault at a destination: stored with each backup, and opened for a restore.
+
+    keys/‹series›            the first vault that was stored under this master key
+    keys/‹series›-‹hash›     each different vault since: after `keys rotate --account`, or with another passphrase
+
+No vault replaces another: the new one may be damaged, or come from a machine that does not have all account keys of the
+stored one.
+"""
+
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Final
+
+from blake3 import blake3
+
+from node.backup.destinations.repository import READ_ATTEMPTS, SnapshotSeries
+from node.exits import UnavailableError, UsageError
+from node.objectstore.backends import ObjectStore
+from node.objectstore.errors import ObjectNotFoundError
+from node.wallet.passphrases import passphrase_of
+from node.wallet.vault import Secrets, WrongPassphraseError, needs_passphrase, open_vault, seal_vault
+
+_NAME: Final = re.compile(r"keys/[0-9a-f]{32}(?:-[0-9a-f]{16})?")
+
+
+@dataclass(frozen=True, slots=True)
+class OpenedSeries:
+    """The keys that open the backups of one node; `series` is that of the newest master key."""
+
+    series: SnapshotSeries
+    secrets: Secrets
+    vault: bytes
+    """The vault file for the restored data directory, protected by the passphrase that opened the backup."""
+
+
+def vault_names(place: ObjectStore, prefix: str = "") -> list[str]:
+    """List the vaults of the series whose names start with `prefix`."""
+    return sorted(name for name in place.names("keys/") if _NAME.fullmatch(name) and name.startswith(f"keys/{prefix}"))
+
+
+def has_vault(series: SnapshotSeries, place: ObjectStore, vault: bytes) -> bool:
+    """Return whether the destination holds exactly this vault."""
+    for name in (series.vault, _variant(series, vault)):
+        with suppress(ObjectNotFoundError):
+            if any(place.get(name) == vault for _ in range(READ_ATTEMPTS)):
+                return True
+    return False
+
+
+def store_vault(series: SnapshotSeries, place: ObjectStore, vault: bytes) -> bool:
+    """Store a vault and read it back. Return False for a vault without a passphrase, which is never uploaded."""
+    if not needs_passphrase(vault):
+        return False
+    if not has_vault(series, place, vault):
+        place.put(_variant(series, vault) if place.names(series.vault) else series.vault, vault)
+        if not has_vault(series, place, vault):
+            raise UnavailableError(f"{place.title} does not return the key vault that was just stored there")
+    return True
+
+
+def _variant(series: SnapshotSeries, vault: bytes) -> str:
+    return f"{series.vault}-{blake3(vault).hexdigest(length=8)}"
+
+
+def open_series(
+    place: ObjectStore, exported: tuple[str, bytes] | None, option: str | None, wanted: str = ""
+) -> OpenedSeries:
+    """Open the backups with exported keys, or else with a passphrase alone. Raises UsageError, UnavailableError.
+
+    `wanted` is a prefix of the series name, for a destination that several nodes share.
+    """
+    if exported is not None:
+        name, data = exported
+        phrase = passphrase_of(data, option, name)
+        secrets = replace(open_vault(data, phrase), eras=None)
+        return OpenedSeries(SnapshotSeries.of(secrets), secrets, seal_vault(secrets, phrase))
+    found = list({opened.secrets: opened for opened in _open_all(place, option, wanted)}.values())
+    newest = [opened for opened in found if not any(_supersedes(other.secrets, opened.secrets) for other in found)]
+    if len({opened.series.name for opened in newest}) > 1:
+        names = ", ".join(sorted({opened.series.name[:8] for opened in newest}))
+        raise UsageError(
+            f"this passphrase opens the backups of several nodes at {place.title}: choose one of {names} with --node"
+        )
+    return max(newest, key=lambda opened: len(opened.secrets.former))
+
+
+def _open_all(place: ObjectStore, option: str | None, wanted: str) -> Iterator[OpenedSeries]:
+    """Yield at least one vault that the passphrase opens."""
+    phrase: bytes | None = None
+    failure: Exception = UsageError(
+        f"no backup with a key vault was found at {place.title}: check the path and that its disk is mounted; "
+        "to open the backup of a node that had no passphrase, give its exported keys with --keys"
+    )
+    if wanted and not vault_names(place, wanted) and vault_names(place):
+        raise UsageError(
+            f"{place.title} has no key vault of a node whose ID starts with {wanted}: "
+            "check --node, or give that node's exported keys with --keys"
+        )
+    for name in vault_names(place, wanted):
+        if (data := _fetch(place, name)) is None:
+            if not isinstance(failure, WrongPassphraseError):
+                failure = UnavailableError(
+                    f"the key vault {name} at {place.title} is damaged: name exported keys with --keys"
+                )
+            continue
+        try:
+            # Once a passphrase has opened one vault, do not prompt again.
+            phrase = phrase or passphrase_of(data, option, f"the backup {name.removeprefix('keys/')[:8]}")
+            secrets = open_vault(data, phrase)
+        except WrongPassphraseError as error:
+            failure = error
+        else:
+            yield OpenedSeries(SnapshotSeries.of(secrets), secrets, data)
+    if phrase is None:
+        raise failure
+
+
+def _fetch(place: ObjectStore, name: str) -> bytes | None:
+    """Fetch a vault, or return None if the object is not one that a backup can have stored."""
+    for _ in range(READ_ATTEMPTS):
+        with suppress(UsageError, ObjectNotFoundError):
+            if needs_passphrase(data := place.get(name)):
+                return data
+    return None
+
+
+def _supersedes(newer: Secrets, older: Secrets) -> bool:
+    """Return whether `newer` belongs to the same node after at least one `keys rotate`."""
+    count = len(older.masters)
+    is_same_home = newer.identity_seed == older.identity_seed and newer.masters[:count] == older.masters
+    return is_same_home and len(newer.masters) > count

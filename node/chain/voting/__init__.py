@@ -1,0 +1,1 @@
+"""On-chain governance: proposals, votes and the parameters that they set."""

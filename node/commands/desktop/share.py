@@ -1,0 +1,137 @@
+"""The `share` command: record a desktop and stream it to guests. The owner grants permissions at the terminal."""
+
+import argparse
+from dataclasses import fields
+from functools import partial
+from pathlib import Path
+
+import trio
+
+from node import value_parsers
+from node.commands.desktop.job_options import add_job_options
+from node.commands.desktop.policy import policy_from_options
+from node.commands.desktop.record import add_portal_options
+from node.commands.desktop.share_terminal import ShareTerminal
+from node.commands.desktop.timestamps import ask_once
+from node.commands.getting_started.init import BACK_UP_KEYS, open_or_create
+from node.commands.options import CommandParser, SingleValue
+from node.console import Console
+from node.home.data_directory import Home
+from node.jobs.options import SHARE
+from node.sharing.host.request import INVITATION_S, ShareRequest
+from node.sharing.host.share import share
+from node.wallet.vault import Secrets
+from pipeline.proofs.rights import RIGHT_NAMES, Right
+
+
+def run_share(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Record and share a desktop until the session ends."""
+    options = {field.name: getattr(args, field.name) for field in fields(ShareRequest)} | {
+        "policy": policy_from_options(args, console),
+        "allow": tuple(map(Right, args.allow or ())),
+        "files": Path(args.files) if args.files else None,
+    }
+    request = ShareRequest(**options).resolve(home)
+    secrets, is_new = open_or_create(home, args.passphrase_file, console)
+    try:
+        if request.link:
+            ask_once(home, console)
+        return run_share_request(request, home, console, secrets, actor=args.actor)
+    finally:
+        if is_new:
+            console.warn(BACK_UP_KEYS)
+
+
+def run_share_request(request: ShareRequest, home: Home, console: Console, secrets: Secrets, *, actor: str) -> int:
+    """Share until the session ends, and return the exit code. The owner's commands are logged under `actor`."""
+    terminal = ShareTerminal(home, console, actor)
+    on_invitation = partial(terminal.print_invitation, lasts_s=request.invitation_lasts)
+    with terminal:
+        result = trio.run(partial(share, home, secrets, request, on_invitation=on_invitation, observer=terminal))
+        return terminal.finish(result.recording)
+
+
+def define_share(parser: CommandParser) -> None:
+    """Define `lucid-node share`."""
+    parser.describe(
+        run_share,
+        "With --link, or if you have joined no network, prints a link that your guest opens in Tor Browser. That "
+        "needs no running node, and creates the data directory if there is none. Otherwise prints an invitation, "
+        "which a member of your network passes to `lucid-node connect`; both nodes must be running.",
+        "Guests can only watch until you allow more, and you can withdraw a permission at any time. "
+        "Type `help` while sharing to list the commands.",
+        examples=[
+            "lucid-node share --link",
+            "lucid-node share",
+            "lucid-node share --window Firefox",
+            "lucid-node share --fresh 1920x1080 --duration 1h",
+            "lucid-node share --policy office.policy --visit-lasts 30m",
+        ],
+    )
+    source = parser.add_mutually_exclusive_group()
+    source.add_argument(
+        "--display",
+        metavar=":N",
+        action=SingleValue,
+        help="the X or Wayland display to share (default: $DISPLAY, else $WAYLAND_DISPLAY)",
+    )
+    source.add_argument(
+        "--fresh",
+        metavar="WIDTHxHEIGHT",
+        nargs="?",
+        const=True,
+        default=False,
+        type=value_parsers.screen,
+        help="share a new virtual desktop that ends with the session, instead of your own "
+        "(default size: that of the guest's window)",
+    )
+    parser.add_argument("--rdp", action="store_true", help="share a new virtual desktop that also accepts RDP clients")
+    add_job_options(parser, SHARE)
+    parser.add_argument(
+        "--allow",
+        action="append",
+        choices=RIGHT_NAMES,
+        help="grant this permission from the start; can be repeated (default: grant permissions at the terminal)",
+    )
+    parser.add_argument(
+        "--for",
+        metavar="NODE",
+        dest="guests",
+        action="append",
+        help="admit only the guest with this node ID; can be repeated",
+    )
+    parser.add_argument(
+        "--visit-lasts", metavar="TIME", type=value_parsers.duration, help="how long a guest may stay connected"
+    )
+    parser.add_argument(
+        "--files",
+        metavar="DIR",
+        type=value_parsers.file_name,
+        help=(
+            "the directory for guests' uploads and downloads (default: "
+            "a directory for this session in your downloads directory)"
+        ),
+    )
+    parser.add_argument(
+        "--invitation-lasts",
+        metavar="TIME",
+        type=value_parsers.duration,
+        default=INVITATION_S,
+        help="how long a link or an invitation is valid (default: 1h)",
+    )
+    parser.add_argument(
+        "--fps",
+        metavar="N",
+        type=value_parsers.fps,
+        help="frames per second, 1 to 60 (default: record.fps if config.toml sets it, else 25)",
+    )
+    parser.add_argument(
+        "--alone",
+        action="store_true",
+        help="end all other sessions that this node shares (default: only those of the same display)",
+    )
+    parser.add_argument(
+        "--indicator", action="store_true", help="show the on-screen indicator even while no guest is connected"
+    )
+    parser.keep_abbreviations("--invitation-lasts")
+    add_portal_options(parser)

@@ -1,0 +1,226 @@
+"""The terminal of `share`: reads the owner's commands and reports what guests do."""
+
+import sys
+import termios
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+import trio
+
+from consensus.ids import NodeId, SessionId
+from node.commands.desktop.record_terminal import RecordTerminal, status_line
+from node.commands.logged import log_host_command
+from node.commands.qr import render_qr
+from node.console import Console, clock, format_time, size
+from node.exits import CommandError
+from node.home.data_directory import Home
+from node.home.peer_names import PeerNames
+from node.sessions.recording.recorder import Recorder
+from node.sharing.connections.guest_rights import Grants
+from node.sharing.connections.guests import LinkGuest
+from node.sharing.host.host_commands import HostCommand, HostCommandHandler, parse_command
+from node.sharing.host.observer import IssuedInvitation, ShareObserver
+from pipeline.proofs.rights import RIGHT_NAMES, Right
+
+HELP: Final = """allow            let guests use keyboard and mouse, or name other rights:
+                 `allow paste` to paste here, `allow copy` to receive what is copied here,
+                 `allow upload` to send files, `allow download` to fetch files from the shared directory,
+                 `allow sound` to hear the recorded sound
+allow … once     allow one text or file, or keyboard and mouse until the last guest leaves
+deny             revoke every right at once, or `deny keyboard` and so on
+who              list the guests and their round-trip times
+say TEXT         write to the guests; the chat is recorded
+invite           invite one more guest; `invite watch` invites an observer
+end NODE         disconnect a guest
+again NODE       let a guest join later sessions without an invitation, for 30 days;
+                 `again NODE 90` for 90 days (at most 730)
+Ctrl-C           end the session"""
+
+
+class ShareTerminal(RecordTerminal, ShareObserver):
+    """Prints the progress of a shared session, and lets the owner control it."""
+
+    def __init__(self, home: Home, console: Console, actor: str) -> None:
+        super().__init__(home, console)
+        self._actor = actor
+        self._names = PeerNames(home.names)
+
+    def print_invitation(self, invitation: IssuedInvitation, lasts_s: float) -> None:
+        """Print a link or an invitation with its QR code."""
+        console, text = self._console, invitation.text
+        guest = f"one {'view-only ' if invitation.watches else ''}guest"
+        console.draw(partial(render_qr, text if invitation.is_link else text.upper()))
+        if invitation.is_link:
+            console.say(f"Link for {guest}, to be opened in Tor Browser within {clock(lasts_s)}:\n")
+            console.say(f"  {text}\n")
+        else:
+            console.say(f"Invitation for {guest}, valid for {clock(lasts_s)}:\n")
+            console.say(f"  lucid-node connect {text}\n")
+        texts = {"link": text, "invitation": text} if invitation.is_link else {"invitation": text}
+        console.result(
+            {"session": invitation.session, **texts, "watches": invitation.watches, "expires": invitation.expires}
+        )
+
+    def say(self, message: str) -> None:
+        """Print a sentence."""
+        self._console.say(message)
+
+    def on_event(self, kind: str, fields: Mapping[str, object]) -> None:
+        """Print what a guest did. A request names the terminal's commands, so the web UI does not get it."""
+        if sentence := describe_event(kind, fields, self._names):
+            (self._console.say if kind == "ask" else self._console.report)(sentence)
+
+    def on_command(self, session: SessionId, command: HostCommand, has_succeeded: bool) -> None:
+        """Write the command to the administrative log."""
+        log_host_command(self._home, self._actor, session, command, has_succeeded)
+
+    def on_link_progress(self, message: str) -> None:
+        """Print tor's progress."""
+        self._console.report_wait(message)
+
+    def on_link_reachable(self, session: SessionId) -> None:
+        """Print that the link works."""
+        self.say("The link is reachable now.")
+        self._console.result({"session": session, "reachable": True})
+
+    def on_link_opened(self, session: SessionId, guest: LinkGuest, grants: Grants) -> None:
+        """Print the verification code."""
+        advice = "Ask your guest to read theirs to you before you allow anything."
+        if grants.allowed:
+            advice = f"Guests may already use: {grants.describe()}. Type `deny` if you have not compared the codes."
+        self.say(
+            f"{guest.key.hex()[:12]} has opened the link {'in a browser' if guest.in_browser else 'with a node'}. "
+            f"Verification code: {guest.code}. {advice}"
+        )
+        self._console.result({"session": session, "guest": guest.key, "by_link": guest.in_browser, "code": guest.code})
+
+    def on_link_declined(self, guest: NodeId) -> None:
+        """Print that the guest has left."""
+        self.say(f"{guest.hex()[:12]} has left without agreeing.")
+
+    async def attend(self, commands: HostCommandHandler, recorder: Recorder, web_address: str) -> None:
+        """Print the guests' rights, and read the owner's commands until cancelled."""
+        grants = commands.desktop.grants
+        rights = f"may use: {grants.describe()}" if grants.allowed else "may do nothing until you `allow` it here"
+        self.say(f"Guests see this desktop and {rights}; `help` lists the commands.")
+        if web_address.startswith("http"):
+            self.say(f"You can also manage guests in the web UI: {web_address}remote")
+        prompt = _Prompt(commands, self._console, recorder, self._names)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(prompt.run)
+            nursery.start_soon(prompt.report_pauses)
+
+
+class _Prompt:
+    """Reads and executes the commands that the owner types."""
+
+    def __init__(self, orders: HostCommandHandler, console: Console, recorder: Recorder, names: PeerNames) -> None:
+        self._orders = orders
+        self._console = console
+        self._recorder = recorder
+        self._names = names
+        self._accepts_yes = 0
+        """The number of the question that `y` confirms, because no guest can have typed it."""
+
+    async def run(self) -> None:
+        """Execute commands from standard input until it ends. Only commands from a terminal need a confirmation."""
+        is_interactive = sys.stdin.isatty()
+        while line := await _read_line():
+            try:
+                await self._execute(line.strip(), is_interactive=is_interactive)
+            except CommandError as error:
+                self._console.say(f"Failed: {error}.")
+
+    async def report_pauses(self) -> None:
+        """Print a message when the recording is paused or resumed from elsewhere, until cancelled."""
+        desktop = self._orders.desktop
+        was_paused = False
+        while True:
+            if desktop.grants.is_paused != was_paused:
+                was_paused = desktop.grants.is_paused
+                self._console.say("Paused: guests see and do nothing." if was_paused else "The recording continues.")
+            await desktop.changed.wait()
+
+    async def _execute(self, typed: str, *, is_interactive: bool) -> None:
+        line = typed.lower()
+        orders = self._orders
+        question = self._orders.confirmations.pending
+        if line == "who":
+            self._list_guests()
+        elif order := parse_command(typed):
+            if "confirmation" in await orders.execute(order._replace(interactive=is_interactive)):
+                self._ask()
+        elif question is not None and is_interactive:
+            code = question.code if line in {"y", "yes"} and question.number == self._accepts_yes else line
+            await orders.execute(
+                HostCommand("cancel") if line in {"", "n", "no"} else HostCommand("confirm", code=code)
+            )
+        elif line == "say":
+            self._console.say("Type your message after it: `say TEXT`.")
+        elif line.split()[:1] in (["allow"], ["deny"]):
+            self._console.say(f"“{line[:40]}” names an unknown right: choose from {', '.join(RIGHT_NAMES)}.")
+        elif line:
+            self._console.say(HELP if line in {"help", "?"} else f"{HELP}\n“{line[:40]}” is not one of these commands.")
+
+    def _ask(self) -> None:
+        question = self._orders.confirmations.pending
+        assert question is not None
+        with suppress(termios.error):
+            termios.tcflush(sys.stdin, termios.TCIFLUSH)  # input that was typed ahead must not count as the answer
+        say = self._console.warn if self._console.as_json else self._console.say
+        if self._orders.desktop.grants.had_control:
+            say(f"{question.text} Guests' input is blocked. Type {question.code} to confirm, or press Enter to cancel.")
+        else:
+            self._accepts_yes = question.number
+            say(f"{question.text} [y/N]")
+
+    def _list_guests(self) -> None:
+        self._console.say(status_line(self._recorder, has_pictures=True))
+        for guest in self._orders.desktop.guests:
+            since = clock((self._recorder.now() - guest.since) / 1000)
+            name = self._names.get(guest.node.hex())
+            title = f"{name}: {guest.title}" if name else guest.title
+            self._console.say(
+                f"  {title}  connected for {since}  {guest.connection_summary}{'  observer' * guest.watches}"
+            )
+        self._console.say(self._orders.describe_rights())
+
+
+async def _read_line() -> str:
+    """Return the next line; empty once the input has ended or the terminal is gone."""
+    try:
+        line: str = await trio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True)
+    except UnicodeDecodeError:
+        return "?"
+    except OSError:
+        return ""
+    return line
+
+
+def describe_event(kind: str, fields: Mapping[str, object], names: PeerNames) -> str:
+    """Describe a line of the audit trail for the owner; empty for those that need no message."""
+    node = names.title(str(fields.get("node", "")))
+    match kind, fields:
+        case "guest", {"watches": watches}:
+            return f"{node} has connected{' as an observer' if watches else ''}."
+        case "name", {"name": name}:
+            return f"{node} gives the name “{name}”, which is not verified."
+        case "chat", {"text": str(text)}:  # on one line, so that it cannot pose as a message of `share`
+            return f"{'You write' if node == 'owner' else f'{node} writes'}: {' '.join(text.split())}"
+        case "left", _:
+            return f"{node} has disconnected."
+        case "ask", {"right": right}:
+            what = "clipboard" if right in {Right.PASTE, Right.COPY} else right
+            return f"{node} asks for the {what}: `allow {right}`, `allow {right} once`, or do nothing."
+        case "agreement", {"until": int(until)}:
+            return f"{node} may reconnect until {format_time(until)}; use `lucid-node grants` to list or revoke grants."
+        case "again", _:
+            return f"{node} is reconnecting with a grant."
+        case "upload" | "download", {"name": name, "size": int(count)}:
+            return f"{node} has {kind}ed {name}, {size(count)}."
+        case "refused", {"name": name, "right": right, "reason": reason}:
+            return f"{name} was not transferred ({right} by {node}): {reason}"
+        case _:
+            return ""

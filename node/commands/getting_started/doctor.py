@@ -1,0 +1,97 @@
+"""The `doctor` command: diagnose this machine and the data directory. It contacts nothing outside this machine."""
+
+import argparse
+from dataclasses import asdict
+from functools import partial
+
+from node.alerts.findings import Check
+from node.commands.options import CommandParser
+from node.console import Console, format_time
+from node.exits import DONE, NO, CommandError
+from node.health import check_system
+from node.health.doctor import machine_checks, run_checks
+from node.health.status import backup_summary
+from node.home.data_directory import Home
+from node.search.ocr_check import check_ocr
+from node.sessions.keys.key_restore_test import load_key_test
+
+
+def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Print each finding with its fix. Exit with 1 if one prevents the node from running; warnings exit with 0."""
+    from node.health.check_portal import command_without_consent
+
+    found = run_checks(home, _checks(args.display) | _tron_check(home, is_offline=args.offline))
+    for name, findings in found:
+        for finding in findings:
+            console.say(f"  {'FAIL' if finding.stops else 'warn'}  {name}: {finding.mend}")
+        if findings:
+            continue
+        if name == "backup" and _has_no_backup(home):
+            console.say("  none  backup: none is configured; see `lucid-node backup --help`")
+        elif name == "display" and (command := command_without_consent(home)):
+            console.say(f"  ok    display: on Wayland, the desktop will ask for your consent when you run `{command}`")
+        else:
+            console.say(f"  ok    {name}")
+    tried = load_key_test(home.drill)
+    if tried is not None:
+        console.say(f"  The exported keys in {tried.file} were last checked at {format_time(tried.at)}.")
+    listed = [
+        {"check": name, "code": finding.code, "stops": finding.stops, "mend": finding.mend}
+        for name, findings in found
+        for finding in findings
+    ]
+    stopped = any(one["stops"] for one in listed)
+    facts = {
+        "ok": not stopped,
+        "findings": listed,
+        "checked": [name for name, _ in found],
+        "drill": tried and asdict(tried),
+    }
+    console.result(facts)
+    return NO if stopped else DONE
+
+
+def _has_no_backup(home: Home) -> bool:
+    """Return whether no backup is scheduled and none was ever made."""
+    try:
+        return backup_summary(home) is None
+    except CommandError:
+        return False  # reported by the check of the settings
+
+
+def _checks(screen: str | None) -> dict[str, Check]:
+    return {
+        **machine_checks(),
+        "search index": check_ocr,
+        "video encoder": check_system.encoder,
+        "display": partial(check_system.screen, screen),
+    }
+
+
+def _tron_check(home: Home, *, is_offline: bool) -> dict[str, Check]:
+    """Return the check of the TRON nodes, if any are configured."""
+    try:
+        if not home.config().tron_nodes:
+            return {}
+    except (CommandError, OSError):
+        return {}  # reported by the check of the settings
+    from node.health.check_tron import tron_nodes
+
+    return {"TRON settings" if is_offline else "TRON nodes": partial(tron_nodes, is_offline=is_offline)}
+
+
+def define_doctor(parser: CommandParser) -> None:
+    """Define `lucid-node doctor`."""
+    parser.describe(
+        doctor,
+        "Checks this machine and the data directory, and contacts nothing outside this machine. If TRON nodes are "
+        "configured, it asks the running daemon to check them. "
+        "Exits with 1 if a problem prevents the node from running; warnings alone exit with 0.",
+        examples=["lucid-node doctor"],
+    )
+    parser.add_argument(
+        "--display", metavar=":N", help="the display to check (default: $DISPLAY, else $WAYLAND_DISPLAY)"
+    )
+    parser.add_argument(
+        "--offline", action="store_true", help="do not query the TRON nodes, not even through the daemon"
+    )

@@ -1,0 +1,299 @@
+"""The `status` command: a one-screen summary of the node, read from disk if the node is not running."""
+
+import argparse
+from collections.abc import Iterator
+from typing import Final
+
+from consensus.replicas.placement import REPLICAS
+from node.alerts.findings import DUPLICATE_IDENTITY
+from node.amounts import format_coins
+from node.commands.epochs import EpochFormatter, epoch_number, joined_epoch_formatter
+from node.commands.options import CommandParser
+from node.commands.traffic_text import traffic_lines
+from node.console import Console, format_count, format_time, size
+from node.exits import DONE, UNAVAILABLE
+from node.health.calls import ChainStatus
+from node.health.clock_status import describe_clock
+from node.health.finality import describe_finality
+from node.health.isolation import ISOLATED, reaches_no_member
+from node.health.status import NodeStatus, RunningStatus, StoppedStatus, StoredStatus, status_of
+from node.home.data_directory import Home
+from node.network_spec.stage_revisions import describe_spans
+from node.sessions.calls import IndexSummary, SessionRow
+from node.sessions.keys.missing_keys import KEYS_MISSING
+from node.store.compaction import should_compact
+
+LOW_BYTES: Final = 1_000_000_000
+NO_NETWORK: Final = "none joined yet: `lucid-node network join FILE` joins one"
+LEDGER: Final = {
+    "none": "this network has no payouts",
+    "sandbox": "payouts use test USDT, which has no value",
+    "mainnet": "payouts use real USDT on TRON's mainnet",
+}
+
+
+def status(_args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Print the status. Exit with 3 if no daemon is running or it is not taking part in its network."""
+    facts = status_of(home)
+    if facts["running"] and not facts["network"]:
+        lines = _standalone_lines(facts)
+    elif facts["running"]:
+        lines = _running_lines(facts, joined_epoch_formatter(home), is_isolated=reaches_no_member(home, facts))
+    else:
+        lines = _stopped_lines(facts)
+    for line in lines:
+        console.say(line)
+    console.result(facts if facts["network"] else {**facts, "network": None, "network_id": None})
+    return DONE if facts["running"] else UNAVAILABLE
+
+
+def _running_lines(facts: RunningStatus, when: EpochFormatter, *, is_isolated: bool = False) -> Iterator[str]:
+    yield f"node       {facts['node']}"
+    yield f"network    {facts['network']} ({facts['mode']})"
+    yield f"currency   {LEDGER[facts['ledger']]}"
+    yield from (f"           {line}" for line in describe_spans(facts["ledgers"]))
+    yield from _address_lines(facts)
+    yield (
+        f"peers      {len(facts['peers'])} connected, {facts['mesh']} in the mesh, "
+        f"{facts['contacts']} in the routing table"
+    )
+    if is_isolated:
+        yield f"           {ISOLATED}"
+    yield f"directory  {format_count(facts['directory'], 'node')}, {facts['holders']} of them offering storage"
+    if (chain := facts["chain"]) is not None:
+        yield from _chain(chain, when)
+        if (finality := chain.get("finality")) is not None:  # absent from a daemon of an earlier release
+            for index, line in enumerate(describe_finality(finality, is_isolated=is_isolated)):
+                yield f"{'' if index else 'finality':<11}{line}"
+    if facts.get("identity_twice"):
+        yield f"DUPLICATE  {DUPLICATE_IDENTITY}"
+    if (account := facts.get("account")) is not None:
+        yield (
+            f"account    0x{account['address']}: {format_coins(account['lucid'], 2)} LUCID, coins for gas "
+            f"{format_coins(account['wei'], 6)}; {format_count(facts['transactions_waiting'], 'transaction')} pending"
+        )
+    yield f"traffic    {size(facts['bytes_in'])} in, {size(facts['bytes_out'])} out on open connections"
+    if "traffic" in facts:  # a daemon that was started before an update does not report this
+        yield from traffic_lines(facts["traffic"])
+    queues = facts["queues"]
+    offsets = facts["offsets"]
+    yield (
+        f"queues     gossip {queues['gossip_ours']} + {queues['gossip_others']} relayed, disk {queues['disk']}, "
+        f"replicas {queues['sought']} sought + {queues['waiting']} waiting, {queues['arriving']} in, "
+        f"{queues['leaving']} out"
+    )
+    each = [
+        (
+            f"{name} of {format_count(log['authors'], 'node')}, {format_count(log['entries'], 'entry', 'entries')} "
+            "from this node"
+        )
+        for name, log in offsets.items()
+    ]
+    yield f"logs       {'; '.join(each)}"
+    yield from _replica_lines(facts)
+    yield from _sessions(facts)
+    yield from _index(facts)
+    yield from _attention_lines(facts)
+    yield from _failure_lines(facts)
+
+
+def _standalone_lines(facts: RunningStatus) -> Iterator[str]:
+    yield f"node       {facts['node']}"
+    yield f"network    {NO_NETWORK}"
+    yield from _address_lines(facts)
+    yield from _disk_lines(facts)
+    yield from _sessions(facts)
+    yield from _attention_lines(facts)
+    yield from _failure_lines(facts)
+
+
+def _address_lines(facts: RunningStatus) -> Iterator[str]:
+    if (tor := facts["tor"]) is not None:
+        reason = f": {tor['reason']}" if tor["reason"] else ""
+        yield f"tor        {tor['state']}, version {tor['version'] or 'unknown'}{reason}"
+    for address in facts["addresses"]:
+        yield f"address    {address}"
+    if (rpc := facts.get("rpc")) is not None:
+        yield f"rpc        {rpc['address']}{' and ' + rpc['onion'] + ':8545' if rpc['onion'] else ''}"
+    if (web := facts.get("web")) is not None:
+        yield f"web UI     {web['address']}{' and http://' + web['onion'] + '/' if web['onion'] else ''}"
+
+
+def _failure_lines(facts: RunningStatus) -> Iterator[str]:
+    if failures := facts.get("failures"):
+        parts = ", ".join(f"{part} {count}" for part, count in failures.items())
+        yield f"failed     {parts}: restarted each time; see `part.failed` or `request.failed` in the node's log"
+
+
+def _chain(chain: ChainStatus, when: EpochFormatter = epoch_number) -> Iterator[str]:
+    yield (
+        f"chain      slot {chain['slot']}, head {chain['head'][:8]} of slot {chain['head_slot']}, "
+        f"height {chain['height']}"
+    )
+    yield f"           final up to {when(chain['final_hour'])}, justified up to {when(chain['justified_hour'])}"
+    yield f"           era {chain['era']}: {chain['registered']} registered, {chain['voters']} voting"
+    yield f"leader     {chain['leader'][:8]} of slot {chain['next_slot']}: {chain['why']}"
+    silent = chain.get("silent_until_hour")  # a daemon that was started before an update does not report this
+    if silent:
+        yield f"           not signing before {when(silent)}: it first checks that its keys are not in use elsewhere"
+    elif silent == 0:
+        yield (
+            "           not signing: its keys have signed on this chain before, "
+            "and it has not reached a peer with the chain"
+        )
+    if chain["hours_behind"]:
+        yield (
+            f"           catching up on {format_count(chain['hours_behind'], 'epoch')} (hours on mainnet) without "
+            "blocks: "
+            "nothing is validated or signed until then"
+        )
+    yield f"clock      {describe_clock(chain)}"
+
+
+def _stopped_lines(facts: StoppedStatus) -> Iterator[str]:
+    yield f"node       {facts['reason']}"
+    yield f"network    {facts['network'] or NO_NETWORK}"
+    yield from _replica_lines(facts)
+    yield from _sessions(facts)
+    yield from _attention_lines(facts)
+
+
+def _disk_lines(facts: NodeStatus) -> Iterator[str]:
+    if facts["disk_free"] < LOW_BYTES:
+        taken = "" if facts["replica_room"] or not facts["replica_bytes_most"] else "; no more replicas are accepted"
+        yield (
+            f"disk       {size(facts['disk_free'])} free{taken}: free some space, "
+            "or remove sessions with `lucid-node delete`"
+        )
+
+
+def _replica_lines(facts: NodeStatus) -> Iterator[str]:
+    room = f" of {size(facts['replica_bytes_most'])}" if facts["replica_bytes_most"] else ""
+    replicas = format_count(facts["replicas_held"], "replica")
+    yield f"storing    {replicas} for others, {size(facts['replica_bytes'])}{room}"
+    yield from _disk_lines(facts)
+    if not facts["running"]:
+        return
+    if facts.get("leaving"):
+        may = (
+            "it no longer stores anything for others, and can be switched off"
+            if not facts["replicas_held"]
+            else "do not switch it off yet"
+        )
+        yield f"leave      this node is leaving the network; {may}: `lucid-node leave` shows details, --stay cancels"
+    if facts.get("replicas_leaving"):
+        yield (
+            f"deleting   {format_count(facts['replicas_leaving'], 'replica')} of deleted sessions still on storage "
+            "nodes "
+            "that have not been reached"
+        )
+
+
+def _sessions(facts: NodeStatus) -> Iterator[str]:
+    missing = f", {facts['sessions_missing']} not restored yet" if facts["sessions_missing"] else ""
+    yield f"sessions   {facts['sessions']}, {facts['sessions_replicated']} of them replicated{missing}"
+    wanted = facts.get("copies_wanted", REPLICAS)  # a daemon that was started before an update does not report it
+    if wanted < REPLICAS:
+        yield (
+            f"copies     {wanted} of each session, one on each other member that offers disk space; "
+            f"up to {REPLICAS} as more members join"
+        )
+    if facts["replicas_owed"]:
+        yield (
+            f"pending    {format_count(facts['replicas_owed'], 'replica')} of "
+            f"{format_count(facts['chunks_owed'], 'chunk')} "
+            "waiting for storage nodes"
+        )
+    for row in facts["newest"]:
+        yield f"  {row['session'][:12]}  {format_time(row['started'])}  {row['state']:<10}  {safety(row)}"
+
+
+def _index(facts: RunningStatus) -> Iterator[str]:
+    """Describe the session index's replication.
+
+    Warn if too few storage nodes run a version that can list the index's pages for a restore.
+    """
+    index: IndexSummary | None = facts.get("index")
+    if index is None:  # a daemon that was started before an update
+        return
+    if index["pages"]:
+        yield (
+            f"index      {format_count(index['pages'], 'page')} ({size(index['bytes'])}), "
+            f"{index['copies']} of {index['copies_wanted']} copies"
+        )
+    current = facts["holders_current"]
+    outdated = facts["holders_outdated"]
+    if outdated and (current < index["copies_wanted"] or index["durable_copies"] < index["copies"]):
+        yield (
+            f"upgrade    {outdated} of {format_count(current + outdated, 'other storage node')} run an older version "
+            "of "
+            "Lucid: ask their operators to upgrade. Such a node stores at most 10 GB of yours, refuses to repair "
+            "old chunks after the network has grown, and cannot help a restore once your node has been offline "
+            "for 390 days"
+        )
+
+
+def safety(row: SessionRow) -> str:
+    """Summarise how well a session is replicated."""
+    if row["state"] == "deleted":
+        return "its records are kept"
+    gone = f", {row['missing']} not on this disk" if row["missing"] else ""
+    if not row["chunks"]:
+        return "no chunks"
+    # A restore finds a session's chunks through its records, which are replicated after it is sealed.
+    pending = (
+        "; its records are not replicated yet" if row["copies"] == row["copies_wanted"] and not row["filed"] else ""
+    )
+    return f"{row['copies']} of {row['copies_wanted']} copies, {format_count(row['chunks'], 'chunk')}{gone}{pending}"
+
+
+def _disk_usage_lines(facts: StoredStatus) -> Iterator[str]:
+    """Describe the disk usage of the record store and the chain, which grow over the years."""
+    first = facts.get("chain_first") or 1
+    free = facts["store_free"]
+    chain = facts["chain_bytes"]
+    if should_compact(facts["store_bytes"], free):
+        yield (
+            f"files      {size(free)} of the record store's {size(facts['store_bytes'])} are unused and will be "
+            "reclaimed when the node starts"
+        )
+    if chain:
+        since = "complete" if first == 1 else f"from block {first:,}"
+        yield f"files      chain {size(chain)} ({since}), record store {size(facts['store_bytes'])}"
+
+
+def _attention_lines(facts: NodeStatus) -> Iterator[str]:
+    yield from _disk_usage_lines(facts)
+    if facts["alerts"]:
+        yield f"alerts     {', '.join(facts['alerts'])}: `lucid-node alerts` shows details"
+    if facts["records_behind"] and not facts["running"]:
+        yield "records    the store is out of date: run `lucid-node recover`"
+    if facts["keys_missing"]:
+        yield f"keys       {KEYS_MISSING}"
+    if facts["unknown_files"]:
+        files = f"{format_count(facts['unknown_files'], 'sealed file')} ({size(facts['unknown_bytes'])})"
+        yield f"unknown    {files} kept without a record: `lucid-node recover` shows details"
+    if (backup := facts["backup"]) is not None:
+        made = f"{format_time(backup['made'])} at {backup['place']}" if backup["made"] else "none yet"
+        failed = f"; the last attempt failed: {backup['trouble']}" if backup["trouble"] else ""
+        yield f"backup     {backup['late'] or made + failed}"
+    if facts["retention_due"]:
+        yield (
+            f"retention  {format_count(facts['retention_due'], 'session')} will be deleted within a day: "
+            "`lucid-node hold SESSION` keeps one"
+        )
+    for stopped in facts["payout_problems"]:
+        yield f"payouts    period {stopped['month']}: {stopped['problem']}"
+    for month in facts["payouts_unattested"]:
+        yield f"payouts    period {month} is waiting for KYC attestation: `lucid-node payout attest --approved FILE`"
+    for month in facts["payouts_unsigned"]:
+        yield f"payouts    period {month} is waiting for a signature: review and sign with `lucid-node payout sign`"
+
+
+def define_status(parser: CommandParser) -> None:
+    """Define `lucid-node status`."""
+    parser.describe(
+        status,
+        "If the node is not running, shows the state on disk and exits with 3.",
+        examples=["lucid-node status", "lucid-node status --json"],
+    )

@@ -1,0 +1,157 @@
+"""The `devnet` command: several real daemons on this machine with a live view, and two demonstrations."""
+
+import argparse
+import signal
+from contextlib import ExitStack
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final
+
+import trio
+
+from consensus.replicas.placement import REPLICAS
+from node.commands.options import CommandParser
+from node.console import Console, shell_word
+from node.exits import DONE, CommandError, UnavailableError, UsageError
+from node.home.data_directory import Home
+from node.network_spec.network_file import Carrier
+from node.testbed.club import club
+from node.testbed.devnet import POLL_S, Devnet, devnet
+from node.testbed.loss_drill import drill
+from pipeline.session import cause
+
+NODES: Final = 5
+
+
+def run(args: argparse.Namespace, _home: Home, console: Console) -> int:
+    """Run a local test network until it is interrupted or the demonstration ends."""
+    with ExitStack() as until:
+        if args.dir is None:
+            folder = Path(until.enter_context(TemporaryDirectory(prefix="devnet-")))
+        else:
+            folder = Path(args.dir).absolute()
+        try:
+            return trio.run(_run_club if args.club else _run, args, folder, console)
+        except* (CommandError, OSError) as group:
+            failure = cause(group)
+    if isinstance(failure, CommandError):
+        raise failure
+    raise UnavailableError(str(failure)) from failure
+
+
+async def _run(args: argparse.Namespace, folder: Path, console: Console) -> int:
+    nodes = NODES if args.nodes is None else args.nodes
+    if args.drill and nodes <= REPLICAS:
+        raise UsageError(
+            f"--drill needs at least {REPLICAS + 1} nodes: one that loses its disk, "
+            f"and {REPLICAS} that store its recording"
+        )
+    is_unfinished = args.once or args.drill  # otherwise a signal is the normal way to end
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(_stop, nursery.cancel_scope)
+        console.say(f"Starting {nodes} nodes over {args.transport} in {folder} …")
+        async with devnet(folder, nodes, Carrier[args.transport.upper()]) as net:
+            await _watch(net, console, once=args.once or args.drill)
+            if args.drill:
+                with TemporaryDirectory(prefix="drill-") as place:
+                    reported = await drill(net, Path(place), console)
+                console.result({**net.facts(), **reported})
+            elif args.once:
+                console.result(net.facts())
+            is_unfinished = False
+        nursery.cancel_scope.cancel()
+    return _finish(console, is_unfinished=is_unfinished)
+
+
+async def _run_club(args: argparse.Namespace, folder: Path, console: Console) -> int:
+    if args.drill or args.nodes is not None:
+        raise UsageError("--club starts its own four nodes: leave out --nodes and --drill")
+    is_unfinished = True
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(_stop, nursery.cancel_scope)
+        console.say(f"Starting a club of three over {args.transport} in {folder}. This takes about ten minutes …")
+        async with club(folder, Carrier[args.transport.upper()], console) as (net, results):
+            is_unfinished = False
+            await net.refresh()
+            console.result({**net.facts(), **results})
+            if not args.once:
+                _advise(net, console)
+                await _watch(net, console, once=False, reported=True)
+        nursery.cancel_scope.cancel()
+    return _finish(console, is_unfinished=is_unfinished)
+
+
+def _finish(console: Console, *, is_unfinished: bool) -> int:
+    console.say("All nodes are stopped.")
+    if is_unfinished:
+        raise UnavailableError("interrupted")
+    return DONE
+
+
+async def _watch(net: Devnet, console: Console, *, once: bool, reported: bool = False) -> None:
+    drawn = 0
+    while True:
+        await net.refresh()
+        if console.is_live:
+            drawn = console.redraw(net.screen(), drawn)
+        if net.connected_s is not None and not reported:
+            reported = True
+            if once or not console.is_live:
+                console.say(f"All {len(net.nodes)} nodes are connected after {net.connected_s:.1f} s.")
+            if once:
+                return
+            if not console.is_live:
+                _advise(net, console)
+            console.result(net.facts())
+        await trio.sleep(POLL_S)
+
+
+def _advise(net: Devnet, console: Console) -> None:
+    home = net.nodes[1].home.path
+    console.say("Try:")
+    console.say(f"  lucid-node record --home {shell_word(home)} --input FILE")
+    console.say(f"  lucid-node status --home {shell_word(home)}")
+    console.say("Press Ctrl-C to stop all nodes.")
+
+
+async def _stop(scope: trio.CancelScope) -> None:
+    with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
+        async for _ in signals:
+            scope.cancel()
+            return
+
+
+def define_devnet(parser: CommandParser) -> None:
+    """Define `lucid-node devnet`."""
+    parser.describe(
+        run,
+        "Starts several real daemons on this machine and runs until you press Ctrl-C.",
+        examples=["lucid-node devnet --nodes 3 --transport loopback"],
+    )
+    parser.add_argument("--nodes", metavar="N", type=int, help=f"the number of nodes, 2 to 50 (default: {NODES})")
+    parser.add_argument(
+        "--transport",
+        choices=("tor", "loopback"),
+        default="tor",
+        help="connect the nodes through a private Tor network or directly (default: tor)",
+    )
+    parser.add_argument(
+        "--dir",
+        metavar="DIR",
+        help="keep the data directories here, and reuse existing ones (default: a temporary directory)",
+    )
+    parser.add_argument(
+        "--once", action="store_true", help="stop as soon as all nodes are connected, or when --club has finished"
+    )
+    parser.add_argument(
+        "--club",
+        action="store_true",
+        help="demonstrate a network of three that loses its founder, keeps finalising and admits a fourth member",
+    )
+    parser.add_argument(
+        "--drill",
+        action="store_true",
+        help=(
+            "demonstrate recovery: record on one node, erase its disk, restore the recording from the others, and stop"
+        ),
+    )

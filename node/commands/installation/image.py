@@ -1,0 +1,201 @@
+"""The `image` commands: first-boot files for a Raspberry Pi, and an OCI container image."""
+
+import argparse
+import re
+import tempfile
+import zoneinfo
+from pathlib import Path
+from typing import Final
+
+import consensus
+from node import value_parsers
+from node.appliance.cloud_init import SSID_BYTES_MAX, Seed, derive_wifi_key, write_seed
+from node.appliance.oci import image
+from node.commands.options import CommandParser
+from node.console import Console, size
+from node.exits import DONE, UsageError
+from node.files.input_files import read_input
+from node.files.output_files import output
+from node.home.data_directory import Home
+from node.network_spec.membership import load
+from node.updates import debian
+from node.value_parsers import decode_text, line
+from node.wallet.passphrases import read_other_passphrase
+
+FILE_BYTES_MAX: Final = 1 << 20
+UBUNTU_PYTHON: Final = "3.12"
+OCI_PYTHON: Final = "3.11"
+"""The Python version of Debian 12."""
+_KEY: Final = re.compile(r"(?:ssh|ecdsa|sk)-[\w@.-]+ [A-Za-z0-9+/]+=*( .*)?")
+
+
+def seed(args: argparse.Namespace, _home: Home, console: Console) -> int:
+    """Write the files that set up a node on a Raspberry Pi's first boot."""
+    load(Path(args.network))  # report an invalid network file now, because the Pi may have no screen
+    about = debian.control_fields(args.package)
+    wifi = _wifi(args.wifi) if args.wifi is not None else None
+    if bool(args.releases) != bool(args.root):
+        raise UsageError(
+            "--releases and --root must be used together: they name the repository and its trusted signing keys"
+        )
+    made = Seed(
+        package=f"lucid-node_{about['Architecture']}.deb",  # a fixed name, so that a later seed replaces it
+        network=read_input(args.network, FILE_BYTES_MAX, "network file"),
+        name=_host_name(args.name),
+        quota_gb=args.quota_gb,
+        time_zone=_time_zone(args.time_zone) if args.time_zone else None,
+        keys=tuple(key for file in args.ssh_key for key in _keys(file)),
+        wifi=wifi,
+        wifi_key=derive_wifi_key(
+            wifi,
+            read_other_passphrase(args.wifi_passphrase_file, f"the Wi-Fi network {wifi}", "--wifi-passphrase-file"),
+        )
+        if wifi
+        else None,
+        country=_country(args.country) if args.country else None,
+        releases=args.releases,
+        root=read_input(args.root, FILE_BYTES_MAX, "root.json") if args.root else b"",
+    )
+    place = Path(args.place)
+    write_seed(made, Path(args.package), place)
+    console.say(f"Wrote the files for a Raspberry Pi with Ubuntu Server to {place}: version {about['Version']}.")
+    if f"+py{UBUNTU_PYTHON}" not in about["Version"] or about["Architecture"] != "arm64":
+        console.warn(
+            f"this package ({about['Architecture']}, {about['Version']}) does not match Ubuntu Server 24.04 on a "
+            f"Raspberry Pi: use lucid-node_…+py{UBUNTU_PYTHON}_arm64.deb"
+        )
+    if not made.keys:
+        console.warn("nobody will be able to log in to that machine: add a public key with --ssh-key")
+    console.say("Insert the card, power the Pi on, and wait about 15 minutes. An attached screen shows the progress.")
+    console.say(
+        "It then writes its recovery kit, the keys and their passphrase, to the card. The node starts once you have"
+    )
+    console.say("  1. moved the directory lucid-recovery-… from the card to another computer, and")
+    console.say("  2. copied the file lucid-receipt-….txt from that directory back to the card.")
+    console.result({"place": str(place), "files": [*made.files(), made.package], "version": about["Version"]})
+    return DONE
+
+
+def oci(args: argparse.Namespace, _home: Home, console: Console) -> int:
+    """Build an OCI image archive from Debian packages."""
+    with output(args.out, mode=0o644) as out, tempfile.TemporaryDirectory(prefix="oci-") as folder:
+        packages = [Path(file) for file in args.package or ()]
+        if not packages:
+            checkout = Path(consensus.__file__ or "").parent.parent
+            console.say("Building the Debian packages …")
+            packages = [
+                debian.built(checkout, OCI_PYTHON, architecture, Path(folder)) for architecture in debian.ARCHITECTURES
+            ]
+        found = {debian.control_fields(str(file))["Architecture"]: file for file in packages}
+        console.say(f"Building the image for {' and '.join(sorted(found))} …")
+        digest = image(found, OCI_PYTHON, out)
+    console.say(f"Wrote {args.out}, {size(Path(args.out).stat().st_size)}: {digest}")
+    console.result({"out": args.out, "digest": digest, "architectures": sorted(found)})
+    return DONE
+
+
+def _wifi(text: str) -> str:
+    name = line(text)
+    if not name or not name.isprintable() or len(name.encode()) > SSID_BYTES_MAX:
+        raise UsageError(f"{text!r} is not a valid Wi-Fi name: it must have 1 to {SSID_BYTES_MAX} bytes")
+    return name
+
+
+def _country(text: str) -> str:
+    if not re.fullmatch("[A-Za-z]{2}", found := line(text)):
+        raise UsageError(f"{text!r} is not a country code: write two letters, such as DE or US")
+    return found.upper()
+
+
+def _time_zone(text: str) -> str:
+    wanted = "_".join(line(text).split()).lower()
+    for name in zoneinfo.available_timezones():
+        if name.lower() == wanted:
+            return name
+    raise UsageError(
+        f"{text!r} is not a time zone: write one such as Europe/Berlin (`timedatectl list-timezones` lists them)"
+    )
+
+
+def _host_name(text: str) -> str:
+    if not re.fullmatch("[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?", found := line(text).lower()):
+        raise UsageError(f"{text!r} is not a valid host name: use letters a to z, digits and hyphens")
+    return found
+
+
+def _keys(name: str) -> list[str]:
+    """Return the public SSH keys in a file, even if an editor changed its encoding."""
+    try:
+        rows = [line(row) for row in decode_text(read_input(name, FILE_BYTES_MAX, "SSH key")).splitlines()]
+    except ValueError as error:
+        raise UsageError(f"{name} is not an SSH key: {error}") from error
+    if any("PRIVATE KEY" in row for row in rows):
+        raise UsageError(f"{name} is a private key, which must stay with you: use {name}.pub")
+    found = [row for row in rows if row and not row.startswith("#")]
+    if not found or not all(_KEY.fullmatch(row) for row in found):
+        raise UsageError(f"{name} contains no public SSH key: `ssh-keygen` creates one in ~/.ssh/id_ed25519.pub")
+    return found
+
+
+def define_image(parser: CommandParser) -> None:
+    """Define `lucid-node image`."""
+    parser.add_command("seed", "write the files that turn a Raspberry Pi into a node on first boot", _define_seed)
+    parser.add_command("oci", "build a container image as an OCI archive (for maintainers)", _define_oci)
+
+
+def _define_seed(parser: CommandParser) -> None:
+    parser.describe(
+        seed,
+        "The card must already contain Ubuntu Server.",
+        examples=["lucid-node image seed /media/system-boot --network club.network --package lucid-node_arm64.deb"],
+    )
+    parser.add_argument(
+        "place", metavar="FILE", help="the card's mounted boot partition, a card image, or a new directory"
+    )
+    parser.add_argument("--network", metavar="FILE", required=True, help="the file of the network to join")
+    parser.add_argument(
+        "--package", metavar="FILE", required=True, help="the lucid-node Debian package for that machine"
+    )
+    parser.add_argument("--wifi", metavar="NAME", help="the Wi-Fi network name (SSID); not needed with Ethernet")
+    parser.add_argument(
+        "--wifi-passphrase-file",
+        metavar="FILE",
+        help="read the Wi-Fi passphrase from the first line of this file (default: prompt)",
+    )
+    parser.add_argument("--country", metavar="CC", help="the two-letter country code for Wi-Fi, such as DE")
+    parser.add_argument(
+        "--quota-gb",
+        metavar="N",
+        type=value_parsers.quota,
+        help="gigabytes of disk for your own chunks, and the same amount for other nodes'",
+    )
+    parser.add_argument("--time-zone", metavar="ZONE", help="the time zone, such as Europe/Berlin (default: UTC)")
+    parser.add_argument(
+        "--ssh-key",
+        metavar="FILE",
+        action="append",
+        default=[],
+        help="a public SSH key that may log in; can be repeated (default: no logins)",
+    )
+    parser.add_argument("--name", metavar="NAME", default="lucid", help="the host name (default: lucid)")
+    parser.add_argument(
+        "--releases", metavar="URL", help="the release repository for automatic updates: http://ADDRESS.onion"
+    )
+    parser.add_argument(
+        "--root", metavar="FILE", help="with --releases: the root.json that lists the trusted signing keys"
+    )
+
+
+def _define_oci(parser: CommandParser) -> None:
+    parser.describe(
+        oci,
+        "The image contains no shell. podman and docker can load the archive.",
+        examples=["lucid-node image oci lucid-node.tar"],
+    )
+    parser.add_argument("out", metavar="FILE", help="the archive to write")
+    parser.add_argument(
+        "--package",
+        metavar="FILE",
+        action="append",
+        help="a Debian package for Python 3.11; can be repeated (default: build the packages from this checkout)",
+    )

@@ -1,0 +1,1 @@
+"""The commands that list, verify, export and delete sessions."""

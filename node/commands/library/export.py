@@ -1,0 +1,167 @@
+"""The `export` command: write a session as a proof bundle that a third party can verify and, optionally, play."""
+
+import argparse
+from pathlib import Path
+
+from node import value_parsers
+from node.commands.library.bundle_files import progress_lines, warn_if_misnamed
+from node.commands.options import SESSION_HELP, CommandParser
+from node.console import Console, shell_word, size
+from node.exits import DONE
+from node.home.data_directory import Home
+from node.proofs.export import ExportRequest, ExportResult, export, is_page_name
+from node.sessions.export.proof_page import EMBEDDED_BYTES_MAX
+
+
+def run_export(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Write a session's proof bundle, and a verification page if requested."""
+    request = ExportRequest(
+        args.session,
+        args.out,
+        with_chunks=args.with_chunks,
+        anchored=args.anchored,
+        from_genesis=args.from_genesis,
+        page="embedded" if args.in_page else "beside" if args.page else None,
+        may_split=console.is_interactive,  # a script expects one file, and would send a page without its bundle
+        playable=args.playable,
+        playable_passphrase_file=args.playable_passphrase_file,
+        recipients=tuple(args.to or ()),
+        passphrase_file=args.passphrase_file,
+    )
+    with progress_lines(console) as progress:
+        result = export(home, request, progress=progress)
+    _print_files(request, result, console)
+    _print_contents(result, console)
+    _print_next_steps(request, result, home, console)
+    console.result(
+        {
+            "session": result.session,
+            "out": args.out,
+            "page": result.page,
+            "bundle": result.bundle,
+            "bytes": result.size,
+            "with_chunks": result.with_chunks,
+            "anchored": result.anchored,
+            "first_voters": result.first_voters,
+            "timestamped": result.timestamped,
+            "root": result.root,
+            "playable": request.is_playable,
+            "recipients": [*request.recipients],
+        }
+    )
+    return DONE
+
+
+def _print_files(request: ExportRequest, result: ExportResult, console: Console) -> None:
+    for damage in result.warnings.damage:
+        console.warn(f"the manifest records damage, which `verify` will report: {damage}")
+    for warning in result.warnings.timestamps:
+        console.warn(warning)
+    if request.page != "embedded":
+        advice = "export it with --in-page to get a web page" if is_page_name(result.bundle) else ""
+        warn_if_misnamed(console, result.bundle, "a tar archive", advice)
+    what = "with its chunks" if result.with_chunks else "without its chunks (--with-chunks adds them)"
+    if result.deleted:
+        what = "with the record of its deletion"
+    console.say(f"Exported session {result.session.hex()} {what}: {result.bundle}, {size(result.size)}.")
+    if request.page == "embedded" and result.page != result.bundle:
+        console.warn(
+            f"the bundle is larger than {size(EMBEDDED_BYTES_MAX)}, the most that a page can contain, "
+            f"so two files were written: send both {result.page} and {result.bundle}"
+        )
+
+
+def _print_contents(result: ExportResult, console: Console) -> None:
+    warnings = result.warnings
+    console.say("The bundle includes its anchors." if result.anchored else f"It has no anchors: {warnings.no_anchors}.")
+    if warnings.not_final is not None:
+        console.warn(
+            "warning: the session's close is not final yet, so this bundle fails `--require final`: "
+            + warnings.not_final
+        )
+    if result.first_voters is not None:
+        console.say(
+            "To stay small, its proof starts at recent voters. The auditor also needs a recent file from "
+            "`lucid-node checkpoint save`, which serves for all your bundles. --from-genesis includes the whole proof."
+        )
+    if result.timestamped:
+        console.say("The bundle includes its timestamps.")
+    if result.has_policy:
+        console.say("The bundle includes the guest policy; `verify` shows what it allowed.")
+
+
+def _print_next_steps(request: ExportRequest, result: ExportResult, home: Home, console: Console) -> None:
+    bundle, page = result.bundle, result.page
+    if page == bundle:
+        console.say("The page verifies itself offline in any browser, and can save its bundle as proof.tar.")
+    if result.anchored:
+        console.say(f"To verify it: lucid-node verify {shell_word(bundle)} --network {shell_word(home.network)}")
+        console.say("An auditor needs a copy of that network file to check the anchors.")
+    else:
+        console.say(f"To verify it: lucid-node verify {shell_word(bundle)}")
+    if page is not None and page != bundle:
+        console.say(f"Or open {page} in a browser and choose {Path(bundle).name} there. The page works offline.")
+    if request.is_playable:
+        keys = " or ".join(request.recipients)
+        who = f"The owner of {keys}" if keys else "Anyone with the bundle and its passphrase"
+        console.say(f"{who} can watch this session and read its audit trail, but cannot decrypt any other session:")
+        console.say(f"  lucid-node extract {shell_word(bundle)} --out video.mp4")
+        if page is not None and not keys:
+            console.say("The page plays it too. Send the passphrase by another channel than the file.")
+
+
+def define_export(parser: CommandParser) -> None:
+    """Define `lucid-node export`."""
+    parser.describe(
+        run_export,
+        "A bundle cannot be played unless you use `--playable` or `--to`. The auditor then runs `lucid-node extract "
+        "BUNDLE --out FILE`, and can decrypt this session only. For `--to`, "
+        "the auditor gets the key from `lucid-node keys show`.",
+        "`--page` also writes FILE.html for auditors without Lucid. They open it in any browser and drop the bundle "
+        "on it, with the network file if they have one. It makes the same checks as `verify`, except that it cannot "
+        "read a checkpoint file, and it loads and sends nothing. Get the page from a source that you trust: "
+        "anyone who sends a forged bundle can send a forged page with it.",
+        "`--in-page` writes one HTML file that contains the bundle, verifies it when opened, and can save it for "
+        "checking by other means. A bundle of more than 50 MB is written beside the page instead, with the extension "
+        ".tar; in a script it is refused, so use `--page` there. "
+        "With `--playable`, either page plays the recording and its audit trail once the passphrase is entered.",
+        examples=[
+            "lucid-node export last --with-chunks --page --out proof.tar",
+            "lucid-node export last --in-page --out proof.html",
+            "lucid-node export last --in-page --playable --out review.html",
+            "lucid-node export last --playable --out review.tar",
+        ],
+    )
+    parser.add_argument("session", metavar="SESSION", help=SESSION_HELP)
+    parser.add_argument("--out", metavar="FILE", required=True, help="the file to write")
+    parser.add_argument("--with-chunks", action="store_true", help="include the sealed chunks")
+    parser.add_argument(
+        "--anchored",
+        action="store_true",
+        help="exit with 3 unless the anchor of the session's start is final and can be included",
+    )
+    parser.add_argument(
+        "--from-genesis",
+        action="store_true",
+        help="include every change of voters, even if they exceed 4 MiB, so that the network file suffices to verify",
+    )
+    page = parser.add_mutually_exclusive_group()
+    page.add_argument("--page", action="store_true", help="also write a web page that verifies the bundle offline")
+    page.add_argument(
+        "--in-page", action="store_true", help="write a web page that contains the bundle and verifies it"
+    )
+    parser.add_argument(
+        "--playable",
+        action="store_true",
+        help="include the chunks and the session key, encrypted with a separate passphrase",
+    )
+    parser.add_argument(
+        "--playable-passphrase-file", metavar="FILE", help="read that passphrase from the first line of this file"
+    )
+    parser.add_argument(
+        "--to",
+        metavar="KEY",
+        type=value_parsers.signer,
+        action="append",
+        help="encrypt the session key to this auditor's identity instead of a passphrase; can be repeated",
+    )

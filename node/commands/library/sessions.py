@@ -1,0 +1,246 @@
+"""The `sessions` command: list local sessions and those of paired devices, with their annotations.
+
+Annotations are encrypted on disk. A running daemon supplies them; otherwise they are decrypted if a passphrase file is
+available. The command never prompts, because listing sessions needs no keys. The legal hold flag is not encrypted.
+"""
+
+import argparse
+from collections.abc import Iterator
+from functools import partial
+from itertools import chain
+from typing import TYPE_CHECKING, Final
+
+from consensus.ids import Millis
+from node import value_parsers
+from node.commands.options import CommandParser
+from node.console import Console, format_count, format_time, size
+from node.control.client import NoDaemonError, ask
+from node.exits import DONE, UnavailableError, UsageError
+from node.home.data_directory import Home, passphrase_file
+from node.sessions.calls import (
+    CHAIN_SESSIONS,
+    ChainSessionsArguments,
+    ChainStorage,
+    SessionAnchors,
+    SessionHoldRelease,
+)
+from node.sessions.listing import STATES, ListedSession, Selection, fold_text, list_sessions
+from node.sessions.local import LocalSessions
+
+if TYPE_CHECKING:
+    from node.wallet.vault import Secrets
+
+PAGE: Final = 20
+"""The default number of sessions shown on a terminal."""
+
+
+def run_sessions(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """List the sessions that match the filters."""
+    home.check()
+    if args.chain:
+        return _list_chain(args, home, console)
+    wanted = _selection(args, is_live=console.is_live)
+    unlock = partial(_keys_without_prompt, home, args.passphrase_file)
+    rows, more, annotated, has_local = list_sessions(LocalSessions.of(home), wanted, unlock)
+    if rows:
+        console.say(f"{'session':<14}{'started':<25}{'state':<11}{'chunks':>7}{'copies':>7}{'sealed':>12}  chain")
+    if not console.as_json:
+        for line in chain.from_iterable(map(_lines, rows)):
+            console.say(line)
+    if not rows:
+        console.say(
+            "No sessions yet: `lucid-node record` creates one."
+            if not has_local
+            else "No session matches: `lucid-node sessions` lists all."
+        )
+    if more:
+        console.say(f"Showing the newest {len(rows)}. Use --all for the rest, or filters such as --since and --label.")
+    if not annotated:
+        console.say("Labels and notes are encrypted: use --passphrase-file FILE or start the node to show them.")
+    console.result({"sessions": rows, "more": more, "annotations_shown": annotated})
+    return DONE
+
+
+def _selection(args: argparse.Namespace, *, is_live: bool) -> Selection:
+    """Build the selection from the options, limited to one page on a terminal. Raise UsageError if they conflict."""
+    if args.last is not None and args.all:
+        raise UsageError("--all and --last N cannot be combined: use one of them")
+    spans = [span for span in (args.on, (args.since, args.until)) if span is not None]
+    ends = [end for _, end in spans if end is not None]
+    return Selection(
+        begin=max(begin or 0 for begin, _ in spans),
+        end=min(ends, default=None),
+        longer_s=args.longer_than,
+        shorter_s=args.shorter_than,
+        label=fold_text(args.label or ""),
+        search=fold_text(args.search or ""),
+        states=frozenset(args.state or ()),
+        held=args.held,
+        last=PAGE if args.last is None and is_live and not args.all else args.last,
+    )
+
+
+def _keys_without_prompt(home: Home, option: str | None) -> "Secrets | None":
+    from node.wallet.passphrases import open_data, vault_bytes
+    from node.wallet.vault import needs_passphrase
+
+    data = vault_bytes(home)
+    if needs_passphrase(data) and passphrase_file(option) is None:
+        return None
+    return open_data(data, option, str(home.vault))
+
+
+def _on_chain(chain: SessionAnchors | None) -> str:
+    """Format a session's state on the chain and its block numbers."""
+    if chain is None:
+        return ""
+    closed = chain["closed"]
+    blocks = [chain["opened"]["block"], chain["last_head_block"], None if closed is None else closed["block"]]
+    return f"{chain['state']} {'–'.join(str(block) for block in blocks if block is not None)}".rstrip()
+
+
+def _list_chain(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """List the sessions that any node opened on the chain."""
+    try:
+        answer = ask(home.path, CHAIN_SESSIONS, ChainSessionsArguments(hours=args.hours))
+    except NoDaemonError as error:
+        raise UnavailableError(f"{error}: --chain requires a running node") from error
+    rows = answer["sessions"]
+    if rows:
+        console.say(f"{'session':<14}{'owner account':<17}{'state':<11}{'opened':<34}{'last seen':<34}closed")
+    for row in rows:
+        places = [
+            _format_block(row["opened_block"], row["opened"]),
+            _format_block(row["seen_block"], row["seen"]),
+            _format_block(row["closed_block"], row["closed"]),
+        ]
+        owner = f"0x{row['owner'][:12]}"
+        console.say(f"{row['session'][:12]:<14}{owner:<17}{row['state']:<11}{places[0]:<34}{places[1]:<34}{places[2]}")
+        if row["storage"] is not None:
+            console.say(f"  {_format_storage(row['storage'])}")
+    if rows:
+        console.say("An owner's account is not its node ID: `lucid-node status` shows both for this node.")
+    else:
+        console.say(f"No session was opened on the chain in the last {args.hours} epochs (hours on mainnet).")
+    console.result(answer)
+    return DONE
+
+
+def _format_block(block: int | None, time_ms: int | None) -> str:
+    return "–" if block is None or time_ms is None else f"{block} ({format_time(Millis(time_ms))})"
+
+
+def _format_storage(storage: ChainStorage) -> str:
+    """Format the chain's storage record of a session."""
+    parts = [
+        f"{storage['held']} of {format_count(storage['chunks'], 'chunk')} on three storage nodes",
+        "storage challenge passed" if storage["shown"] else "no storage challenge passed yet",
+    ]
+    if storage["paid_slot"] is not None:
+        parts.append(f"reward calculated in slot {storage['paid_slot']}")
+    return ", ".join(parts)
+
+
+def _lines(row: ListedSession) -> Iterator[str]:
+    """Yield a session's table row, followed by its annotations."""
+    started = "" if row["started"] is None else format_time(row["started"])
+    figures = ""
+    if row["chunks"] is not None:
+        figures = f"{row['chunks']:>7}{row['copies']:>5}/{row['copies_wanted']}{size(row['bytes_out'] or 0):>12}"
+    yield (
+        f"{row['session'][:12]:<14}{started:<25}{row.get('recorder') or row['state']:<11}{figures:<26}  "
+        f"{_on_chain(row['chain'])}"
+    ).rstrip()
+    if (gone := row["deletion"]) is not None:
+        why = f": {gone['reason']}" if gone["reason"] else ""
+        yield f"  deleted at {format_time(gone['at'])} by its {gone['cause']}{why}"
+    if row["missing"]:
+        yield f"  {row['missing']} of {format_count(row['chunks'] or 0, 'chunk')} not on this disk"
+    if row["owed"] and row["copies"]:
+        yield f"  {format_count(row['owed'], 'replica is', 'replicas are')} waiting for storage nodes"
+    yield from _annotation_lines(row)
+
+
+def _annotation_lines(row: ListedSession) -> Iterator[str]:
+    if row["label"]:
+        yield f"  label {row['label']}"
+    reasons = [hold["reason"] for hold in row["holds"] or () if hold["reason"]]
+    if row["legal_hold"]:
+        yield "  ON HOLD" + (f" ({'; '.join(reasons)})" if reasons else "")
+    for hold in row["released_holds"] or ():
+        yield f"  {_format_released_hold(hold)}"
+    for note in row["notes"] or ():
+        yield f"  note  {format_time(Millis(note['at']))}  {note['text']}"
+
+
+def _format_released_hold(hold: SessionHoldRelease) -> str:
+    """Say who released a hold, when and why."""
+    whose = f" ({hold['reason']})" if hold["reason"] else ""
+    by = f" by {hold['released_by']}" if hold["released_by"] else ""
+    why = f": {hold['release_reason']}" if hold["release_reason"] else ""
+    return f"hold{whose} released at {format_time(hold['released_at'])}{by}{why}"
+
+
+def define_sessions(parser: CommandParser) -> None:
+    """Define `lucid-node sessions`."""
+    parser.describe(
+        run_sessions,
+        "Shows each session's state, its number of replicas and its state on the chain. A terminal shows the newest "
+        "20 sessions; a pipe and `--json` get all of them. A session must match every filter that you give. "
+        "Dates are in UTC.",
+        "The `chain` column, such as `final 18–49–53`, shows the anchoring state and the numbers of the blocks that "
+        "contain the session's opening, latest head and closing. `verify` prints slot numbers instead, which are "
+        "higher if some slots had no block.",
+        examples=[
+            "lucid-node sessions",
+            "lucid-node sessions --since yesterday --longer-than 5m",
+            "lucid-node sessions --on 2026-12 --state open,incomplete",
+            "lucid-node sessions --chain",
+        ],
+    )
+    parser.add_argument(
+        "--chain",
+        action="store_true",
+        help="list the sessions that any node opened on the chain, including abandoned ones",
+    )
+    parser.add_argument(
+        "--hours",
+        metavar="N",
+        type=int,
+        default=720,
+        help="with --chain: go back this many epochs, which are hours on mainnet (default: 720)",
+    )
+    filters = parser.add_argument_group("filters")
+    filters.add_argument("--last", metavar="N", type=value_parsers.count, help="only the newest N sessions")
+    filters.add_argument("--all", action="store_true", help="all sessions, even on a terminal")
+    filters.add_argument(
+        "--on",
+        metavar="DATE",
+        type=value_parsers.span,
+        help="running on this day or in this month: 2026-12-31, 2026-12, yesterday, FROM..TO",
+    )
+    filters.add_argument(
+        "--since",
+        metavar="DATE",
+        type=value_parsers.since,
+        help='running at this time or later: 2026-12-31, "2026-12-31 14:30", "7 days"',
+    )
+    filters.add_argument("--until", metavar="DATE", type=value_parsers.until, help="running at this time or earlier")
+    filters.add_argument(
+        "--longer-than", metavar="TIME", type=value_parsers.duration, help="longer than this, such as 90s, 5m or 1h30m"
+    )
+    filters.add_argument("--shorter-than", metavar="TIME", type=value_parsers.duration, help="shorter than this")
+    filters.add_argument(
+        "--state",
+        metavar="STATE",
+        type=value_parsers.words_of(*STATES),
+        action="extend",
+        help=f"in one of these states, separated by commas: {', '.join(STATES)}",
+    )
+    filters.add_argument("--held", action="store_true", help="on legal hold")
+    filters.add_argument("--label", metavar="TEXT", help="with this text in the label, ignoring case and accents")
+    filters.add_argument(
+        "--search",
+        metavar="TEXT",
+        help="with this text in the label, a note or the reason for a hold, or at the start of the ID",
+    )

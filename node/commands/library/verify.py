@@ -1,0 +1,335 @@
+"""The `verify` command: check a session or a proof bundle and its anchors, offline and without keys."""
+
+import argparse
+import os
+from typing import TYPE_CHECKING, Final, get_args
+
+from node import value_parsers
+from node.commands.library.bundle_files import progress_lines
+from node.commands.library.finality_text import describe_trust, plain_statement
+from node.commands.library.visit_files import headline, print_visit_verdict
+from node.commands.options import CommandParser
+from node.commands.storage.restore import fetch_session
+from node.console import Console, format_count, format_time, size
+from node.exits import DONE, NO, UsageError
+from node.home.data_directory import Home
+from node.proofs.inputs import names_admin_log, names_visit_file
+from node.proofs.verify import (
+    Packaging,
+    Requirement,
+    VerifyRequest,
+    VerifyResult,
+    check_session_name,
+    verify,
+    verify_log,
+    verify_visit_file,
+)
+from node.sessions.export.verification import VerificationResult
+from node.sessions.onchain.verdict import AnchorLevel
+from node.sharing.policies.policy import describe_policy
+from pipeline.proofs.bundle import Verdict
+from pipeline.proofs.link_guests import LINK_CAVEAT, event_incidents
+from pipeline.proofs.packaging import EMPTY_PAGE
+from pipeline.proofs.timestamps import TimestampVerdict
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from consensus.ids import NodeId
+    from node.chain.evidence import AnchoredAt
+    from node.sharing.view_receipts import ViewCount
+
+_CONTAINERS: Final = {"zip": "a ZIP file", "gzip": "a gzip file", "tar": "another tar archive", "page": "a web page"}
+
+
+def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Verify a session, a bundle, a visit file or a log. Exit with 0 if it is intact and meets --require, or with 1."""
+    request = VerifyRequest(
+        args.what,
+        signer=args.signer,
+        require=tuple(args.require),
+        network=args.network,
+        checkpoint=args.checkpoint,
+        trusted_voters=args.trusted_voters,
+        timestamp_roots=tuple(args.timestamp_root or ()),
+        seen=args.seen,
+        passphrase_file=args.passphrase_file,
+    )
+    needs_session = request.needs_session or args.from_network
+    if names_admin_log(args.what):
+        from node.commands.library.log_verdict import print_log_verdict  # only a log needs the log's modules
+
+        if needs_session:
+            raise UsageError("an administrative log has no chunks or anchors: use only --signer and --require signer")
+        log = verify_log(request, home)
+        print_log_verdict(request, log, console)
+        return DONE if log.ok else NO
+    if names_visit_file(args.what):
+        if needs_session:
+            raise UsageError(
+                f"{args.what} is a visit file, which has no chunks or anchors: use only --signer and --require signer"
+            )
+        with progress_lines(console) as progress:
+            visit = verify_visit_file(request, progress=progress)
+        print_visit_verdict(request, visit, console)
+        return DONE if visit.ok else NO
+    if args.from_network and not os.path.isfile(args.what):
+        check_session_name(args.what, home)
+        fetch_session(args.what, home, console)
+    with progress_lines(console) as progress:
+        result = verify(request, home, progress=progress)
+    _print_result(request, result, console)
+    console.result(_to_json(result))
+    return DONE if result.ok else NO
+
+
+def _print_result(request: VerifyRequest, result: VerifyResult, console: Console) -> None:
+    checks, packaging = result.checks, result.packaging
+    for warning in result.warnings:
+        console.warn(warning)
+    if packaging is None:
+        _print_verdict(request, result, console)
+        if any(fault.chunk and fault.reason == "missing" for fault in result.faults):
+            console.say(
+                "Missing chunks can be restored from a backup that includes them (`lucid-node backup restore DIR`), "
+                "or fetched from storage nodes while the node is running (--from-network)."
+            )
+    elif packaging.problem == EMPTY_PAGE:
+        console.say(f"Nothing to verify in {packaging.file}: {packaging.problem}.")
+    elif packaging.problem is not None:
+        console.say(f"NOT CHECKED: {packaging.file} cannot be unpacked: {packaging.problem}.")
+        console.say("  This is a problem of the packaging. It says nothing about the recording.")
+    elif not packaging.is_bundle:
+        console.say(f"NOT VALID: {packaging.file} is not a proof bundle, or its start is damaged.")
+        console.say("  A bundle is the tar file that `lucid-node export SESSION --out FILE` writes.")
+    else:
+        _print_verdict(request, result, console)
+        _print_packaging(request.name, packaging, console)
+    if checks.anchored.is_untrusted:
+        console.say(f"The anchors are NOT VERIFIED: {checks.anchored.why}.")
+    elif result.valid and not checks.is_met:
+        console.say(_unmet(checks))
+    if result.views is not None:
+        _print_views(result.views, checks.verdict.link_guests, console)
+
+
+def _to_json(result: VerifyResult) -> dict[str, object]:
+    verdict = result.checks.verdict
+    fields = {
+        **result.checks.to_json(),
+        "policy": None if verdict.policy is None else [*describe_policy(verdict.policy)],
+        "packaging": [] if result.packaging is None else result.packaging.layers,
+        "ok": result.ok,
+    }
+    if result.views is not None:
+        fields["seen"] = {
+            node.hex(): {**count._asdict(), "by_link": node in verdict.link_guests}
+            for node, count in result.views.items()
+        }
+    return fields
+
+
+def _print_packaging(given: str, packaging: Packaging, console: Console) -> None:
+    """State where the bundle was found, because the verdict does not cover what was around it."""
+    name = packaging.file
+    caution = console.warn if console.as_json else console.say
+    if name != given:
+        caution(f"{given} contains no bundle. The bundle beside it, {name}, was checked, but not the page's code.")
+    if "page" in packaging.layers:
+        caution(
+            f"Only the bundle inside {name} was checked, not the page's code, "
+            "which could show something else in a browser."
+        )
+    elif packaging.layers:
+        containers = " in ".join([_CONTAINERS[layer] for layer in reversed(packaging.layers)])
+        console.say(f"The bundle was unpacked from {containers}. Nothing else in {name} was checked.")
+
+
+def _print_views(found: "Mapping[NodeId, ViewCount]", by_link: "list[NodeId]", console: Console) -> None:
+    for node, sight in found.items():
+        same = (
+            "and they match the recording"
+            if sight.same == sight.signed
+            else f"BUT ONLY {sight.same} MATCH THE RECORDING"
+        )
+        what = "that its viewer displayed"
+        if sight.received:
+            what = f"({sight.same - sight.received} shown, {sight.received} only received)"
+        console.say(f"  seen     {node.hex()} signed for {sight.signed} frames {what}, {same}")
+        if node in by_link:
+            console.say(f"           This guest came by link: {LINK_CAVEAT}.")
+    if not found:
+        console.say("  seen     no guest signed for any frame")
+
+
+def _unmet(found: VerificationResult) -> str:
+    match found.required:
+        case "signer":
+            return "Required: a trusted signer. Either --signer is missing, or it names another key."
+        case "chunks":
+            where = "This bundle does not contain them" if found.verdict.deletion is None else "They were deleted"
+            return f"Required: the sealed chunks. {where}."
+        case "timestamped":
+            return "Required: a timestamp of the manifest from a trusted authority. There is none."
+        case level:
+            why = found.anchored.why or "its anchors are invalid"
+            return f"Required: anchored as {level}. It is not: {why}."
+
+
+def _print_verdict(request: VerifyRequest, result: VerifyResult, console: Console) -> None:
+    checks = result.checks
+    verdict = checks.verdict
+    if not verdict.valid:
+        console.say(f"NOT VALID: {format_count(len(verdict.faults), 'fault')}")
+        for fault in verdict.faults[:50]:
+            console.say(f"  {fault.chunk or fault.part}: {fault.reason}")
+        return
+    if not result.is_as_seen:
+        console.say("NOT ACCEPTED: a guest signed for frames that do not match the recording.")
+    failure = "the anchors are not verified" if checks.is_met else f"--require {checks.required} is not met"
+    for line in headline(request, is_trusted=checks.is_trusted, failure=None if checks.is_good else failure):
+        console.say(line)
+    _print_session(verdict, console)
+    if verdict.policy is not None:
+        console.say("  policy   signed by the owner before the first guest connected:")
+        for sentence in describe_policy(verdict.policy):
+            console.say(f"           {sentence}")
+    if verdict.handover is not None:
+        names = [recipient.key.hex() for recipient in verdict.handover.recipients if recipient.key]
+        who = f"by the owner of {' or '.join(names)}" if names else "with the passphrase that was chosen for it"
+        console.say(f"  can be played {who}")
+    _print_anchors(checks.anchored, console)
+    _print_timestamps(checks.timestamps, console)
+    subject = "the session's anchors"
+    for shown in checks.proven:
+        console.say(f"  proven: {plain_statement(shown, subject)}")
+    for missing in checks.not_proven:
+        console.say(f"  not proven: {plain_statement(missing, subject)}")
+
+
+def _print_session(verdict: Verdict, console: Console) -> None:
+    opening, manifest = verdict.opening, verdict.manifest
+    if opening is None or manifest is None:
+        return
+    console.say(f"  session  {opening.session.hex()}")
+    console.say(f"  signer   {opening.identity.hex()}")
+    console.say(
+        f"  time     {format_time(opening.started)} to {format_time(manifest.ended)}, by the recorder's own clock"
+    )
+    console.say(f"  chunks   {len(verdict.chunks)}, {size(verdict.bytes_checked)} checked")
+    console.say(f"  root     {manifest.root.hex()}")
+    for key in dict.fromkeys(guest.key for guest in manifest.participants):
+        console.say(f"  guest    {key.hex()}, by {'link' if key in verdict.link_guests else 'node'}")
+    if (gone := verdict.deletion) is not None:
+        why = f": {gone.reason}" if gone.reason else ""
+        console.say(
+            f"  DELETED  at {format_time(gone.at)} by its {gone.cause.name.lower()}{why}; the signed records remain"
+        )
+    if not manifest.complete:
+        console.say(f"  ended early: {manifest.reason}")
+    for gap in manifest.gaps:
+        console.say(f"  gap of {(gap.last - gap.first) / 1000:.1f} s in the {gap.stream.name.lower()}: {gap.reason}")
+    for incident in event_incidents(manifest):
+        if not incident.damaging and incident.what != manifest.reason:
+            console.say(f"  noted: {incident.what}")
+
+
+def _print_anchors(found: AnchorLevel, console: Console) -> None:
+    at = found.verdict
+    if at is None:
+        why = "" if found.is_untrusted else f": {found.why}"  # that reason is printed last, as the cause of the failure
+        console.say(f"  anchors  {'none' if found.level == 'none' else 'not checked'}{why}")
+        return
+    console.say(f"  opened   in {_where(at.opened)} on {found.network}")
+    if at.heads:
+        console.say(f"  heads    {len(at.heads)} anchored, the last in {_where(list(at.heads.values())[-1])}")
+    console.say(f"  closed   in {_where(at.closed)}" if at.closed else f"  closed   not anchored: {found.why}")
+    console.say(f"  longest time between anchors: {at.stretch_s} s")
+    console.say(f"  trust    {describe_trust(at.trust, at.trust_hour, at.fewest_liars)}")
+
+
+def _print_timestamps(found: TimestampVerdict, console: Console) -> None:
+    """Print each authority's timestamps of the opening, its last head and the manifest."""
+    last = {(stamp.subject.kind, stamp.authority, stamp.root_sha256): stamp for stamp in found.trusted}
+    for stamp in sorted(last.values(), key=lambda stamp: stamp.subject):
+        root = "a root that Lucid pins" if stamp.root == "pinned" else "a root that you supplied"
+        console.say(
+            f"  stamped  {stamp.subject.name} existed no later than {format_time(1000 * stamp.latest_s)}, "
+            f"by {stamp.authority}, under {root}"
+        )
+    if unknown := len(found.checked) - len(found.trusted):
+        console.say(
+            f"  stamped  {format_count(unknown, 'timestamp')} NOT TRUSTED: if you trust the authority, "
+            "name its root certificate with --timestamp-root FILE"
+        )
+
+
+def _where(at: "AnchoredAt") -> str:
+    return f"slot {at.slot} ({format_time(at.time_s * 1000)}), block {at.block.hex()[:12]}"
+
+
+def define_verify(parser: CommandParser) -> None:
+    """Define `lucid-node verify`."""
+    parser.describe(
+        run_verify,
+        "Works offline and needs no keys. Exits with 1 if anything is damaged or a requirement is not met.",
+        "A forger can sign a whole recording with another key, so compare the signer with `--signer`. The owner gets "
+        "that key from `lucid-node keys show`. A different signer is reported, but the command still exits with 0 "
+        "unless you add `--require signer`.",
+        "With `--network`, the anchors on the chain are checked too, still offline.",
+        "A bundle from a large or old network starts at recent voters. It requires `--trusted-voters` or "
+        "`--checkpoint` as well, and the command exits with 1 without them.",
+        "BUNDLE can be zipped, gzipped or repacked, or be a page from `export`. Only the bundle is checked, not the "
+        "page's code or any other file in the archive.",
+        "VISIT is the MP4 file that a guest saved. It proves which frames and chat lines the owner sent to that guest.",
+        "`lucid-node verify log` checks this node's administrative log. A file from `log export` is checked likewise.",
+        examples=["lucid-node verify last", "lucid-node verify proof.tar --network club.network --require final"],
+    )
+    parser.add_argument(
+        "what",
+        metavar="SESSION|BUNDLE|VISIT",
+        help="a session ID, a unique prefix of one, `last`, a bundle file, a visit file, `log` or an exported log",
+    )
+    parser.add_argument(
+        "--network",
+        metavar="FILE",
+        help="check the anchors against this network file (default: the network that this node has joined)",
+    )
+    start = parser.add_mutually_exclusive_group()
+    start.add_argument(
+        "--checkpoint", metavar="FILE", help="trust the voters of this checkpoint instead of those of the genesis"
+    )
+    start.add_argument(
+        "--trusted-voters",
+        metavar="FILE|FINGERPRINT",
+        help="trust the voter sets in a list from `checkpoint show --voters-out`, or the one with this fingerprint",
+    )
+    parser.add_argument(
+        "--signer",
+        metavar="KEY",
+        type=value_parsers.signer,
+        help="the public key that you expect the signer to have (64 hex digits); "
+        "a different signer fails only with --require signer",
+    )
+    parser.add_argument(
+        "--require",
+        choices=get_args(Requirement),
+        action="append",
+        default=[],
+        help="also require a trusted signer, the chunks, a trusted timestamp of the end, an anchored start, "
+        "or an anchored start and end; can be repeated",
+    )
+    parser.add_argument(
+        "--timestamp-root",
+        metavar="FILE",
+        action="append",
+        help="also trust timestamps under the root certificates in this PEM file; can be repeated",
+    )
+    parser.add_argument(
+        "--from-network", action="store_true", help="fetch missing chunks from storage nodes through the running node"
+    )
+    parser.add_argument(
+        "--seen",
+        action="store_true",
+        help="compare the guests' view receipts with the recording; this needs the session's keys",
+    )

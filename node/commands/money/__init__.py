@@ -1,0 +1,1 @@
+"""The commands for rewards, payouts and governance."""

@@ -1,0 +1,77 @@
+"""The `explain` command: how a node's credits (its witnessed work) and its weight in leader election are calculated."""
+
+import argparse
+from collections.abc import Iterator, Sequence
+
+from node.commands.epochs import EpochFormatter, joined_epoch_formatter
+from node.commands.member_ids import PREFIX_DIGITS, find_member, id_prefix
+from node.commands.options import CommandParser
+from node.console import Console
+from node.control.client import ask
+from node.exits import DONE, NO
+from node.home.data_directory import Home
+from node.home.peer_names import PeerNames
+from node.network_spec.calls import EXPLAIN, MEMBERS, CreditBreakdown, ExplainArguments
+
+
+def explain(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Print how a node's weight in leader election was calculated. Exit with 1 if the node is not registered."""
+    home.check()
+    node = args.node
+    if node is not None and len(node) < 64:  # a whole ID may name a node that is no longer known
+        node = find_member(ask(home.path, MEMBERS), node)["node"]
+    facts = ask(home.path, EXPLAIN, None if node is None else ExplainArguments(node=node))
+    for line in _format_explanation(facts, joined_epoch_formatter(home), PeerNames(home.names)):
+        console.say(line)
+    console.result(facts)
+    return DONE if facts["registered"] else NO
+
+
+def _format_explanation(facts: CreditBreakdown, when: EpochFormatter, names: PeerNames) -> Iterator[str]:
+    first = facts["since_hour"]
+    since = f"since {when(first)}" if facts["registered"] and first is not None else "not in this era"
+    following = "yes" if facts["registered_next"] else "not yet"
+    yield f"node        {names.title(facts['node'], 64)}"
+    if facts["entity"] != facts["node"]:
+        yield f"pool        {facts['entity']}"
+    yield f"registered  {since}; for the next era: {following}"
+    if facts["expelled_hour"] is not None:
+        yield f"expelled    at {when(facts['expelled_hour'])}: it signed two conflicting messages"
+    voter = f"{facts['votes_per_mille']} ‰ of the votes due in the last 24 epochs" if facts["voter"] else "not a voter"
+    yield f"votes       {voter}"
+    yield (
+        f"work        {facts['work_mb']} MB in {facts['window_hours']} epochs (hours on mainnet), "
+        f"at most {facts['cap_mb']} per epoch; {facts['floors']} epochs without work"
+    )
+    yield f"usual       {facts['usual_mb']} MB per epoch: at most 1.5 times this amount counts"
+    yield (
+        f"liveScore   {facts['live_ppm'] / 10_000:g} %, {facts['led']} slots led, "
+        f"{len(facts['misses'])} missed{_format_misses(facts['misses'], when)}"
+    )
+    share = 100 * facts["weight"] / facts["weight_of_all"] if facts["weight_of_all"] else 0
+    yield f"weight      {share:.2f} % in leader election, two epochs from now"
+    for row in facts["hours"]:
+        yield f"  {when(row['hour'])} {row['work']:>12} MB of {row['witnessed']} witnessed, uptime {row['uptime']} ‰"
+    for work in facts["not_settled"]:
+        yield (
+            f"  {when(work['hour'])} {work['storage']:>12} MB stored, {work['relay']} relayed, "
+            f"uptime {work['uptime']} ‰: not settled yet"
+        )
+    if not facts["hours"] and not facts["not_settled"]:
+        yield "  no report about this node is on the chain, so it has no credit"
+
+
+def _format_misses(hours: Sequence[int], when: EpochFormatter) -> str:
+    return f" ({', '.join(map(when, hours[-8:]))})" if hours else ""
+
+
+def define_explain(parser: CommandParser) -> None:
+    """Define `lucid-node explain`."""
+    parser.describe(explain, "Exits with 1 if the node is not registered.", examples=["lucid-node explain"])
+    parser.add_argument(
+        "node",
+        metavar="ID",
+        type=id_prefix,
+        nargs="?",
+        help=f"a node ID, or at least its first {PREFIX_DIGITS} digits (default: this node)",
+    )

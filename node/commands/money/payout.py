@@ -1,0 +1,396 @@
+"""The `payout` commands: pay a payroll from the 2-of-3 multisig treasury. Each signer recalculates what it signs."""
+
+import argparse
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any, Final
+
+from consensus.ids import Address
+from consensus.records import pack
+from node import value_parsers
+from node.amounts import format_amount
+from node.commands.confirming import add_yes, confirm_irreversible, explain_interruption
+from node.commands.money import payout_stages
+from node.commands.money.payout_requests import define_requests, define_set_address, define_set_fee_share
+from node.commands.money.payout_setup import define_setup
+from node.commands.options import CommandParser
+from node.console import Console, Progress, format_count, format_time, shell_word
+from node.control.client import ask, memory_file
+from node.exits import DONE, NO
+from node.files.input_files import read_input
+from node.home.data_directory import Home
+from node.network_spec.payout_config import Payouts
+from node.payouts.batches.batch import BatchFile, PayrollOrder, is_ready, net
+from node.payouts.batches.batch_files import (
+    AttestRequest,
+    attest_batch,
+    join_batches,
+    load_batch,
+    prepare_batch,
+    review_batch,
+    save_batch,
+    sign_batch,
+)
+from node.payouts.calls import (
+    PASS_BATCH,
+    PAUSE_PAYOUTS,
+    SEND_BATCH,
+    PausePayoutsArguments,
+    PrepareBatchArguments,
+    SendBatchArguments,
+    StoredBatch,
+)
+from node.tron.addresses import format_address
+from node.tron.transactions import txid
+from node.wallet.signers import SignerChoice, device_notice, parse_signer
+
+_BATCH_HELP: Final = "the batch file (default: the next batch that was distributed to this node)"
+
+SHOWN: Final = 40
+
+
+class SendingDisplay:
+    """Shows how many transactions are finished, and prints each new problem at once, also without a terminal."""
+
+    def __init__(self, console: Console, progress: Progress) -> None:
+        self._console = console
+        self._progress = progress
+        self._shown = ""
+        progress.show("checking the batch on TRON")
+
+    def update(self, facts: Mapping[str, Any]) -> None:
+        """Display a progress event of the daemon."""
+        _count, _, reason = facts.get("problem", "").partition(": ")
+        if reason and reason != self._shown:
+            self._shown = reason
+            self._progress.end()
+            self._console.warn(facts["problem"])
+        self._progress.show(f"{facts['done']} of {facts['of']} transactions finished")
+
+
+def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Write a payout period's payments to a batch file, which the treasury's signers then sign."""
+    home.check()
+    wishes = [read_input(one, 1_000, "payout address override").hex() for one in args.elsewhere or ()]
+    asked = PrepareBatchArguments(month=args.month, trx_price=args.trx_price, elsewhere=wishes, skip=args.skip)
+    out = args.out or f"payouts-{args.month}.batch"
+    file, made = prepare_batch(home, asked, out)
+    batch = file.batch
+    workers = sum(not is_ready(payment) for payment in batch.payments)
+    console.say(
+        f"Wrote {out}: {format_count(len(batch.payments), 'payment')} for payout period {args.month}, "
+        f"to be sent by {format_time(batch.expires)}."
+    )
+    console.say(f"  Sending them burns up to {format_amount(made['sun'])} of the treasury's TRX at today's prices.")
+    for account in made["frozen"]:
+        console.say(f"  {_tron(account)} is left out: USDT has frozen its payout address, so it must set another one.")
+    for held in made["held"][:SHOWN]:
+        console.say(f"  {held['account']} is left for later, because {held['reason']}.")
+    if len(made["held"]) > SHOWN:
+        console.say(f"  and {len(made['held']) - SHOWN} more: --json lists all")
+    if made["later"]:
+        console.say(
+            f"  {made['later']} more exceed today's limit or do not cover the fee: prepare this period again tomorrow."
+        )
+    for account in made["too_large"]:
+        console.say(
+            f"  {_tron(account)} is due more than a router's limit for one payment: "
+            f"pay it with `lucid-node treasury pay {args.month} {_tron(account)}`"
+        )
+    if workers:
+        console.say(
+            f"  {workers} go to node operators, so the compliance key must attest them first: "
+            f"`lucid-node payout attest {shell_word(out)} --approved FILE`"
+        )
+    console.say(f"  Then two of the three signers run `lucid-node payout sign {shell_word(out)}`")
+    facts = {"file": out, "month": args.month, "payments": len(batch.payments), "to_attest": workers, "fee": batch.fee}
+    console.result(facts | {name: fact for name, fact in made.items() if name != "batch"})
+    return DONE
+
+
+def attest(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Sign, with the compliance key, that the recipients in a payment batch have passed the identity check (KYC)."""
+    key = SignerChoice(args.by, args.passphrase_file)
+    request = AttestRequest(load_batch(home, args.file), args.approved, args.days, key)
+    attested = attest_batch(home, request, console.warn)
+    name = _save_batch(args.file, attested.file, home, console)
+    lacking = [payment.account for payment in attested.file.batch.payments if not is_ready(payment)]
+    console.say(f"Attested {format_count(attested.count, 'payment')} in {name}.")
+    for account in lacking[:SHOWN]:
+        doubt = attested.withheld.get(account)
+        why = f"not in {args.approved}" if doubt is None else f"not approved ({doubt})"
+        console.say(f"  {format_address(account)} is {why}, and is not paid by this batch. The amount remains due.")
+    if len(lacking) > SHOWN:
+        console.say(f"  and {len(lacking) - SHOWN} more: --json lists all")
+    withheld = {account.hex(): why for account, why in attested.withheld.items()}
+    console.result({"file": name, "attested": attested.count, "waiting": lacking, "withheld": withheld})
+    return DONE
+
+
+def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Recalculate a payment batch on this node, show its payments, and sign it after confirmation."""
+    loaded = load_batch(home, args.file)
+    reviewed = review_batch(home, loaded)
+    file, orders = reviewed.file, reviewed.orders
+    console.say(f"This node calculates the same payments for payout period {file.batch.month}:")
+    for line in _format_orders(loaded.payouts, file, orders):
+        console.say(f"  {line}")
+    if reviewed.waiting:
+        console.say(f"  {reviewed.waiting} more are waiting for KYC attestation, and are not paid by this batch.")
+    if (notice := device_notice(args.by, [order.raw for order in orders])) is not None:
+        console.say(notice)
+    if parse_signer(args.by)[0] == "ledger-blind":
+        for order in orders:
+            console.say(f"  {txid(order.raw).hex().upper()}  {_format_payment(order.to, order.amount)}")
+    if not console.confirm("Sign this?", "nothing was signed", yes=args.yes):
+        return NO
+    progress = console.progress("Signing", "", len(orders))
+    whole, signer = sign_batch(home, reviewed, SignerChoice(args.by, args.passphrase_file), progress.update)
+    progress.end()
+    name = _save_batch(args.file, whole, home, console)
+    signed = len(whole.approvals)
+    next_step = (
+        f"To pay, run `lucid-node payout send {shell_word(name)}`." if signed > 1 else "One more signer is needed."
+    )
+    console.say(f"Signed {len(orders)} transactions with {format_address(signer)}. {next_step}")
+    console.result({"file": name, "signer": signer, "signatures": signed, "transactions": len(orders)})
+    return DONE
+
+
+def distribute(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Send a payment batch to the nodes that attest and sign it. Exit with 1 if it reached none."""
+    found = _distribute_batch(load_batch(home, args.file).file, home, console)
+    has_gone = any(node["problem"] is None for node in found["nodes"])
+    if has_gone:
+        console.say("On those nodes, `lucid-node payout sign` finds the batch without a file name.")
+    console.result(found)
+    return DONE if has_gone else NO
+
+
+def send(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Broadcast a signed payment batch and wait until it is final. Exit with 1 if some payments were not made."""
+    whole = join_batches(home, args.file or [None])
+    lines = _describe_sending(whole, home, with_cost=console.is_interactive and not args.yes)
+    if not confirm_irreversible(console, lines, "Send them?", "nothing was sent", yes=args.yes):
+        return NO
+    progress = console.progress("Sending", "")
+    advice = "the node sends the rest; repeat the command to see the result"
+    with memory_file(pack(whole)) as fd, explain_interruption(advice):
+        found = ask(home.path, SEND_BATCH, fd=fd, progress=SendingDisplay(console, progress).update)
+    progress.end()
+    payments = [transaction for transaction in found["transactions"] if transaction["account"] is not None]
+    for one in sorted(payments, key=lambda one: one["done"])[:SHOWN] if len(payments) > SHOWN else payments:
+        end = "" if one["done"] else f"  not paid: {one['reason']}"
+        console.say(f"  {_tron(one['to'])}{format_amount(one['amount'], fixed=True):>16} USDT  {one['txid']}{end}")
+    if len(payments) > SHOWN:
+        console.say(f"  and {len(payments) - SHOWN} more: --json lists all")
+    paid = sum(payment["done"] for payment in payments)
+    next_step = "" if paid == len(payments) else " The unpaid amounts will be in the next batch for this period."
+    console.say(f"{paid} of {len(payments)} payments are final.{next_step}")
+    console.result(found)
+    return DONE if paid == len(payments) else NO
+
+
+def pause(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Pause or resume all payouts."""
+    home.check()
+    found = ask(home.path, PAUSE_PAYOUTS, PausePayoutsArguments(pause=not args.end))
+    state = "active" if args.end else "paused until you run `lucid-node payout pause --resume`"
+    console.say(f"The routers are {'now' if found['changed'] else 'already'} {state}.")
+    console.result(found)
+    return DONE
+
+
+def _save_batch(name: str | None, file: BatchFile, home: Home, console: Console) -> str:
+    """Save a payment batch to the named file, or distribute it to the signers if none was named. Return its path."""
+    if name is None:
+        return str(_distribute_batch(file, home, console)["file"])
+    save_batch(name, file)
+    return name
+
+
+def _distribute_batch(file: BatchFile, home: Home, console: Console) -> StoredBatch:
+    """Distribute a payment batch to the signers' nodes through the daemon, and print which of them received it."""
+    progress = console.progress("Distributing")
+    with memory_file(pack(file)) as fd:
+        show_progress = lambda update: progress.show(f"Sent to {update['done']} of {update['of']} nodes")  # noqa: E731
+        found = ask(home.path, PASS_BATCH, fd=fd, progress=show_progress)
+    progress.end()
+    problems = [node for node in found["nodes"] if node["problem"] is not None]
+    console.say(f"Sent to {len(found['nodes']) - len(problems)} of {len(found['nodes'])} participating nodes.")
+    for problem in problems:
+        console.say(f"  node {problem['node'][:12]}: {problem['problem']}")
+    if not found["nodes"]:
+        console.say(
+            "  No other signer's node is known: list them as partners under [payouts] in config.toml, "
+            "or send the file yourself."
+        )
+    return found
+
+
+def _format_orders(payouts: Payouts, file: BatchFile, orders: Sequence[PayrollOrder]) -> Iterator[str]:
+    """Describe the transactions that are about to be signed."""
+    batch = file.batch
+    payments = [order for order in orders if order.payment is not None]
+    for order in orders:
+        if order.payment is None:
+            yield (
+                f"{_format_payment(order.to, order.amount)}  from the treasury to "
+                f"{'the KYC ' if order.to == payouts.kyc_router else 'the '}router"
+            )
+    for payment in payments[:SHOWN]:
+        elsewhere = (
+            ""
+            if payment.payment is None or payment.payment.elsewhere is None
+            else f", as requested by 0x{payment.payment.account.hex()}"
+        )
+        yield f"{_format_payment(payment.to, payment.amount)}{elsewhere}"
+    if len(payments) > SHOWN:
+        yield f"and {len(payments) - SHOWN} more"
+    total = sum(net(batch, payment.payment) for payment in payments if payment.payment is not None)
+    yield (
+        f"{format_count(len(payments), 'payment')} totalling {format_amount(total)} USDT; "
+        f"{format_amount(batch.fee)} USDT was deducted from each for the TRON fee"
+    )
+
+
+def _format_payment(to: Address, amount: int) -> str:
+    return f"{format_address(to)}{format_amount(amount, fixed=True):>16} USDT"
+
+
+def _describe_sending(file: BatchFile, home: Home, *, with_cost: bool) -> Iterator[str]:
+    """Describe a batch that is about to be sent. Finding its cost repeats all of the checks on TRON."""
+    amounts = [net(file.batch, payment) for payment in file.batch.payments if is_ready(payment)]
+    yield (
+        f"Payout period {file.batch.month}: {format_count(len(amounts), 'payment')} "
+        f"totalling {format_amount(sum(amounts))} USDT. They cannot be undone."
+    )
+    if with_cost:
+        with memory_file(pack(file)) as fd:
+            sun = ask(home.path, SEND_BATCH, SendBatchArguments(look=True), fd=fd)["sun"]
+        yield f"  Sending them burns up to {format_amount(sun)} of the treasury's TRX."
+
+
+def _tron(account: str) -> str:
+    return format_address(Address(bytes.fromhex(account)))
+
+
+def define_payout(parser: CommandParser) -> None:
+    """Define `lucid-node payout`."""
+    parser.describe(
+        None,
+        "The network's author runs `setup` once. For each payout period, one node runs `prepare` and `distribute`, "
+        "the holder of the compliance key runs `attest`, and two of the three signers run `sign`. "
+        "`send` then makes the payments.",
+    )
+    parser.add_command(
+        "setup", "create the network's treasury and payout routers on TRON", define_setup, aliases=["found"]
+    )
+    parser.add_command("prepare", "write a period's payments to a batch file for signing", _define_prepare)
+    parser.add_command(
+        "distribute", "send a batch to the nodes that attest and sign it", _define_distribute, aliases=["pass"]
+    )
+    parser.add_command("attest", "attest recipients' KYC status with the compliance key", _define_attest)
+    parser.add_command("sign", "recalculate a batch on this node, review it and sign it", _define_sign)
+    parser.add_command("send", "broadcast a batch with two signatures and wait until it is final", _define_send)
+    parser.add_command(
+        "set-address",
+        "request that this node's USDT go to another TRON address",
+        define_set_address,
+        aliases=["elsewhere"],
+    )
+    parser.add_command("set-fee-share", "choose how much of a payment fees may take", define_set_fee_share)
+    parser.add_command("requests", "show payout addresses and fee shares", define_requests)
+    parser.add_command("pause", "stop all payouts immediately", _define_pause)
+    payout_stages.add_commands(parser)
+
+
+def _define_prepare(parser: CommandParser) -> None:
+    parser.describe(prepare, examples=["lucid-node payout prepare 3 --trx-price 0.30"])
+    parser.add_argument(
+        "month", metavar="PERIOD", type=value_parsers.payout_period, help="the number of the payout period"
+    )
+    parser.add_argument(
+        "--trx-price",
+        metavar="USDT",
+        type=value_parsers.dollars,
+        required=True,
+        help="the price of one TRX, used to deduct the transaction fee from each payment",
+    )
+    parser.add_argument(
+        "--address-file",
+        "--elsewhere",
+        metavar="FILE",
+        dest="elsewhere",
+        nargs="+",
+        help="requests from `payout set-address` that are not on the chain; the node stores them for later batches",
+    )
+    parser.add_argument("--skip", metavar="TRON-ACCOUNT", nargs="+", help="accounts to leave for a later batch")
+    parser.add_argument("--out", metavar="FILE", help="the file to write (default: payouts-PERIOD.batch)")
+
+
+def _define_distribute(parser: CommandParser) -> None:
+    parser.describe(
+        distribute,
+        "No other node receives the batch. Exits with 1 if it reached none of them.",
+        examples=["lucid-node payout distribute payouts-3.batch"],
+    )
+    parser.add_argument("file", metavar="FILE", help="the batch file")
+
+
+def _define_attest(parser: CommandParser) -> None:
+    parser.describe(
+        attest, "Do this before anyone signs the batch.", examples=["lucid-node payout attest --approved approved.txt"]
+    )
+    parser.add_argument("file", metavar="FILE", nargs="?", help=_BATCH_HELP)
+    parser.add_argument(
+        "--approved",
+        metavar="FILE",
+        required=True,
+        help="a list with one row per person: the account, your reference for the identity documents, and optionally "
+        "a status",
+    )
+    parser.add_argument(
+        "--by",
+        metavar="SIGNER",
+        default="vault",
+        help="where the compliance key is: vault, pkcs11:TOKEN/KEY or ledger (default: vault)",
+    )
+    parser.add_argument(
+        "--days",
+        metavar="N",
+        type=partial(value_parsers.integer, low=1, high=365, what="a number of days"),
+        default=30,
+        help="how many days the attestation is valid (default: 30)",
+    )
+
+
+def _define_sign(parser: CommandParser) -> None:
+    parser.describe(sign, examples=["lucid-node payout sign", "lucid-node payout sign payouts-3.batch --by ledger"])
+    parser.add_argument("file", metavar="FILE", nargs="?", help=_BATCH_HELP)
+    parser.add_argument(
+        "--by",
+        metavar="SIGNER",
+        default="vault",
+        help="the key to sign with: vault, pkcs11:TOKEN/KEY or ledger (default: vault)",
+    )
+    add_yes(parser)
+
+
+def _define_send(parser: CommandParser) -> None:
+    parser.describe(
+        send, "Exits with 1 if some payments were not made.", examples=["lucid-node payout send payouts-3.batch"]
+    )
+    parser.add_argument(
+        "file", metavar="FILE", nargs="*", help=f"{_BATCH_HELP}; copies with one signature each are merged"
+    )
+    add_yes(parser)
+
+
+def _define_pause(parser: CommandParser) -> None:
+    parser.describe(
+        pause,
+        "Only the routers' pauser can do this: the network's author, unless the treasury has named another.",
+        examples=["lucid-node payout pause", "lucid-node payout pause --resume"],
+    )
+    parser.add_argument("--resume", "--end", dest="end", action="store_true", help="resume payouts")

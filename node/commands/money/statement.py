@@ -1,0 +1,141 @@
+"""The `treasury statement` command: explain the balances of the treasury and its routers to the last unit."""
+
+import argparse
+import csv
+from collections.abc import Iterator, Mapping
+from io import StringIO
+from pathlib import Path
+from typing import Final
+
+from consensus.ids import Address
+from node.amounts import format_amount
+from node.commands.options import CommandParser
+from node.commands.storage.keys import write_new_file
+from node.console import Console, format_time
+from node.control.client import ask
+from node.exits import DONE, NO
+from node.home.data_directory import Home
+from node.payouts.books.books_calls import TREASURY_STATEMENT, StatementArguments, StatementResult
+from node.tron.addresses import format_address
+from node.value_parsers import payout_period
+
+_FUNDS: Final = {
+    "taxes": "taxes",
+    "management": "management",
+    "vault": "vault",
+    "fees": "fees withheld",
+    "other": "outside any payroll",
+    "unpaid": "holders: due",
+    "rolled_over": "holders: carried over",
+    "remainder": "holders: rounding",
+    "undivided": "income not yet divided",
+    "unexplained": "unexplained",
+}
+_FLOWS: Final = {
+    "income": "income",
+    "router_deposit": "sent directly to routers",
+    "payouts": "payouts, after fees",
+    "manual_payment": "manual payments",
+    "move": "moves",
+    "returned": "paid to own accounts",
+    "unexplained": "unexplained",
+}
+
+
+def statement(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Print the statement, and optionally write it to a CSV file. Exit with 1 if anything is unexplained."""
+    home.check()
+    progress = console.progress("Statement")
+    arguments = StatementArguments(month=args.month)
+    found = ask(home.path, TREASURY_STATEMENT, arguments, progress=lambda update: progress.show(update["doing"]))
+    progress.end()
+    for line in (*_balances(found), "", *_funds(found), "", *_transfers(found)):
+        console.say(line)
+    for problem in found["problems"]:
+        console.say(f"Not explained: {problem}.")
+    if not found["problems"]:
+        console.say("Every amount is explained, and the balances agree with TRON.")
+    if args.csv is not None:
+        write_new_file(Path(args.csv), _csv(found).encode())
+        console.say(f"Wrote every entry to {args.csv}.")
+    console.result({**found, "csv": args.csv})
+    return NO if found["problems"] else DONE
+
+
+def _address(address: str) -> str:
+    return format_address(Address(bytes.fromhex(address)))
+
+
+def _line(name: str, *amounts: int) -> str:
+    return f"  {name:<26}" + "".join(f"{format_amount(amount, fixed=True):>18}" for amount in amounts)
+
+
+def _balances(found: StatementResult) -> Iterator[str]:
+    first, last = found["first"], found["last"]
+    periods = f"period {first}" if first == last else f"periods {first} to {last}"
+    yield f"Treasury and routers in payout {periods}, until {format_time(found['until'])}, in USDT"
+    yield _line("opening balance", sum(found["opening"].values()))
+    for kind, name in _FLOWS.items():
+        if (amount := sum(entry["amount"] for entry in found["entries"] if entry["kind"] == kind)) or kind == "income":
+            yield _line(name, amount)
+    yield _line("closing balance", sum(found["closing"].values()))
+    for at, account in enumerate(found["accounts"]):
+        name = "  in a router" if at else "  in the treasury"
+        yield f"{_line(name, account['closing'])}  {_address(account['address'])}"
+
+
+def _funds(found: StatementResult) -> Iterator[str]:
+    yield f"  {'':<26}" + "".join(f"{title:>18}" for title in ("opening", "added", "taken", "closing"))
+    for fund, name in _FUNDS.items():
+        changes = [entry["changes"].get(fund, 0) for entry in found["entries"]]
+        added = sum(change for change in changes if change > 0)
+        yield _line(name, found["opening"][fund], added, sum(changes) - added, found["closing"][fund])
+    yield ""
+    yield "Available to move now"
+    for purpose, amount in found["available"].items():
+        yield _line(purpose, amount)
+
+
+def _transfers(found: StatementResult) -> Iterator[str]:
+    for entry in found["entries"]:
+        if entry["kind"] in ("move", "manual_payment") and entry["to"] is not None:
+            what = f"move of {entry['remark']}" if entry["kind"] == "move" else "manual payment"
+            amount = format_amount(-entry["amount"], fixed=True)
+            yield f"Period {entry['month']}, {what}: {amount} to {_address(entry['to'])} in {entry['txid']}"
+
+
+def _csv(found: StatementResult) -> str:
+    """Return the entries between the opening and closing balances. No field contains user-written text."""
+
+    def amounts(funds: Mapping[str, int]) -> list[str]:
+        return [
+            format_amount(amount, fixed=True)
+            for amount in (sum(funds.values()), *(funds.get(fund, 0) for fund in _FUNDS))
+        ]
+
+    out = StringIO()
+    writer = csv.writer(out)
+    writer.writerow(["month", "kind", "usdt", *_FUNDS, "address", "txid", "remark"])
+    writer.writerow([found["first"], "opening", *amounts(found["opening"]), "", "", ""])
+    for entry in found["entries"]:
+        to = "" if entry["to"] is None else _address(entry["to"])
+        writer.writerow([entry["month"], entry["kind"], *amounts(entry["changes"]), to, entry["txid"], entry["remark"]])
+    writer.writerow([found["last"], "closing", *amounts(found["closing"]), "", "", ""])
+    for account in found["accounts"]:
+        balance = format_amount(account["closing"], fixed=True)
+        writer.writerow([found["last"], "balance", balance, *[""] * len(_FUNDS), _address(account["address"]), "", ""])
+    return out.getvalue()
+
+
+def define_statement(parser: CommandParser) -> None:
+    """Define `lucid-node treasury statement`."""
+    parser.describe(
+        statement,
+        "Shows where the USDT in the treasury and its routers came from, where it went and whom the rest belongs to. "
+        "Exits with 1 if anything is unexplained.",
+        examples=["lucid-node treasury statement", "lucid-node treasury statement 3 --csv statement.csv"],
+    )
+    parser.add_argument(
+        "month", metavar="PERIOD", nargs="?", type=payout_period, help="one payout period (default: all, until now)"
+    )
+    parser.add_argument("--csv", metavar="FILE", help="also write every entry to a new CSV file")

@@ -1,0 +1,310 @@
+"""The `treasury` group of commands: everything that the 2-of-3 multisig treasury does apart from paying a payroll.
+
+An order is a JSON file that the signers pass around.
+"""
+
+import argparse
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from node import value_parsers
+from node.amounts import format_amount
+from node.commands.confirming import add_yes, explain_interruption
+from node.commands.money.statement import define_statement
+from node.commands.money.wallet_multisig import print_transaction
+from node.commands.options import CommandParser
+from node.console import Console, format_count, format_time, shell_word
+from node.control.client import ask
+from node.exits import DONE, NO
+from node.home.data_directory import Home
+from node.payouts.batches.batch import NEEDED
+from node.payouts.multisig.order_calls import (
+    SEND_TREASURY_ORDER,
+    TREASURY_ROUTERS,
+    OrderReview,
+    RouterKeysAndCaps,
+    TreasuryRequest,
+)
+from node.payouts.multisig.order_files import (
+    ReviewedOrder,
+    check_treasury,
+    create_order,
+    join_orders,
+    manual_payment,
+    review_order,
+    sign_order,
+)
+from node.payouts.multisig.purposes import Purpose
+from node.tron.addresses import format_address
+from node.wallet.signers import SignerChoice, device_notice
+
+_NEXT: Final = "This writes an order to a file. Nothing happens until two signers have signed it and someone sends it."
+
+
+def move(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Write an order that pays money which does not belong to the holders."""
+    request = TreasuryRequest(action="move", purpose=args.purpose, amount=args.amount, to=args.to, again=args.again)
+    return _create(request, args, home, console)
+
+
+def pay(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Write an order that pays what one holder is due for a period."""
+    return _create(manual_payment(home, args.month, args.account, args.kyc), args, home, console)
+
+
+def reclaim(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Write an order that returns a router's USDT to the treasury."""
+    return _create(TreasuryRequest(action="reclaim", router=args.router, amount=args.amount), args, home, console)
+
+
+def propose(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Write an order that proposes new keys or caps for the routers."""
+    request = TreasuryRequest(
+        action="propose",
+        compliance=args.compliance,
+        pauser=args.pauser,
+        payment_cap=args.max_payment,
+        daily_cap=args.max_daily,
+    )
+    return _create(request, args, home, console)
+
+
+def apply(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Write an order that applies the routers' pending change."""
+    return _create(TreasuryRequest(action="apply"), args, home, console)
+
+
+def cancel(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Write an order that cancels the routers' pending change."""
+    return _create(TreasuryRequest(action="cancel"), args, home, console)
+
+
+def _create(request: TreasuryRequest, args: argparse.Namespace, home: Home, console: Console) -> int:
+    out = args.out or f"{request['action']}.order"
+    with _reading_books(console):
+        found = create_order(home, request, out)
+    _print_review(found, console)
+    console.say(f"Wrote {out}. Two of the three signers must run `lucid-node treasury sign {shell_word(out)}`")
+    console.result({**found, "file": out})
+    return DONE
+
+
+@contextmanager
+def _reading_books(console: Console) -> Iterator[None]:
+    progress = console.progress("Books")
+    progress.show("Checking the books on TRON, which can take minutes")
+    try:
+        yield
+    finally:
+        progress.end()
+
+
+def read(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Check an order on this node, and show what it does."""
+    console.result(_review(args.file, home, console).review)
+    return DONE
+
+
+def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Check an order on this node, show what it does, and add a signature to its file after confirmation."""
+    order = _review(args.file, home, console)
+    if (notice := device_notice(args.by, [signed.raw for signed in order.transactions])) is not None:
+        console.say(notice)
+    if not console.confirm("Sign it?", "nothing was signed", yes=args.yes):
+        return NO
+    progress = console.progress("Signing", "", len(order.transactions))
+    account, signed = sign_order(home, order, SignerChoice(args.by, args.passphrase_file), progress.update)
+    progress.end()
+    ready = f"To carry it out, run `lucid-node treasury send {shell_word(args.file)}`"
+    console.say(f"Signed by {format_address(account)}. {ready if signed >= NEEDED else 'One more signer is needed.'}")
+    console.result({"file": args.file, "signer": account, "signatures": signed})
+    return DONE
+
+
+def send(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Broadcast an order that has two signatures, and wait until it is final."""
+    order = join_orders(home, args.file)
+    count = len(order["transactions"])
+    progress = console.progress("Sending", "", count)
+    with explain_interruption("repeat the command to continue; nothing is sent twice"):
+        found = ask(home.path, SEND_TREASURY_ORDER, order, progress=lambda update: progress.update(update["done"]))
+    progress.end()
+    done = f"The order is final on TRON, in {format_count(count, 'transaction')}:"
+    console.say(done if found["sent"] else "This order was carried out before, and nothing was sent now:")
+    for name in found["txids"]:
+        console.say(f"  {name}")
+    if found["sent"] and order["request"].get("action") == "propose":
+        console.say("`lucid-node treasury routers` shows when you can apply the change.")
+    console.result(found)
+    return DONE
+
+
+def routers(_args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Show the routers with their balances, keys and caps, and any pending change."""
+    check_treasury(home)
+    found = ask(home.path, TREASURY_ROUTERS)
+    for router in found["routers"]:
+        states = ["KYC" if router["kyc"] else "plain", f"version {router['version']}"]
+        states += ["paused"] * router["paused"] + ["replaced"] * (not router["current"])
+        console.say(f"{router['address']}{format_amount(router['usdt']):>16} USDT  {', '.join(states)}")
+    settings = _format_settings(found["settings"])
+    for label, value in settings.items():
+        console.say(f"{label:<17}{value}")
+    if (pending := found["pending"]) is None:
+        console.say("No change is pending.")
+    else:
+        when = "now" if pending["is_due"] else f"from {format_time(pending['due'])}"
+        console.say(f"A change is pending, which `lucid-node treasury apply` can apply {when}:")
+        for label, value in _format_settings(pending).items():
+            if value != settings[label]:
+                console.say(f"  {label:<17}{value}")
+    console.result(found)
+    return DONE
+
+
+def _format_settings(settings: RouterKeysAndCaps) -> dict[str, str]:
+    return {
+        "compliance key": settings["compliance"],
+        "pauser": settings["pauser"],
+        "cap per payment": f"{format_amount(settings['payment_cap'])} USDT",
+        "daily cap": f"{format_amount(settings['daily_cap'])} USDT",
+    }
+
+
+def _review(name: str, home: Home, console: Console) -> ReviewedOrder:
+    """Have the node check an order, and print its findings and the decoded bytes that are signed."""
+    with _reading_books(console):
+        order = review_order(home, name)
+    console.say(f"This node builds the same {format_count(len(order.transactions), 'transaction')}:")
+    for signed in order.transactions:
+        print_transaction(home, signed, console)
+    console.say("")
+    _print_review(order.review, console)
+    return order
+
+
+def _print_review(found: OrderReview, console: Console) -> None:
+    for sentence in found["summary"]:
+        console.say(sentence)
+    for warning in found["warnings"]:
+        console.say(f"Warning: {warning}.")
+    console.say(
+        f"It burns up to {format_amount(found['sun'])} of the treasury's TRX, "
+        f"and must be sent by {format_time(found['expires'])}."
+    )
+
+
+def add_commands(parser: CommandParser) -> None:
+    """Add the commands for orders to the subcommands of `treasury`."""
+    parser.add_command("routers", "show the routers, their keys and caps, and any pending change", _define_routers)
+    parser.add_command("move", "pay out taxes, management or vault money, or pay a bill from it", _define_move)
+    parser.add_command("pay", "manually pay what a holder is due, such as an amount above the cap", _define_pay)
+    parser.add_command("reclaim", "return a router's USDT to the treasury", _define_reclaim)
+    parser.add_command("propose", "propose a new compliance key, pauser or caps for the routers", _define_propose)
+    parser.add_command("apply", "apply the routers' pending change after its delay", _define_apply)
+    parser.add_command("cancel", "cancel the routers' pending change", _define_cancel)
+    parser.add_command("read", "check an order on this node and show what it does", _define_read)
+    parser.add_command("sign", "check an order on this node, review it and sign it", _define_sign)
+    parser.add_command("send", "broadcast an order with two signatures and wait until it is final", _define_send)
+
+
+def _add_out(parser: CommandParser) -> None:
+    parser.add_argument("--out", metavar="FILE", help=f"the file to write (default: {parser.name}.order)")
+
+
+def _define_routers(parser: CommandParser) -> None:
+    parser.describe(routers, examples=["lucid-node treasury routers"])
+
+
+def _define_move(parser: CommandParser) -> None:
+    parser.describe(
+        move, _NEXT, examples=["lucid-node treasury move taxes 900 --to TJRabPrwbZy45sbavfcjinPJC18kjpRTv8"]
+    )
+    purposes = [purpose.value for purpose in Purpose]
+    parser.add_argument("purpose", metavar="PURPOSE", choices=purposes, help=f"one of {', '.join(purposes)}")
+    parser.add_argument(
+        "amount", metavar="USDT", type=value_parsers.dollars_or_all, help="the amount, or `all` that the books allow"
+    )
+    parser.add_argument("--to", metavar="TRON-ACCOUNT", required=True, help="the address to pay (T…)")
+    parser.add_argument(
+        "--again", action="store_true", help="pay although this address has received this amount for this purpose"
+    )
+    _add_out(parser)
+
+
+def _define_pay(parser: CommandParser) -> None:
+    parser.describe(pay, _NEXT, examples=["lucid-node treasury pay 3 TJRabPrwbZy45sbavfcjinPJC18kjpRTv8"])
+    parser.add_argument(
+        "month", metavar="PERIOD", type=value_parsers.payout_period, help="the number of the payout period"
+    )
+    parser.add_argument("account", metavar="ACCOUNT", help="the holder's account, as in the payroll")
+    parser.add_argument(
+        "--kyc",
+        metavar="REFERENCE",
+        help="for a node operator: your reference for the identity documents; requires the compliance key",
+    )
+    _add_out(parser)
+
+
+def _define_reclaim(parser: CommandParser) -> None:
+    parser.describe(reclaim, _NEXT, examples=["lucid-node treasury reclaim TJRabPrwbZy45sbavfcjinPJC18kjpRTv8"])
+    parser.add_argument("router", metavar="ROUTER", help="a current or former router, as `treasury routers` lists it")
+    parser.add_argument(
+        "amount", metavar="USDT", nargs="?", type=value_parsers.dollars_or_all, help="the amount (default: all)"
+    )
+    _add_out(parser)
+
+
+def _define_propose(parser: CommandParser) -> None:
+    parser.describe(propose, _NEXT, examples=["lucid-node treasury propose --max-payment 250000"])
+    parser.add_argument("--compliance", metavar="TRON-ACCOUNT", help="the node account that attests KYC checks")
+    parser.add_argument("--pauser", metavar="TRON-ACCOUNT", help="the node account that can pause payouts")
+    for option, what in (("--max-payment", "one payment"), ("--max-daily", "one day")):
+        parser.add_argument(option, metavar="USDT", type=value_parsers.dollars, help=f"a router's limit for {what}")
+    _add_out(parser)
+
+
+def _define_apply(parser: CommandParser) -> None:
+    parser.describe(apply, _NEXT, examples=["lucid-node treasury apply"])
+    _add_out(parser)
+
+
+def _define_cancel(parser: CommandParser) -> None:
+    parser.describe(cancel, _NEXT, examples=["lucid-node treasury cancel"])
+    _add_out(parser)
+
+
+def _define_read(parser: CommandParser) -> None:
+    parser.describe(read, examples=["lucid-node treasury read move.order"])
+    parser.add_argument("file", metavar="FILE", help="the order")
+
+
+def _define_sign(parser: CommandParser) -> None:
+    parser.describe(sign, examples=["lucid-node treasury sign move.order --by ledger"])
+    parser.add_argument("file", metavar="FILE", help="the order")
+    parser.add_argument(
+        "--by",
+        metavar="SIGNER",
+        default="vault",
+        help="the key to sign with, as `wallet keys` lists it (default: vault)",
+    )
+    add_yes(parser)
+
+
+def _define_send(parser: CommandParser) -> None:
+    parser.describe(
+        send, "Repeat it to continue an interrupted order.", examples=["lucid-node treasury send move.order"]
+    )
+    parser.add_argument("file", metavar="FILE", nargs="+", help="the order; copies with one signature each are merged")
+
+
+def define_treasury(parser: CommandParser) -> None:
+    """Define `lucid-node treasury`."""
+    parser.describe(
+        None,
+        "The commands from `move` to `cancel` write an order to a file. Two of the treasury's three signers run "
+        "`sign` on it, and `send` then carries it out.",
+    )
+    parser.add_command("statement", "explain the treasury's balance to the last unit", define_statement)
+    add_commands(parser)

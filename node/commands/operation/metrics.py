@@ -1,0 +1,31 @@
+"""The `metrics` command: the running daemon's metrics for monitoring systems."""
+
+import argparse
+
+from node.alerts.state import load_health_state
+from node.commands.options import CommandParser
+from node.console import Console
+from node.control.client import ask
+from node.exits import DONE
+from node.health.calls import STATUS
+from node.health.metrics import format_metrics
+from node.home.data_directory import Home
+
+
+def metrics(_args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Print the values of `status` in Prometheus text format."""
+    home.check()
+    text = format_metrics(ask(home.path, STATUS), load_health_state(home))
+    console.say(text.rstrip("\n"))
+    console.result({"metrics": text})
+    return DONE
+
+
+def define_metrics(parser: CommandParser) -> None:
+    """Define `lucid-node metrics`."""
+    parser.describe(
+        metrics,
+        "The running node also serves them on its control socket: "
+        "`curl --unix-socket ~/.lucid/control http://lucid/metrics`.",
+        examples=["lucid-node metrics"],
+    )

@@ -1,0 +1,389 @@
+"""The `network` commands: create, revise, show, join and update a signed network file."""
+
+import argparse
+import sys
+from collections.abc import Sequence
+from dataclasses import fields, replace
+from pathlib import Path
+from typing import Final
+
+from consensus.ids import NodeId
+from consensus.params import RULES_1, RULES_2, LeaderRule
+from consensus.records import pack
+from node import value_parsers
+from node.commands.money.payout_stages import announce_stages
+from node.commands.operation import upgrade, voters
+from node.commands.options import CommandParser
+from node.commands.traffic_text import show_expected_traffic
+from node.console import Console, shell_word
+from node.exits import DONE, CommandError, UsageError
+from node.files.output_files import output
+from node.health.check_system import default_offer_gb
+from node.home.data_directory import Home
+from node.home.peer_names import ID_DIGITS
+from node.joining.enrolment import FoundNetwork, check_can_join, join_network, public_node_id, remember_members
+from node.joining.revisions import install_revision, next_revision, write_revision
+from node.network_spec.description import describe_network
+from node.network_spec.membership import joined_network, load
+from node.network_spec.network_file import (
+    TIMINGS,
+    BootstrapNode,
+    Carrier,
+    Mode,
+    NetworkTerms,
+    Timing,
+    newer,
+    qr_text,
+)
+from node.network_spec.stage_revisions import ledger_spans
+from node.wallet.passphrases import unlock
+from pipeline.proofs.manifest import Signed
+
+_BOOTSTRAP_HELP: Final = (
+    "addresses that new nodes contact first: /onion3/ADDRESS:PORT for this node, or NODE@MULTIADDR for another"
+)
+_SOURCE_HELP: Final = "an invitation link, a file that contains one, or a network file"
+
+
+def create(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Create a network, sign its file with this node's identity, and join it."""
+    home.check()
+    identity = unlock(home, args.passphrase_file).identity
+    from node.joining.founding import FoundingRequest, create_network  # it loads the network stack
+
+    mode = Mode[args.mode.upper()]
+    request = FoundingRequest(
+        args.name,
+        mode,
+        Carrier[args.transport.upper()],
+        timing=_timing(TIMINGS[mode], args.set or []),
+        leader_rule=LeaderRule[args.leader_rule.upper()],
+        founders=tuple(NodeId(bytes.fromhex(key)) for key in args.founder or ()),
+        admission_bits=args.admission_bits,
+        rules=args.rules,
+        bootstrap=_bootstrap(args.bootstrap or (), NodeId(identity.public)),
+    )
+    network = create_network(home, identity, request)
+    out = Path(args.out or f"{args.name}.network")
+    with output(out, mode=0o644) as file:
+        file.write(network.text.encode())
+    console.say(f"Wrote {out}, the network file. Auditors need it to verify this network's proofs.")
+    has_joined = not args.no_join and _join_created(network, args.replicas_gb, home, console)
+    joined = _report_joined(network.terms, home, console) if has_joined else {}
+    _show(network, console, {"out": str(out), "joined": has_joined, **joined})
+    if has_joined:
+        console.say("Start this node with `lucid-node run`, then invite others with `lucid-node network invite`.")
+    else:
+        console.say(f"A new node joins with `lucid-node init --network {shell_word(out)}`.")
+    return DONE
+
+
+def _join_created(network: FoundNetwork, replicas_gb: int | None, home: Home, console: Console) -> bool:
+    """Join a network that was just created, and return whether that was possible. The file is useful either way."""
+    try:
+        if replicas_gb is None and home.is_unset("replicas_gb"):
+            replicas_gb = default_offer_gb(home)
+        join_network(home, network, replicas_gb, provisional=True)
+    except CommandError as error:
+        console.warn(f"warning: the network was created, but this node cannot join it: {error}")
+        return False
+    return True
+
+
+def revise(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Write the next revision of a network file, with new bootstrap addresses if any are given."""
+    home.check()
+    _, terms = load(Path(args.file))
+    later = next_revision(home, terms, args.file, _bootstrap(args.bootstrap or (), terms.genesis.author))
+    return write_terms(later, args, home, console)
+
+
+def write_terms(terms: NetworkTerms, args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Sign a revision of a network specification with this node's identity, and write it to the requested file."""
+    out = Path(args.out or f"{terms.genesis.name}.network")
+    revision = write_revision(terms, out, lambda: unlock(home, args.passphrase_file).identity)
+    name = shell_word(out)
+    console.say(
+        f"Wrote {out}. Give it to everyone who should join: a new node runs `lucid-node init --network {name}`."
+    )
+    if not home.network.exists():
+        console.say(f"This node has not joined yet: run `lucid-node network join {name}`.")
+    elif terms.sequence > 1:
+        console.say(f"Nodes that have joined already run `lucid-node network update {name}`.")
+    _show(revision, console, {"out": str(out)})
+    return DONE
+
+
+def _timing(usual: Timing, changes: Sequence[tuple[str, int]]) -> Timing:
+    names = [field.name for field in fields(Timing)]
+    for name, _ in changes:
+        if name not in names:
+            raise UsageError(f"{name} is not a network parameter: use one of {', '.join(names)}")
+    return replace(usual, **dict(changes))
+
+
+def _bootstrap(texts: Sequence[str], author: NodeId) -> tuple[BootstrapNode, ...]:
+    """Group [NODE@]MULTIADDR arguments by node, in order of first appearance. The default node is the author."""
+    found: dict[NodeId, tuple[str, ...]] = {}
+    for text in texts:
+        head, at, address = text.rpartition("@")
+        try:
+            node = NodeId(bytes.fromhex(head)) if at else author
+        except ValueError:
+            node = NodeId(b"")
+        if len(node) != 32:
+            raise UsageError(f"{text} does not start with a node ID of 64 hex digits: write NODE@MULTIADDR")
+        found[node] = (*found.get(node, ()), address)
+    return tuple(BootstrapNode(node, addresses) for node, addresses in found.items())
+
+
+def open_source(source: str, home: Home, console: Console) -> FoundNetwork:
+    """Read a network file, or fetch it through an invitation. Raise UsageError or UnavailableError."""
+    from node.joining.fetch import find_network  # imported here because it loads the network stack
+
+    progress = console.progress("Fetching")
+    try:
+        return find_network(source, home, progress.show)
+    finally:
+        progress.end()
+
+
+def show(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Verify a network file and print its contents."""
+    _show(open_source(args.file, home, console), console, {})
+    return DONE
+
+
+def join(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Join a network with a data directory that was created without one, or learn addresses from an invitation."""
+    home.check()
+    network = open_source(args.file, home, console)
+    terms, offer = network.terms, args.replicas_gb
+    held = joined_network(home) if network.members else None
+    if held is not None and held.network == terms.network:
+        if offer is not None:
+            home.write_settings({"replicas_gb": offer})
+        remember_members(home, network.members)
+        console.say(f"{home.path} is a member of {terms.genesis.name} already, and has learned the members' addresses.")
+        if newer(terms, held):
+            console.say(f"The members have a newer network file: `lucid-node network update {shell_word(args.file)}`")
+        _show(FoundNetwork(*load(home.network)), console, {"replicas_gb": home.config().replicas_gb})
+        return DONE
+    if offer is None and home.is_unset("replicas_gb"):
+        check_can_join(home, terms)  # before the question
+        offer = choose_quota(None, home, console)
+    join_network(home, network, offer)
+    _show(network, console, _report_joined(terms, home, console))
+    advise_admission(terms, home, console)
+    return DONE
+
+
+def _report_joined(terms: NetworkTerms, home: Home, console: Console) -> dict[str, object]:
+    """Print that this node has joined, and return its offer and expected traffic as JSON fields."""
+    offered = home.config().replicas_gb
+    console.say(f"{home.path} has joined {terms.genesis.name}. Sessions recorded from now on belong to it.")
+    console.say(f"  disk      {offered} GB for other nodes' chunks (store.replicas_gb in config.toml)")
+    return {"replicas_gb": offered, **show_expected_traffic(terms, home, console)}
+
+
+def advise_admission(terms: NetworkTerms, home: Home, console: Console) -> None:
+    """Print the command with which the voters admit this node, if the network's rules have one."""
+    node = public_node_id(home)
+    if terms.rules_2_era is None or node in terms.genesis.founders:
+        return
+    console.say("This node is not a voter yet. Start it with `lucid-node run`, then ask the voters to run:")
+    console.say(f"  lucid-node network admit {'NODE' if node is None else node.hex()[:ID_DIGITS]}")
+    if node is None:
+        console.say("NODE is the node ID, which `lucid-node keys show` prints as the identity.")
+
+
+def choose_quota(chosen: int | None, home: Home, console: Console, besides: str = "") -> int:
+    """Return the gigabytes to offer to other nodes: the chosen value, else the answer to a prompt, else the default.
+
+    `besides` is inserted into the prompt to name anything else that the answer applies to.
+    """
+    if chosen is not None:
+        return chosen
+    usual = default_offer_gb(home)
+    if console.as_json or not sys.stdin.isatty():
+        return usual
+    answer = input(f"Gigabytes of disk for {besides}other nodes' chunks [{usual}]: ").strip()
+    if not answer.isascii() or not (answer or "0").isdigit() or len(answer) > 6:
+        raise UsageError(f"{answer} is not a number of gigabytes; nothing was changed")
+    return int(answer or usual)
+
+
+def update(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Install a newer revision of the joined network's file."""
+    home.check()
+    revision = open_source(args.file, home, console)
+    terms = revision.terms
+    held = install_revision(home, revision, args.file)
+    if terms == held:
+        console.say("This node already has this revision of the network file.")
+    else:
+        console.say(f"{home.path} now has sequence {terms.sequence} of {terms.genesis.name}.")
+        upgrade.announce_adoption(home, held, terms, console)
+        announce_stages(home, held, terms, console)
+    _show(revision, console, {})
+    return DONE
+
+
+def _show(network: FoundNetwork, console: Console, more: dict[str, object]) -> None:
+    signed, terms = network.signed, network.terms
+    for line in describe_network(terms):
+        console.say(f"  {line}")
+    console.draw(lambda columns: _qr_code(signed, terms, columns))
+    genesis = terms.genesis
+    timing = {field.name: getattr(genesis.timing, field.name) for field in fields(Timing)}
+    bootstrap = [{"node": one.node, "addresses": list(one.addresses)} for one in terms.bootstrap]
+    facts = {
+        "network": terms.network,
+        "name": genesis.name,
+        "mode": genesis.mode.name.lower(),
+        "created": genesis.created,
+        "sequence": terms.sequence,
+        "issued": terms.issued,
+        "author": genesis.author,
+        "founders": list(genesis.founders),
+        "leader_rule": genesis.leader_rule.name.lower(),
+        "admission_bits": genesis.admission_bits,
+        "transport": genesis.carrier.name.lower(),
+        "rules": genesis.rules,
+        "rules_2_era": terms.rules_2_era,
+        "ledgers": ledger_spans(terms),
+        "bootstrap": bootstrap,
+        "bytes": len(pack(signed)),
+    }
+    console.result(facts | timing | more)
+
+
+def _qr_code(signed: Signed, terms: NetworkTerms, columns: int) -> str | None:
+    """Return the whole file as a QR code or, if that does not fit, the network ID and its first bootstrap address."""
+    from node.commands.qr import render_qr
+
+    first = [where for one in terms.bootstrap for where in one.addresses][:1]
+    return render_qr(qr_text(signed), columns) or render_qr(
+        " ".join([f"lucid-network:{terms.network.hex()}", *first]), columns
+    )
+
+
+def define_network(parser: CommandParser) -> None:
+    """Define `lucid-node network`."""
+    parser.add_command("create", "create a network and join it", _define_create)
+    parser.add_command("invite", "print a link with which another node joins this network", _define_invite)
+    parser.add_command("join", "join a network", _define_join)
+    parser.add_command("show", "verify a network file and print its contents", _define_show)
+    parser.add_command("revise", "sign a new revision of a network file that this node created", _define_revise)
+    parser.add_command("update", "install a newer revision of the joined network's file", _define_update)
+    parser.add_command("upgrade", "adopt consensus rules 2 in a network that this node created", upgrade.define_upgrade)
+    voters.add_commands(parser)
+
+
+def _define_invite(parser: CommandParser) -> None:
+    from node.commands.operation.invite import define_invite
+
+    define_invite(parser)
+
+
+def _define_create(parser: CommandParser) -> None:
+    parser.describe(
+        create,
+        "Writes the signed network file, and joins the network unless this node belongs to another. A mainnet is for "
+        "real use. A sandbox has the same timing, but joining takes little proof of work. A devnet has slots of a few "
+        "seconds.",
+        examples=["lucid-node network create club --mode mainnet"],
+    )
+    parser.add_argument(
+        "name", metavar="NAME", help="the network's name: 1 to 32 lower-case letters, digits and hyphens"
+    )
+    parser.add_argument("--mode", choices=("mainnet", "sandbox", "devnet"), required=True, help="the kind of network")
+    parser.add_argument(
+        "--bootstrap", metavar="MULTIADDR", nargs="+", action="extend", help=f"{_BOOTSTRAP_HELP} (default: this node)"
+    )
+    parser.add_argument(
+        "--founder",
+        metavar="KEY",
+        type=value_parsers.signer,
+        nargs="+",
+        action="extend",
+        help="node IDs of the initial voters; under rules 1 the first is the fallback proposer (default: this node)",
+    )
+    parser.add_argument(
+        "--transport",
+        choices=("tor", "loopback"),
+        default="tor",
+        help="how nodes connect; loopback is for devnets only (default: tor)",
+    )
+    parser.add_argument(
+        "--leader-rule",
+        choices=("sortition", "rank", "bands"),
+        default="sortition",
+        help="how leaders are elected (default: sortition)",
+    )
+    parser.add_argument(
+        "--rules",
+        type=int,
+        choices=(RULES_1, RULES_2),
+        default=RULES_2,
+        help="the version of the consensus rules; 1 depends on the founder, but earlier releases can join (default: 2)",
+    )
+    parser.add_argument(
+        "--admission-bits",
+        metavar="N",
+        type=int,
+        help="require 2^N hashes of proof of work to register (default: depends on the mode)",
+    )
+    parser.add_argument(
+        "--set",
+        metavar="NAME=N",
+        type=value_parsers.setting,
+        action="append",
+        help="override a timing parameter, such as slot_s=60; can be repeated",
+    )
+    parser.add_argument("--out", metavar="FILE", help="the file to write (default: NAME.network)")
+    _add_replicas_option(parser)
+    parser.add_argument("--no-join", action="store_true", help="only write the network file")
+
+
+def _define_join(parser: CommandParser) -> None:
+    parser.describe(
+        join,
+        "A data directory can join only one network, and stays in it permanently. With an invitation, the network "
+        "file is fetched over Tor from the members that it names. A member that has lost contact with the others can "
+        "join again with a new invitation to learn their addresses.",
+        examples=["lucid-node network join club.network"],
+    )
+    parser.add_argument("file", metavar="LINK|FILE", help=_SOURCE_HELP)
+    _add_replicas_option(parser)
+
+
+def _add_replicas_option(parser: CommandParser) -> None:
+    parser.add_argument(
+        "--replicas-gb",
+        metavar="N",
+        type=value_parsers.quota,
+        help=(
+            "gigabytes of disk for other nodes' chunks (default: store.replicas_gb if config.toml sets it, "
+            "else a fifth of the free space, at most 50)"
+        ),
+    )
+
+
+def _define_show(parser: CommandParser) -> None:
+    parser.describe(show, examples=["lucid-node network show club.network"])
+    parser.add_argument("file", metavar="LINK|FILE", help=_SOURCE_HELP)
+
+
+def _define_revise(parser: CommandParser) -> None:
+    parser.describe(revise, examples=["lucid-node network revise club.network --out club-2.network"])
+    parser.add_argument("file", metavar="FILE", help="the newest revision of the network file")
+    parser.add_argument(
+        "--bootstrap", metavar="MULTIADDR", nargs="+", action="extend", help=f"{_BOOTSTRAP_HELP} (default: unchanged)"
+    )
+    parser.add_argument("--out", metavar="FILE", required=True, help="the file to write")
+
+
+def _define_update(parser: CommandParser) -> None:
+    parser.describe(update, examples=["lucid-node network update club-2.network"])
+    parser.add_argument("file", metavar="LINK|FILE", help=_SOURCE_HELP)

@@ -1,0 +1,234 @@
+"""The `network` commands about voters: members, admit, dismiss and resume-voting."""
+
+import argparse
+import time
+from collections.abc import Sequence
+from typing import Final
+
+from node.commands.confirming import add_yes
+from node.commands.member_ids import PREFIX_DIGITS, find_member, id_prefix
+from node.commands.options import CommandParser
+from node.console import Console, format_count
+from node.control.client import ask
+from node.exits import DONE, NO, UnavailableError
+from node.health.finality import describe_finality, describe_wait, is_waiting
+from node.health.isolation import ISOLATED
+from node.health.voter_changes import describe_last_seen, endorsement_warnings
+from node.home.data_directory import Home
+from node.home.peer_names import ID_DIGITS, PeerNames
+from node.network_spec.calls import (
+    ENDORSE,
+    MEMBERS,
+    RESUME_VOTING,
+    EndorseArguments,
+    EndorseResult,
+    MemberRow,
+)
+from node.network_spec.membership import joined_network
+from node.network_spec.timeline import calendar_of
+
+POLL_INTERVAL_S: Final = 0.5
+WAIT_SLOTS: Final = 10
+WAIT_S_MIN: Final = 120
+"""An endorsement that is in no block after WAIT_SLOTS slots, and at least this long, is reported as pending."""
+_DISMISSAL: Final = (
+    "A dismissed node loses only its vote: it can still record, invite, and store other members' recordings. "
+    "It counts as a storage node until its operator runs `lucid-node leave` or it has been offline for a week."
+)
+
+
+def members(_args: argparse.Namespace, home: Home, console: Console) -> int:
+    """List the known nodes with their roles, and describe what the voters tolerate."""
+    home.check()
+    facts = ask(home.path, MEMBERS)
+    table = [("NODE", "LAST SEEN", "ADDRESS", "ROLE")]
+    table += [
+        (
+            PeerNames(home.names).title(row["node"], ID_DIGITS),
+            "this node"
+            if row["node"] == facts["node"]
+            else "connected"
+            if row["connected"]
+            else describe_last_seen(row),
+            "known" if row["has_address"] else "unknown",
+            _describe_role(row, facts["finality"]["quorum"]),
+        )
+        for row in facts["members"]
+    ]
+    node_width = max(len(node) for node, _, _, _ in table)
+    width = max(len(seen) for _, seen, _, _ in table)
+    for node, seen, address, role in table:
+        console.say(f"{node:<{node_width}}  {seen:<{width}}  {address:<7}  {role}")
+    console.say()
+    if any(row["admitted"] is False for row in facts["members"]):
+        console.say(_DISMISSAL)
+    others = [row for row in facts["members"] if row["node"] != facts["node"]]
+    is_isolated = bool(others) and not any(row["connected"] for row in others)
+    for line in describe_finality(facts["finality"], is_isolated=is_isolated):
+        console.say(line)
+    if is_isolated:
+        console.say(ISOLATED)
+    console.result(facts)
+    return DONE
+
+
+def _describe_role(row: MemberRow, quorum: int) -> str:
+    role = {
+        "admitted": "admitted, about to vote",
+        "absent": "admitted, votes once it is seen online",
+        "waiting": f"waiting, {len(row['admit'])} of {quorum} endorsements",
+    }.get(row["role"], row["role"])
+    if row["admitted"] is False:
+        role += ", dismissed"
+    if row["dismiss"]:
+        role += f", {len(row['dismiss'])} of {quorum} endorsements to dismiss"
+    return role
+
+
+def admit(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Endorse the admission of nodes as voters."""
+    return _endorse(args, home, console, admit=True)
+
+
+def dismiss(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Endorse the dismissal of a voter."""
+    return _endorse(args, home, console, admit=False)
+
+
+def _endorse(args: argparse.Namespace, home: Home, console: Console, *, admit: bool) -> int:
+    home.check()
+    facts = ask(home.path, MEMBERS)
+    rows = [*{row["node"]: row for row in (find_member(facts, prefix) for prefix in args.nodes)}.values()]
+    warnings, needs_confirmation = endorsement_warnings(facts, rows, admit=admit)
+    for warning in warnings:
+        console.warn(f"warning: {warning}")
+    if needs_confirmation and not console.confirm("Continue?", "nothing was endorsed", yes=args.yes):
+        return NO
+    requests = [EndorseArguments(node=row["node"], admit=admit) for row in rows]
+    results = [ask(home.path, ENDORSE, request) for request in requests]
+    if not args.no_wait and any(result["state"] == "sent" for result in results):
+        console.say("Waiting for a block to include the endorsement. Ctrl-C only stops the wait.")
+        results = _wait_for_block(home, requests)
+    for result in results:
+        console.say(_describe_result(result, admit=admit))
+    if not admit:
+        console.say(_DISMISSAL)
+    if is_waiting(facts["finality"]):
+        console.warn(f"warning: the voters cannot change while {describe_wait(facts['finality'])}")
+    console.result({"endorsements": results})
+    return DONE
+
+
+def _wait_for_block(home: Home, requests: Sequence[EndorseArguments]) -> list[EndorseResult]:
+    """Repeat the requests until all are in blocks. Raise UnavailableError if that takes too long."""
+    terms = joined_network(home)
+    slot_s = 0 if terms is None else calendar_of(terms).slot_ms / 1000
+    deadline = time.monotonic() + max(WAIT_S_MIN, WAIT_SLOTS * slot_s)
+    while time.monotonic() < deadline:
+        time.sleep(POLL_INTERVAL_S)
+        results = [ask(home.path, ENDORSE, request) for request in requests]
+        if all(result["state"] != "sent" for result in results):
+            return results
+    raise UnavailableError(
+        "the endorsement was sent, but no block has included it yet: "
+        "check the peers and the clock with `lucid-node status`, then run this command again"
+    )
+
+
+def _describe_result(result: EndorseResult, *, admit: bool) -> str:
+    node = result["node"]
+    done = "admitted" if admit else "dismissed"
+    if result["state"] == "decided":
+        return f"{node} is {done}."
+    if result["state"] == "sent":
+        return f"{node}: your endorsement was sent; `lucid-node network members` shows when it is in a block."
+    if not result["needed"]:
+        change = "starts voting, once it is online," if admit else "stops voting"
+        return f"{node} has enough endorsements. It is {done} in the next epoch, and {change} a few epochs later."
+    command = f"lucid-node network {'admit' if admit else 'dismiss'} {node[:ID_DIGITS]}"
+    return (
+        f"{node}: your endorsement is in a block. {format_count(result['needed'], 'more voter')} must run `{command}`."
+    )
+
+
+def resume_voting(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Let a restored voter vote without waiting for the other voters, after confirmation."""
+    home.check()
+    unconfirmed = ask(home.path, MEMBERS)["finality"]["unconfirmed"]
+    if not unconfirmed:
+        console.say("This node is not waiting for other voters after a restore: nothing was changed.")
+        console.result({"resumed": False})
+        return DONE
+    console.warn(
+        f"warning: this node has forgotten its votes, and {format_count(unconfirmed, 'more voter')} should confirm its "
+        "chain. If it helped to finalise blocks that it does not have now, voting can finalise a second history and "
+        "get this node expelled for ever. Continue only if the missing voters will not return, and the remaining "
+        "ones show the same final checkpoint in `lucid-node status`"
+    )
+    if not console.confirm("Vote anyway?", "the node still waits", yes=args.yes):
+        return NO
+    ask(home.path, RESUME_VOTING)
+    console.say("This node votes again once it has checked that its keys are not in use elsewhere.")
+    console.say("If you restart it before its first vote, run this command again.")
+    console.result({"resumed": True})
+    return DONE
+
+
+def add_commands(parser: CommandParser) -> None:
+    """Add the commands about voters to `lucid-node network`."""
+    parser.add_command("members", "list the network's nodes and voters", _define_members)
+    parser.add_command("admit", "endorse nodes as voters", _define_admit)
+    parser.add_command("dismiss", "endorse the removal of a voter", _define_dismiss)
+    parser.add_command("resume-voting", "vote after a restore without waiting for the other voters", _define_resume)
+
+
+def _define_members(parser: CommandParser) -> None:
+    parser.describe(
+        members,
+        "Also shows the quorum, and how many voters may be offline or dishonest. The node must be running.",
+        examples=["lucid-node network members"],
+    )
+
+
+def _define_admit(parser: CommandParser) -> None:
+    parser.describe(
+        admit,
+        "A node is admitted once two thirds of the voters have run this command for it. "
+        "Ask its operator for its ID, which `lucid-node status` shows: anyone can appear in the list of members.",
+        examples=["lucid-node network admit 3f9a61c2e07b 8d04b7e1a95c"],
+    )
+    _add_endorsement_arguments(parser, "+")
+
+
+def _define_dismiss(parser: CommandParser) -> None:
+    parser.describe(
+        dismiss,
+        "A node is dismissed once two thirds of the voters have run this command for it. "
+        "The voters can admit it again later.",
+        _DISMISSAL,
+        examples=["lucid-node network dismiss 3f9a61c2e07b"],
+    )
+    _add_endorsement_arguments(parser, 1)
+
+
+def _add_endorsement_arguments(parser: CommandParser, count: int | str) -> None:
+    parser.add_argument(
+        "nodes",
+        metavar="ID",
+        type=id_prefix,
+        nargs=count,
+        help=f"the ID of a known node, or at least its first {PREFIX_DIGITS} digits",
+    )
+    parser.add_argument("--yes", action="store_true", help="do not ask for confirmation after a warning")
+    parser.add_argument("--no-wait", action="store_true", help="do not wait until the endorsement is in a block")
+
+
+def _define_resume(parser: CommandParser) -> None:
+    parser.describe(
+        resume_voting,
+        "A restored voter has forgotten its votes, so it waits until enough other voters have signed on its chain. "
+        "Use this only if those voters will never return. If the node's chain is missing blocks that it once helped to "
+        "finalise, voting can finalise a second history and get the node expelled.",
+        examples=["lucid-node network resume-voting"],
+    )
+    add_yes(parser)

@@ -1,0 +1,426 @@
+"""The `backup` commands: create, list, restore, check and remove snapshots."""
+
+import argparse
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import asdict, replace
+from functools import partial, wraps
+from pathlib import Path
+
+from consensus.ids import Millis
+from node import value_parsers
+from node.backup.create import back_up_and_record
+from node.backup.destinations.connection import destination_warnings, open_destination
+from node.backup.destinations.repository import SnapshotSeries
+from node.backup.destinations.snapshots import no_snapshot, read_catalog, snapshot_id
+from node.backup.destinations.vaults import OpenedSeries, open_series, vault_names
+from node.backup.forget import forget, unlock_destination
+from node.backup.options import options_from_config
+from node.backup.paths import BackupPaths, BackupSource
+from node.commands.options import CommandHandler, CommandParser
+from node.console import Console, format_count, format_time, size
+from node.exits import DONE, NO, UsageError
+from node.home.data_directory import Home
+from node.home.settings import Config
+from node.net.endpoints import Endpoint
+from node.objectstore.backends import ObjectStore
+from node.wallet.passphrases import unlock
+from node.wallet.vault import Secrets, WrongPassphraseError, seal_vault
+
+# The restore code and tor are imported on demand: loading them would take most of the time of a small backup.
+Command = Callable[[argparse.Namespace, Home, Console, ObjectStore], int]
+
+
+def _with_destination(command: Command) -> CommandHandler:
+    """Wrap a command so that it receives the destination that the options name, or else the settings."""
+
+    @wraps(command)
+    def run(args: argparse.Namespace, home: Home, console: Console) -> int:
+        config = _settings(args, home)
+        option = getattr(args, "destination_option", "--to")
+        with open_destination(config, partial(_socks, home, config, console), option) as store:
+            return command(args, home, console, store)
+
+    return run
+
+
+def _settings(args: argparse.Namespace, home: Home) -> Config:
+    """Return the settings, overridden by the options that select a destination."""
+    config = home.config() if home.settings.exists() else Config()
+    return replace(
+        config,
+        backup_to=getattr(args, "to", None) or config.backup_to,
+        backup_keys_file=getattr(args, "keys_file", None) or config.backup_keys_file,
+        backup_region=getattr(args, "region", None) or config.backup_region,
+        backup_addressing=getattr(args, "addressing", None) or config.backup_addressing,
+        backup_append_only=getattr(args, "append_only", config.backup_append_only),
+    )
+
+
+@contextmanager
+def _socks(home: Home, config: Config, console: Console) -> Iterator[Endpoint]:
+    from node.transport_setup import open_exit_socks
+
+    line = console.progress("tor")
+    with ExitStack() as stack:
+        try:
+            endpoint = stack.enter_context(open_exit_socks(home, config, line.show))
+        finally:
+            line.end()
+        yield endpoint
+
+
+@_with_destination
+def backup(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
+    """Create a snapshot. Exit with 1 if it is incomplete."""
+    home.check()
+    options = replace(options_from_config(_settings(args, home), chunks=args.chunks, chain=args.chain), init=args.init)
+    secrets = unlock(home, args.passphrase_file)
+    made = back_up_and_record(BackupSource.of(home), secrets, place, options, _progress(console, "sent"))
+    sessions = format_count(made.copy.sessions, "session is", "sessions are")
+    if made.faults:
+        console.say(f"INCOMPLETE: {sessions} in the new snapshot at {place.title}, but the items below are missing.")
+    else:
+        console.say(f"{sessions} backed up at {place.title}; {size(made.sent)} were sent.")
+    if made.left_out:
+        console.say(
+            f"The recordings themselves ({size(made.left_out)} on this disk) are not included: "
+            "add --chunks to include them."
+        )
+    for fault in made.faults:
+        console.warn(f"not in this snapshot: {fault}")
+    warnings = [*made.warnings, *destination_warnings(place, home.path)]
+    for warning in warnings:
+        console.warn(warning)
+    facts = {"at": made.copy.at, "sessions": made.copy.sessions, "chunks": made.copy.chunks, "bytes": made.copy.size}
+    facts |= {"sent": made.sent, "left_out": made.left_out, "removed": made.removed}
+    console.result(
+        {"place": place.title, "snapshot": snapshot_id(made.name), **facts, "faults": made.faults, "warnings": warnings}
+    )
+    return NO if made.faults else DONE
+
+
+@_with_destination
+def list_snapshots(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
+    """List the snapshots at the destination."""
+    del home
+    found = _open_backup(args, place)
+    catalog = read_catalog(place, found.secrets, console.warn)
+    listed = []
+    for name, snapshot in catalog.readable.items():
+        copy = snapshot.copy
+        is_former = snapshot.series != found.series
+        console.say(
+            f"{format_time(copy.at)}  {snapshot_id(name)}  {format_count(copy.sessions, 'session')}, "
+            f"{format_count(copy.chunks, 'chunk')} "
+            f"of recordings, {size(copy.size)} of records{', under a former master key' if is_former else ''}"
+        )
+        facts = {"at": copy.at, "sessions": copy.sessions, "chunks": copy.chunks, "bytes": copy.size}
+        listed.append({"id": snapshot_id(name), **facts, "former_key": is_former})
+    if not listed:
+        console.say(f"{no_snapshot(catalog)}.")
+    damaged = [snapshot_id(name) for name in catalog.damaged]
+    console.result({"place": place.title, "of": found.series.name, "copies": listed, "damaged": damaged})
+    return DONE
+
+
+@_with_destination
+def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
+    """Restore a snapshot. Exit with 1 if expected recordings or sessions are missing."""
+    from node.backup.restore import RestoreRequest, restore_home
+
+    target = Home(Path(args.folder).absolute())
+    request = RestoreRequest(
+        args.snapshot,
+        args.at,
+        chunks=not args.no_chunks,
+        all_here=args.all_here,
+        append_only=_settings(args, home).backup_append_only,
+    )
+    opened = _open_backup(args, place)
+    choice, came = restore_home(target, opened, place, request, console.warn, _progress(console, "fetched"))
+    name, at = choice.snapshot.name, choice.snapshot.copy.at
+    console.say(
+        f"Restored the snapshot of {format_time(at)} to {target.path}: {format_count(came.sessions, 'session')}, "
+        f"{format_count(came.chunks, 'chunk')}."
+    )
+    if came.absent:
+        advice = "start the node and run `lucid-node restore --all` to fetch them from the network"
+        if not target.network.exists():
+            advice = "this node is in no network, so only another backup can have them"
+        console.say(f"{format_count(came.absent, 'chunk is', 'chunks are')} not in the backup: {advice}.")
+    for fault in came.faults:
+        console.warn(f"incomplete: {fault}")
+    came = replace(came, faults=(*choice.faults, *came.faults))
+    console.result({"home": str(target.path), "at": at, "snapshot": snapshot_id(name), **asdict(came)})
+    return NO if came.faults else DONE
+
+
+@_with_destination
+def check_backup(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
+    """Test-restore the newest snapshot. Exit with 1 if it would not restore everything."""
+    from node.backup.restore_test import RestoreTest
+
+    home.check()
+    held = unlock(home, args.passphrase_file)
+    series = _open_backup(args, place, held)
+    trial = RestoreTest(
+        BackupSource.of(home), held, series, place, append_only=_settings(args, home).backup_append_only
+    )
+    found = trial.run(whole=args.all, progress=_progress(console, "fetched"))
+    if found.faults:
+        console.say(
+            f"NOT SAFE: {place.title} would not restore everything. "
+            "The next backup uploads the data that this node still has."
+        )
+        for fault in found.faults:
+            console.say(f"  {fault}")
+    else:
+        since = f"; {found.since} more started after it" if found.since else ""
+        console.say(
+            f"The snapshot of {format_time(found.at)} was restored and compared: "
+            f"{format_count(found.sessions, 'session')}{since}."
+        )
+        console.say(f"{format_count(found.chunks, 'chunk')} of recordings decrypted, {found.absent} not in the backup.")
+        if found.absent:
+            console.warn("this backup alone cannot restore every recording: `lucid-node backup --chunks` includes them")
+    console.result({"place": place.title, "ok": not found.faults, **asdict(found)})
+    return NO if found.faults else DONE
+
+
+@_with_destination
+def forget_snapshots(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
+    """Remove snapshots. Exit with 1 if something was kept because it may hold the only record of a session."""
+    if args.before is None and not args.snapshot and not args.force:
+        raise UsageError("name the snapshots to remove with --before DATE or --snapshot ID")
+    if _settings(args, home).backup_append_only:
+        raise UsageError(
+            "append-only mode removes nothing: add --no-append-only, and --keys-file with credentials that may delete"
+        )
+    home.check()
+    before = None if args.before is None else Millis(args.before)
+    result = forget(
+        BackupPaths.of(home), unlock(home, args.passphrase_file), place, before, args.snapshot, force=args.force
+    )
+    console.say(f"{format_count(result.count, 'snapshot was', 'snapshots were')} removed from {place.title}.")
+    for reason in result.kept:
+        console.warn(reason)
+    console.result({"place": place.title, "forgotten": result.count, "kept": result.kept})
+    return NO if result.kept else DONE
+
+
+@_with_destination
+def remove_locks(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
+    """Remove stale locks. Exit with 1 if a lock remains."""
+    home.check()
+    secrets = unlock(home, args.passphrase_file)
+    append_only = _settings(args, home).backup_append_only
+    removed, staying = unlock_destination(
+        BackupPaths.of(home), secrets, place, append_only=append_only, everything=args.all
+    )
+    console.say(f"{format_count(removed, 'lock was', 'locks were')} removed from {place.title}.")
+    for holder in staying:
+        console.warn(f"the lock of {holder} is not stale: --all removes it")
+    console.result({"place": place.title, "removed": removed, "locks": staying})
+    return NO if staying else DONE
+
+
+def _open_backup(args: argparse.Namespace, place: ObjectStore, held: Secrets | None = None) -> OpenedSeries:
+    """Open the backup as it would be opened after a disk loss. A node with an unencrypted vault uses its local keys."""
+    from node.sessions.keys.key_export import read_export
+
+    exported = None if args.keys is None else (args.keys, read_export(args.keys))
+    if held is None:
+        wanted = args.of
+    else:
+        ours = SnapshotSeries.of(held)
+        if exported is None and not vault_names(place, ours.name):
+            return OpenedSeries(ours, held, seal_vault(held, None))
+        wanted = ours.name
+    try:
+        return open_series(place, exported, args.passphrase_file, wanted)
+    except WrongPassphraseError as error:
+        if exported is None and hasattr(args, "keys_file"):
+            raise WrongPassphraseError(
+                f"{error}; to use exported keys, give them with --keys (--keys-file is for S3 credentials)"
+            ) from None
+        raise
+
+
+def _progress(console: Console, what: str) -> Callable[[int, int], None]:
+    line = console.progress(what)
+
+    def show_progress(done: int, total: int) -> None:
+        line.total = total
+        line.update(done)
+        if done >= total:
+            line.end()
+
+    return show_progress
+
+
+def _add_destination(parser: CommandParser, *names: str) -> None:
+    """Add the options that select a destination. They have no defaults, so they also work before a subcommand."""
+    unset = argparse.SUPPRESS
+    parser.add_argument(
+        *names,
+        metavar="DEST",
+        dest="to",
+        default=unset,
+        help=(
+            "the backup location: a directory, or an S3 bucket such as http://ADDRESS.onion/BUCKET (default: "
+            "backup.to in config.toml)"
+        ),
+    )
+    parser.add_argument(
+        "--keys-file",
+        metavar="FILE",
+        default=unset,
+        help="a file with the bucket's access key and secret key (default: backup.keys_file)",
+    )
+    parser.add_argument(
+        "--region",
+        metavar="REGION",
+        default=unset,
+        help="the bucket's region (default: backup.region, else from the URL or the server)",
+    )
+    parser.add_argument(
+        "--addressing",
+        choices=("auto", "path", "virtual"),
+        default=unset,
+        help="virtual sends requests to BUCKET.HOST, path to HOST/BUCKET (default: backup.addressing, else auto)",
+    )
+    parser.add_argument(
+        "--append-only",
+        action=argparse.BooleanOptionalAction,
+        default=unset,
+        help="never delete at the destination, for credentials that may not delete (default: backup.append_only)",
+    )
+
+
+def _add_source(parser: CommandParser) -> None:
+    _add_destination(parser, "--from", "--to")
+    parser.set_defaults(destination_option="--from")
+    parser.add_argument(
+        "--keys", metavar="FILE", help="decrypt the backup with these exported keys instead of the vault passphrase"
+    )
+
+
+def _add_node(parser: CommandParser) -> None:
+    parser.add_argument(
+        "--node",
+        "--of",
+        metavar="ID",
+        dest="of",
+        default="",
+        help="if the location holds backups of several nodes: a prefix of the ID that `backup list` shows",
+    )
+
+
+def define_backup(parser: CommandParser) -> None:
+    """Define `lucid-node backup`."""
+    parser.describe(
+        backup,
+        "Without a subcommand, writes an encrypted snapshot of the data directory to a directory or an S3 bucket. "
+        "Only data that the destination does not have is sent. Exits with 1 if the snapshot is incomplete.",
+        examples=["lucid-node backup --to /media/disk/lucid --chunks"],
+    )
+    _add_destination(parser, "--to")
+    parser.add_argument("--chunks", action="store_true", help="include the recordings, not only their records")
+    parser.add_argument(
+        "--chain", action="store_true", help="include the network's chain, which the other nodes also have"
+    )
+    parser.add_argument(
+        "--init",
+        action="store_true",
+        help="start over at a destination that has lost this node's earlier backups, such as a new disk",
+    )
+    parser.add_command("list", "list the snapshots", _define_list)
+    parser.add_command("restore", "restore a snapshot to a new data directory", _define_restore)
+    parser.add_command(
+        "check", "test-restore the newest snapshot and compare it with this node", _define_check, aliases=["drill"]
+    )
+    parser.add_command("forget", "remove snapshots by date or by ID", _define_forget)
+    parser.add_command("unlock", "remove stale locks from the destination", _define_unlock)
+
+
+def _define_list(parser: CommandParser) -> None:
+    parser.describe(list_snapshots, examples=["lucid-node backup list --from /media/disk/lucid"])
+    _add_source(parser)
+    _add_node(parser)
+
+
+def _define_restore(parser: CommandParser) -> None:
+    parser.describe(
+        restore_snapshot,
+        "Exits with 1 if sessions or recordings that the snapshot should contain are missing.",
+        examples=["lucid-node backup restore restored --from /media/disk/lucid"],
+    )
+    parser.add_argument("folder", metavar="DIR", help="the data directory to create")
+    _add_source(parser)
+    _add_node(parser)
+    snapshot = parser.add_mutually_exclusive_group()
+    snapshot.add_argument(
+        "--at",
+        metavar="DATE",
+        type=value_parsers.since,
+        help="restore the newest snapshot from before this date (default: the newest that has every session)",
+    )
+    snapshot.add_argument("--snapshot", metavar="ID", help="restore this snapshot, as `backup list` shows it")
+    recordings = parser.add_mutually_exclusive_group()
+    recordings.add_argument(
+        "--no-chunks", action="store_true", help="skip the recordings, for example to fetch them from the network later"
+    )
+    parser.keep_abbreviations("--no-chunks")
+    recordings.add_argument(
+        "--all-here",
+        action="store_true",
+        help="also restore the recordings that were at store.chunks_to, if that location is lost too",
+    )
+
+
+def _define_check(parser: CommandParser) -> None:
+    parser.describe(
+        check_backup,
+        "Exits with 1 if the backup would not restore everything.",
+        examples=["lucid-node backup check --from /media/disk/lucid"],
+    )
+    _add_source(parser)
+    parser.add_argument("--all", action="store_true", help="check every recording (default: one for each master key)")
+    parser.keep_abbreviations("--all")
+
+
+def _define_forget(parser: CommandParser) -> None:
+    parser.describe(
+        forget_snapshots,
+        "Exits with 1 if something was kept because it may hold the only record of a session.",
+        examples=['lucid-node backup forget --before "90 days"'],
+    )
+    _add_destination(parser, "--to")
+    parser.add_argument(
+        "--before",
+        metavar="DATE",
+        type=value_parsers.since,
+        help='remove the snapshots from before this date, except the newest: 2026-12-31, 2026-12, "90 days"',
+    )
+    parser.add_argument(
+        "--snapshot",
+        metavar="ID",
+        nargs="+",
+        action="extend",
+        default=[],
+        help="remove these snapshots, as `backup list` shows them, whatever they contain",
+    )
+    parser.add_argument(
+        "--force",
+        action="store_true",
+        help="also remove snapshots and leftover records with sessions that are missing from the newest snapshot",
+    )
+
+
+def _define_unlock(parser: CommandParser) -> None:
+    parser.describe(remove_locks, "Exits with 1 if a lock remains.", examples=["lucid-node backup unlock"])
+    _add_destination(parser, "--to")
+    parser.add_argument(
+        "--all", action="store_true", help="remove all locks; a backup that is still running then stops"
+    )

@@ -1,0 +1,136 @@
+"""The `restore` command: fetch the owner's sessions from the network through the running daemon."""
+
+import argparse
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from node.commands.options import CommandParser
+from node.console import Console, format_count, size
+from node.control.client import ask
+from node.exits import DONE, NO, UNAVAILABLE
+from node.home.data_directory import Home
+from node.sessions.calls import RESTORE, RestoreArguments, RestoreResult
+from node.sessions.keys.missing_keys import KEYS_MISSING
+
+_BACKUP: Final = "`lucid-node backup restore DIR` restores the contents of your last backup"
+_RESULT: Final = (
+    *("sessions", "missing", "chunks", "deleted", "known", "chunks_missing", "incomplete"),
+    *("pages_missing", "pages_lost", "unreadable", "unindexed_chunks", "holders_unreached", "holders_outdated"),
+)
+
+
+def restore(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Fetch sessions from the network. Exit with 0 only if everything requested is on this disk."""
+    home.check()
+    found = _ask(home, console, {"session": args.session} if args.session else {"all": args.all})
+    if found["sessions"]:
+        console.say(f"Restored the records of {format_count(found['sessions'], 'session')}.")
+    if found["chunks"]:
+        console.say(f"Fetched {format_count(found['chunks'], 'chunk')} from storage nodes.")
+    if found["deleted"]:
+        which = f": {found['session'][:12]}" if args.session else ""
+        console.say(f"Skipped {format_count(found['deleted'], 'deleted session')}{which}.")
+    problems = [] if args.session else [*_problems(found)]
+    for _, sentence in problems:
+        console.say(sentence)
+    if args.session and not found["deleted"]:
+        console.say(f"Session {found['session'][:12]} is on this disk, and all its chunks are intact.")
+    elif not args.session and not problems:
+        console.say(_summary(found, with_chunks=args.all))
+    console.result({**{name: found.get(name, 0) for name in _RESULT}, "complete": not problems})
+    return max((code for code, _ in problems), default=DONE)
+
+
+def fetch_session(wanted: str, home: Home, console: Console) -> None:
+    """Ensure that a session's records and chunks are on this disk, fetching them from storage nodes if necessary."""
+    home.check()
+    if chunks := _ask(home, console, {"session": wanted})["chunks"]:
+        console.say(f"Fetched {format_count(chunks, 'chunk')} from storage nodes.")
+
+
+def _ask(home: Home, console: Console, arguments: RestoreArguments) -> RestoreResult:
+    line = console.progress("restoring")
+    try:
+        return ask(home.path, RESTORE, arguments, progress=lambda facts: line.show(_progress(facts)))
+    finally:
+        line.end()
+
+
+def _progress(facts: Mapping[str, int]) -> str:
+    if facts["checked"]:
+        return (
+            f"chunks: {format_count(facts['checked'], 'session')} checked, "
+            f"{facts['chunks']:,} fetched ({size(facts['fetched_bytes'])})"
+        )
+    if facts["sessions"] or facts["missing"]:
+        return f"records: {format_count(facts['sessions'], 'session')} restored, {facts['missing']:,} to go"
+    return f"looking for your recordings: {format_count(facts['holders_asked'], 'node')} asked"
+
+
+def _summary(found: RestoreResult, *, with_chunks: bool) -> str:
+    if not found["known"]:
+        return (
+            "No node in this network holds a recording for these keys. `lucid-node sessions --chain` may still list "
+            "your sessions: the chain stores their hashes, not their contents. A session that was never replicated "
+            f"can only come from a backup: {_BACKUP}."
+        )
+    rest = "with all their chunks" if with_chunks else "and `lucid-node restore --all` fetches their chunks"
+    return f"This node has {format_count(found['known'], 'session')}, {rest}."
+
+
+def _problems(found: RestoreResult) -> Iterator[tuple[int, str]]:
+    """Yield each reason why the restore is not complete, with its exit code."""
+    later = "Run this command again when more of the network is online."
+    if not found["connected"]:
+        yield UNAVAILABLE, "This node has not reached any other node: `lucid-node doctor` shows why."
+    lost = found.get("pages_lost", 0)
+    if unfetched := found["pages_missing"] - lost:
+        yield UNAVAILABLE, f"Could not fetch {format_count(unfetched, 'page')} of your session index. {later}"
+    if lost:
+        pages = format_count(lost, "page")
+        yield NO, f"The storage nodes no longer have {pages} of your session index. If sessions are missing, {_BACKUP}."
+    if found["missing"]:
+        yield UNAVAILABLE, f"Could not fetch the records of {format_count(found['missing'], 'session')}. {later}"
+    if found["incomplete"]:
+        chunks = format_count(found["chunks_missing"], "chunk")
+        sessions = format_count(found["incomplete"], "session")
+        yield UNAVAILABLE, f"Could not fetch {chunks} of {sessions}: {found['reason']}."
+    if found["unreadable"]:
+        yield NO, f"{KEYS_MISSING[0].upper()}{KEYS_MISSING[1:]}."
+    if found["unindexed_chunks"]:
+        chunks = format_count(found["unindexed_chunks"], "chunk")
+        cause = (
+            "A session was not yet replicated when the disk was lost, or the nodes that store the index are offline: "
+            f"{_BACKUP}."
+        )
+        yield NO, f"Storage nodes have {chunks} of yours that no session in your index refers to. {cause}"
+    unasked = found["holders_unreached"] + found["holders_outdated"]
+    if not found["known"] and not found["missing"] and unasked:
+        why = (
+            f"{found['holders_unreached']} did not respond, {found['holders_outdated']} run a version that cannot list "
+            "its replicas"
+        )
+        yield (
+            UNAVAILABLE,
+            (
+                f"Found no session, but {unasked} of {format_count(found['holders'], 'storage node')} could not be "
+                "queried "
+                f"({why})."
+            ),
+        )
+
+
+def define_restore(parser: CommandParser) -> None:
+    """Define `lucid-node restore`."""
+    parser.describe(
+        restore,
+        "The node must be running. Exits with 0 only if nothing is missing afterwards. "
+        "To restore from a backup instead, use `lucid-node backup restore DIR`.",
+        examples=["lucid-node restore --all"],
+    )
+    parser.add_argument(
+        "session", metavar="SESSION", nargs="?", help="fetch the missing and damaged chunks of this session"
+    )
+    parser.add_argument(
+        "--all", action="store_true", help="fetch the chunks of all sessions (default: only their records)"
+    )

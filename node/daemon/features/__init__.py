@@ -1,0 +1,1 @@
+"""The wiring of each feature: its components, calls and background tasks."""

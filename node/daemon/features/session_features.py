@@ -1,0 +1,67 @@
+"""The wiring of the features that store sessions: replicas, recording and replication, and deletion."""
+
+from node.daemon.context import DaemonContext, SupervisedTasks
+from node.daemon.features.local_features import register_local_calls
+from node.sessions.deletions.api import DeletionApi
+from node.sessions.deletions.deletion import SessionDeleter
+from node.sessions.deletions.retention import Retention
+from node.sessions.deletions.worker import DeletionWorker
+from node.sessions.replicas.recount import follows_older_release, recount
+from node.sessions.replicas.restore_api import RestoreApi
+
+
+class ReplicaFeature:
+    """The replicas and index pages on this disk."""
+
+    def __init__(self, context: DaemonContext) -> None:
+        self._context = context
+        self.recounted = 0
+        """The number of batches of custody records recounted during this start."""
+
+    async def start(self, tasks: SupervisedTasks) -> None:
+        """Recount the custody records if needed, load the catalog, and start serving replicas."""
+        context = self._context
+        storage = context.storage
+        is_stale = follows_older_release(context.peer.logs.directory.chain(context.me))
+        storage.review.is_stale = is_stale
+        await recount(context.staged_rows, context.me, context.network, is_stale=is_stale, on_progress=self._count)
+        await storage.catalog.load()
+        await tasks.nursery.start(storage.custodian.run)
+
+    def _count(self) -> None:
+        self.recounted += 1
+
+
+class SessionFeature:
+    """The recording, annotation, playback, replication and restore of the owner's sessions."""
+
+    def __init__(self, context: DaemonContext) -> None:
+        store = context.opened.store
+        control = context.control
+        self._storage = context.storage
+        register_local_calls(
+            control, context.opened, context.annotations, context.host.clock.now, context.sessions.notify_sealed
+        )
+        restoration = context.storage.restoration
+        RestoreApi(store, restoration, context.index, context.annotations, context.presence).register(control)
+
+    async def start(self, tasks: SupervisedTasks) -> None:
+        """Start the background tasks of session storage."""
+        for name, task in self._storage.tasks().items():
+            tasks.keep(name, task)
+
+
+class DeletionFeature:
+    """The deletion of sessions, on request and by retention policy."""
+
+    def __init__(self, context: DaemonContext) -> None:
+        now = context.host.clock.now
+        deletions = SessionDeleter(context.opened.library, context.annotations, now)
+        retention = Retention(deletions, lambda: context.opened.config.retention_s, now)
+        self._worker = DeletionWorker(context.host, deletions, context.replication, retention, context.log)
+        DeletionApi(deletions, self._worker.wake).register(context.control)
+        context.storage.review.on_retired = self._worker.wake
+
+    async def start(self, tasks: SupervisedTasks) -> None:
+        """Start the deletion worker."""
+        tasks.keep("deletion", self._worker.run)

@@ -1,0 +1,402 @@
+"""The data directory of a node: its layout, its version and its settings file.
+
+Only this module knows the paths inside a data directory, and only this module reads environment variables.
+"""
+
+import os
+import re
+from argparse import ArgumentTypeError
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from node import value_parsers
+from node.exits import UnavailableError, UsageError, reason
+from node.home import mounts, ownership
+from node.home.layout import Journals, RecordPaths, SearchDirectory
+from node.home.settings import Config, set_values, template, validate
+from node.runtime import portability
+from pipeline import durable
+
+HOME_VERSION: Final = 1
+
+
+class _HomePath:
+    """A descriptor for a path relative to the data directory."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+
+    def __get__(self, home: "Home", _kind: object) -> Path:
+        return home.path / self.name
+
+
+@dataclass(frozen=True, slots=True)
+class Home:
+    """The data directory of one node, which may not exist yet."""
+
+    path: Path
+
+    vault = _HomePath("vault")
+    """The encrypted keys (node/wallet/vault)."""
+    tpm = _HomePath("vault.tpm")
+    """The vault's passphrase, sealed by this machine's TPM, if that is enabled (node/wallet/tpm)."""
+    node_id = _HomePath("node-id")
+    """The public node ID in hex, which `init` writes so that `network join` can print it without a passphrase."""
+    eras = _HomePath("eras")
+    """Directory of the keys with which this node signs blocks and votes. They change with each era."""
+    drill = _HomePath("drill")
+    """The result of the last `keys check` (node/sessions/keys/key_restore_test)."""
+    network = _HomePath("network")
+    """The signed file of the network that was joined, if any (node/network_spec/membership)."""
+    provisional = _HomePath("network.provisional")
+    """Exists if `network create` joined that network, until `network join` confirms it (node/joining/enrolment)."""
+    contacts = _HomePath("contacts")
+    """The remembered addresses of other members (node/net/contacts)."""
+    invited = _HomePath("contacts.invited")
+    """The addresses from an invitation, until the daemon has added them to `contacts`."""
+    store = _HomePath("store")
+    """Directory of the record store (LMDB)."""
+    moving = _HomePath("moving")
+    """Exists while the records are being moved to or from MongoDB (node/sessions/storage/store_location)."""
+    redo = _HomePath("redo")
+    """A second copy of the irreplaceable records, used to rebuild an outdated or lost store (node/store/redo)."""
+    ballast = _HomePath("ballast")
+    """Reserved space that is released when the disk is full (node/store/disk_full)."""
+    leaving = _HomePath("leaving")
+    """Exists once this node is leaving its network permanently (node/sessions/replicas/quota)."""
+    traffic = _HomePath("traffic")
+    """The bytes received and sent in this month (node/net/traffic)."""
+    history = _HomePath("history")
+    """The measurements for the charts of the web UI (node/health/history)."""
+    chunks = _HomePath("chunks")
+    """Directory of the sealed chunks of this node's sessions, named by content hash."""
+    moved = _HomePath("moved")
+    """Directory of the entries for chunks that were moved to other storage (node/store/chunks/tiers)."""
+    tier_instance = _HomePath("moved/instance")
+    """Distinguishes this data directory from copies of it at `store.chunks_to` (node/sessions/storage/tier_marker)."""
+    tier_marker = _HomePath("moved/destination")
+    """A copy of the ownership marker that this node wrote to its external chunk storage (`store.chunks_to`)."""
+    tier_position = _HomePath("moved/position")
+    """The progress of the scan for chunks to move to external storage (node/sessions/storage/offload)."""
+    replicas = _HomePath("replicas")
+    """Directory of the chunks stored for other nodes."""
+    timestamps = _HomePath("timestamps")
+    """Directory of the sessions' RFC 3161 timestamps (node/sessions/timestamps/files)."""
+    search_lock = _HomePath("search.lock")
+    """The file that is locked while sessions are added to the search index (node/search/indexer)."""
+    agreements = _HomePath("agreements")
+    """Directory of the reconnect grants that this node has given and received (node/sharing/reconnect_grants)."""
+    names = _HomePath("names")
+    """Directory of the names that the owner has given to other nodes and to guests (node/home/peer_names)."""
+    policies = _HomePath("policies")
+    """Directory of the sharing policies that the owner wrote in the web UI."""
+    payrolls = _HomePath("payrolls")
+    """Directory of the payrolls of closed payout periods (node/payouts/payrolls/period_close)."""
+    inbox = _HomePath("payrolls/inbox")
+    """Directory of the payment batches that are waiting for signatures (node/payouts/batches/inbox)."""
+    scans = _HomePath("payrolls/scans")
+    """Directory of the unfinished scans for TRON events (node/tron/nodes/scan_progress)."""
+    payout_requests = _HomePath("payrolls/requests")
+    """Directory of the signed requests to be paid at another address (node/payouts/address_requests/request_files)."""
+    chain = _HomePath("chain")
+    """Directory of the execution payloads and accounts of the network's chain."""
+    settings = _HomePath("config.toml")
+    """The settings file."""
+    rejected_settings = _HomePath("config.toml.rejected")
+    """The last settings file with which a restart failed (node/daemon/reloading)."""
+    version = _HomePath("version")
+    """The layout version of this directory. A version newer than `HOME_VERSION` is refused."""
+    control = _HomePath("control")
+    """The daemon's control socket."""
+    onion = _HomePath("onion")
+    """The key material from which this node's onion address is derived."""
+    rpc_onion = _HomePath("rpc.onion")
+    """The seed of the JSON-RPC onion service."""
+    web = _HomePath("web")
+    """Directory of the web UI's accounts and API tokens (node/web/accounts)."""
+    jobs = _HomePath("jobs")
+    """Directory of the commands that were started in the web UI (node/jobs/directory)."""
+    updates = _HomePath("updates")
+    """The owner's update preferences (node/updates/preferences)."""
+    web_onion = _HomePath("web.onion")
+    """The seed of the web UI's onion service."""
+    onion_socket = _HomePath("onion.socket")
+    """The socket to which tor forwards incoming onion connections."""
+    tor = _HomePath("tor")
+    """The data directory of the managed tor process."""
+    command_tor = _HomePath("tor-commands")
+    """The data directory of the tor that a command starts when the daemon is not running (node/command_tor)."""
+    portal = _HomePath("portal")
+    """Directory of the tokens with which the desktop remembers the owner's consent (node/portal_access)."""
+    torrc = _HomePath("torrc")
+    """Optional extra configuration for the managed tor process."""
+    backups = _HomePath("backups")
+    """Directory of the status of the last backup (node/backup/last_run)."""
+    backup_keys = _HomePath("backup.keys")
+    """The credentials of the backup bucket, if they were entered in the web UI (node/web/settings/backups)."""
+    alerts = _HomePath("alerts")
+    """Directory of the alerts for the owner (node/alerts)."""
+    admin_log = _HomePath("admin-log")
+    """Directory of the administrative log (node/admin_log)."""
+    restoring = _HomePath("restoring")
+    """Exists while a backup is being restored, and marks the directory as incomplete."""
+    log = _HomePath("log")
+    """The log of a daemon that `lucid-node open` or `lucid-node devnet` started."""
+
+    @property
+    def records(self) -> RecordPaths:
+        """The location of the records, for reading them."""
+        return RecordPaths(self.path, self.store, self.redo, self.check)
+
+    @property
+    def journals(self) -> Journals:
+        """The journal directories of the sessions."""
+        return Journals(self.path / "journals")
+
+    @property
+    def search(self) -> SearchDirectory:
+        """The directory of the search index."""
+        return SearchDirectory(self.path / "search")
+
+    def interrupted_restore(self) -> str | None:
+        """Return the advice for a directory that `backup restore` did not finish; None for any other."""
+        if not os.path.exists(self.restoring) or os.path.exists(self.version):
+            return None
+        return (
+            f"the restore of {self.path} was interrupted: run the same `lucid-node backup restore DIR` again to finish "
+            "it"
+        )
+
+    def check_free(self) -> None:
+        """Check that a data directory can be created here, before the user is prompted for anything.
+
+        Raise UsageError if there is a node already, and UnavailableError if the location is not writable.
+        """
+        if (advice := self.interrupted_restore()) is not None:
+            raise UsageError(advice)
+        if os.path.lexists(self.vault):
+            raise UsageError(
+                f"{self.path} is already a node's data directory: choose another with --home; nothing was changed"
+            )
+        if (place := mounts.missing_mount(self.path)) is not None:
+            raise UnavailableError(mounts.unmounted_message(self.path, place))
+        place = next(path for path in (self.path, *self.path.parents) if path.exists())
+        probe = place / f".{os.urandom(8).hex()}.tmp"
+        try:
+            probe.mkdir(mode=0o700)
+            probe.rmdir()
+        except OSError as error:
+            raise UnavailableError(
+                f"cannot create a data directory at {self.path} ({reason(error)}): choose another with --home"
+            ) from error
+
+    def check_sockets(self) -> None:
+        """Raise UnavailableError if the file system does not support Unix sockets, as with exFAT and FAT.
+
+        The daemon needs its control socket. Recording, extracting and verifying work without one.
+        """
+        import socket  # imported here because most commands open no socket
+
+        place = next(path for path in (self.path, *self.path.parents) if path.exists())
+        folder = os.open(place, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+        # socket paths are limited in length, and the directory's path may be long
+        probe = f"/proc/self/fd/{folder}/.{os.urandom(8).hex()}.tmp"
+        try:
+            with socket.socket(socket.AF_UNIX) as sock:
+                sock.bind(probe)
+        except OSError as error:
+            raise UnavailableError(
+                f"{self.path} is on a file system without sockets, such as exFAT or FAT ({error.strerror}), "
+                "and a node needs them to join a network: choose a directory on a local disk with --home"
+            ) from error
+        finally:
+            with suppress(OSError):  # a file system may refuse the bind and still create the file
+                os.unlink(probe)
+            os.close(folder)
+
+    def create(self, chosen: Mapping[str, int | str] | None = None) -> None:
+        """Create the directory with its version file and a settings template in which the chosen settings are set.
+
+        Raise the same errors as `check_free`.
+        """
+        self.check_free()
+        try:
+            self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
+            self.version.write_text(f"{HOME_VERSION}\n")
+            if not self.settings.exists():
+                self.settings.write_text(set_values(chosen or {}, template()))
+        except OSError as error:
+            raise UnavailableError(
+                f"cannot create a data directory at {self.path} ({reason(error)}): choose another with --home"
+            ) from error
+
+    def is_unset(self, name: str) -> bool:
+        """Return whether config.toml leaves a setting unset. Raise the same errors as `config`."""
+        self.config()
+        file = self.settings
+        table = value_parsers.settings(value_parsers.decode_text(file.read_bytes())) if file.exists() else {}
+        return all(name not in section for section in table.values())
+
+    def write_settings(self, chosen: Mapping[str, int | str]) -> None:
+        """Write settings to config.toml. Raise UnavailableError if that fails."""
+        file = self.settings
+        try:
+            text = value_parsers.decode_text(file.read_bytes()) if file.exists() else template()
+            durable.replace(file, set_values(chosen, text).encode(), 0o644)
+        except OSError as error:
+            raise UnavailableError(f"{file} cannot be written: {reason(error)}") from error
+
+    def check(self) -> None:
+        """Raise UnavailableError or UsageError if the directory is missing, inaccessible or from a newer version."""
+        portability.require_linux("a session in a data directory")
+        if self.path.exists() and not self.path.is_dir():
+            raise UsageError(f"{self.path} is a file, not a data directory: name a directory with --home")
+        if (closed := ownership.find_inaccessible(self.path)) is not None:
+            raise UnavailableError(ownership.ownership_message(self.path, closed))
+        try:
+            text = self.version.read_text()
+        except FileNotFoundError:
+            if (place := mounts.missing_mount(self.path)) is not None:
+                raise UnavailableError(mounts.unmounted_message(self.path, place)) from None
+            raise UnavailableError(
+                self.interrupted_restore()
+                or (
+                    f"{self.path} is not a data directory yet: create it with `lucid-node init`, "
+                    "or recover a lost one with `lucid-node keys import FILE` or `lucid-node backup restore DIR`"
+                )
+            ) from None
+        except OSError as error:
+            raise UnavailableError(
+                f"{self.path} cannot be read ({reason(error)}): check its owner and permissions"
+            ) from error
+        if not text.strip().isdigit():
+            raise UsageError(f"{self.version} is damaged: it should contain the number {HOME_VERSION}")
+        if int(text) > HOME_VERSION:
+            raise UsageError(
+                f"{self.path} was written by a newer lucid-node (layout {int(text)}, "
+                f"this version supports {HOME_VERSION}): update this program; nothing was changed"
+            )
+
+    def config(self) -> Config:
+        """Return the settings in config.toml. Raise one UsageError that lists every error in the file."""
+        file = self.settings
+        try:
+            text = value_parsers.decode_text(file.read_bytes())
+            return validate(file, text, value_parsers.settings(text))
+        except FileNotFoundError:
+            return Config()
+        except OSError as error:
+            raise UnavailableError(f"{file} cannot be read: {reason(error)}") from error
+        except (ArgumentTypeError, ValueError) as error:
+            raise UsageError(f"{file} is not a valid settings file: {error}") from error
+
+
+def home(option: str | None) -> Home:
+    """Return the data directory from --home, else LUCID_HOME, else ~/.lucid. Raise UsageError if unresolvable."""
+    named = option or value_parsers.file_name(os.environ.get("LUCID_HOME", ""))
+    try:
+        return Home(Path(named or _user_home() / ".lucid").absolute())
+    except FileNotFoundError:
+        raise UsageError(
+            "the current directory was removed: change to another, or give the data directory's absolute path"
+        ) from None
+
+
+def _user_home() -> Path:
+    """Return the user's home directory from HOME or the password database. A container's user may have neither."""
+    if portability.IS_WINDOWS:
+        return Path(os.path.expanduser("~"))
+    import pwd  # Unix only
+
+    found = os.environ.get("HOME")
+    with suppress(KeyError):
+        found = found or pwd.getpwuid(os.getuid()).pw_dir
+    if not found:
+        raise UsageError("this user has no home directory: name the data directory with --home DIR or LUCID_HOME")
+    return Path(found)
+
+
+def downloads() -> Path:
+    """Return the user's download directory from the XDG user directories, or else ~/Downloads."""
+    own = _user_home()
+    with suppress(OSError, ValueError):
+        dirs = Path(os.environ.get("XDG_CONFIG_HOME") or own / ".config") / "user-dirs.dirs"
+        if found := re.search(r'(?m)^\s*XDG_DOWNLOAD_DIR="(\$HOME)?(/[^"]*)"', dirs.read_text()):
+            return Path(f"{own if found[1] else ''}{found[2]}")
+    return own / "Downloads"
+
+
+def set_user_home(folder: str) -> None:
+    """Set HOME for this process and its children."""
+    os.environ["HOME"] = folder
+
+
+def passphrase_file(option: str | None) -> str | None:
+    """Return the file from --passphrase-file, else from LUCID_PASSPHRASE_FILE."""
+    return option or value_parsers.file_name(os.environ.get("LUCID_PASSPHRASE_FILE", "")) or None
+
+
+def display() -> str | None:
+    """Return the X display from the environment, else the Wayland display, else None."""
+    return os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY") or None
+
+
+def is_wayland() -> bool:
+    """Return whether the environment names a Wayland display."""
+    return bool(os.environ.get("WAYLAND_DISPLAY"))
+
+
+def is_desktop_session() -> bool:
+    """Return whether this process runs on a user's desktop, and not as a systemd service."""
+    return display() is not None and notify_socket() is None
+
+
+def launcher_page() -> Path:
+    """Return the private file from which the browser gets the launcher's one-time link."""
+    folder = os.environ.get("XDG_RUNTIME_DIR") or os.environ.get("XDG_CACHE_HOME") or _user_home() / ".cache"
+    return Path(folder).absolute() / "lucid" / "open.html"
+
+
+def _runtime_directory() -> str:
+    return os.environ.get("XDG_RUNTIME_DIR") or f"/run/user/{os.getuid()}"
+
+
+def session_bus() -> str:
+    """Return the address of the desktop's D-Bus session bus."""
+    return os.environ.get("DBUS_SESSION_BUS_ADDRESS") or f"unix:path={_runtime_directory()}/bus"
+
+
+def pipewire_socket() -> str:
+    """Return the path of the PipeWire daemon's socket."""
+    folder = os.environ.get("PIPEWIRE_RUNTIME_DIR") or _runtime_directory()
+    return os.path.join(folder, os.environ.get("PIPEWIRE_REMOTE") or "pipewire-0")
+
+
+def desktop_entries() -> Path:
+    """Return the directory of the user's own desktop entries."""
+    return Path(os.environ.get("XDG_DATA_HOME") or _user_home() / ".local" / "share") / "applications"
+
+
+def sound_server() -> tuple[str | None, str | None]:
+    """Return PULSE_SERVER and XDG_RUNTIME_DIR, which locate the sound server's socket."""
+    return os.environ.get("PULSE_SERVER") or None, os.environ.get("XDG_RUNTIME_DIR") or None
+
+
+def notify_socket() -> str | None:
+    """Return the socket for systemd's readiness notifications (NOTIFY_SOCKET), if there is one."""
+    return os.environ.get("NOTIFY_SOCKET") or None
+
+
+def watchdog_s() -> float | None:
+    """Return systemd's watchdog timeout for this process (WATCHDOG_USEC, WATCHDOG_PID), or None if it has none."""
+    microseconds = os.environ.get("WATCHDOG_USEC", "")
+    ours = os.environ.get("WATCHDOG_PID", str(os.getpid())) == str(os.getpid())
+    return int(microseconds) / 1e6 if ours and microseconds.isdecimal() and int(microseconds) else None
+
+
+def demo_source() -> str | None:
+    """Return the source that `./lucid run` should record (LUCID_RECORD)."""
+    return os.environ.get("LUCID_RECORD") or None

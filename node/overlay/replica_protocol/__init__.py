@@ -1,0 +1,1 @@
+"""The frames, host messages and limits of replication."""

@@ -1,0 +1,1 @@
+"""Recipients' requests for a payout address and a fee share."""

@@ -1,0 +1,43 @@
+"""The payout address requests that a node stores in HOME/payrolls/requests, one file per account."""
+
+from pathlib import Path
+
+from consensus.encoding import MalformedError
+from consensus.ids import Address, Millis, Network
+from consensus.records import pack
+from node.exits import UnavailableError, reason
+from node.payouts.batches.batch import PayoutAddress, read_address
+from pipeline import durable
+
+
+def request_file(folder: Path, account: Address) -> Path:
+    """Return the file in which a node stores an account's request."""
+    return folder / f"{account.hex()}.wish"
+
+
+def load_request(folder: Path, network: Network, books: int, account: Address) -> PayoutAddress | None:
+    """Return an account's stored request for these books, if there is an intact one. Raises UnavailableError."""
+    file = request_file(folder, account)
+    try:
+        found = read_address(network, file.read_bytes())
+    except (FileNotFoundError, MalformedError):
+        return None
+    except OSError as error:
+        raise UnavailableError(f"cannot read {file}: {reason(error)}") from error
+    return found if (found.account, found.books) == (account, books) else None
+
+
+def store_request(folder: Path, request: PayoutAddress) -> None:
+    """Store a request in place of its account's previous one. Raises UnavailableError."""
+    try:
+        folder.parent.mkdir(mode=0o700, exist_ok=True)
+        folder.mkdir(mode=0o700, exist_ok=True)
+        durable.replace(request_file(folder, request.account), pack(request))
+    except OSError as error:
+        raise UnavailableError(f"cannot write to {folder}: {reason(error)}") from error
+
+
+def next_date(now: Millis, *earlier: PayoutAddress | None) -> Millis:
+    """Return a date that supersedes the earlier requests, even if the clock was ahead when they were signed."""
+    after = (request.since + 1 for request in earlier if request is not None)
+    return Millis(min(max([now, *after]), (1 << 64) - 1))

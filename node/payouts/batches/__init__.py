@@ -1,0 +1,1 @@
+"""Batches of payments: preparing, attesting, signing and sending them."""

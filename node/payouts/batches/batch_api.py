@@ -1,0 +1,254 @@
+"""Handlers that set up and pause payouts, and that prepare, review and send payout batches.
+
+Batches are received as file descriptors and returned in base64. A batch of 10,000 payments exceeds a megabyte.
+"""
+
+import os
+from base64 import b64encode
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from typing import Final
+
+import trio
+
+from consensus.encoding import MalformedError
+from consensus.ids import Address, Network
+from consensus.records import pack
+from node.control.declaration import NoFields
+from node.control.server import ControlServer, Request
+from node.exits import UnavailableError, UsageError
+from node.network_spec.payout_config import Payouts, is_real_usdt
+from node.payouts import calls
+from node.payouts.batches.batch import BATCH_BYTES_MAX, BatchFile, PayoutAddress, read_address, read_batch
+from node.payouts.batches.disburse import PayoutSender
+from node.payouts.batches.prepare import BatchBuilder
+from node.payouts.books.income import ignore_progress
+from node.payouts.calls import (
+    FoundPayoutsArguments,
+    FoundPayoutsResult,
+    PausePayoutsArguments,
+    PausePayoutsResult,
+    PrepareBatchArguments,
+    PrepareBatchResult,
+    ReviewBatchResult,
+    SendBatchArguments,
+    SendBatchResult,
+    SetupReview,
+)
+from node.payouts.multisig.setup import PayoutSetup
+from node.payouts.multisig.setup_review import check_wanted, read_wanted
+from node.payouts.payrolls.payroll_api import progress_reporter
+from node.secp256k1 import sign_digest
+from node.tron import routers
+from node.tron.addresses import format_address, parse
+from node.tron.nodes.quorum import BroadcastRefusedError
+from node.tron.outbox import TronOutbox
+from node.tron.responses import OutcomeState
+from node.tron.transactions import ContractCall, SignedTransaction, draft, txid
+from node.tron.worker_client import Tron
+from node.wallet.signers import select_account
+
+ELSEWHERE_MAX: Final = 1_000
+
+
+class PayoutSetupApi:
+    """The daemon call that creates the treasury and the payout routers, using the account of the network's author."""
+
+    def __init__(self, tron: Tron, outbox: TronOutbox, network: Network, secret: bytes) -> None:
+        self._tron = tron
+        self._outbox = outbox
+        self._network = network
+        self._secret = secret
+
+    def register(self, control: ControlServer) -> None:
+        """Register the handlers."""
+        control.register(calls.REVIEW_SETUP, self._review)
+        control.register(calls.FOUND_PAYOUTS, self._set_up)
+
+    async def _review(self, request: Request[FoundPayoutsArguments]) -> SetupReview:
+        """Check a set-up without sending anything, and return how it is understood and what it costs."""
+        wanted = read_wanted(request.args)
+        founding = PayoutSetup(self._tron, self._outbox, self._network, self._secret, ignore_progress)
+        await check_wanted(self._tron, wanted, founding.treasury, founding.author)
+        return {
+            "usdt": format_address(wanted.usdt),
+            "real": is_real_usdt(await self._tron.genesis(), wanted.usdt),
+            "treasury": format_address(founding.treasury),
+            "signers": [*map(format_address, wanted.signers)],
+            "compliance": format_address(wanted.compliance),
+            "author": format_address(founding.author),
+            "sun": (await self._tron.account(founding.author)).sun,
+            "most": await founding.costs(),
+        }
+
+    async def _set_up(self, request: Request[FoundPayoutsArguments]) -> FoundPayoutsResult:
+        """Perform the remaining set-up steps, and return the payout record for the network file."""
+        wanted = read_wanted(request.args)
+        founding = PayoutSetup(self._tron, self._outbox, self._network, self._secret, progress_reporter(request))
+        await check_wanted(self._tron, wanted, founding.treasury, founding.author)
+        return {"payouts": pack(await founding.run(await self._tron.genesis(), wanted)).hex()}
+
+
+class PayoutPauseApi:
+    """The daemon call that pauses and resumes the payout routers. Only their pauser may do so."""
+
+    def __init__(self, payouts: Payouts, tron: Tron, outbox: TronOutbox, keys: Mapping[Address, bytes]) -> None:
+        self._payouts = payouts
+        self._tron = tron
+        self._outbox = outbox
+        self._keys = keys
+
+    def register(self, control: ControlServer) -> None:
+        """Register the handler."""
+        control.register(calls.PAUSE_PAYOUTS, self._pause)
+
+    async def _pause(self, request: Request[PausePayoutsArguments]) -> PausePayoutsResult:
+        """Pause or resume both routers, and return those whose state changed."""
+        pause = request.args.get("pause") is not False
+        changed = []
+        for router in (self._payouts.router, self._payouts.kyc_router):
+            data = routers.PAUSE if pause else routers.UNPAUSE
+            pauser = (await self._tron.view(router, routers.call("pauser()"), self._payouts.treasury)).output[12:]
+            own = select_account(self._keys, [Address(pauser)])
+            now = await self._tron.view(router, routers.call("paused()"), own)
+            if bool(int.from_bytes(now.output, "big")) is pause:
+                continue
+            tried = await self._tron.view(router, data, own)
+            if tried.refusal is not None:
+                raise UnavailableError(routers.refusal(tried.output))
+            newest = await self._tron.newest()
+            limit = 2 * tried.energy * (await self._tron.prices()).energy
+            raw = draft(ContractCall(own, router, data), newest.ref, newest.time, newest.time + 600_000, limit)
+            key = ("payout pause", router, newest.time)
+            await self._outbox.put({key: SignedTransaction(raw, (sign_digest(self._keys[own], txid(raw)),))})
+            try:
+                row = await self._outbox.wait_settled(key)
+            except BroadcastRefusedError as error:
+                raise UnavailableError(f"TRON rejected the transaction: {error}") from error
+            if row.state is not OutcomeState.SOLID:
+                raise UnavailableError(
+                    f"the router {format_address(router)} is unchanged: {row.reason or 'the transaction expired'}"
+                )
+            changed.append(router.hex())
+        return {"paused": pause, "changed": changed}
+
+
+class BatchApi:
+    """The daemon calls that prepare, review and send batches. `signers` returns the treasury's current signers."""
+
+    def __init__(
+        self,
+        network: Network,
+        preparing: BatchBuilder,
+        disbursing: PayoutSender,
+        signers: Callable[[], Awaitable[Collection[Address]]],
+    ) -> None:
+        self._network = network
+        self._preparing = preparing
+        self._disbursing = disbursing
+        self._signers = signers
+
+    def register(self, control: ControlServer) -> None:
+        """Register the handlers."""
+        control.register(calls.PREPARE_BATCH, self._prepare)
+        control.register(calls.REVIEW_BATCH, self._review)
+        control.register(calls.SEND_BATCH, self._send)
+
+    async def _prepare(self, request: Request[PrepareBatchArguments]) -> PrepareBatchResult:
+        """Build a batch of a payout period's outstanding payments. Nothing is signed or sent."""
+        month = request.args["month"]
+        price = request.args["trx_price"]
+        overrides = request.args["elsewhere"]
+        if month < 0 or price < 1:
+            raise UsageError(
+                "a batch requires the number of a payout period and the price of one TRX in millionths of a USDT"
+            )
+        if len(overrides) > ELSEWHERE_MAX:
+            raise UsageError(
+                f"the argument elsewhere must be a list of at most {ELSEWHERE_MAX} payout address overrides"
+            )
+        skip = {*map(parse, request.args.get("skip") or ())}
+        made = await self._preparing.prepare(month, price, self._address_overrides(overrides), skip)
+        return {
+            "batch": b64encode(pack(BatchFile(self._network, made.batch, ()))).decode(),
+            "later": made.later,
+            "too_large": [payment.account.hex() for payment in made.too_large],
+            "frozen": [payment.account.hex() for payment in made.frozen],
+            "held": [{"account": format_address(one.account), "reason": one.reason} for one in made.held],
+            "sun": made.sun,
+        }
+
+    def _address_overrides(self, encoded: list[str]) -> dict[Address, PayoutAddress]:
+        """Decode signed requests to be paid at another address, and return the latest one of each account."""
+        found = dict[Address, PayoutAddress]()
+        try:
+            for address in sorted((read_address(self._network, bytes.fromhex(text)) for text in encoded), key=_since):
+                found[address.account] = address
+        except (MalformedError, ValueError) as error:
+            raise UsageError(
+                f"a payout address override is damaged or was not signed by its account ({error})"
+            ) from error
+        return found
+
+    async def _review(self, request: Request[NoFields]) -> ReviewBatchResult:
+        """Recompute a batch's payout period and summarise its transactions. Fail at the first discrepancy."""
+        file = await trio.to_thread.run_sync(read_batch_fd, request.take_fd())
+        found = await self._preparing.review(file)
+        sent = self._disbursing.progress(file)
+        return {
+            "month": file.batch.month,
+            "orders": len(found.orders),
+            "waiting": [payment.account.hex() for payment in found.waiting],
+            "signers": [signer.hex() for signer in await self._signers()],
+            "sent": dict(sent),
+        }
+
+    async def _send(self, request: Request[SendBatchArguments]) -> SendBatchResult:
+        """Send a batch that two signers have signed, and return the outcome of each payment."""
+        file = await trio.to_thread.run_sync(read_batch_fd, request.take_fd())
+        await self._preparing.review(file, is_approved=True)  # the sender verifies the signatures
+        if request.args.get("look"):
+            return {"month": file.batch.month, "transactions": [], "sun": await self._disbursing.cost(file)}
+        if request.args.get("wait") is False:
+            await self._disbursing.enqueue(file)
+            return {"month": file.batch.month, "transactions": []}
+
+        async def progress(done: int, of: int, problem: str) -> None:
+            await request.progress({"done": done, "of": of, "problem": problem})
+
+        found = await self._disbursing.send(file, progress)
+        return {
+            "month": file.batch.month,
+            "transactions": [
+                {
+                    "txid": result.sent.txid.hex(),
+                    "account": None if result.order.payment is None else result.order.payment.account.hex(),
+                    "to": result.order.to.hex(),
+                    "amount": result.order.amount,
+                    "state": result.sent.state.name.lower(),
+                    "done": result.sent.state is OutcomeState.SOLID,
+                    "fee": result.sent.fee,
+                    "reason": result.sent.reason,
+                }
+                for result in found
+            ],
+        }
+
+
+def _since(address: PayoutAddress) -> int:
+    return address.since
+
+
+def read_batch_fd(fd: int) -> BatchFile:
+    """Read a batch from a file descriptor and close it. Raises UsageError or UnavailableError."""
+    try:
+        with os.fdopen(fd, "rb") as file:
+            data = file.read(BATCH_BYTES_MAX + 1)
+    except OSError as error:
+        raise UnavailableError(f"cannot read the batch: {error.strerror}") from error
+    try:
+        return read_batch(data)
+    except MalformedError as error:
+        raise UsageError(
+            f"the file is not a payout batch ({error}): create one with `lucid-node payout prepare MONTH --trx-price "
+            "USDT`"
+        ) from error

@@ -1,0 +1,319 @@
+"""Sends a signed batch to TRON completely, even across crashes.
+
+The batch is checked on TRON (preflight.py) and stored in HOME/payrolls. The routers are funded first; once that is
+final, each payment is simulated and then all are sent. Each transaction is stored in the outbox, keyed by payout period
+and account, before it is broadcast, and an unfinished batch resumes at the next start. The routers pay no ID twice,
+even if another node sends the same period.
+"""
+
+import math
+from collections import Counter
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import trio
+
+from consensus.encoding import MalformedError
+from consensus.ids import Address, Digest
+from consensus.records import pack
+from node.exits import CheckFailedError, UnavailableError, reason
+from node.log import EventLog
+from node.network_spec.payout_config import Payouts
+from node.payouts.batches.batch import (
+    NEEDED,
+    Approval,
+    BatchFile,
+    PayrollOrder,
+    attach_signatures,
+    check_approval,
+    read_batch,
+    transactions,
+)
+from node.payouts.batches.preflight import BatchChecker, BatchClearance
+from node.payouts.batches.send_problems import note_problem
+from node.store import Key
+from node.tron.outbox import OPEN, REASON_MAX, TronOutbox, TronOutboxEntry
+from node.tron.responses import OutcomeState
+from node.tron.transactions import SignedTransaction, txid
+from pipeline import durable
+
+POLL_S: Final = 0.5
+RETRY_S: Final = 60.0
+"""The first retry interval after a temporary failure. It doubles, because each attempt checks the batch on TRON."""
+SLOWEST_RETRY_S: Final = 900.0
+PAYING = "payout"
+FUNDING = "payout funds"
+"""The outbox key prefixes of these transactions."""
+SUFFIX: Final = ".batch"
+_UNPAID: Final = "{} not paid"
+_Postings = dict[Key, tuple[PayrollOrder, SignedTransaction]]
+
+
+class PayoutResult(NamedTuple):
+    """A transaction of a batch and its outcome."""
+
+    order: PayrollOrder
+    sent: TronOutboxEntry
+
+
+SendProgress = Callable[[int, int, str], Awaitable[None]]
+"""A progress callback that receives the numbers of finished and of all transactions, and the current problem or ""."""
+
+
+async def _ignore_progress(_done: int, _of: int, _problem: str) -> None:
+    """Discard progress reports."""
+
+
+class PayoutSender:
+    """The service that sends signed payout batches to TRON. `signers` returns the treasury's current signers.
+
+    Without a `checker`, a batch meets only the checks of TRON and of the routers, which charge for a failure.
+    """
+
+    def __init__(
+        self,
+        payouts: Payouts,
+        outbox: TronOutbox,
+        folder: Path,
+        signers: Callable[[], Awaitable[Collection[Address]]],
+        log: EventLog,
+        checker: BatchChecker | None = None,
+    ) -> None:
+        self._payouts = payouts
+        self._outbox = outbox
+        self._folder = folder
+        self._signers = signers
+        self._log = log
+        self._checker = checker
+        self._stirred = trio.Event()
+        self._attended = Counter[Path]()
+        """The stored batches that a caller of `send` is waiting for."""
+
+    async def send(self, file: BatchFile, progress: SendProgress = _ignore_progress) -> list[PayoutResult]:
+        """Send a batch that has two signatures and wait for the outcome.
+
+        Raises CheckFailedError or UnavailableError: before anything is sent if a precondition fails, and as soon as
+        TRON rejects a transaction.
+        """
+        place = self._place(file)
+        self._attended[place] += 1
+        try:
+            return await self._send(file, progress, retry=True)
+        finally:
+            self._attended[place] -= 1
+            if place.exists():  # TRON rejected something, or the caller went away with Ctrl-C; `run` sends the rest
+                self._stirred.set()
+
+    async def cost(self, file: BatchFile) -> int:
+        """Check a batch as `send` does, without sending it; return the most that it burns, in sun."""
+        return (await self._clear(file))[1].sun
+
+    async def enqueue(self, file: BatchFile) -> None:
+        """Check a batch and queue it for `run` to send. Raises CheckFailedError or UnavailableError."""
+        with self._reporting(file):
+            await self._clear(file)
+        self._store(file)
+        self._stirred.set()
+
+    async def _clear(self, file: BatchFile) -> tuple[_Postings, BatchClearance]:
+        """Return a batch's signed transactions, after checking those that are not in the outbox yet."""
+        orders, approvals = await self._check_approvals(file)
+        signed = zip(orders, attach_signatures(orders, approvals), strict=True)
+        posted = {self._key(file, order): (order, one) for order, one in signed}
+        unsent = [order for order, _ in self._unsent(posted).values()]
+        if self._checker is None or not unsent:
+            return posted, BatchClearance(0, frozenset(), {})
+        incoming = {
+            order.to: order.amount
+            for key, (order, _) in posted.items()
+            if order.payment is None and (row := self._outbox.status(key)) and row.state is OutcomeState.WAITING
+        }
+        signers = [approval.signer for approval in approvals[:NEEDED]]
+        return posted, await self._checker.check(file, unsent, signers, incoming)
+
+    def _unsent(self, posted: _Postings) -> _Postings:
+        """Return the transactions that are yet to be sent. An account that another batch pays or has paid is done."""
+        return {
+            key: (order, signed)
+            for key, (order, signed) in posted.items()
+            if (row := self._outbox.status(key)) is None or (row.state not in OPEN and row.raw != order.raw)
+        }
+
+    async def _send(self, file: BatchFile, progress: SendProgress, *, retry: bool) -> list[PayoutResult]:
+        with self._reporting(file):
+            posted, clearance = await self._clear(file)
+            place = self._store(file)
+            if retry:
+                self._outbox.retry(posted)
+            self._report(file, "")
+
+            async def tell(done: int, problem: str) -> None:
+                self._report(file, problem)
+                await progress(done, len(posted), problem)
+
+            funding = {key: entry for key, entry in posted.items() if entry[0].payment is None}
+            found = await self._send_and_wait(funding, {}, 0, tell)
+            if lost := [result.sent for result in found if result.sent.state is not OutcomeState.SOLID]:
+                place.unlink(missing_ok=True)
+                raise UnavailableError(
+                    f"funding the routers failed ({lost[0].reason or lost[0].state.name.lower()}), "
+                    "so no payment was made: prepare another batch"
+                )
+            payments = {key: entry for key, entry in posted.items() if key not in funding}
+            known = {*clearance.elsewhere, *clearance.withheld}
+            fresh = [order for order, _ in self._unsent(payments).values() if txid(order.raw) not in known]
+            withheld = {**clearance.withheld, **await self._simulate(file, fresh)}
+            found += await self._send_and_wait(payments, withheld, len(found), tell)
+            found = await self._explain(file, found, withheld)
+            place.unlink(missing_ok=True)
+            unpaid = [result.sent for result in found if result.sent.state is not OutcomeState.SOLID]
+            self._report(file, _summary(_UNPAID, [row.reason or "the transaction expired" for row in unpaid]))
+            return found
+
+    async def _simulate(self, file: BatchFile, orders: Sequence[PayrollOrder]) -> Mapping[Digest, str]:
+        return {} if self._checker is None else await self._checker.simulate(file.batch, orders)
+
+    async def _explain(
+        self, file: BatchFile, found: list[PayoutResult], withheld: Mapping[Digest, str]
+    ) -> list[PayoutResult]:
+        """Replace the reasons of failed payments, which TRON gives only as codes, with those of a new simulation."""
+        failed = [one.order for one in found if one.sent.state is OutcomeState.FAILED and one.sent.txid not in withheld]
+        try:
+            why = await self._simulate(file, failed)
+        except UnavailableError:  # the outcomes are final, with or without an explanation
+            return found
+        return [
+            PayoutResult(order, replace(sent, reason=why.get(sent.txid, sent.reason)[:REASON_MAX]))
+            for order, sent in found
+        ]
+
+    async def _send_and_wait(
+        self,
+        posted: _Postings,
+        withheld: Mapping[Digest, str],
+        done: int,
+        tell: Callable[[int, str], Awaitable[None]],
+    ) -> list[PayoutResult]:
+        """Send the transactions that are not withheld, and wait for their outcomes. Raises UnavailableError."""
+        unsent = {key: signed for key, (_, signed) in self._unsent(posted).items()}
+        left_out = {
+            key: TronOutboxEntry(*signed, OutcomeState.FAILED, 0, 0, 0, why[:REASON_MAX], ())
+            for key, signed in unsent.items()
+            if (why := withheld.get(txid(signed.raw))) is not None
+        }
+        await self._outbox.put({key: signed for key, signed in unsent.items() if key not in left_out})
+        while True:
+            found = [PayoutResult(order, left_out.get(key) or self._row(key)) for key, (order, _) in posted.items()]
+            over = sum(result.sent.state is not OutcomeState.WAITING for result in found)
+            if refusals := [self._outbox.refusals[key] for key in posted if key in self._outbox.refusals]:
+                raise UnavailableError(
+                    f"TRON rejects transactions of this batch ({refusals[0]}): check the treasury's TRX and signers; "
+                    "this node keeps trying until the batch expires, and `lucid-node payout send` tries again at once"
+                )
+            delays = [self._outbox.delays[key] for key in posted if key in self._outbox.delays]
+            problem = _summary("{} delayed", delays) or _summary(_UNPAID, [row.reason for row in left_out.values()])
+            await tell(done + over, problem)
+            if over == len(found):
+                return found
+            await trio.sleep(POLL_S)
+
+    @contextmanager
+    def _reporting(self, file: BatchFile) -> Iterator[None]:
+        """Report the error that stops a batch."""
+        try:
+            yield
+        except (CheckFailedError, UnavailableError) as error:
+            self._report(file, str(error))
+            raise
+
+    def _report(self, file: BatchFile, problem: str) -> None:
+        """Show a period's current problem in the log and in `status`, or remove it if `problem` is empty."""
+        if note_problem(self._folder, file.batch.month, problem) and problem:
+            self._log.warning("payout.stopped", month=file.batch.month, reason=problem)
+
+    def progress(self, file: BatchFile) -> Mapping[str, int]:
+        """Count the transactions of a batch that this node has sent, by state."""
+        orders = transactions(file.network, self._payouts, file.batch)
+        rows = [self._outbox.status(self._key(file, order)) for order in orders]
+        return Counter(row.state.name.lower() for row in rows if row is not None)
+
+    async def _check_approvals(self, file: BatchFile) -> tuple[list[PayrollOrder], list[Approval]]:
+        """Return a batch's transactions and the current signers' approvals. Raises CheckFailedError if too few."""
+        orders = transactions(file.network, self._payouts, file.batch)
+        now = await self._signers()
+        approvals = [approval for approval in file.approvals if approval.signer in now]
+        try:
+            for approval in approvals:
+                check_approval(orders, approval)
+        except MalformedError as error:
+            raise CheckFailedError(str(error)) from error
+        if len(approvals) < NEEDED:
+            raise CheckFailedError(
+                f"this batch has {len(approvals)} of the {NEEDED} signatures that it needs: "
+                "run `lucid-node payout sign`"
+            )
+        return orders, approvals
+
+    def _key(self, file: BatchFile, order: PayrollOrder) -> Key:
+        if order.payment is None:
+            return FUNDING, file.batch.month, order.to, file.batch.made
+        return PAYING, file.batch.month, order.payment.account
+
+    def _row(self, key: Key) -> TronOutboxEntry:
+        row = self._outbox.status(key)
+        assert row is not None, "the transaction was put into the outbox"
+        return row
+
+    # ------------------------------------------------------------------ unfinished batches
+
+    def _place(self, file: BatchFile) -> Path:
+        return self._folder / f"{file.batch.month}-{file.batch.made}{SUFFIX}"
+
+    def _store(self, file: BatchFile) -> Path:
+        place = self._place(file)
+        try:
+            self._folder.mkdir(mode=0o700, exist_ok=True)
+            durable.replace(place, pack(file))
+        except OSError as error:
+            raise UnavailableError(f"cannot write to {self._folder}: {reason(error)}") from error
+        return place
+
+    def _unfinished_batches(self) -> Iterator[BatchFile]:
+        for place in sorted(self._folder.glob("*" + SUFFIX)):
+            try:
+                yield read_batch(place.read_bytes())
+            except (OSError, MalformedError) as error:
+                self._log.warning("payout.damaged", file=str(place), reason=str(error), mend="prepare another batch")
+
+    async def run(self) -> None:
+        """Send unfinished and queued batches until cancelled."""
+        again_s = RETRY_S
+        while True:
+            self._stirred = trio.Event()
+            is_over = all([await self._resume(file) for file in self._unfinished_batches()])
+            with trio.move_on_after(math.inf if is_over else again_s):
+                await self._stirred.wait()
+            again_s = RETRY_S if self._stirred.is_set() else min(2 * again_s, SLOWEST_RETRY_S)
+
+    async def _resume(self, file: BatchFile) -> bool:
+        """Continue a stored batch, unless a command does; return False if it must be tried again."""
+        if self._attended[self._place(file)]:
+            return True
+        try:
+            found = await self._send(file, _ignore_progress, retry=False)
+        except UnavailableError:
+            return False
+        except CheckFailedError:  # it can never be sent; the outbox finishes what it has
+            self._place(file).unlink(missing_ok=True)
+        else:
+            paid = sum(result.sent.state is OutcomeState.SOLID for result in found)
+            self._log.info("payout.sent", month=file.batch.month, transactions=len(found), done=paid)
+        return True
+
+
+def _summary(what: str, reasons: Sequence[str]) -> str:
+    """Describe a problem of some transactions by their number and the first reason; empty if there are none."""
+    return f"{what.format(len(reasons))}: {reasons[0]}" if reasons else ""

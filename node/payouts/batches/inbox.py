@@ -1,0 +1,164 @@
+"""The inbox of batches that await signatures: a directory in which each batch's signatures are collected.
+
+Batches arrive from `payout distribute` and from other nodes (signature_exchange.py), and are stored in
+HOME/payrolls/inbox. `payout attest`, `sign` and `send` use the newest one unless they are given a file.
+
+Every signature is verified before it is stored. The payments themselves are verified when a signer signs. Expired
+batches are deleted.
+"""
+
+from collections.abc import Awaitable, Callable, Collection, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import trio
+
+from consensus.encoding import MalformedError
+from consensus.ids import Address, Millis, Network
+from consensus.records import pack
+from consensus.signing import digest
+from node.exits import CheckFailedError, UnavailableError, reason
+from node.network_spec.payout_config import Payouts
+from node.payouts.batches.batch import (
+    NEEDED,
+    BatchFile,
+    check_approval,
+    is_ready,
+    merge_batches,
+    read_batch,
+    transactions,
+)
+from node.tron.transactions import EXPIRES_MS_MAX
+from pipeline import durable
+
+BATCHES_MAX: Final = 16
+"""The most batches that the inbox stores. A batch stays for at most a day."""
+AHEAD_MS: Final = 3_600_000
+"""The tolerated clock skew. A batch from further in the future would count as the newest for days."""
+
+
+class WaitingBatch(NamedTuple):
+    """A batch in the inbox."""
+
+    place: Path
+    file: BatchFile
+    is_news: bool = False
+    """Whether the batch or one of its signatures is new to this inbox."""
+
+
+def batch_id(file: BatchFile) -> str:
+    """Return a payout batch's ID, which does not depend on its signatures."""
+    return digest("batch", file.network, pack(file.batch)).hex()
+
+
+def list_batches(folder: Path) -> list[WaitingBatch]:
+    """List an inbox with the batch to handle next first: the newest, with the most attestations and signatures."""
+    found = [WaitingBatch(place, file) for place, file in _read(folder)]
+    return sorted(found, key=_rank, reverse=True)
+
+
+def _rank(waiting: WaitingBatch) -> tuple[int, int, int, str]:
+    batch = waiting.file.batch
+    return batch.made, sum(map(is_ready, batch.payments)), len(waiting.file.approvals), waiting.place.name
+
+
+def _read(folder: Path) -> Iterator[tuple[Path, BatchFile]]:
+    for place in sorted(folder.glob("*.batch")):
+        with suppress(OSError, MalformedError):  # just removed, or damaged; the other nodes will send it again
+            yield place, read_batch(place.read_bytes())
+
+
+class WaitingMonths(NamedTuple):
+    """The payout periods whose newest batch has not expired and still needs a KYC attestation or a signature."""
+
+    unattested: list[int]
+    """Periods in which no payment can be made without a KYC attestation."""
+    unsigned: list[int]
+
+
+def incomplete_periods(folder: Path, now: Millis) -> WaitingMonths:
+    """Return the periods whose batches need an attestation or a signature."""
+    newest = dict[int, BatchFile]()
+    for waiting in list_batches(folder):
+        newest.setdefault(waiting.file.batch.month, waiting.file)
+    found = WaitingMonths([], [])
+    for month, file in sorted(newest.items()):
+        if len(file.approvals) < NEEDED and file.batch.expires > now:
+            (found.unsigned if any(map(is_ready, file.batch.payments)) else found.unattested).append(month)
+    return found
+
+
+class BatchInbox:
+    """The payout batches that await signatures on this node. `signers` returns the treasury's current signers."""
+
+    def __init__(
+        self,
+        folder: Path,
+        network: Network,
+        payouts: Payouts,
+        signers: Callable[[], Awaitable[Collection[Address]]],
+        now: Callable[[], Millis],
+    ) -> None:
+        self._folder = folder
+        self._network = network
+        self._payouts = payouts
+        self._signers = signers
+        self._now = now
+        self._one = trio.Lock()
+
+    async def take(self, file: BatchFile) -> WaitingBatch:
+        """Store a batch, merged with the signatures already here. Raises CheckFailedError or UnavailableError."""
+        if file.network != self._network:
+            raise CheckFailedError("this batch belongs to another network")
+        if file.batch.expires <= self._now():
+            raise CheckFailedError("this batch has expired: prepare another one")
+        if file.batch.made > self._now() + AHEAD_MS or file.batch.expires > file.batch.made + EXPIRES_MS_MAX:
+            raise CheckFailedError(
+                "this batch is dated in the future or valid for more than a day: "
+                "check the clock of the node that prepared it"
+            )
+        signers = await self._signers()
+        now = self._now()
+        async with self._one:
+            return await trio.to_thread.run_sync(self._take, file, signers, now)
+
+    async def batches(self) -> list[WaitingBatch]:
+        """Remove expired batches and return the others."""
+        return await trio.to_thread.run_sync(self._fresh, self._now())
+
+    def _fresh(self, now: Millis) -> list[WaitingBatch]:
+        found = list_batches(self._folder)
+        for waiting in found:
+            if waiting.file.batch.expires <= now:
+                waiting.place.unlink(missing_ok=True)
+        return [waiting for waiting in found if waiting.file.batch.expires > now]
+
+    def _take(self, file: BatchFile, signers: Collection[Address], now: Millis) -> WaitingBatch:
+        place = self._folder / f"{file.batch.month}-{batch_id(file)[:16]}.batch"
+        kept = {waiting.place: waiting.file for waiting in self._fresh(now)}
+        ours = kept.get(place)
+        known = set() if ours is None else set(ours.approvals)
+        if ours is None and len(kept) >= BATCHES_MAX:
+            raise CheckFailedError(
+                f"the inbox already holds {BATCHES_MAX} batches, which is its limit: "
+                "try again when one has expired, within a day"
+            )
+        try:
+            orders = transactions(self._network, self._payouts, file.batch)
+            for approval in set(file.approvals) - known:
+                if approval.signer not in signers:
+                    raise CheckFailedError(
+                        f"0x{approval.signer.hex()} has signed this batch but is not one of the signers"
+                    )
+                check_approval(orders, approval)
+        except MalformedError as error:
+            raise CheckFailedError(str(error)) from error
+        whole = merge_batches([file] if ours is None else [file, ours])
+        if whole != ours:
+            try:
+                self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+                durable.replace(place, pack(whole))
+            except OSError as error:
+                raise UnavailableError(f"cannot write to {self._folder}: {reason(error)}") from error
+        return WaitingBatch(place, whole, whole != ours)

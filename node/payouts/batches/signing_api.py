@@ -1,0 +1,110 @@
+"""Handlers that let the web UI attest and sign payout batches with the node's accounts.
+
+They use the vault's keys, which the daemon holds, so an account can still sign or attest after it has been rotated.
+Signers with a hardware token or a Ledger use the command line instead. The handlers do not wait for the other signers'
+nodes: nodes that are offline receive the additions later.
+"""
+
+import time
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from typing import Final
+
+import trio
+
+from consensus.ids import Address
+from node.control.declaration import NoFields
+from node.control.server import ControlServer, Request
+from node.exits import CheckFailedError, UsageError
+from node.network_spec.payout_config import Payouts
+from node.payouts import calls
+from node.payouts.batches.batch import Approval, BatchFile, check_payable
+from node.payouts.batches.batch_api import read_batch_fd
+from node.payouts.batches.kyc import attest_payments, check_not_withdrawn
+from node.payouts.batches.kyc_list import read_kyc_list
+from node.payouts.batches.prepare import BatchBuilder
+from node.payouts.batches.signature_exchange import SignatureExchange
+from node.payouts.calls import AttestBatchArguments, PayoutDuties, StoredBatch
+from node.payouts.multisig.router_keys import RouterKeys, RouterKeyTracker
+from node.tron.addresses import format_address
+from node.wallet.signers import VaultSigner, select_account, sign_all
+
+LASTS_S: Final = 30 * 86_400
+"""How long a KYC attestation is valid."""
+
+
+class SigningApi:
+    """The daemon calls that attest and sign payout batches.
+
+    `keys` has the node's current account first; `signers` returns the treasury's current signers. Without `tracker`,
+    the compliance key is the one in the network file.
+    """
+
+    def __init__(
+        self,
+        payouts: Payouts,
+        preparing: BatchBuilder,
+        passing: SignatureExchange,
+        signers: Callable[[], Awaitable[Collection[Address]]],
+        keys: Mapping[Address, bytes],
+        tracker: RouterKeyTracker | None = None,
+    ) -> None:
+        self._payouts = payouts
+        self._preparing = preparing
+        self._passing = passing
+        self._signers = signers
+        self._keys = keys
+        self._tracker = tracker
+
+    def register(self, control: ControlServer) -> None:
+        """Register the handlers."""
+        control.register(calls.PAYOUT_DUTIES, self._duties)
+        control.register(calls.ATTEST_BATCH, self._attest)
+        control.register(calls.SIGN_BATCH, self._sign)
+
+    async def _router_keys(self) -> RouterKeys:
+        return RouterKeys(self._payouts.compliance) if self._tracker is None else await self._tracker.current()
+
+    async def _duties(self, _request: Request[NoFields]) -> PayoutDuties:
+        """Return whether this node's account is a signer, the compliance key or the pauser."""
+        signers = await self._signers()
+        compliance, pauser = await self._router_keys()
+        me = select_account(self._keys, signers)
+        return {
+            "account": me.hex(),
+            "signs": me in signers,
+            "attests": compliance in self._keys,
+            "compliance": compliance.hex(),
+            "pauses": None if pauser is None else pauser in self._keys,
+            "signers": [signer.hex() for signer in signers],
+        }
+
+    async def _attest(self, request: Request[AttestBatchArguments]) -> StoredBatch:
+        """Attest the KYC status of recipients, given as a list in the format of `lucid-node payout attest`."""
+        found = await trio.to_thread.run_sync(read_kyc_list, request.args["people"], "the list")
+        if not (seen := found.approved):
+            raise UsageError(
+                f"the list approves nobody ({next(iter(found.withheld.values()), 'it has no account')}): "
+                "write each account, then your reference for the identity documents"
+            )
+        compliance = (await self._router_keys()).compliance
+        secret = self._keys.get(compliance)
+        if secret is None:
+            raise CheckFailedError(f"none of this node's accounts is the compliance key, {format_address(compliance)}")
+        file = await trio.to_thread.run_sync(read_batch_fd, request.take_fd())
+        check_not_withdrawn(file, found)
+        return await self._passing.submit(
+            attest_payments(file, self._payouts, seen, secret, int(time.time()) + LASTS_S)
+        )
+
+    async def _sign(self, request: Request[NoFields]) -> StoredBatch:
+        """Sign a batch after checking that this node computes the same payments."""
+        file = await trio.to_thread.run_sync(read_batch_fd, request.take_fd())
+        orders = (await self._preparing.review(file)).orders
+        check_payable(file.batch)
+        signers = await self._signers()
+        me = select_account(self._keys, signers)
+        if me not in signers:
+            raise CheckFailedError(f"this node's account, {format_address(me)}, is not one of the three signers")
+        raws = [order.raw for order in orders]
+        signatures = await trio.to_thread.run_sync(sign_all, VaultSigner(self._keys[me]), raws, lambda _done: None)
+        return await self._passing.submit(BatchFile(file.network, file.batch, (Approval(me, signatures),)))

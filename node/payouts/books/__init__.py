@@ -1,0 +1,1 @@
+"""The treasury's income, cashbook and statement, and the payments that this node has received."""

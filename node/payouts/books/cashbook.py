@@ -1,0 +1,142 @@
+"""Stores the treasury's reconciled transfers, one page per payout period, in HOME/payrolls/cashbook.
+
+The newest page is the anchor of the next reconciliation, so TRON is searched only from there, however old the treasury
+is. Pages are written oldest first and each is valid by itself, so a crash only means that some are read again.
+"""
+
+from collections.abc import Callable
+from pathlib import Path
+
+import trio
+
+from consensus.encoding import MalformedError
+from consensus.ids import Millis, keccak256
+from consensus.records import pack, unpack
+from node.amounts import format_amount
+from node.exits import UnavailableError, reason
+from node.network_spec.payout_config import Payouts
+from node.payouts.books.cashbook_page import CashbookPage
+from node.payouts.books.income import (
+    NEVER,
+    CloseProgress,
+    FinishedScans,
+    TransferReader,
+    TronBalances,
+    UnreconciledError,
+)
+from node.payouts.payrolls.payroll import MonthSpan
+from pipeline import durable
+
+
+class Cashbook:
+    """The stored pages of one treasury. Use it from one task at a time. Every method can raise UnavailableError."""
+
+    def __init__(
+        self,
+        folder: Path,
+        tron: TronBalances,
+        payouts: Payouts,
+        span_of: Callable[[int], MonthSpan],
+        progress: CloseProgress,
+        scans: FinishedScans,
+        horizon: int = 1 << 32,
+    ) -> None:
+        """All periods after `horizon` share one page, which is not stored.
+
+        A sandbox's clock can be days ahead of a test network whose periods last seconds.
+        """
+        books = payouts.tron + payouts.usdt + payouts.treasury + payouts.first_month.to_bytes(8, "big")
+        self._folder = folder / "cashbook" / keccak256(books)[:8].hex()
+        self._first = payouts.first_month
+        self._calendar = span_of
+        self._horizon = horizon
+        self._reader = TransferReader(tron, payouts, self._span_of, progress, scans)
+
+    def _span_of(self, month: int) -> MonthSpan:
+        span = self._calendar(month)
+        return span if month <= self._horizon else span._replace(ends=NEVER)
+
+    async def complete(self, month: int) -> CashbookPage:
+        """Return the page of a period that has ended."""
+        span = self._span_of(month)
+        page = await self._load(month)
+        if page is not None and page.until >= span.ends:
+            return page
+        pages = await self._read_on(await self._newest(month), await self._reader.solid_until(span))
+        return next(page for page in pages if page.month == month)
+
+    async def since(self, month: int) -> list[CashbookPage]:
+        """Return the pages from a period on, up to TRON's newest solid block."""
+        until = await self._reader.solid_until()
+        pages = list[CashbookPage]()
+        while (page := await self._load(month + len(pages))) is not None:
+            pages.append(page)
+            if page.until < self._span_of(page.month).ends:
+                break
+        anchor = pages[-1] if pages else await self._newest(month)
+        if anchor is not None:
+            until = max(until, anchor.until)
+        by_month = {page.month: page for page in (*pages, *await self._read_on(anchor, until))}
+        return [page for period, page in sorted(by_month.items()) if period >= month]
+
+    async def reread(self, month: int) -> None:
+        """Read the pages from a period on from TRON again, although they are stored."""
+        until = await self._reader.solid_until(self._span_of(month))
+        await self._read_on(await self._newest(month - 1), until)
+
+    async def _read_on(self, anchor: CashbookPage | None, until: Millis) -> list[CashbookPage]:
+        """Read and store the pages from an anchor on, or from the treasury's creation."""
+        while anchor is not None:
+            try:
+                return await self._store(await self._reader.continued(anchor, until))
+            except UnreconciledError as error:
+                if error.account in anchor.closing():
+                    raise
+                # A new router was used before this node adopted it, so it was not empty at the anchor.
+                anchor = await self._newest(anchor.month - 1)
+        return await self._store(await self._reader.since_creation(until))
+
+    async def _newest(self, month: int) -> CashbookPage | None:
+        """Return the newest readable page up to a period."""
+        for period in range(month, self._first - 1, -1):
+            if (page := await self._load(period)) is not None:
+                return page
+        return None
+
+    async def _load(self, month: int) -> CashbookPage | None:
+        def read() -> CashbookPage | None:
+            try:
+                page = unpack(CashbookPage, (self._folder / f"{month}.page").read_bytes())
+            except (OSError, MalformedError):
+                return None  # it will be read from TRON again
+            return page if page.month == month else None
+
+        return await trio.to_thread.run_sync(read)
+
+    async def _store(self, pages: list[CashbookPage]) -> list[CashbookPage]:
+        for page in pages:
+            if (stored := await self._load(page.month)) is not None:
+                _check_nothing_lost(stored, page)
+
+        def write() -> None:
+            for folder in (self._folder.parent.parent, self._folder.parent, self._folder):
+                folder.mkdir(mode=0o700, exist_ok=True)
+            for page in pages:
+                if page.month <= self._horizon:
+                    durable.replace(self._folder / f"{page.month}.page", pack(page))
+
+        try:
+            await trio.to_thread.run_sync(write)
+        except OSError as error:
+            raise UnavailableError(f"cannot write to {self._folder}: {reason(error)}") from error
+        return pages
+
+
+def _check_nothing_lost(stored: CashbookPage, page: CashbookPage) -> None:
+    """Refuse a page that lacks known income. The balances cannot show that if as much is missing of the payments."""
+    if len(page.accounts) == len(stored.accounts) and page.until >= stored.until and page.income < stored.income:
+        raise UnavailableError(
+            f"the TRON nodes omit {format_amount(stored.income - page.income)} USDT of the income that was seen "
+            f"earlier in payout period {page.month}, so nothing was stored: set tron.nodes to nodes with a complete "
+            "event index"
+        )

@@ -1,0 +1,102 @@
+"""Finds the payments to this node's accounts in the routers' events, and caches them in HOME/payrolls/received."""
+
+from collections import Counter
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated, ClassVar, Final, Protocol
+
+import trio
+
+from consensus.encoding import MalformedError
+from consensus.ids import Digest, Millis
+from consensus.records import Added, Most, Size, pack, unpack
+from node.exits import UnavailableError, reason
+from node.network_spec.payout_config import Payouts
+from node.payouts.books.income import TronLogs
+from node.payouts.payrolls.payroll import part_id
+from node.tron.responses import BlockAt
+from node.tron.routers import PayoutReason, parse_paid_event
+from pipeline import durable
+
+STEP_MS: Final = 30 * 86_400_000
+"""The TRON time after which progress is stored. Scanning a year takes 4,000 requests, and one is likely to fail."""
+
+
+@dataclass(frozen=True, slots=True)
+class SeenPayment:
+    """A payment found on TRON."""
+
+    VERSION: ClassVar = 1
+    id: Annotated[Digest, Size(32)]
+    amount: int
+    """The µUSDT received."""
+    txid: Annotated[Digest, Size(32)]
+    at: Millis
+    is_part: Annotated[bool, Added()] = False
+    """Whether it is one part of a manual payment. All parts are listed under the payment's ID."""
+
+
+@dataclass(frozen=True, slots=True)
+class PaymentsSeen:
+    """All payments to this node's accounts up to a time."""
+
+    VERSION: ClassVar = 1
+    until: Millis
+    payments: Annotated[tuple[SeenPayment, ...], Most(1 << 16)]
+
+
+class TronBlocks(TronLogs, Protocol):
+    """The part of the TRON client that this module uses."""
+
+    async def newest(self) -> BlockAt:
+        """Return TRON's newest solid (final) block."""
+
+    async def block(self, number: int) -> BlockAt:
+        """Return the TRON block at the given height."""
+
+
+async def find_payments(
+    tron: TronBlocks, payouts: Payouts, file: Path, ours: Collection[Digest], since: Millis, until: Millis
+) -> PaymentsSeen:
+    """Return our payments between two times, continuing from the results cached in `file`.
+
+    `ours` must contain every payment ID that is possible by `until`; any other would be missed permanently.
+    """
+    known = await trio.to_thread.run_sync(_read, file) or PaymentsSeen(since, ())
+    while known.until < until:
+        end = Millis(min(until, known.until + STEP_MS))
+        payments = list(known.payments)
+        for router in payouts.all_routers:
+            for log in await tron.logs(router, [], known.until, end):
+                if (event := parse_paid_event(log.topics, log.data)) is None:
+                    continue
+                is_part = event.reason == PayoutReason.MANUAL
+                name = _whole_of(event.id, payments) if is_part else event.id
+                if name in ours:
+                    at = (await tron.block(log.block)).time
+                    payments.append(SeenPayment(name, event.amount, log.txid, at, is_part))
+        known = PaymentsSeen(end, tuple(payments))
+        try:
+            await trio.to_thread.run_sync(_write, file, known)
+        except OSError as error:
+            raise UnavailableError(f"cannot write {file}: {reason(error)}") from error
+    return known
+
+
+def _whole_of(part: Digest, earlier: Sequence[SeenPayment]) -> Digest:
+    """Return the ID of the manual payment that a part continues, or else the part's own."""
+    counts = Counter(payment.id for payment in earlier if payment.is_part)
+    return next((name for name, count in counts.items() if part_id(name, count) == part), part)
+
+
+def _read(file: Path) -> PaymentsSeen | None:
+    try:
+        return unpack(PaymentsSeen, file.read_bytes())
+    except (OSError, MalformedError):
+        return None  # TRON will be scanned again
+
+
+def _write(file: Path, found: PaymentsSeen) -> None:
+    file.parent.mkdir(mode=0o700, exist_ok=True)
+    durable.replace(file, pack(found))

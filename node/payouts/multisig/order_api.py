@@ -1,0 +1,275 @@
+"""Handlers that prepare, review and send treasury orders, and that report the routers' state. Nothing here signs one.
+
+A reviewer plans the order's request itself, and accepts only transactions that make exactly the calls of its own plan.
+"""
+
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from typing import Final, NamedTuple
+
+import trio
+
+from consensus.encoding import MalformedError
+from consensus.ids import Address
+from node.amounts import format_amount
+from node.control.declaration import NoFields
+from node.control.server import ControlServer, Request
+from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.network_spec.payout_config import Payouts
+from node.payouts.batches.batch import NEEDED, SIGNING
+from node.payouts.batches.prepare import LASTS_MS
+from node.payouts.multisig import order_calls
+from node.payouts.multisig.order_calls import (
+    OrderReview,
+    OrderTransaction,
+    PendingRouterChange,
+    RouterKeysAndCaps,
+    RouterSummary,
+    SentTreasuryOrder,
+    TreasuryOrder,
+    TreasuryRequest,
+    TreasuryRouters,
+)
+from node.payouts.multisig.order_plans import PARTS_MAX, TRANSFER, OrderPlan, OrderPlanner
+from node.payouts.multisig.treasury import missing_signers
+from node.payouts.multisig.treasury_api import SIGNED, wait_final
+from node.tron import routers
+from node.tron.addresses import format_address
+from node.tron.fees import MARGIN_PERCENT, fee_of, total_of
+from node.tron.outbox import TronOutbox
+from node.tron.reader import read_balance
+from node.tron.responses import OutcomeState
+from node.tron.router_state import pending_change, read_router, settings_of, version_of
+from node.tron.transactions import EXPIRES_MS_MAX, ContractCall, SignedTransaction, draft, read, signer_of, txid
+from node.tron.worker_client import Tron
+
+ROUTER_ENERGY: Final = 70_000
+PREDECESSOR_ENERGY: Final = 5_000
+"""The most energy that a router adds to a token transfer, and that each former router adds (contracts/energy.json)."""
+LIMIT_FACTOR: Final = 2
+"""A new order's fee limit as a multiple of the estimate. A reviewer accepts up to twice that, as prices change."""
+
+
+class _OrderCosts(NamedTuple):
+    energies: Sequence[int]
+    """The most energy that each call takes."""
+    price: int
+
+    @property
+    def limit(self) -> int:
+        """The fee limit, in sun, that the most expensive call needs."""
+        return max(self.energies) * self.price
+
+
+def read_transactions(order: TreasuryOrder) -> list[SignedTransaction]:
+    """Decode an order's transactions and check the form of their signatures. Raises UsageError."""
+    try:
+        return _decode(order["transactions"])
+    except (MalformedError, ValueError, KeyError, TypeError) as error:
+        raise UsageError(f"this is not a valid treasury order ({error}): do not sign it") from error
+
+
+def _decode(transactions: Sequence[OrderTransaction]) -> list[SignedTransaction]:
+    if not 0 < len(transactions) <= PARTS_MAX + 1:
+        raise MalformedError(f"it must have 1 to {PARTS_MAX + 1} transactions")
+    found = [
+        SignedTransaction(bytes.fromhex(one["raw_data_hex"]), tuple(map(bytes.fromhex, one["signature"])))
+        for one in transactions
+    ]
+    for signed in found:
+        if not isinstance(read(signed.raw).operation, ContractCall):
+            raise MalformedError("it may only call contracts")
+        for signature in signed.signatures:
+            signer_of(signed.raw, signature)
+    return found
+
+
+def write_transactions(transactions: Sequence[SignedTransaction]) -> list[OrderTransaction]:
+    """Encode an order's transactions."""
+    return [{"raw_data_hex": raw.hex(), "signature": [one.hex() for one in signed]} for raw, signed in transactions]
+
+
+class TreasuryOrderApi:
+    """The daemon calls for treasury orders. `signers` returns the treasury's current signers."""
+
+    def __init__(
+        self,
+        payouts: Payouts,
+        planner: OrderPlanner,
+        tron: Tron,
+        outbox: TronOutbox,
+        signers: Callable[[], Awaitable[Collection[Address]]],
+    ) -> None:
+        self._payouts = payouts
+        self._planner = planner
+        self._tron = tron
+        self._outbox = outbox
+        self._signers = signers
+        self._sending = trio.Lock()
+
+    def register(self, control: ControlServer) -> None:
+        """Register the handlers."""
+        control.register(order_calls.PREPARE_TREASURY_ORDER, self._prepare)
+        control.register(order_calls.REVIEW_TREASURY_ORDER, self._review)
+        control.register(order_calls.SEND_TREASURY_ORDER, self._send)
+        control.register(order_calls.TREASURY_ROUTERS, self._routers)
+
+    async def _prepare(self, request: Request[TreasuryRequest]) -> OrderReview:
+        """Build the unsigned transactions of a request."""
+        plan = await self._planner.plan(request.args)
+        costs = await self._estimate(plan)
+        newest = await self._tron.newest()
+        terms = newest.ref, newest.time, newest.time + LASTS_MS, LIMIT_FACTOR * costs.limit, SIGNING
+        return await self._report(plan, costs, [SignedTransaction(draft(call, *terms), ()) for call in plan.calls])
+
+    async def _review(self, request: Request[TreasuryOrder]) -> OrderReview:
+        """Check that an order's transactions do what its request says, and that the books allow it."""
+        return await self._check(request.args["request"], read_transactions(request.args))
+
+    async def _check(self, request: TreasuryRequest, transactions: Sequence[SignedTransaction]) -> OrderReview:
+        drafts = [read(signed.raw) for signed in transactions]
+        now = (await self._tron.newest()).time
+        if min(one.expires_ms for one in drafts) <= now:
+            raise CheckFailedError("this order has expired: create a new one")
+        # A change of routers waits one day for whatever was signed for the former ones (double_payment.py).
+        if max(one.expires_ms for one in drafts) > now + EXPIRES_MS_MAX:
+            raise CheckFailedError("this order is valid for more than a day: do not sign it, and ask for a new one")
+        plan = await self._planner.plan(request)
+        if [(one.operation, one.permission, one.memo) for one in drafts] != [(one, SIGNING, b"") for one in plan.calls]:
+            raise CheckFailedError(
+                "this order's transactions are not the ones that this node builds for its request: it was altered, "
+                "carried out or overtaken by another; see `lucid-node treasury statement` before you create a new one"
+            )
+        costs = await self._estimate(plan)
+        if not all(costs.limit <= one.fee_limit <= 2 * LIMIT_FACTOR * costs.limit for one in drafts):
+            raise CheckFailedError("this order's fee limit does not fit today's price of energy: create a new one")
+        return await self._report(plan, costs, transactions)
+
+    async def _estimate(self, plan: OrderPlan) -> _OrderCosts:
+        """Simulate a plan. An unfunded router would revert, so a direct transfer stands in for its payments."""
+        energies = [await self._simulate(plan.calls[0])]
+        if plan.recipient is not None:
+            direct = await self._simulate(plan.calls[0]._replace(data=routers.call(TRANSFER, plan.recipient, 1)))
+            added = ROUTER_ENERGY + PREDECESSOR_ENERGY * len(self._payouts.former_routers)
+            energies += [direct + added] * (len(plan.calls) - 1)
+        price = (await self._tron.prices()).energy
+        return _OrderCosts([energy * (100 + MARGIN_PERCENT) // 100 for energy in energies], price)
+
+    async def _simulate(self, call: ContractCall) -> int:
+        """Return a call's energy. Raises UnavailableError if it would fail."""
+        tried = await self._tron.view(call.contract, call.data, call.owner)
+        if tried.refusal is not None:
+            raise UnavailableError(routers.refusal(tried.output))
+        return tried.energy
+
+    async def _report(
+        self, plan: OrderPlan, costs: _OrderCosts, transactions: Sequence[SignedTransaction]
+    ) -> OrderReview:
+        """Describe an order. Raises UnavailableError if the treasury cannot pay its fees."""
+        treasury, prices = await self._tron.account(self._payouts.treasury), await self._tron.prices()
+        fees = [
+            fee_of(signed.raw, treasury, prices, energy=energy, signatures=NEEDED)
+            for signed, energy in zip(transactions, costs.energies, strict=True)
+        ]
+        sun = total_of(fees, treasury, prices, reserve=0)
+        if treasury.sun < sun:
+            raise UnavailableError(
+                f"this order burns up to {format_amount(sun)} TRX, but the treasury has {format_amount(treasury.sun)}: "
+                f"send the rest to {format_address(self._payouts.treasury)}"
+            )
+        return {
+            "order": {"request": plan.request, "transactions": write_transactions(transactions)},
+            "summary": list(plan.summary),
+            "warnings": list(plan.warnings),
+            "sun": sun,
+            "expires": min(read(signed.raw).expires_ms for signed in transactions),
+            "signers": [signer.hex() for signer in await self._signers()],
+        }
+
+    async def _send(self, request: Request[TreasuryOrder]) -> SentTreasuryOrder:
+        """Send an order's transactions one after the other, and stop at the first that fails."""
+        signers = await self._signers()
+        transactions = [_with_needed_signatures(signed, signers) for signed in read_transactions(request.args)]
+        sent = 0
+        async with self._sending:
+            for at, signed in enumerate(transactions):
+                await request.progress({"done": at, "of": len(transactions)})
+                if await self._is_final(signed):
+                    continue
+                try:
+                    await self._send_one(request.args["request"], transactions, at)
+                except UnavailableError as error:
+                    if at == 0:
+                        raise
+                    raise UnavailableError(
+                        f"{error}; {at - 1} of {len(transactions) - 1} payments were made, and the router holds the "
+                        "rest: send the order again, or return it with `lucid-node treasury reclaim ROUTER`"
+                    ) from error
+                sent += 1
+        return {"txids": [txid(signed.raw).hex() for signed in transactions], "sent": sent}
+
+    async def _send_one(self, request: TreasuryRequest, transactions: Sequence[SignedTransaction], at: int) -> None:
+        """Send one transaction of an order. After the first, the books have moved on and the IDs protect the rest."""
+        signed = transactions[at]
+        key = (SIGNED, txid(signed.raw))
+        if self._outbox.status(key) is None:
+            if at == 0:
+                await self._check(request, transactions)
+            else:
+                call = read(signed.raw).operation
+                assert isinstance(call, ContractCall), "read_transactions accepts nothing else"
+                await self._simulate(call)
+            if await missing_signers(self._tron, signed):
+                raise CheckFailedError(
+                    "the treasury on TRON does not accept these signers yet: see `lucid-node wallet signers`"
+                )
+            await self._outbox.put({key: signed})
+        else:
+            self._outbox.retry([key])
+        await wait_final(self._outbox, key)
+
+    async def _is_final(self, signed: SignedTransaction) -> bool:
+        """Return whether a transaction has succeeded, whichever node sent it."""
+        name = txid(signed.raw)
+        found = self._outbox.status((SIGNED, name)) or await self._tron.outcome(name, read(signed.raw).expires_ms)
+        return found.state is OutcomeState.SOLID
+
+    async def _routers(self, _request: Request[NoFields]) -> TreasuryRouters:
+        """Return the state of all routers that the treasury has had."""
+        tron, payouts = self._tron, self._payouts
+        found: list[RouterSummary] = [
+            {
+                "address": format_address(router),
+                "version": await version_of(tron, router),
+                "kyc": at % 2 == 1,
+                "current": router not in payouts.former_routers,
+                "paused": (await read_router(tron, router, "paused()", ["bool"]))[0],
+                "usdt": await read_balance(tron, payouts.usdt, router),
+            }
+            for at, router in enumerate(payouts.all_routers)
+        ]
+        pending: PendingRouterChange | None = None
+        if found[-1]["version"] > 1 and (change := await pending_change(tron, payouts.router)) is not None:
+            due = change.due_s * 1000
+            pending = {**_keys_and_caps(change.settings), "due": due, "is_due": due <= (await tron.newest()).time}
+        settings = _keys_and_caps(await settings_of(tron, payouts.kyc_router))
+        return {"routers": found, "settings": settings, "pending": pending}
+
+
+def _with_needed_signatures(signed: SignedTransaction, signers: Collection[Address]) -> SignedTransaction:
+    """Keep two signatures of current signers, because TRON rejects others. Raises CheckFailedError."""
+    by_signer = {signer_of(signed.raw, signature): signature for signature in signed.signatures}
+    valid = [signature for signer, signature in by_signer.items() if signer in signers]
+    if len(valid) < NEEDED:
+        raise CheckFailedError(
+            f"this order has {len(valid)} of the {NEEDED} signatures that it needs: run `lucid-node treasury sign FILE`"
+        )
+    return SignedTransaction(signed.raw, tuple(valid[:NEEDED]))
+
+
+def _keys_and_caps(settings: routers.RouterSettings) -> RouterKeysAndCaps:
+    return {
+        "compliance": format_address(settings.compliance),
+        "pauser": format_address(settings.pauser),
+        "payment_cap": settings.caps.payment,
+        "daily_cap": settings.caps.day,
+    }

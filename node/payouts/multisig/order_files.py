@@ -1,0 +1,140 @@
+"""Treasury orders as the JSON files that the signers pass around."""
+
+import json
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from consensus.ids import Address
+from node.control.client import ask
+from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError, reason
+from node.files.input_files import read_input
+from node.files.output_files import output
+from node.home.data_directory import Home
+from node.network_spec.membership import current_payouts, joined_network, network_of
+from node.payouts.batches.kyc import kyc_hash
+from node.payouts.multisig.order_api import read_transactions, write_transactions
+from node.payouts.multisig.order_calls import (
+    PREPARE_TREASURY_ORDER,
+    REVIEW_TREASURY_ORDER,
+    OrderReview,
+    TreasuryOrder,
+    TreasuryRequest,
+)
+from node.payouts.multisig.treasury import check_is_signer
+from node.tron.addresses import format_address, parse
+from node.tron.transactions import SignedTransaction, signer_of
+from node.value_parsers import decode_text
+from node.wallet.signers import SignerChoice, sign_all, signer
+from pipeline import durable
+
+ORDER_BYTES_MAX: Final = 256 << 10
+
+
+@dataclass(frozen=True, slots=True)
+class ReviewedOrder:
+    """An order's file, its transactions, and the findings of this node, which builds the same ones."""
+
+    name: str
+    transactions: Sequence[SignedTransaction]
+    review: OrderReview
+
+
+def check_treasury(home: Home) -> None:
+    """Raise UsageError unless the node has joined a network with a treasury."""
+    home.check()
+    if current_payouts(joined_network(home)) is None:
+        raise UsageError(f"the network of {home.path} has no treasury: see `lucid-node payout setup --help`")
+
+
+def manual_payment(home: Home, period: int, account: str, kyc: str | None) -> TreasuryRequest:
+    """Return the request to pay one holder. `kyc` is the reference for a node operator's identity documents."""
+    request = TreasuryRequest(action="pay", month=period, account=account)
+    if kyc is not None:
+        check_treasury(home)
+        if not kyc.strip():
+            raise UsageError("--kyc is empty: give your reference for the person's identity documents")
+        request["kyc"] = kyc_hash(network_of(home), parse(account), kyc.strip()).hex()
+    return request
+
+
+def create_order(home: Home, request: TreasuryRequest, out: str) -> OrderReview:
+    """Have the daemon build an order, and write it to a new file."""
+    check_treasury(home)
+    review = ask(home.path, PREPARE_TREASURY_ORDER, request)
+    with output(out) as file:
+        file.write(_encode(review["order"]))
+    return review
+
+
+def review_order(home: Home, name: str) -> ReviewedOrder:
+    """Have the daemon check an order's file. Raises CommandError if it must not be signed."""
+    check_treasury(home)
+    order = _read_order(name)
+    return ReviewedOrder(name, read_transactions(order), ask(home.path, REVIEW_TREASURY_ORDER, order))
+
+
+def sign_order(
+    home: Home, order: ReviewedOrder, choice: SignerChoice, progress: Callable[[int], None]
+) -> tuple[Address, int]:
+    """Add a signature to an order's file. Return the signer, and how many of the treasury's signers have signed."""
+    raws = [signed.raw for signed in order.transactions]
+    allowed = [Address(bytes.fromhex(account)) for account in order.review["signers"]]
+    with signer(home, choice.spec, choice.passphrase_file, allowed) as key:
+        account = key.address
+        check_is_signer(account, allowed)
+        if account in _signers(order.transactions):
+            raise CheckFailedError(
+                f"{format_address(account)} has already signed this order: pass it to the next signer"
+            )
+        signatures = sign_all(key, raws, progress)
+    added = [SignedTransaction(raw, (signature,)) for raw, signature in zip(raws, signatures, strict=True)]
+    whole = _merge([order.transactions, added])
+    with suppress(CommandError):  # another signer may have signed the same file in the meantime
+        whole = _merge([whole, read_transactions(_read_order(order.name))])
+    signed = TreasuryOrder(request=order.review["order"]["request"], transactions=write_transactions(whole))
+    try:
+        durable.replace(Path(order.name), _encode(signed))
+    except OSError as error:
+        raise UnavailableError(f"{order.name} cannot be written: {reason(error)}") from error
+    return account, len(_signers(whole) & set(allowed))
+
+
+def join_orders(home: Home, names: Sequence[str]) -> TreasuryOrder:
+    """Read copies of one order, and merge their signatures. Raises UsageError."""
+    check_treasury(home)
+    copies = [_read_order(name) for name in names]
+    whole = _merge([read_transactions(copy) for copy in copies])
+    return TreasuryOrder(request=copies[0]["request"], transactions=write_transactions(whole))
+
+
+def _read_order(name: str) -> TreasuryOrder:
+    """Read an order's file. The daemon checks the fields of its request."""
+    data = read_input(name, ORDER_BYTES_MAX, "treasury order")
+    with suppress(ValueError, KeyError, TypeError, RecursionError):
+        document = json.loads(decode_text(data))
+        order = TreasuryOrder(request=document["request"], transactions=document["transactions"])
+        if isinstance(document["request"], dict):
+            return order
+    raise UsageError(f"{name} is not a treasury order: `lucid-node treasury --help` lists the commands that write one")
+
+
+def _encode(order: TreasuryOrder) -> bytes:
+    return json.dumps(order, indent=1).encode() + b"\n"
+
+
+def _signers(transactions: Sequence[SignedTransaction]) -> set[Address]:
+    """Return the accounts that have signed every transaction."""
+    return set.intersection(*({signer_of(raw, one) for one in signatures} for raw, signatures in transactions))
+
+
+def _merge(copies: Sequence[Sequence[SignedTransaction]]) -> list[SignedTransaction]:
+    """Join the signatures of several copies of one order. Raises UsageError for different orders."""
+    if len({tuple(signed.raw for signed in copy) for copy in copies}) > 1:
+        raise UsageError("these files contain different orders: send one order at a time")
+    return [
+        SignedTransaction(same[0].raw, tuple(dict.fromkeys(one for signed in same for one in signed.signatures)))
+        for same in zip(*copies, strict=True)
+    ]

@@ -1,0 +1,186 @@
+"""Sets up a network's payouts: a 2-of-3 multisig treasury on TRON, and the two routers that pay from it.
+
+The founder's account funds the treasury and deploys the plain router and the KYC router. The treasury's initial key,
+which is derived from the founder's, then hands control to the three signers and has no rights afterwards. Finally the
+founder signs a new revision of the network file.
+
+Each transaction is stored in the outbox before it is sent. If the set-up is repeated after a crash, it continues with
+the same transactions, so nothing is paid twice.
+"""
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Final, NamedTuple
+
+from consensus.ids import Address, Digest, Network, keccak256
+from node.amounts import TRX, format_amount
+from node.exits import UnavailableError, UsageError
+from node.network_spec.payout_config import Payouts
+from node.payouts.multisig.treasury import multisig_permissions
+from node.secp256k1 import address_of, sign_digest
+from node.store import Key
+from node.tron import routers
+from node.tron.addresses import format_address
+from node.tron.nodes.quorum import BroadcastRefusedError
+from node.tron.outbox import OPEN, TronOutbox
+from node.tron.responses import OutcomeState
+from node.tron.router_state import direct_predecessors
+from node.tron.transactions import (
+    Deploy,
+    Operation,
+    SignedTransaction,
+    TrxTransfer,
+    deployed_at,
+    draft,
+    read,
+    txid,
+)
+from node.tron.worker_client import Tron
+from pipeline.sealing.seal import expand, extract
+
+DEPLOY_MOST: Final = 500 * TRX
+"""The larger router takes 1.5 million energy to deploy (contracts/energy.json): 150 TRX at 100 sun per unit."""
+TREASURY_SPARE: Final = 10 * TRX
+"""The treasury's funds beyond the fee for changing its permissions: for bandwidth and a first transfer."""
+LASTS_MS: Final = 600_000
+FOUNDING: Final = "founding"
+"""The outbox key prefix of these transactions."""
+
+
+class PayoutsWanted(NamedTuple):
+    """The settings that the founder chooses when setting up payouts."""
+
+    usdt: Address
+    signers: tuple[Address, Address, Address]
+    compliance: Address
+    caps: routers.Caps
+    first_month: int
+    router_version: int = 2
+    """Version 1 has keys and caps that can never change."""
+
+
+class PayoutSetup:
+    """The set-up of one network's payouts by its founder."""
+
+    def __init__(
+        self,
+        tron: Tron,
+        outbox: TronOutbox,
+        network: Network,
+        secret: bytes,
+        progress: Callable[[str], Awaitable[None]],
+    ) -> None:
+        self._tron = tron
+        self._outbox = outbox
+        self._secret = secret
+        self._progress = progress
+        self.author = address_of(secret)
+        self._first_key = expand(extract(network, secret), b"lucid/treasury/v1", 32)
+        self.treasury = address_of(self._first_key)
+
+    async def costs(self) -> int:
+        """Return the most that the set-up can cost the founder's account, in sun (millionths of a TRX)."""
+        return (await self._tron.prices()).permissions + TREASURY_SPARE + 2 * DEPLOY_MOST
+
+    async def run(self, genesis: Digest, wanted: PayoutsWanted) -> Payouts:
+        """Run the set-up steps that are not done yet, and return the payout settings for the network file.
+
+        Raises UnavailableError or UsageError.
+        """
+        if (
+            len({*wanted.signers, Address(bytes(20))}) != 4
+        ):  # TRON would reject them only in the last step, after the routers were paid for
+            raise UsageError("payouts need three different signers: nothing was sent")
+        prices = await self._tron.prices()
+        if self._outbox.status((FOUNDING, "treasury")) is None:
+            await self._check_balance("setting up payouts", await self.costs())
+        await self._progress("activating the treasury")
+        given = TrxTransfer(self.author, self.treasury, prices.permissions + TREASURY_SPARE)
+        await self._send_once("treasury", given, self._secret)
+        router, kyc_router = await self._first_routers(wanted)
+        await self._progress("handing the treasury to the signers")
+        await self._send_once("signers", multisig_permissions(self.treasury, wanted.signers), self._first_key)
+        return Payouts(
+            genesis,
+            wanted.usdt,
+            self.treasury,
+            router,
+            kyc_router,
+            wanted.compliance,
+            wanted.signers,
+            wanted.first_month,
+        )
+
+    async def replacement_costs(self) -> int:
+        """Return the most that `replace_routers` can cost the founder's account, in sun."""
+        return 2 * DEPLOY_MOST
+
+    async def replace_routers(
+        self, payouts: Payouts, compliance: Address, pauser: Address, caps: routers.Caps
+    ) -> tuple[Address, Address]:
+        """Deploy a plain and a KYC router that refuse every ID that the treasury's routers have paid or will pay.
+
+        They do nothing until the treasury uses them. Repeating the call with the same values deploys nothing more.
+        Raises UnavailableError or UsageError.
+        """
+        pairs = list(zip(payouts.all_routers[::2], payouts.all_routers[1::2], strict=True))
+        earlier = await direct_predecessors(self._tron, pairs)
+        settings = routers.RouterSettings(compliance, pauser, caps)
+        code = routers.plain_router_2(payouts.usdt, payouts.treasury, settings, earlier)
+        attempt = (keccak256(code),)
+        if self._outbox.status((FOUNDING, "router", *attempt)) is None:
+            await self._check_balance("replacing the routers", await self.replacement_costs())
+        router = await self._deploy("router", code, attempt)
+        return router, await self._deploy("kyc_router", routers.kyc_router_2(router), attempt)
+
+    async def _check_balance(self, action: str, cost: int) -> None:
+        """Raise UnavailableError if the paying account has less than `cost` sun."""
+        balance = (await self._tron.account(self.author)).sun
+        if balance < cost:
+            raise UnavailableError(
+                f"{action} costs up to {format_amount(cost)} TRX, but this node's account has "
+                f"{format_amount(balance)}: send {format_amount(cost - balance)} TRX to {format_address(self.author)}"
+            )
+
+    async def _first_routers(self, wanted: PayoutsWanted) -> tuple[Address, Address]:
+        first = partial(routers.router, wanted.usdt, self.treasury, self.author, wanted.caps)
+        begun = self._outbox.status((FOUNDING, "router"))
+        # A set-up that was interrupted before an update of Lucid has already paid for a router of version 1.
+        was_begun = begun is not None and begun.state in OPEN and first() in begun.raw
+        if wanted.router_version == 1 or was_begun:
+            return await self._deploy("router", first()), await self._deploy("kyc_router", first(wanted.compliance))
+        settings = routers.RouterSettings(wanted.compliance, self.author, wanted.caps)
+        router = await self._deploy("router", routers.plain_router_2(wanted.usdt, self.treasury, settings))
+        return router, await self._deploy("kyc_router", routers.kyc_router_2(router))
+
+    async def _deploy(self, name: str, code: bytes, attempt: Key = ()) -> Address:
+        await self._progress(f"creating the {name.replace('_', ' ')}")
+        raw = await self._send_once(name, Deploy(self.author, code, name), self._secret, DEPLOY_MOST, attempt)
+        return deployed_at(raw, self.author)
+
+    async def _send_once(
+        self, name: str, operation: Operation, secret: bytes, fee_limit: int = 0, attempt: Key = ()
+    ) -> bytes:
+        """Send a transaction exactly once, even across crashes, and return its raw data."""
+        key = (FOUNDING, name, *attempt)
+        row = self._outbox.status(key)
+        if row is None or row.state not in OPEN:
+            newest = await self._tron.newest()
+            raw = draft(operation, newest.ref, newest.time, newest.time + LASTS_MS, fee_limit)
+            await self._outbox.put({key: SignedTransaction(raw, (sign_digest(secret, txid(raw)),))})
+        elif read(row.raw).operation != operation:
+            raise UsageError(
+                f"an unfinished set-up used different values for the step “{name}”: "
+                "repeat the command with the same options"
+            )
+        try:
+            row = await self._outbox.wait_settled(key)
+        except BroadcastRefusedError as error:
+            raise UnavailableError(
+                f"TRON rejected the step “{name}” ({error}): fix the cause and repeat the command"
+            ) from error
+        if row.state is not OutcomeState.SOLID:
+            raise UnavailableError(
+                f"the step “{name}” failed on TRON ({row.reason or 'it expired'}): repeat the command"
+            )
+        return row.raw

@@ -1,0 +1,140 @@
+"""TRON transactions that signers pass around as files.
+
+The files use tronweb's JSON format, so programs based on tronweb can sign the same transaction.
+"""
+
+import json
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from consensus.encoding import MalformedError
+from consensus.ids import Address
+from node.console import format_time
+from node.control.client import ask
+from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError, reason
+from node.files.input_files import read_input
+from node.files.output_files import output
+from node.home.data_directory import Home
+from node.network_spec.membership import current_payouts, joined_network
+from node.network_spec.payout_config import Payouts
+from node.payouts.calls import CHECK_TRANSACTION, CheckTransactionArguments
+from node.payouts.transaction_review import transaction_problem
+from node.tron.addresses import format_address
+from node.tron.transactions import RAW_BYTES_MAX, SignedTransaction, read, signer_of, txid
+from node.value_parsers import decode_text
+from node.wallet.describe_transaction import USDT
+from node.wallet.signers import SignerChoice, signer
+from pipeline import durable
+from pipeline.clock import wall_ms
+
+
+@dataclass(frozen=True, slots=True)
+class TransactionFile:
+    """A transaction with its file's name and JSON. Signing keeps the fields that other programs have written."""
+
+    name: str
+    document: Mapping[str, object]
+    signed: SignedTransaction
+
+
+def check_signable(home: Home, raw: bytes, warn: Callable[[str], None]) -> None:
+    """Raise CommandError if a transaction has expired, or `check_addresses` refuses it."""
+    if (until := read(raw).expires_ms) < wall_ms():
+        raise UsageError(f"the transaction expired at {format_time(until)}: ask for a new one")
+    check_addresses(home, raw, warn)
+
+
+def sign_transaction(home: Home, file: TransactionFile, choice: SignerChoice) -> Address:
+    """Add a signature to a transaction's file, and return the signer."""
+    raw, earlier = file.signed
+    with signer(home, choice.spec, choice.passphrase_file) as key:
+        address = key.address
+        if address in {signer_of(raw, signature) for signature in earlier}:
+            raise CheckFailedError(
+                f"{format_address(address)} has already signed this transaction: pass it to the next signer"
+            )
+        signatures = [signature.hex() for signature in (*earlier, key.sign(raw))]
+    try:
+        durable.replace(Path(file.name), _json({**file.document, "signature": signatures}))
+    except OSError as error:
+        raise UnavailableError(f"{file.name} cannot be written: {reason(error)}") from error
+    return address
+
+
+def write_unsigned(name: str, raw: bytes) -> None:
+    """Write a transaction to a new file, for its signers."""
+    with output(name) as file:
+        file.write(_json(_unsigned_json(raw)))
+
+
+def check_addresses(home: Home, raw: bytes, warn: Callable[[str], None]) -> None:
+    """Raise CheckFailedError if a transaction would lose money or lock an account. A signer may be offline."""
+    problem = transaction_problem(known_payouts(home), raw)
+    if problem is None:
+        try:
+            problem = ask(home.path, CHECK_TRANSACTION, CheckTransactionArguments(raw=raw.hex()))["problem"]
+        except CommandError as error:
+            warn(f"Warning: its addresses were not checked on TRON ({error}).")
+    if problem is not None:
+        raise CheckFailedError(f"{problem}: ask for a corrected transaction")
+
+
+def known_payouts(home: Home) -> Payouts | None:
+    """Return the payout configuration, if the data directory exists and has one."""
+    return current_payouts(joined_network(home) if home.path.exists() else None)
+
+
+def account_names(home: Home) -> dict[Address, str]:
+    """Return the names of the TRON accounts in this node's network file."""
+    if (payouts := known_payouts(home)) is None:
+        return {}
+    names = {payouts.usdt: USDT, payouts.treasury: "the treasury", payouts.router: "the payout router"}
+    names |= dict.fromkeys(payouts.former_routers, "a former payout router")
+    return names | {
+        payouts.kyc_router: "the KYC payout router",
+        payouts.compliance: "the network file's compliance key",
+    }
+
+
+def read_transaction(name: str) -> TransactionFile:
+    """Read a transaction's file. Raise UsageError if the transaction is invalid or unsupported."""
+    data = read_input(name, 4 * RAW_BYTES_MAX, "transaction")
+    try:
+        document = _parse_transaction(data)
+        raw = bytes.fromhex(document["raw_data_hex"])
+        signatures = [bytes.fromhex(one) for one in document.get("signature") or ()]
+        # Some programs write v as 27 or 28.
+        plain = tuple(
+            [
+                signature[:64] + bytes([signature[64] - 27]) if signature[64:] in {b"\x1b", b"\x1c"} else signature
+                for signature in signatures
+            ]
+        )
+        read(raw)
+        for one in plain:
+            signer_of(raw, one)
+    except (MalformedError, ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
+        raise UsageError(f"{name} does not contain a supported transaction ({error}): do not sign it") from error
+    return TransactionFile(name, document, SignedTransaction(raw, plain))
+
+
+def _parse_transaction(data: bytes) -> dict[str, Any]:
+    """Return the JSON form of a transaction that was given as JSON, hex or raw bytes."""
+    try:
+        text = decode_text(data).strip()
+    except ValueError:
+        return _unsigned_json(data)
+    if text.startswith("{"):
+        found: dict[str, Any] = json.loads(text)
+        return found
+    return _unsigned_json(bytes.fromhex(text.removeprefix("0x")) if text.isascii() and text[:1].isalnum() else data)
+
+
+def _unsigned_json(raw: bytes) -> dict[str, object]:
+    return {"txID": txid(raw).hex(), "raw_data_hex": raw.hex(), "signature": []}
+
+
+def _json(document: Mapping[str, object]) -> bytes:
+    return json.dumps(document, indent=1).encode() + b"\n"

@@ -1,0 +1,107 @@
+"""Changes the treasury's signers on TRON to the three that the nodes have voted for.
+
+The vote is recorded in our chain's SignerRegistry. Two of the previous signers must sign the permission update.
+"""
+
+from collections.abc import Collection
+from typing import Final, NamedTuple
+
+from consensus.encoding import MalformedError
+from consensus.ids import Address
+from node.amounts import format_amount
+from node.exits import CheckFailedError, UnavailableError
+from node.payouts.batches.batch import NEEDED
+from node.tron.addresses import format_address
+from node.tron.transactions import (
+    EXPIRES_MS_MAX,
+    ContractCall,
+    SignedTransaction,
+    TronPermission,
+    UpdatePermissions,
+    draft,
+    operations_of,
+    read,
+    signer_of,
+)
+from node.tron.worker_client import Tron
+
+_TIME_LEFT_MS: Final = EXPIRES_MS_MAX - 3_600_000
+"""The time for two signers to sign: an hour less than TRON's maximum, to allow for clock skew."""
+_BYTES_SUN: Final = 1_000_000
+"""The maximum bandwidth cost of the permission update."""
+
+
+class TreasuryChange(NamedTuple):
+    """The treasury's current signers and the elected ones."""
+
+    present: tuple[Address, ...]
+    voted: tuple[Address, ...]
+    raw: bytes | None
+    """The transaction that two current signers must sign; None if no change is needed."""
+
+
+def multisig_permissions(treasury: Address, signers: Collection[Address]) -> UpdatePermissions:
+    """Return the treasury's permissions: any two signers can pay, and any two can change the signers."""
+    keys = tuple((signer, 1) for signer in signers)
+    paying = TronPermission("payouts", NEEDED, keys, operations_of(ContractCall))
+    return UpdatePermissions(treasury, TronPermission("owner", NEEDED, keys), (paying,))
+
+
+async def succession(treasury: Address, tron: Tron, voted: Collection[Address]) -> TreasuryChange:
+    """Build the TRON transaction, if one is needed, that makes the elected accounts the treasury's signers.
+
+    Raises UnavailableError.
+    """
+    account = await tron.account(treasury)
+    signers = tuple(voted)
+    wanted = multisig_permissions(treasury, signers)
+    owner = account.owner_permission
+    present = tuple(key for key, _ in owner.keys) if owner is not None else (treasury,)
+    if owner is not None and [*map(_plain, (owner, *account.actives))] == [
+        *map(_plain, (wanted.owner_permission, *wanted.actives))
+    ]:
+        return TreasuryChange(present, signers, None)
+    prices = await tron.prices()
+    takes = prices.permissions + prices.multisig + _BYTES_SUN
+    if account.sun < takes:
+        raise UnavailableError(
+            f"TRON charges {format_amount(takes)} TRX to change the signers, "
+            f"but the treasury has {format_amount(account.sun)}: send the rest to {format_address(treasury)}"
+        )
+    newest = await tron.newest()
+    return TreasuryChange(present, signers, draft(wanted, newest.ref, newest.time, newest.time + _TIME_LEFT_MS))
+
+
+async def missing_signers(tron: Tron, signed: SignedTransaction) -> tuple[Address, ...]:
+    """Return the addresses that have not signed a multisig transaction yet; empty if it has enough signatures.
+
+    Raises MalformedError or UnavailableError.
+    """
+    transaction = read(signed.raw)
+    owner = transaction.operation.owner
+    account = await tron.account(owner)
+    rules = [account.owner_permission or TronPermission("owner", 1, ((owner, 1),)), None, *account.actives]
+    rule = rules[transaction.permission] if transaction.permission < len(rules) else None
+    if rule is None:
+        raise MalformedError(
+            f"the account {format_address(owner)} has no permission {transaction.permission}, "
+            "the set of keys that the transaction names for signing"
+        )
+    signers = {signer_of(signed.raw, signature) for signature in signed.signatures}
+    if sum(weight for key, weight in rule.keys if key in signers) >= rule.threshold:
+        return ()
+    return tuple(key for key, _ in rule.keys if key not in signers)
+
+
+def _plain(permission: TronPermission) -> tuple[int, frozenset[tuple[Address, int]], bytes]:
+    """Return a permission in a form that ignores its name and the order of its keys."""
+    return permission.threshold, frozenset(permission.keys), permission.operations
+
+
+def check_is_signer(account: Address, signers: Collection[Address]) -> None:
+    """Raise CheckFailedError unless an account is one of the treasury's signers."""
+    if account not in signers:
+        raise CheckFailedError(
+            f"{format_address(account)} is not one of the three signers of the treasury: "
+            f"{', '.join(map(format_address, signers))}"
+        )

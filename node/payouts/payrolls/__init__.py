@@ -1,0 +1,1 @@
+"""The payroll of each payout period: calculating, storing and recomputing it."""

@@ -1,0 +1,70 @@
+"""Supervision of the daemon's tasks: an unexpected error is logged and counted, and the task is restarted.
+
+    task fails ──→ part.failed in the log, traceback in HOME/crash.txt ──→ delay ──→ task restarts
+
+This is for tasks that can restart from any state. The peer's state machine, the chain and the store cannot: an error in
+one of them stops all of the daemon's components, and `lucid-node run` rebuilds them from disk. If a peer's frame caused
+the error, that peer is refused from then on. Recorders are separate processes and keep running.
+"""
+
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from node.log import EventLog, error_location
+from node.runtime.entrypoint import explain
+from pipeline.stores import NoSpaceError
+
+PAUSE_S: Final = 1.0
+PAUSE_MAX_S: Final = 60.0
+"""The longest delay before a restart. A task that ran for this long restarts with the shortest delay again."""
+
+
+class TaskSupervisor:
+    """A supervisor that restarts failed tasks and counts their failures."""
+
+    def __init__(self, log: EventLog, home: Path) -> None:
+        self._log = log
+        self._home = home
+        self.failures = Counter[str]()
+
+    async def supervise(
+        self, part: str, run: Callable[[], Awaitable[object]], is_up: Callable[[], bool] = lambda: True
+    ) -> None:
+        """Run a task until it returns or is cancelled, and restart it after a failure.
+
+        An error before `is_up` returns true is raised instead, because a restart would fail in the same way.
+        """
+        pause = PAUSE_S
+        while True:
+            began = trio.current_time()
+            try:
+                await run()
+            except Exception as error:
+                if not is_up():
+                    raise
+                self._record_failure(part, error)
+            except BaseExceptionGroup as group:
+                cancelled, errors = group.split(trio.Cancelled)
+                if cancelled is None or not isinstance(errors, ExceptionGroup):
+                    raise
+                self._record_failure(part, errors)  # it failed while it was being cancelled
+                raise cancelled from None
+            else:
+                return
+            if trio.current_time() - began > PAUSE_MAX_S:
+                pause = PAUSE_S
+            await trio.sleep(pause)
+            pause = min(2 * pause, PAUSE_MAX_S)
+
+    def _record_failure(self, part: str, error: Exception) -> None:
+        self.failures[part] += 1
+        first: BaseException = error
+        while isinstance(first, BaseExceptionGroup):
+            first = first.exceptions[0]
+        reason = str(first) if isinstance(first, NoSpaceError) else explain(error, (self._home,))[0]
+        fields = {"part": part, "error": repr(first), "where": error_location(error), "reason": reason}
+        self._log.error("part.failed", **fields, next="restarting")

@@ -1,0 +1,1 @@
+"""Exporting, verifying and playing sessions."""

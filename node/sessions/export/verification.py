@@ -1,0 +1,218 @@
+"""Offline verification of a local session or a proof bundle: its integrity and its times. It needs no secret."""
+
+import os
+import threading
+from collections.abc import Callable, Container, Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import asdict, dataclass, field, replace
+from pathlib import Path
+from typing import Final
+
+from consensus.encoding import MalformedError
+from consensus.ids import Digest, SessionId
+from node.network_spec.membership import terms_in
+from node.network_spec.network_file import NetworkTerms
+from node.sessions.deletions.queries import DELETIONS
+from node.sessions.local import LocalSessions
+from node.sessions.onchain.verdict import AnchorLevel, anchored_level, anchors_of
+from node.sessions.read_home import closed_session, open_for_reading
+from node.sessions.timestamps.files import StoredTimestamps
+from node.sessions.timestamps.roots import load_roots
+from node.store.chunks.files import ChunkFiles
+from node.store.reading import StoreDamagedError
+from pipeline.proofs.bundle import NO_SIGNER, NO_TIME, Fault, Read, Verdict, verify, verify_bundle, with_deletion
+from pipeline.proofs.deletion import deletion_to_json
+from pipeline.proofs.link_guests import event_incidents
+from pipeline.proofs.manifest import Chunk
+from pipeline.proofs.packaging import Unpacked
+from pipeline.proofs.timestamps import SignedRecords, TimestampVerdict, verify_timestamps
+from pipeline.sealing.sealed_file import OVERHEAD, PLAIN_BYTES_MAX
+
+WORKERS: Final = 2
+READ_BYTES_MAX: Final = PLAIN_BYTES_MAX + OVERHEAD
+
+Progress = Callable[[int, int], None]
+"""A progress callback: bytes checked, and bytes in total."""
+
+
+@dataclass(frozen=True, slots=True)
+class VerificationResult:
+    """The result of a verification."""
+
+    verdict: Verdict
+    anchored: AnchorLevel
+    is_trusted: bool
+    """Whether the signer is the one that the caller trusts."""
+    required: str | None
+    """The additional requirement, if any: "signer", "chunks", "timestamped", "witnessed" or "final"."""
+    timestamps: TimestampVerdict = field(default_factory=TimestampVerdict)
+    warnings: tuple[str, ...] = ()
+    """Problems in the data directory that do not affect the verdict."""
+
+    @property
+    def is_met(self) -> bool:
+        """Whether the caller's extra requirement is met."""
+        match self.required:
+            case None:
+                return True
+            case "signer":
+                return self.is_trusted
+            case "chunks":
+                return self.verdict.with_chunks
+            case "timestamped":
+                return self.timestamps.covers_manifest
+            case level:
+                return self.anchored.level in {level, "final"}
+
+    @property
+    def is_good(self) -> bool:
+        """Whether the session is intact, the additional requirement is met and its proof starts at trusted voters."""
+        return self.verdict.valid and self.is_met and not self.anchored.is_untrusted
+
+    @property
+    def proven(self) -> tuple[str, ...]:
+        """The statements that the records, the chain and the timestamps prove."""
+        chain = self.anchored.verdict
+        return self.verdict.proven + (chain.proven if chain else ()) + self.timestamps.proven
+
+    @property
+    def not_proven(self) -> tuple[str, ...]:
+        """The statements that remain unproven."""
+        chain = self.anchored.verdict
+        settled = {NO_SIGNER} if self.is_trusted else set[str]()
+        if chain is not None or self.timestamps.trusted:
+            settled.add(NO_TIME)
+        rest = tuple(statement for statement in self.verdict.not_proven if statement not in settled)
+        return rest + (chain.not_proven if chain else ()) + self.timestamps.not_proven
+
+    def to_json(self) -> dict[str, object]:
+        """Return the fields of `verify --json`. Byte strings are not converted."""
+        verdict = self.verdict
+        opening = self.verdict.opening
+        manifest = self.verdict.manifest
+        return {
+            "valid": verdict.valid,
+            "session": opening.session if opening else None,
+            "faults": [asdict(fault) for fault in verdict.faults],
+            "signer": opening.identity.hex() if opening else None,
+            "signer_trusted": self.is_trusted,
+            "complete": manifest.complete if manifest else None,
+            "reason": manifest.reason if manifest else None,
+            "chunks": len(verdict.chunks),
+            "bytes": verdict.bytes_checked,
+            "root": manifest.root if manifest else None,
+            "gaps": len(manifest.gaps) if manifest else None,
+            "incidents": [incident.what for incident in event_incidents(manifest)] if manifest else None,
+            "guests": [participant.key.hex() for participant in manifest.participants] if manifest else None,
+            "link_guests": [key.hex() for key in verdict.link_guests] if manifest else None,
+            "started": opening.started if opening else None,
+            "ended": manifest.ended if manifest else None,
+            "with_chunks": verdict.with_chunks,
+            "deletion": None if verdict.deletion is None else deletion_to_json(verdict.deletion),
+            "playable": verdict.handover is not None,
+            **self.anchored.to_json(),
+            "timestamps": [stamp.to_json() for stamp in self.timestamps.checked],
+            "proven": self.proven,
+            "not_proven": self.not_proven,
+            "required": self.required,
+            "ok": self.is_good,
+        }
+
+
+def verify_session_or_bundle(
+    of: SessionId | memoryview | Unpacked,
+    local: LocalSessions,
+    *,
+    network: NetworkTerms | None = None,
+    checkpoint: str | Path | None = None,
+    trusted_voters: Container[Digest] | None = None,
+    signer: str | None = None,
+    require: str | None = None,
+    timestamp_roots: Sequence[str] = (),
+    progress: Progress = lambda _done, _total: None,
+) -> VerificationResult:
+    """Verify a closed local session, the bytes of a bundle, or the result of unpacking one.
+
+    The anchors are verified against `network` (default: the joined network), from its genesis, the `checkpoint` file or
+    the fingerprints in `trusted_voters`. `signer` is the key that the caller trusts, in hex. `timestamp_roots` are PEM
+    files with roots to trust besides the pinned ones. Raises UnavailableError, CheckFailedError, UsageError.
+    """
+    roots = load_roots(timestamp_roots)
+    if isinstance(of, memoryview | Unpacked):
+        file = Unpacked(of) if isinstance(of, memoryview) else of
+        if file.problem is None:
+            verdict = verify_bundle(file.data, check_in_parallel)
+        else:
+            verdict = Verdict((Fault("packaging", file.problem),))
+        missing, warnings = "the bundle contains no anchors", list[str]()
+    else:
+        verdict, missing, warnings = _verify_session(of, local, progress)
+    if network is None and verdict.valid and verdict.anchors is not None:
+        network = terms_in(local.network_file)
+    found = anchored_level(verdict, network, checkpoint, missing, trusted_voters)
+    if found.fault is not None:
+        verdict = replace(verdict, faults=(*verdict.faults, found.fault))
+    timestamps = TimestampVerdict()
+    if verdict.valid and verdict.timestamps is not None:
+        opening, manifest = verdict.signed
+        try:
+            timestamps = verify_timestamps(verdict.timestamps, SignedRecords(opening, verdict.heads, manifest), roots)
+        except MalformedError as error:
+            verdict = replace(verdict, faults=(Fault("timestamps", f"a timestamp was changed or is damaged: {error}"),))
+    is_trusted = signer is not None and verdict.opening is not None and verdict.opening.identity.hex() == signer.lower()
+    return VerificationResult(verdict, found, is_trusted, require, timestamps, tuple(warnings))
+
+
+def check_in_parallel(check: Callable[[Chunk], Fault | None], chunks: Iterable[Chunk]) -> Iterable[Fault | None]:
+    """Check chunks in several threads, and return the results in order."""
+    with ThreadPoolExecutor(WORKERS) as pool:
+        return list(pool.map(check, chunks))
+
+
+def _verify_session(session: SessionId, local: LocalSessions, progress: Progress) -> tuple[Verdict, str, list[str]]:
+    """Return the verdict with the local anchors and timestamps, the reason if there are no anchors, and warnings."""
+    with open_for_reading(local.records) as reader:
+        try:
+            kept = closed_session(reader, session)
+            evidence = kept.evidence(None)
+            total = sum(chunk.size for chunk in kept.chunks)
+        except (MalformedError, StoreDamagedError) as error:
+            fault = Fault("store", f"the records of session {session.hex()} are damaged: {error}")
+            return Verdict((fault,)), "", []
+        anchors, missing = anchors_of(local, session, reader, from_genesis=True)
+        deletion = reader.get(DELETIONS, (session,))
+    if deletion is not None:  # the chunks are gone, so only the records can be checked
+        return with_deletion(replace(verify(evidence), anchors=anchors), deletion), missing, []
+    read = _reader(local.open_chunks(), lambda done: progress(done, total))
+    verdict = replace(verify(replace(evidence, read=read), check_in_parallel), anchors=anchors)
+    stamps = local.timestamps.load(kept) if verdict.valid else StoredTimestamps()
+    return replace(verdict, timestamps=stamps.encoded), missing, stamps.warnings()
+
+
+def _reader(files: ChunkFiles, progress: Callable[[int], None]) -> Read:
+    """Return a chunk reader that reuses one buffer per thread, because allocating costs more than hashing."""
+    local = threading.local()
+    done = [0]
+
+    def read(chunk: Chunk) -> memoryview | None:
+        done[0] += chunk.size
+        progress(done[0])
+        try:
+            with open(files.path(chunk.file), "rb", buffering=0) as file:
+                length = os.fstat(file.fileno()).st_size
+                if length > READ_BYTES_MAX:
+                    return memoryview(b"")  # too large for a valid chunk: report a fault without reading it
+                if len(getattr(local, "buffer", b"")) < length:
+                    local.buffer = bytearray(length)
+                view = memoryview(local.buffer)[:length]
+                filled = 0
+                while filled < length and (count := file.readinto(view[filled:])):
+                    filled += count
+                return view[:filled]
+        except FileNotFoundError:
+            try:
+                return memoryview(files.read(chunk.file))  # it may have been offloaded
+            except KeyError:
+                return None
+
+    return read

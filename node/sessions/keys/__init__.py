@@ -1,0 +1,1 @@
+"""Exporting, testing and rotating the keys that decrypt sessions."""

@@ -1,0 +1,136 @@
+"""Handlers that let the web UI export, test and rotate the node's keys, and hand over one session's key.
+
+The daemon holds the keys but never the vault's passphrase, so the caller must supply it. Passphrases are never logged.
+"""
+
+import os
+from base64 import b64encode
+from collections.abc import Callable, Iterator
+from typing import Final
+
+import trio
+
+from consensus.ids import SessionId
+from node.control.server import ControlServer, Request
+from node.exits import NotFoundError, UnavailableError, UsageError
+from node.sessions.index.catalog_rows import CATALOG
+from node.sessions.keys import key_calls
+from node.sessions.keys.key_calls import (
+    DrillKeysArguments,
+    DrillKeysResult,
+    ExportKeysArguments,
+    ExportKeysResult,
+    HandOverArguments,
+    HandOverResult,
+    KeyTestReport,
+    RotateKeysArguments,
+    RotateKeysResult,
+)
+from node.sessions.keys.key_export import check_export, export
+from node.sessions.keys.missing_keys import ROTATION_REFUSED
+from node.sessions.open_home import OpenHome
+from node.sessions.records import SessionRecords, load_one
+from node.wallet.handover import passphrase_handover
+from node.wallet.passphrases import open_typed, refuse_vault_passphrase, validate_new_passphrase, vault_bytes
+from node.wallet.rotation import rotate
+from node.wallet.vault import Secrets
+
+EXPORT_BYTES_MAX: Final = 1 << 17
+VAULT_LIMITER: Final = trio.CapacityLimiter(1)
+"""Runs one vault operation at a time, because each briefly needs 128 MB of memory."""
+
+
+class KeyApi:
+    """The handlers of the key calls. `renewed` is called with the new keys after a rotation."""
+
+    def __init__(self, opened: OpenHome, renewed: Callable[[Secrets], None]) -> None:
+        self._opened = opened
+        self._renewed = renewed
+
+    def register(self, control: ControlServer) -> None:
+        """Register the handlers."""
+        control.register(key_calls.EXPORT_KEYS, self._export)
+        control.register(key_calls.DRILL_KEYS, self._drill)
+        control.register(key_calls.ROTATE_KEYS, self._rotate)
+        control.register(key_calls.HAND_OVER, self._hand_over)
+
+    def _is_missing_keys(self) -> bool:
+        return bool(self._opened.store.peek_rows(CATALOG, ("unreadable",), None, 1))
+
+    async def _export(self, request: Request[ExportKeysArguments]) -> ExportKeysResult:
+        """Export the keys under a new passphrase. Socket access is not enough: the vault's passphrase is required."""
+        phrase = validate_new_passphrase(request.args["passphrase"], request.args["again"])
+        home = self._opened.home
+        secrets = self._opened.secrets
+
+        def sealed() -> tuple[bytes, str]:
+            open_typed(vault_bytes(home), request.args["vault"])
+            return export(home, secrets, phrase)
+
+        data, export_warning = await trio.to_thread.run_sync(sealed, limiter=VAULT_LIMITER)
+        return {"export": b64encode(data).decode(), "lacks": export_warning}
+
+    async def _hand_over(self, request: Request[HandOverArguments]) -> HandOverResult:
+        """Encrypt one session's secret under a passphrase, and sign the result."""
+        opened = self._opened
+        phrase = validate_new_passphrase(request.args["passphrase"], request.args["passphrase"])
+        try:
+            session = SessionId(bytes.fromhex(request.args["session"]))
+        except ValueError as error:
+            raise UsageError("a session ID must be 64 hex digits") from error
+        if (kept := await load_one(opened.store, session)) is None:
+            raise NotFoundError("this data directory has no such session")
+
+        def signed() -> bytes:
+            refuse_vault_passphrase(opened.home, phrase)
+            return passphrase_handover(opened.secrets, kept.opening, phrase)
+
+        return {"handover": (await trio.to_thread.run_sync(signed, limiter=VAULT_LIMITER)).hex()}
+
+    async def _drill(self, request: Request[DrillKeysArguments]) -> DrillKeysResult:
+        """Test a key export, sent as a file descriptor, against the recordings in this data directory."""
+        opened = self._opened
+        fd = request.take_fd()
+        name = request.args["name"]
+        phrase = request.args["passphrase"]
+        is_key_missing = self._is_missing_keys()
+        sessions = [SessionId(bytes(key[0])) async for key, _ in opened.store.scan("sessions")]  # type: ignore[arg-type]
+
+        def kept() -> Iterator[SessionRecords]:
+            for session in sessions:
+                if (records := trio.from_thread.run(load_one, opened.store, session)) is not None:
+                    yield records
+
+        def found() -> KeyTestReport:
+            with os.fdopen(fd, "rb") as file:
+                data = file.read(EXPORT_BYTES_MAX + 1)
+            if len(data) > EXPORT_BYTES_MAX:
+                raise UsageError(f"the file is too large for a key export, which has at most {EXPORT_BYTES_MAX} bytes")
+            drill = check_export(
+                opened.home, name, open_typed(data, phrase)[1], opened.secrets, kept(), is_key_missing=is_key_missing
+            )
+            return {
+                "at": drill.at,
+                "file": drill.file,
+                "generations": drill.generations,
+                "sessions": drill.sessions,
+                "opened": drill.opened,
+                "faults": list(drill.faults),
+            }
+
+        return {"drill": await trio.to_thread.run_sync(found, limiter=VAULT_LIMITER)}
+
+    async def _rotate(self, request: Request[RotateKeysArguments]) -> RotateKeysResult:
+        """Add a master key to the vault, or with `account` a new account. The node then restarts with the new keys."""
+        home = self._opened.home
+        of_account = request.args.get("account") is True
+        if not of_account and self._is_missing_keys():
+            raise UnavailableError(ROTATION_REFUSED)
+
+        def renew() -> Secrets:
+            phrase, _ = open_typed(vault_bytes(home), request.args["passphrase"])
+            return rotate(home.vault, phrase, account=of_account)
+
+        made = await trio.to_thread.run_sync(renew, limiter=VAULT_LIMITER)
+        self._renewed(made)
+        return {"account": made.address.hex(), "generations": len(made.masters)}

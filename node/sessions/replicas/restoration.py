@@ -1,0 +1,340 @@
+"""Restoring the owner's sessions from the network, with a report of everything that could not be restored.
+
+    storage nodes list their replicas ─┐
+    the index log, from peers ─────────┴→ index pages ─→ pointers ─→ metadata archives ─→ records ─→ chunks
+
+The daemon restores records automatically whenever it learns of any; chunks are fetched on request. `restore` also
+surveys every storage node in the peer directory. See docs/architecture.md.
+"""
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import groupby
+from typing import Final, TypeVar
+
+import trio
+
+from consensus.encoding import MalformedError
+from consensus.ids import Digest, NodeId, SessionId
+from consensus.records import pack, unpack
+from node.log import EventLog
+from node.net.host import Host
+from node.overlay.feeds.entries import LogName
+from node.overlay.feeds.logs import Learned
+from node.overlay.replica_protocol.index_pages import is_page
+from node.overlay.replicas.inventory import Inventory
+from node.sessions import summaries
+from node.sessions.deletions.queries import DELETIONS, LEAVING
+from node.sessions.index import metadata_archive, metadata_archive_parts
+from node.sessions.index.annotations import Annotations
+from node.sessions.index.catalog_format import FILE_PREFIX, Holders
+from node.sessions.index.catalog_reader import CatalogReader
+from node.sessions.index.catalog_rows import CATALOG
+from node.sessions.index.editions import edition_row
+from node.sessions.library import SessionLibrary
+from node.sessions.records import load_one
+from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS, Placement
+from node.sessions.replicas.replication import Replication
+from node.sessions.replicas.restore import AT_ONCE, ReplicaFetcher, ReplicaNotFoundError
+from node.sessions.replicas.survey import Survey
+from node.store import CommitConflictError, Delete, Put
+from pipeline.session import cause
+from pipeline.stores import NoSpaceError
+
+T = TypeVar("T")
+RETRY_S: Final = 15.0
+"""The initial delay before a failed fetch is retried; it doubles up to an hour."""
+PROBED: Final = 8
+"""The number of peers that a node without chunks surveys automatically. If any holds replicas, all are surveyed."""
+
+
+@dataclass(slots=True)
+class RestoreProgress:
+    """The progress of one restore."""
+
+    holders_asked: int = 0
+    sessions: int = 0
+    """Sessions whose records were restored."""
+    checked: int = 0
+    """Sessions whose chunks were checked."""
+    chunks: int = 0
+    fetched_bytes: int = 0
+    chunks_missing: int = 0
+    incomplete: int = 0
+    """Sessions that still have a missing or damaged chunk."""
+    deleted: int = 0
+    reason: str = ""
+    """Why the last chunk could not be fetched."""
+
+
+class Restoration:
+    """The task that restores the sessions of one data directory. `on_restored` is called for each."""
+
+    def __init__(
+        self,
+        library: SessionLibrary,
+        host: Host,
+        inventory: Inventory,
+        survey: Survey,
+        restore: ReplicaFetcher,
+        reader: CatalogReader,
+        annotations: Annotations,
+        replication: Replication,
+        connected: Callable[[], tuple[NodeId, ...]],
+        log: EventLog,
+        look_s: float = RETRY_S,
+    ) -> None:
+        self._library = library
+        self._store = library.store
+        self._inventory = inventory
+        self.survey = survey
+        self._restore = restore
+        self.reader = reader
+        self._annotations = annotations
+        self._replication = replication
+        self._connected = connected
+        self._log = log
+        self._look_s = look_s
+        self.on_restored: Callable[[SessionId], None] = lambda _session: None
+        self.unrestored = 0
+        """Sessions in the index whose records are not on this disk."""
+        self._learned = trio.Event()
+        self._lock = trio.Lock()
+        self._is_log_unread = True
+        host.on_fact(Learned, self._on_learned)
+        replication.on_forgotten = self._wake
+
+    def _on_learned(self, fact: Learned) -> None:
+        if fact.item.log is LogName.INDEX and fact.item.author == self._restore.me:
+            self._is_log_unread = True
+            self._wake()
+
+    def _wake(self) -> None:
+        self._learned.set()
+
+    async def run(self) -> None:
+        """Restore records until cancelled; the host is running."""
+        await self.reader.retry_unreadable()
+        probes = 0 if self._inventory.totals.owned else PROBED
+        pause_s = self._look_s
+        retry_at = 0.0
+        known = (0, 0, 0, 0)
+        while True:
+            self._learned = trio.Event()
+            if probes > 0:
+                peers = [node for node in self._connected() if self.survey.is_pending(node)][:probes]
+                await self.survey.ask(peers)
+                probes -= sum(map(self.survey.has_listed_recently, peers))
+            await self._read_log()
+            if self._is_work_left() or self.survey.adopted > known[0]:
+                state = self._state()
+                if state != known or trio.current_time() >= retry_at:
+                    pause_s = self._look_s if state != known else min(2 * pause_s, 3600)
+                    with suppress(NoSpaceError):  # `restore` and the disk's own alert report it
+                        await self.restore_records(RestoreProgress())
+                    retry_at = trio.current_time() + pause_s
+                    known = self._state()
+            with trio.move_on_after(self._look_s):
+                await self._learned.wait()
+
+    def _state(self) -> tuple[int, int, int, int]:
+        """Return a state whose change justifies an immediate retry."""
+        return self.survey.adopted, self.unrestored, len(self.reader.wanted_pages()), len(self.survey.pending())
+
+    def _is_work_left(self) -> bool:
+        return bool(self.unrestored or self._replication.awaits_survey or self.reader.wanted_pages())
+
+    async def _read_log(self) -> None:
+        if self._is_log_unread:
+            self._is_log_unread = False
+            await self.reader.read_own_log()
+            self.unrestored = sum([1 async for _ in self._pointers()])
+
+    # Records
+
+    async def restore_records(self, progress: RestoreProgress, *, resurvey: bool = False) -> None:
+        """Ask the storage nodes, read the index, and restore the records of every session in it that can be fetched.
+
+        With `resurvey`, storage nodes that were asked long ago are asked again. Raises NoSpaceError, OSError.
+        """
+
+        def count_holder() -> None:
+            progress.holders_asked += 1
+
+        await self.survey.ask(self.survey.stale() if resurvey else self.survey.pending(), count_holder)
+        async with self._lock:
+            self._replication.mark_surveyed()
+            await self._read_log()
+            await self.reader.read_own_pages()
+            self.unrestored = sum([1 async for _ in self._pointers()])
+            await _in_parallel(self._pointers(), lambda pointers: self._restore_session(pointers, progress))
+            self.unrestored = sum([1 async for _ in self._pointers()])
+
+    async def _pointers(self) -> AsyncIterator[list[Placement]]:
+        """Iterate over the unrestored sessions, each as the pointers to its metadata archives, the newest first."""
+        after = None
+        carried = list[Placement]()
+        while True:
+            rows = self._store.peek_rows(CATALOG, ("unrestored",), after, 256)
+            pointers = [*carried, *(unpack(Placement, row) for _, row in rows)]
+            groups = [[*group] for _, group in groupby(pointers, key=lambda placement: placement.session)]
+            carried = groups.pop() if rows else []  # its other pointers may be on the next page
+            for group in groups:
+                yield sorted(group, key=lambda placement: -placement.opened)
+            if not rows:
+                return
+            after = rows[-1][0]
+            await trio.lowlevel.checkpoint()
+
+    async def _restore_session(self, pointers: Sequence[Placement], progress: RestoreProgress) -> None:
+        session = pointers[0].session
+        done = [Delete(CATALOG, ("unrestored", session, pointer.chunk)) for pointer in pointers]
+        editions = [edition_row(session, pointer.chunk) for pointer in pointers]
+        entry = await self._annotations.entry(session)
+        if self._store.peek("sessions", (session,)) is not None:
+            await self._store.commit([*done, *editions])
+        elif entry is not None and entry.deletion is not None and not entry.legal_hold:
+            await self._store.commit(done)
+        elif (fetched := await self._fetch_archive(pointers)) is None:
+            return
+        else:
+            with suppress(CommitConflictError):  # `recover` was quicker; the next pass removes the pointers
+                await self._store.commit([*fetched, *done, *editions])
+                progress.sessions += 1
+                self.on_restored(session)
+                self._log.info(
+                    "session.restored", session=session, chunks=sum(row.table == "chunks" for row in fetched)
+                )
+        self.unrestored = max(0, self.unrestored - 1)
+
+    async def _fetch_archive(self, pointers: Sequence[Placement]) -> list[Put] | None:
+        """Fetch and store the first available metadata archive, and return its session's rows.
+
+        Archives with known storage nodes are tried first.
+        """
+        session = pointers[0].session
+        hints = await self._restore.hints(session)
+        for pointer in sorted(pointers, key=lambda placement: not self._inventory.copies(placement.chunk)):
+            secret = self._library.secrets.session_secret(pointer.generation, session)
+            try:
+                data = [await self._file(pointer, hints)]
+                parts = metadata_archive_parts.open_index(data[0], session, secret)
+                data += [await self._file(part, hints) for part in parts]
+                found = metadata_archive.unseal(
+                    metadata_archive_parts.join(data[1:]) if parts else data[0], session, secret
+                )
+            except (ReplicaNotFoundError, MalformedError) as problem:
+                self._log.debug("session.missing", session=session, reason=problem)
+                continue
+            rows = [*metadata_archive.rows(found, session), *metadata_archive_parts.parts_rows(pointer.chunk, parts)]
+            for file, sealed in zip((pointer, *parts), data, strict=True):
+                await self._restore.save(file.chunk, sealed)
+                rows += [Put("files", (file.chunk,), b""), Put(PLACEMENTS, (file.chunk,), pack(file))]
+            rows += [edition_row(session, part.chunk) for part in parts]
+            return [*rows, Put(DOSSIERS, (session,), pack(pointer))]
+        return None
+
+    async def _file(self, placement: Placement, hints: Mapping[bytes, Holders]) -> bytes:
+        """Return a sealed file from this disk, or else from its storage nodes; raises ReplicaNotFoundError."""
+        if await self._restore.is_here(placement.chunk, read_moved=True):
+            return await trio.to_thread.run_sync(self._library.chunks.read, placement.chunk)
+        return await self._restore.chunk(placement, hints.get(placement.chunk[:FILE_PREFIX], ()))
+
+    # Chunks
+
+    async def restore_chunks(self, session: SessionId, progress: RestoreProgress, *, read_moved: bool = False) -> None:
+        """Fetch a session's missing or damaged chunks. Raises KeyError (unknown session), NoSpaceError, OSError."""
+        kept = await load_one(self._store, session)
+        if kept is None:
+            raise KeyError(session)
+        progress.checked += 1
+        if self._store.peek(DELETIONS, (session,)) is not None:
+            progress.deleted += 1
+            return
+
+        def count_chunk(size: int) -> None:
+            progress.chunks += 1
+            progress.fetched_bytes += size
+
+        placements = {chunk.file: self._replication.seeded_placement(chunk.file) for chunk in kept.chunks}
+        drawn = [placement for placement in placements.values() if placement is not None]
+        reasons = [
+            str(failure) for failure in await self._restore.fetch_missing(drawn, count_chunk, read_moved=read_moved)
+        ]
+        reasons += [
+            f"chunk {file.hex()[:12]} was never placed on a storage node, so only a backup can restore it"
+            for file, placement in placements.items()
+            if placement is None and not await self._restore.is_here(file, read_moved=read_moved)
+        ]
+        if reasons:
+            progress.chunks_missing += len(reasons)
+            progress.incomplete += 1
+            progress.reason = reasons[-1]
+        # The metadata archive is needed only to encode it for a new storage node: its records are here already.
+        await self._restore.fetch_missing(self._replication.archive_placements(session), lambda _size: None)
+
+    async def restore_all_chunks(self, progress: RestoreProgress) -> None:
+        """Fetch the missing and damaged chunks of all sessions, the newest first. Raises NoSpaceError, OSError."""
+
+        async def restore_one(row: tuple[tuple[int | str | bytes, ...], bytes]) -> None:
+            session = SessionId(bytes(row[0][1]))  # type: ignore[arg-type]
+            try:
+                await self.restore_chunks(session, progress)
+            except (MalformedError, KeyError):
+                progress.incomplete += 1
+                progress.reason = (
+                    f"the records of session {session.hex()[:12]} are damaged: "
+                    "`lucid-node verify SESSION` shows details"
+                )
+
+        await _in_parallel(self._store.scan(summaries.TABLE, reverse=True), restore_one)
+
+    async def count_unindexed(self) -> int:
+        """Count the chunks that storage nodes keep for this owner and that belong to no session in the index."""
+        totals = self._inventory.totals
+        me = self._restore.me
+        if not totals.owned:
+            return 0
+        orphans = set[bytes]()
+        after = None
+        while True:
+            chunks, after = self._inventory.owned_after(after, 512)
+            orphans.update(chunk[:FILE_PREFIX] for chunk in chunks if self._is_orphan(chunk) and not is_page(me, chunk))
+            if after is None:
+                break
+            await trio.lowlevel.checkpoint()
+        if orphans:
+            async for key, _ in self._store.scan(CATALOG, ("edition",)):
+                orphans.discard(bytes(key[2])[:FILE_PREFIX])  # type: ignore[arg-type]
+            async for (
+                session
+            ) in self._annotations.deleted_sessions():  # a storage node may have been offline when it was deleted
+                orphans -= (await self._restore.hints(session)).keys()
+        return len(orphans)
+
+    def _is_orphan(self, chunk: Digest) -> bool:
+        is_known = any(self._store.peek(table, (chunk,)) is not None for table in (PLACEMENTS, LEAVING))
+        return not is_known and bool(self._inventory.copies(chunk))
+
+
+async def _in_parallel(items: AsyncIterator[T], work: Callable[[T], Awaitable[None]]) -> None:
+    """Work on AT_ONCE items at a time. A full or failing disk ends it with that error."""
+    slots = trio.Semaphore(AT_ONCE)
+
+    async def run(item: T) -> None:
+        try:
+            await work(item)
+        finally:
+            slots.release()
+
+    try:
+        async with trio.open_nursery() as nursery:
+            async for item in items:
+                await slots.acquire()
+                nursery.start_soon(run, item)
+    except* (NoSpaceError, OSError) as group:
+        failure = cause(group)
+    else:
+        return
+    raise failure

@@ -1,0 +1,1 @@
+"""The clipboard of a shared desktop on X11, wlroots and the desktop portal."""

@@ -1,0 +1,147 @@
+"""The clipboard of a Wayland session, for compositors that give windowless programs access to it, as wlroots does.
+
+Source: wlr-data-control-unstable-v1.xml.
+"""
+
+import os
+import select
+import struct
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Final
+
+from node.sharing.clipboards.clipboard import (
+    PROGRAM_S,
+    BlockingClipboard,
+    Copy,
+    preferred_type,
+    size_limit,
+    with_aliases,
+)
+from node.sharing.input.wayland_input import SEAT
+from pipeline.sources.wayland import WaylandSession, pack_string, unpack_string
+from pipeline.sources.x11.display import NoDisplayError
+from pipeline.sources.x11.viewport import X_SESSION, CaptureTarget
+
+CONTROL: Final = "zwlr_data_control_manager_v1"
+OURS: Final = "application/x-lucid-guest"
+"""A MIME type that marks our own offers."""
+READ_BYTES: Final = 1 << 18
+
+
+class _Selection(WaylandSession):
+    """The clipboard selection of a Wayland session. The compositor also reports our own offers."""
+
+    wanted: Mapping[str, int] = {SEAT: 1, CONTROL: 1}
+
+    def __init__(self, path: str) -> None:
+        self._offers = dict[int, list[str]]()
+        self._device = self._source = self._copied = 0
+        self._offered = dict[str, bytes]()
+        self.copies = self.fetches = 0
+        super().__init__(path, CaptureTarget("", ""))
+
+    def _begin(self) -> None:
+        if not all(self._globals.values()):
+            raise NoDisplayError(f"the compositor of {self._name} does not allow access to its clipboard: {X_SESSION}")
+        seat, self._control = (self._bind_global(name, self._globals[name][0]) for name in (SEAT, CONTROL))
+        self._device = self._new()
+        self._send(self._control, 1, struct.pack("=II", self._device, seat))
+        self._round_trip()
+        self._copied = 0  # never share what was copied before the session
+
+    def _select_output(self, _portion: CaptureTarget) -> int:
+        """Select no monitor: the clipboard belongs to the whole session."""
+        return 0
+
+    def own(self, what: Mapping[str, bytes]) -> None:
+        """Offer this content for pasting, under all equivalent type names."""
+        self._offered, self._source = with_aliases(what), self._new()
+        self._send(self._control, 0, struct.pack("=I", self._source))
+        for name in (*self._offered, OURS):
+            self._send(self._source, 0, pack_string(name))
+        self._send(self._device, 0, struct.pack("=I", self._source))
+        self._round_trip()  # the paste keystroke comes over another connection and must not overtake this
+
+    def poll(self, *, is_wanted: bool) -> list[Copy]:
+        """Return the content copied since the last call, if `is_wanted`."""
+        self._process_events(wait=False)
+        copied = self._copied
+        self._copied = 0
+        kinds = self._offers.get(copied, [])
+        kind = preferred_type(kinds)
+        self.copies += bool(kinds) and OURS not in kinds
+        if not is_wanted or kind is None or OURS in kinds:
+            return []
+        reading, writing = os.pipe()
+        self._send(copied, 0, pack_string(kind), writing)
+        os.close(writing)
+        found = _read(reading, size_limit(kind))
+        os.close(reading)
+        return [(kind, found)]
+
+    def _event(self, thing: int, opcode: int, body: bytes) -> None:
+        match thing, opcode:
+            case self._device, 0:
+                self._offers[struct.unpack("=I", body)[0]] = []
+            case self._device, 1:
+                self._copied = struct.unpack("=I", body)[0]
+                for former in [offer for offer in self._offers if offer != self._copied]:
+                    del self._offers[former]
+                    self._send(former, 1)
+            case self._source, 0:
+                self._give(self._offered.get(unpack_string(body), b""), self._files.pop(0))
+                self.fetches += 1
+            case _ if thing in self._offers:
+                self._offers[thing].append(unpack_string(body))
+            case _:
+                super()._event(thing, opcode, body)
+
+    def _give(self, data: bytes, fd: int) -> None:
+        """Write clipboard data to a program that is pasting."""
+        os.set_blocking(fd, False)
+        left = memoryview(data)
+        until = time.monotonic() + PROGRAM_S
+        with suppress(OSError):  # the program has stopped reading
+            while left and select.select([], [fd], [], max(0.0, until - time.monotonic()))[1]:
+                left = left[os.write(fd, left) :]
+        os.close(fd)
+
+
+class WaylandClipboard(BlockingClipboard):
+    """The clipboard of one Wayland session."""
+
+    def __init__(self, path: str) -> None:
+        """Connect to the compositor. Raises NoDisplayError."""
+        super().__init__()
+        self._selection = _Selection(path)
+
+    def close(self) -> None:
+        """Close the connection, which gives up the selection."""
+        self._selection.close()
+
+    def _fileno(self) -> int:
+        return self._selection.fileno()
+
+    def _own(self, what: Mapping[str, bytes]) -> None:
+        self._selection.own(what)
+        self._is_unfetched = True
+        self._selection.fetches = 0
+
+    def _poll(self, *, is_wanted: bool) -> list[Copy]:
+        news = self._selection.poll(is_wanted=is_wanted)
+        self.copies = self._selection.copies
+        self._is_unfetched &= not self._selection.fetches
+        return news
+
+
+def _read(fd: int, most: int) -> bytes | None:
+    """Read a program's clipboard data. Return None if it is too large or takes too long."""
+    found = bytearray()
+    until = time.monotonic() + PROGRAM_S
+    while len(found) <= most and select.select([fd], [], [], max(0.0, until - time.monotonic()))[0]:
+        if not (more := os.read(fd, READ_BYTES)):
+            return bytes(found)
+        found += more
+    return None

@@ -1,0 +1,181 @@
+"""The clipboard of an X display. Source: ICCCM §2, §2.7.2 (INCR); the XFIXES extension."""
+
+import time
+from collections.abc import Mapping, Sequence
+from itertools import cycle
+from typing import Any, Final
+
+from Xlib import X, Xatom
+from Xlib.protocol import event
+
+from node.sharing.clipboards.clipboard import (
+    PICTURE,
+    TEXT,
+    TEXT_BYTES_MAX,
+    BlockingClipboard,
+    Copy,
+    size_limit,
+    with_aliases,
+)
+from pipeline.sources.x11.display import open_display
+
+PIECE_BYTES: Final = TEXT_BYTES_MAX
+"""The size of one INCR piece. X accepts requests of up to 256 KiB."""
+TRANSFERS_MAX: Final = 16
+"""Maximum concurrent INCR transfers to programs."""
+SETTLE_S: Final = 0.05
+"""Delay before requesting a new selection. Some programs announce it twice and answer one request at a time."""
+
+
+class X11Clipboard(BlockingClipboard):
+    """The clipboard of one X display."""
+
+    def __init__(self, display: str) -> None:
+        """Connect to the display. Raises NoDisplayError."""
+        super().__init__()
+        self._display = d = open_display(display)
+        d.set_error_handler(lambda *_: None)  # a program may exit while it is pasting
+        root = d.screen().root
+        self._window = root.create_window(0, 0, 1, 1, 0, X.CopyFromParent, event_mask=X.PropertyChangeMask)
+        self._clipboard, self._targets, self._incr, self._text, self._picture = (
+            d.intern_atom(name) for name in ("CLIPBOARD", "TARGETS", "INCR", TEXT, PICTURE)
+        )
+        self._places = cycle([d.intern_atom(f"LUCID_{number}") for number in range(8)])
+        self._here = next(self._places)
+        """The property for the reply to the latest request. Properties rotate, so that stale replies do no harm."""
+        d.xfixes_query_version()
+        d.xfixes_select_selection_input(root, self._clipboard, 1)
+        d.sync()
+        self._offered = dict[int, bytes]()
+        self._going = dict[tuple[int, int], tuple[Any, int, memoryview]]()
+        """The remaining data of each outgoing INCR transfer, by window and property."""
+        self._coming: tuple[str, bytearray] | None = None
+
+    def close(self) -> None:
+        """Close the connection, which gives up the selection."""
+        self._display.close()
+
+    def _fileno(self) -> int:
+        return int(self._display.fileno())
+
+    def _own(self, what: Mapping[str, bytes]) -> None:
+        self._offered = {self._display.intern_atom(name): data for name, data in with_aliases(what).items()}
+        self._is_unfetched = True
+        self._window.set_selection_owner(self._clipboard, X.CurrentTime)
+        self._display.sync()  # the paste keystroke comes over another connection and must not overtake this
+
+    def _poll(self, *, is_wanted: bool) -> list[Copy]:
+        found = list[Copy]()
+        is_new = False
+        while self._has_events() or is_new:
+            if not self._display.pending_events():
+                time.sleep(SETTLE_S)
+                if not self._display.pending_events():
+                    self._request(self._targets)
+                    is_new = False
+                continue
+            happened = self._display.next_event()
+            if happened.type == X.SelectionRequest:
+                self._answer(happened)
+            elif happened.type == X.SelectionNotify:
+                found += self._handle_reply(happened)
+            elif happened.type == X.PropertyNotify:
+                found += self._continue_transfer(happened)
+            elif happened.type == self._display.extension_event.SetSelectionOwnerNotify[0]:
+                owner = getattr(happened.owner, "id", happened.owner)
+                self.copies += owner not in {X.NONE, self._window.id}
+                is_new = is_wanted and owner != self._window.id
+        return found
+
+    def _has_events(self) -> bool:
+        self._display.flush()  # flush first: it also reads, and those events would no longer show on the socket
+        return bool(self._display.pending_events())
+
+    # ------------------------------------------------------------------ copying from the desktop
+
+    def _request(self, kind: int) -> None:
+        self._here = next(self._places)
+        self._coming = None
+        self._window.delete_property(self._here)
+        self._window.convert_selection(self._clipboard, kind, self._here, X.CurrentTime)
+
+    def _handle_reply(self, happened: Any) -> Sequence[Copy]:
+        """Handle the reply to our request, which is either the list of targets or the content."""
+        if happened.target == self._targets:
+            reply = self._window.get_full_property(self._here, X.AnyPropertyType) if happened.property else None
+            has_picture = reply is not None and self._picture in reply.value and self._text not in reply.value
+            self._request(self._picture if has_picture else self._text)
+            return ()
+        if not happened.property:
+            return ()
+        kind = PICTURE if happened.target == self._picture else TEXT
+        reply = self._window.get_property(self._here, X.AnyPropertyType, 0, size_limit(kind) // 4 + 1)
+        if reply is None:
+            return ()
+        if reply.property_type == self._incr:
+            if [*reply.value[:1]] > [size_limit(kind)]:  # some programs do not announce a size
+                return [(kind, None)]
+            self._coming = kind, bytearray()
+        self._window.delete_property(self._here)
+        if self._coming:
+            return ()
+        data = bytes(reply.value)
+        return [(kind, data if len(data) <= size_limit(kind) and not reply.bytes_after else None)]
+
+    def _continue_transfer(self, happened: Any) -> Sequence[Copy]:
+        """Continue an incoming or outgoing INCR transfer, X11's way to pass large clipboard data in parts."""
+        if happened.window.id != self._window.id:
+            if happened.state == X.PropertyDelete:
+                self._send_piece((happened.window.id, happened.atom))
+            return ()
+        if self._coming is None or happened.atom != self._here or happened.state != X.PropertyNewValue:
+            return ()
+        kind, data = self._coming
+        reply = self._window.get_full_property(self._here, X.AnyPropertyType)
+        if reply is not None and len(reply.value):
+            data += bytes(reply.value)
+            if len(data) > size_limit(kind):
+                self._coming = None
+                return [(kind, None)]
+            self._window.delete_property(self._here)
+            return ()
+        self._coming = None
+        self._window.delete_property(self._here)
+        return [(kind, bytes(data))]
+
+    # ------------------------------------------------------------------ pasting on the desktop
+
+    def _answer(self, asked: Any) -> None:
+        """Answer a program's request for the selection, or refuse it if the type is not offered."""
+        place = asked.property or asked.target
+        to = asked.requestor
+        data = self._offered.get(asked.target)
+        if asked.target == self._targets:
+            to.change_property(place, Xatom.ATOM, 32, [self._targets, *self._offered])
+        elif data is None:
+            place = X.NONE
+        elif len(data) <= PIECE_BYTES:
+            to.change_property(place, asked.target, 8, data)
+        else:
+            to.change_attributes(event_mask=X.PropertyChangeMask)
+            to.change_property(place, self._incr, 32, [len(data)])
+            self._going[to.id, place] = to, asked.target, memoryview(data)
+            if len(self._going) > TRANSFERS_MAX:
+                del self._going[next(iter(self._going))]
+        to.send_event(
+            event.SelectionNotify(
+                time=asked.time, requestor=to, selection=asked.selection, target=asked.target, property=place
+            )
+        )
+        if data is not None:
+            self._display.sync()  # the next key comes over another connection
+            self._is_unfetched = False
+
+    def _send_piece(self, where: tuple[int, int]) -> None:
+        """Send the next part of large clipboard data (X11's INCR protocol), or an empty part at the end."""
+        if where not in self._going:
+            return
+        to, kind, data = self._going.pop(where)
+        to.change_property(where[1], kind, 8, bytes(data[:PIECE_BYTES]))
+        if data:
+            self._going[where] = to, kind, data[PIECE_BYTES:]

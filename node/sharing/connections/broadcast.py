@@ -1,0 +1,101 @@
+"""Distributes the recorded frames to all viewers, and adapts the capture to their connections."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, Protocol
+
+import trio
+
+from consensus.ids import Millis, NodeId
+from node.sharing.connections.guests import Guest
+from pipeline.stream import Fragment
+from pipeline.video.boxes import split_fragment
+
+FPS_MIN: Final = 2
+KEY_FRAMES: Final = 600
+KEY_REST_S: Final = 2.0
+"""On a screen that is never still, a keyframe is due after KEY_FRAMES. It would delay the echo of a key by a third of a
+second, so it waits until guests have sent no input for KEY_REST_S.
+"""
+
+
+class FrameControl(Protocol):
+    """The controls that a shared desktop needs from the capture."""
+
+    def keyframe(self) -> None:
+        """Request an immediate keyframe."""
+
+    def pace(self, fps: int) -> None:
+        """Limit the frame rate to `fps`."""
+
+
+class Broadcast:
+    """Sends frames to viewers. `guests` is the desktop's own list, which changes as guests connect and leave."""
+
+    def __init__(self, guests: list[Guest], pacing: FrameControl, fps: int) -> None:
+        self._guests = guests
+        self._pacing = pacing
+        self._fps_max = fps
+        self._fps = fps
+        self._owners = list[Guest]()
+        """The owner's own viewers, which are not announced and sign nothing."""
+        self._epoch = b""
+        self._number = 0
+        self._slowed_at = 0.0
+        self._since_key = 0
+        self._input_at = -KEY_REST_S
+
+    def join(self, guest: Guest) -> None:
+        """Start the video for a new guest."""
+        guest.expect(self._epoch)
+        self._pacing.keyframe()
+
+    def note_input(self) -> None:
+        """Note that a guest is waiting for the effect of a key or the mouse."""
+        self._input_at = trio.current_time()
+
+    def show(self, fragment: Fragment) -> bool:
+        """Offer a recorded frame to all viewers, and return whether it starts a segment."""
+        epoch, frame, is_key = split_fragment(fragment.data)
+        self._epoch, self._number = epoch or self._epoch, self._number + 1
+        for guest in (*self._guests, *self._owners):
+            if epoch:
+                guest.new_segment()
+            guest.offer(self._epoch, self._number, frame, is_key=is_key)
+        self._since_key = 1 if is_key else self._since_key + 1
+        if self._since_key >= KEY_FRAMES and trio.current_time() - self._input_at >= KEY_REST_S:
+            self._since_key = 0
+            self._pacing.keyframe()
+        return bool(epoch)
+
+    async def serve_owner(self, owner: NodeId, now: Millis, send: Callable[[bytes], Awaitable[None]]) -> None:
+        """Send the video to the owner's remote viewer until cancelled. `send` must block while its link is busy."""
+
+        async def send_and_acknowledge(data: bytes) -> None:
+            await send(data)
+            viewer.acknowledge(self._number)
+
+        viewer = Guest(owner, now, send_and_acknowledge, watches=True)
+        self._owners.append(viewer)
+        try:
+            await viewer.serve()
+        finally:
+            self._owners.remove(viewer)
+
+    def adapt(self) -> None:
+        """Fit the frame rate to the connections of guests other than view-only observers. Call a few times a second."""
+        wanted = min(self._fps + 1, self._fps_max)
+        now = trio.current_time()
+        if slow := [guest.lag_ms / 1000 for guest in self._guests if guest.slows]:
+            wanted = self._fps
+            if now - self._slowed_at > max(slow):  # the last reduction takes this long to show an effect
+                wanted = max(FPS_MIN, self._fps * 3 // 4)
+                self._slowed_at = now
+        if wanted != self._fps:
+            self._fps = wanted
+            self._pacing.pace(wanted)
+        self.ask_for_keyframe([*self._guests, *self._owners])
+
+    def ask_for_keyframe(self, guests: Sequence[Guest]) -> None:
+        """Ask the encoder for a keyframe if one of these guests is ready for it."""
+        if any(guest.wants_keyframe() for guest in guests):
+            self._pacing.keyframe()

@@ -1,0 +1,63 @@
+"""The chat between the owner and the guests of a shared desktop. Every line is recorded in the audit trail."""
+
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Final
+
+from consensus.ids import Millis
+from node.exits import UsageError
+from node.sharing.connections.guests import Guest
+from node.sharing.protocol import SharingMessageKind
+
+CHAT_CHARACTERS_MAX: Final = 2_000
+REPLAYED_LINES: Final = 50
+"""How many earlier lines a guest receives after connecting."""
+
+
+def chat_text(text: str) -> str:
+    """Return a chat line without surrounding space. Raises UsageError if it is empty or too long."""
+    text = text.encode(errors="replace").decode().strip()
+    if not 0 < len(text) <= CHAT_CHARACTERS_MAX:
+        raise UsageError(f"a chat message has 1 to {CHAT_CHARACTERS_MAX:,} characters")
+    return text
+
+
+class Chat:
+    """Sends chat lines to the guests. `guests` is the desktop's own list, which changes as guests connect."""
+
+    def __init__(self, guests: Sequence[Guest], now: Callable[[], Millis]) -> None:
+        self._guests = guests
+        self._now = now
+        self._lines = deque[dict[str, object]](maxlen=REPLAYED_LINES)
+        self._count = 0
+        self._listeners = list[Callable[[Guest, str], None]]()
+
+    @contextmanager
+    def listen(self, listener: Callable[[Guest, str], None]) -> Iterator[None]:
+        """Pass on each line that a guest writes, until the context exits."""
+        self._listeners.append(listener)
+        try:
+            yield
+        finally:
+            self._listeners.remove(listener)
+
+    def subscribe(self, guest: Guest) -> None:
+        """Start sending lines to a guest who has asked for them, beginning with the recent ones."""
+        if not guest.has_chat:
+            guest.has_chat = True
+            for line in self._lines:
+                guest.enqueue(SharingMessageKind.CHAT, line)
+
+    def post(self, sender: Guest | None, text: str) -> None:
+        """Send a line from a guest, or from the owner, to everyone."""
+        self._count += 1
+        author = {"from": "owner", "name": ""} if sender is None else {"from": sender.node.hex(), "name": sender.name}
+        line = {"n": self._count, "at": self._now(), **author, "text": text}
+        self._lines.append(line)
+        if sender is not None:
+            for listener in self._listeners:
+                listener(sender, text)
+        for guest in self._guests:
+            if guest.has_chat:
+                guest.enqueue(SharingMessageKind.CHAT, line)

@@ -1,0 +1,1 @@
+"""File transfers between guests and the owner's shared directory."""

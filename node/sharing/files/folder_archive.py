@@ -1,0 +1,185 @@
+"""A subdirectory of the shared directory as a ZIP archive, which is generated while it is downloaded.
+
+The files are stored without compression and in a fixed order. The archive's size is therefore known in advance, and an
+interrupted download resumes by generating the same bytes again. Source: PKWARE's APPNOTE.TXT, section 4.3.
+"""
+
+import os
+import stat
+import time
+import zipfile
+from collections.abc import Callable, Generator, Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from blake3 import blake3
+
+from node.sharing.files.file_transfer import FileRefusedError
+from node.sharing.files.filenames import clean, free_names
+from node.sharing.files.folder_uploads import DEPTH_MAX, open_directory
+
+ENTRIES_MAX: Final = 20_000
+"""The maximum number of files and directories that are examined for one archive."""
+ARCHIVE_BYTES_MAX: Final = 2 * 10**9
+"""Up to this size, zipfile needs no ZIP64 records."""
+_READ_BYTES: Final = 1 << 20
+_ENTRY_BYTES: Final = 30 + 16 + 46
+"""A file's local header, data descriptor and central directory header. Each header also contains the name."""
+_END_BYTES: Final = 22
+_DATES: Final = (315_532_800, 4_354_819_198)
+"""The first and last time that ZIP can represent: the years 1980 to 2107."""
+_CHANGED: Final = "the folder has changed: download it again"
+
+
+class _Identity(NamedTuple):
+    """The properties that change when a file is replaced or modified."""
+
+    inode: int
+    modified_ns: int
+    size: int
+
+    @classmethod
+    def of(cls, status: os.stat_result) -> "_Identity":
+        return cls(status.st_ino, status.st_mtime_ns, status.st_size)
+
+
+class _ArchivedFile(NamedTuple):
+    """A file of the archive."""
+
+    path: tuple[str, ...]
+    """Its path on disk, relative to the shared directory."""
+    name: str
+    """Its path in the archive, which is safe to extract on any system."""
+    identity: _Identity
+
+
+class _Output:
+    """A stream that collects what zipfile writes. It cannot seek, so zipfile never revises a header."""
+
+    def __init__(self) -> None:
+        self.pending = bytearray()
+
+    def write(self, data: bytes, /) -> int:
+        self.pending += data
+        return len(data)
+
+    def flush(self) -> None:
+        pass
+
+    def close(self) -> None:
+        pass
+
+
+class FolderArchive:
+    """The archive of one subdirectory, without links, special files, dotfiles and forbidden files.
+
+    All methods block.
+    """
+
+    def __init__(self, root: Path, name: str, refusal: Callable[[str, int], str]) -> None:
+        """List the files. `refusal` returns why a file of a name and size is forbidden, or an empty string.
+
+        Raises FileRefusedError if the folder exceeds a limit, or OSError.
+        """
+        self._root = root
+        self._refusal = refusal
+        self._examined = 0
+        self._members = list(self._walk((name,), clean(name)))
+        self.files = len(self._members)
+        self.size = _END_BYTES + sum(
+            _ENTRY_BYTES + 2 * len(member.name.encode()) + member.identity.size for member in self._members
+        )
+        if self.size > ARCHIVE_BYTES_MAX:
+            raise FileRefusedError(
+                f"a folder is limited to {ARCHIVE_BYTES_MAX // 10**9} GB: ask the owner to pack it into a file"
+            )
+        self._output = _Output()
+        self._steps = self._write()
+
+    @property
+    def version(self) -> str:
+        """A value that changes whenever the archive's content does."""
+        return blake3(ascii(self._members).encode()).hexdigest()
+
+    def read(self, count: int, /) -> bytes:
+        """Return the next bytes, at most `count`. Raises FileRefusedError if a file has changed or cannot be read."""
+        pending = self._output.pending
+        try:
+            for _ in self._steps if len(pending) < count else ():
+                if len(pending) >= count:
+                    break
+        except PermissionError as error:
+            raise FileRefusedError("a file in the folder cannot be read: ask the owner to check it") from error
+        except OSError as error:
+            raise FileRefusedError(_CHANGED) from error
+        data = bytes(pending[:count])
+        del pending[:count]
+        return data
+
+    def close(self) -> None:
+        """Close the file that is being read."""
+        self._steps.close()
+
+    def _walk(self, path: tuple[str, ...], prefix: str) -> Iterator[_ArchivedFile]:
+        if len(path) > DEPTH_MAX:
+            raise FileRefusedError(f"a folder is limited to {DEPTH_MAX} levels: ask the owner to pack it into a file")
+        taken = set[str]()
+        for name, status in self._list(path):
+            is_directory = stat.S_ISDIR(status.st_mode)
+            if not is_directory and not self._may_include(name, status):
+                continue
+            candidates = free_names(clean(name), has_extension=not is_directory)
+            portable = next(candidate for candidate in candidates if candidate not in taken)
+            taken.add(portable)
+            if is_directory:
+                yield from self._walk((*path, name), f"{prefix}/{portable}")
+            else:
+                yield _ArchivedFile((*path, name), f"{prefix}/{portable}", _Identity.of(status))
+
+    def _may_include(self, name: str, status: os.stat_result) -> bool:
+        spellings = {name, clean(name)}
+        return stat.S_ISREG(status.st_mode) and not any(self._refusal(text, status.st_size) for text in spellings)
+
+    def _list(self, path: tuple[str, ...]) -> list[tuple[str, os.stat_result]]:
+        """Return the visible entries of a directory, sorted by name."""
+        found = dict[str, os.stat_result]()
+        with closing(open_directory(self._root, path)) as directory, os.scandir(directory.descriptor) as entries:
+            for entry in entries:
+                self._examined += 1
+                if self._examined > ENTRIES_MAX:
+                    raise FileRefusedError(
+                        f"a folder is limited to {ENTRIES_MAX:,} entries: ask the owner to pack it into a file"
+                    )
+                if not entry.name.startswith("."):
+                    found[entry.name] = entry.stat(follow_symlinks=False)
+        return sorted(found.items())
+
+    def _write(self) -> Generator[None, None, None]:
+        """Write the archive to the output, and yield after each part."""
+        with zipfile.ZipFile(self._output, "w", allowZip64=False) as archive:
+            for member in self._members:
+                seconds = min(max(member.identity.modified_ns // 10**9, _DATES[0]), _DATES[1])
+                header = zipfile.ZipInfo(member.name, time.gmtime(seconds)[:6])
+                header.external_attr = (stat.S_IFREG | 0o644) << 16
+                with archive.open(header, "w") as content, closing(self._blocks(member)) as blocks:
+                    for block in blocks:
+                        content.write(block)
+                        yield
+        yield
+
+    def _blocks(self, member: _ArchivedFile) -> Generator[bytes, None, None]:
+        """Yield a file's content, provided that it is still the file that was listed."""
+        flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
+        with closing(open_directory(self._root, member.path[:-1])) as directory:
+            descriptor = os.open(member.path[-1], flags, dir_fd=directory.descriptor)
+        try:
+            while True:
+                block = os.read(descriptor, _READ_BYTES)
+                if _Identity.of(os.fstat(descriptor)) != member.identity:
+                    raise FileRefusedError(_CHANGED)
+                if not block:
+                    return
+                yield block
+        finally:
+            os.close(descriptor)

@@ -1,0 +1,468 @@
+"""The shared directory: the one directory of the owner to which guests upload and from which they download.
+
+    guest ── upload ──→ written as an unnamed file ──→ once complete, linked into the directory under a free name
+          ←── download of a file that the owner put there ──
+
+An upload's name is sanitised, and a folder is recreated in new directories (folder_uploads.py). A download must be an
+entry of the directory; a subdirectory is sent as an archive (folder_archive.py).
+The audit trail records every transfer, whether it succeeds or not.
+"""
+
+import errno
+import os
+import stat
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import partial
+from io import BytesIO
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import trio
+
+from consensus.ids import NodeId
+from node.exits import reason
+from node.net.nursery import bare_nursery
+from node.sharing.clipboards.clipboard import FILES, PICTURE
+from node.sharing.connections.guests import Guest
+from node.sharing.files.file_transfer import (
+    GOODBYE_S,
+    ConnectionLostError,
+    FileRefusedError,
+    TransferStream,
+    parse_fields,
+    receive_file,
+    send_file,
+)
+from node.sharing.files.filenames import clean, free_names
+from node.sharing.files.folder_archive import FolderArchive
+from node.sharing.files.folder_uploads import FolderUploads
+from node.sharing.files.transfer_storage import DownloadContent, FileDownload, ImageUpload, PartialUpload
+from node.sharing.protocol import BadMessageError, SharingMessage, SharingMessageKind
+from pipeline.proofs.rights import Right
+from pipeline.stores import free_bytes
+
+FILE_BYTES_MAX: Final = 64 * 10**9
+LEFT_FREE: Final = 10**9
+"""Disk space that uploads must leave free, because the recording needs it too."""
+LISTED_MAX: Final = 1_000
+"""Maximum files in the list for guests, which is sent again whenever it changes."""
+POLL_S: Final = 1.0
+POLL_SHARE: Final = 0.05
+"""The share of the time that listing may take. Large folders are listed less often than every POLL_S."""
+RESUME_S: Final = 300.0
+"""How long a partial upload waits for the guest to reconnect."""
+TRANSFERS_MAX: Final = 2
+PAUSE_S: Final = 0.2
+"""The delay between a guest's transfers: too short for a person to notice, but it limits the audit events."""
+_GONE: Final = "the file no longer exists"
+_ONLY_ONE: Final = "the desktop's owner has allowed only one file: ask for the right again, without `once`"
+
+
+class ListedFile(NamedTuple):
+    """A file that a guest may download."""
+
+    name: str
+    size: int
+    is_folder: bool = False
+
+
+def build_file_list(listing: list[ListedFile]) -> list[dict[str, object]]:
+    """Build the list of downloadable files. If it is truncated, `more` in its last entry counts the omitted files."""
+    entries: list[dict[str, object]] = [
+        {"name": file.name, "size": file.size, **({"folder": True} if file.is_folder else {})}
+        for file in listing[:LISTED_MAX]
+    ]
+    if len(listing) > LISTED_MAX:
+        entries[-1]["more"] = len(listing) - LISTED_MAX
+    return entries
+
+
+class Permission(NamedTuple):
+    """The desktop's permission checks for file transfers."""
+
+    refusal: Callable[[NodeId, Right], str]
+    """Returns why a node may not use a right, or an empty string if it may."""
+    refused: Callable[[NodeId, Right], Awaitable[str]]
+    """Waits until a node may no longer use a right, and returns the reason."""
+    file: Callable[[str, int], str] = lambda _name, _size: ""
+    """Returns why a file of this name and size may not be transferred, or an empty string if it may."""
+    is_once: Callable[[Right], bool] = lambda _right: False
+    """Returns whether a right is allowed for only one file."""
+
+
+class _Upload(NamedTuple):
+    """A file that a guest offers. FolderUploads checks `batch` and `directory`."""
+
+    name: str
+    size: int
+    batch: object
+    directory: object
+
+
+class _OpenDownload(NamedTuple):
+    """The content of a download, with its size and a version that changes when the content does."""
+
+    content: DownloadContent
+    size: int
+    version: str
+
+
+class _ResumableTransfer:
+    """The state of a transfer across reconnects."""
+
+    def __init__(self, line: TransferStream) -> None:
+        self.line = line
+        self._next = trio.Event()
+        self.over = trio.Event()
+        self.scope = trio.CancelScope()
+
+    def resume(self, line: TransferStream) -> None:
+        """Switch to a new connection. The previous one is abandoned, even if it has not failed yet."""
+        self.line = line
+        self._next.set()
+        self.scope.cancel()
+
+    async def wait_for_resume(self) -> None:
+        """Wait for a new connection. Raises FileRefusedError on timeout."""
+        with trio.move_on_after(RESUME_S):
+            await self._next.wait()
+        if not self._next.is_set():
+            raise FileRefusedError("the connection was lost and not restored")
+        self._next = trio.Event()
+
+
+class SharedFiles:
+    """Serves uploads and downloads in the shared directory, as far as the owner allows them."""
+
+    def __init__(
+        self,
+        folder: Path,
+        permission: Permission,
+        audit: Callable[..., None],
+        paste: Callable[..., Awaitable[None]],
+        *,
+        offers_folders: bool = False,
+    ) -> None:
+        """Create the handler. `audit` receives the audit events, and `paste` sets the desktop's clipboard.
+
+        With `offers_folders`, guests may also download the subdirectories.
+        """
+        self._offers_folders = offers_folders
+        self._folder_uploads = FolderUploads(folder)
+        self._uploads = 0
+        self._paste = paste
+        self._copied = b""
+        self._copies = 0
+        self.folder = folder
+        self._permission = permission
+        self._audit = audit
+        self._coming = dict[tuple[NodeId, str], _ResumableTransfer]()
+        self._finished = dict[tuple[NodeId, str], dict[str, object]]()
+        self._promised = 0
+        self._room = defaultdict[NodeId, trio.CapacityLimiter](partial(trio.CapacityLimiter, TRANSFERS_MAX))
+
+    # ------------------------------------------------------------------ the directory
+
+    def ready(self) -> str:
+        """Create the directory if needed. Return its path for a message, followed by the error if that failed."""
+        try:
+            with _translate_os_errors("made"):
+                self.folder.mkdir(parents=True, exist_ok=True)
+        except FileRefusedError as error:
+            return f"{self.folder}. However, {error}"
+        return str(self.folder)
+
+    def listing(self) -> list[ListedFile]:
+        """List the downloadable files and folders, newest first."""
+        found = list[tuple[float, ListedFile]]()
+        for name, (entry, about) in self._entries().items():
+            if not stat.S_ISDIR(about.st_mode):
+                found.append((-about.st_mtime, ListedFile(name, about.st_size)))
+            elif (size := self._archive_size(entry)) is not None:
+                found.append((-about.st_mtime, ListedFile(name, size, is_folder=True)))
+        return [listed for _, listed in sorted(found)]
+
+    def _entries(self) -> dict[str, tuple[str, os.stat_result]]:
+        """Return the name on disk and the status of each entry that guests may see, by the name that they see."""
+        with _translate_os_errors("read"), os.scandir(self.folder) as entries:
+            visible = {entry.name: entry.stat(follow_symlinks=False) for entry in entries if entry.name[0] != "."}
+        found = {_display_name(name): (name, about) for name, about in visible.items() if stat.S_ISREG(about.st_mode)}
+        for name, about in sorted(visible.items()):
+            if self._offers_folders and stat.S_ISDIR(about.st_mode):
+                candidates = free_names(f"{_display_name(name)}.zip")
+                found[next(candidate for candidate in candidates if candidate not in found)] = name, about
+        return found
+
+    def _archive_size(self, name: str) -> int | None:
+        """Return the size of a subdirectory's archive, or None if it would be empty."""
+        try:
+            archive = FolderArchive(self.folder, name, self._permission.file)
+        except (FileRefusedError, OSError):
+            return 0  # the folder stays in the list, so that a guest who requests it learns the reason
+        return archive.size if archive.files else None
+
+    async def announce(self, guests: list[Guest], changed: Callable[[], Awaitable[None]]) -> None:
+        """Send the file list to guests who may download, whenever it changes, until cancelled.
+
+        `changed` waits for a change of the guests or their rights.
+        """
+        announced_to = dict[Guest, list[dict[str, object]]]()
+        while True:
+            here = [
+                guest
+                for guest in guests
+                if not guest.watches and not self._permission.refusal(guest.node, Right.DOWNLOAD)
+            ]
+            listing = list[dict[str, object]]()
+            started = trio.current_time()
+            if here:
+                with suppress(FileRefusedError):  # the directory does not exist
+                    listing = build_file_list(await trio.to_thread.run_sync(self.listing))
+            for guest in here:
+                if announced_to.get(guest) != listing:
+                    guest.enqueue(SharingMessageKind.LIST, listing)
+            announced_to = dict.fromkeys(here, listing)
+            if here:
+                await trio.sleep(max(POLL_S, (trio.current_time() - started) / POLL_SHARE))
+            else:
+                await changed()
+
+    def _open(self, name: str, fields: dict[str, object]) -> _OpenDownload:
+        """Open a listed file or folder, never a symbolic link or a device. Raises FileRefusedError."""
+        if (found := self._entries().get(name)) is None:
+            raise FileRefusedError(_GONE)
+        entry, about = found
+        with _translate_os_errors("read"):
+            if stat.S_ISDIR(about.st_mode):
+                return self._open_folder(entry, fields)
+            flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
+            file = os.fdopen(os.open(self.folder / entry, flags), "rb")
+        about = os.fstat(file.fileno())
+        fields["size"] = about.st_size
+        if why := self._permission.file(name, about.st_size) if stat.S_ISREG(about.st_mode) else _GONE:
+            file.close()
+            raise FileRefusedError(why)
+        return _OpenDownload(file, about.st_size, f"{about.st_ino}-{about.st_mtime_ns}-{about.st_size}")
+
+    def _open_folder(self, name: str, fields: dict[str, object]) -> _OpenDownload:
+        archive = FolderArchive(self.folder, name, self._permission.file)
+        if not archive.files:
+            raise FileRefusedError(_GONE)
+        if archive.files > 1 and self._permission.is_once(Right.DOWNLOAD):
+            raise FileRefusedError(_ONLY_ONE)
+        fields["files"] = archive.files
+        return _OpenDownload(archive, archive.size, archive.version)
+
+    def set_copied_image(self, picture: bytes) -> None:
+        """Store the image in the desktop's clipboard, which guests may download until the next one replaces it."""
+        self._copied, self._copies = picture, self._copies + 1
+
+    def _open_copied(self) -> _OpenDownload:
+        return _OpenDownload(BytesIO(self._copied), len(self._copied), f"{self._copies}")
+
+    async def _paste_files(self, node: NodeId, names: Iterable[object]) -> None:
+        """Put uploaded files on the desktop's clipboard."""
+        places = [self.folder / clean(name) for name in names if isinstance(name, str)]
+        if self._permission.refusal(node, Right.PASTE) or not all(map(os.path.isfile, places)):
+            return
+        uris = [place.as_uri() for place in places]
+        listed = "\n".join(["copy", *uris]).encode()  # the format of GNOME, Xfce and MATE file managers
+        await self._paste(
+            {FILES: "".join(f"{uri}\r\n" for uri in uris).encode(), "x-special/gnome-copied-files": listed}
+        )
+        self._audit(Right.PASTE, node=node.hex(), files=len(places))
+
+    # ------------------------------------------------------------------ guests
+
+    async def receive(self, node: NodeId, line: TransferStream, first: SharingMessage) -> None:
+        """Receive an upload from a guest."""
+        request = parse_fields(first, id=str, name=str, size=int)
+        key = (node, request["id"][:64])
+        size = request["size"]
+        name = clean(request["name"])
+        if (coming := self._coming.get(key)) is not None:
+            coming.resume(line)
+            await coming.over.wait()
+            return
+        if (done := self._finished.get(key)) is not None:  # the connection broke just before the confirmation
+            with suppress(ConnectionLostError, FileRefusedError):
+                await line.send_json(SharingMessageKind.GO, {"at": size})
+                await line.receive_json(SharingMessageKind.WHOLE)
+                await line.send_json(SharingMessageKind.WHOLE, done)
+            return
+        coming = self._coming[key] = _ResumableTransfer(line)
+        right = Right.UPLOAD
+        run = partial(
+            self._receive, node, _Upload(name, size, request.get("batch", ""), request.get("directory", [])), coming
+        )
+        if request.get("as") == PICTURE:
+            right = Right.PASTE
+            run = partial(self._receive_picture, coming, size)
+        try:
+            crossed = await self._account(node, right, name, size, coming, run)
+            if crossed:
+                if isinstance(beside := request.get("beside"), list) and not request.get("directory"):
+                    await self._paste_files(node, [*beside, crossed["name"]])
+                self._finished[key] = done = {name: crossed[name] for name in ("digest", "name")}
+                if len(self._finished) > LISTED_MAX:
+                    del self._finished[next(iter(self._finished))]
+                with suppress(ConnectionLostError):
+                    await coming.line.send_json(SharingMessageKind.WHOLE, done)
+        finally:
+            del self._coming[key]
+            coming.over.set()
+
+    async def _receive(
+        self, node: NodeId, upload: _Upload, coming: _ResumableTransfer, fields: dict[str, object]
+    ) -> None:
+        name, size = upload.name, upload.size
+        self._check_upload(name, size)
+        self._promised += size
+        self._uploads += 1
+        try:
+            with ExitStack() as stack:
+                part, parents = await trio.to_thread.run_sync(self._create_upload, node, upload, stack)
+                try:
+                    await self._take(coming, part, fields)
+                except BaseException:
+                    part.discard()
+                    raise
+            fields["name"] = "/".join((*parents, part.place.name))
+        finally:
+            self._promised -= size
+            self._uploads -= 1
+
+    def _check_upload(self, name: str, size: int) -> None:
+        if why := self._permission.file(name, size):
+            raise FileRefusedError(why)
+        if not 0 <= size <= FILE_BYTES_MAX:
+            raise FileRefusedError(f"files are limited to {FILE_BYTES_MAX // 10**9} GB: split it into parts")
+        if free_bytes(self.folder) - self._promised < size + LEFT_FREE:
+            raise FileRefusedError("there is not enough space on the owner's disk")
+        if self._uploads and self._permission.is_once(Right.UPLOAD):  # two files could finish at the same moment
+            raise FileRefusedError(_ONLY_ONE)
+
+    def _create_upload(self, node: NodeId, upload: _Upload, stack: ExitStack) -> tuple[PartialUpload, tuple[str, ...]]:
+        """Create an upload's unnamed file. Return it with the names of its directories, which `stack` keeps open."""
+        name, size = upload.name, upload.size
+        with _translate_os_errors("written"):
+            self.folder.mkdir(parents=True, exist_ok=True)
+            if upload.directory == []:
+                return PartialUpload(self.folder, name, size), ()
+            directory = self._folder_uploads.open(node, upload.batch, upload.directory)
+            stack.callback(directory.close)
+            return PartialUpload(directory.path, name, size), directory.names
+
+    async def _receive_picture(self, coming: _ResumableTransfer, size: int, fields: dict[str, object]) -> None:
+        part = ImageUpload(size)
+        await self._take(coming, part, fields)
+        await self._paste({PICTURE: part.content.getvalue()})
+
+    async def _take(self, coming: _ResumableTransfer, part: PartialUpload, fields: dict[str, object]) -> None:
+        async def put(piece: bytes) -> None:
+            with _translate_os_errors("written"):
+                await trio.to_thread.run_sync(part.write, piece)
+            fields["passed"] = part.at
+
+        digest = ""
+        while not digest:
+            with trio.CancelScope() as coming.scope, suppress(ConnectionLostError):
+                await coming.line.send_json(SharingMessageKind.GO, {"at": part.at})
+                digest = await receive_file(coming.line, put, part.at)
+            if not digest:
+                await coming.wait_for_resume()
+        if (part.at, part.digest()) != (part.size, digest):
+            raise FileRefusedError("the file was corrupted in transit: send it again")
+        with _translate_os_errors("written"):
+            fields["name"] = await trio.to_thread.run_sync(part.finish)
+        fields["digest"] = digest
+
+    async def send(self, node: NodeId, line: TransferStream, first: SharingMessage) -> None:
+        """Serve a guest's download."""
+        request = parse_fields(first, name=str, at=int, version=str)
+        is_copied = request.get("as") == PICTURE
+
+        async def run(fields: dict[str, object]) -> None:
+            if is_copied:
+                file, size, version = self._open_copied()
+            else:
+                file, size, version = await trio.to_thread.run_sync(self._open, request["name"], fields)
+            with closing(file):
+                fields["size"] = size
+                if request["version"] not in {"", version} or not 0 <= request["at"] <= size:
+                    raise FileRefusedError("the file has changed: download it again")
+                kept = FileDownload(file, size)
+                await line.send_json(SharingMessageKind.GO, {"at": request["at"], "size": size, "version": version})
+                try:
+                    fields["digest"] = (await send_file(line, kept, request["at"]))["digest"]
+                finally:
+                    fields["passed"] = kept.passed
+                if fields["digest"] != kept.digest():
+                    raise BadMessageError("the guest's checksum does not match the file that was sent")
+
+        await self._account(
+            node, Right.COPY if is_copied else Right.DOWNLOAD, clean(request["name"]), 0, _ResumableTransfer(line), run
+        )
+
+    async def _account(
+        self,
+        node: NodeId,
+        right: Right,
+        name: str,
+        size: int,
+        coming: _ResumableTransfer,
+        run: Callable[[dict[str, object]], Awaitable[None]],
+    ) -> dict[str, object]:
+        """Run a transfer while it is allowed, and write the outcome to the audit trail.
+
+        Return the audit fields, or an empty dict if the transfer failed.
+        """
+        fields: dict[str, object] = {"name": name, "size": size, "passed": 0}
+        async with self._room[node]:
+            try:
+                await self._while_allowed(node, right, coming, partial(run, fields))
+            except (FileRefusedError, ConnectionLostError, BadMessageError) as error:
+                self._audit("refused", node=node.hex(), right=right, reason=str(error), **fields)
+                await coming.line.refuse(str(error))
+                fields = {}
+            else:
+                del fields["passed"]
+                self._audit(right, node=node.hex(), **fields)
+            finally:
+                await trio.sleep(PAUSE_S)
+        return fields
+
+    async def _while_allowed(
+        self, node: NodeId, right: Right, coming: _ResumableTransfer, run: Callable[[], Awaitable[None]]
+    ) -> None:
+        if why := self._permission.refusal(node, right):
+            raise FileRefusedError(why)
+        async with bare_nursery() as nursery:
+
+            async def watch() -> None:
+                why = await self._permission.refused(node, right)
+                with trio.move_on_after(GOODBYE_S):
+                    await coming.line.send_json(SharingMessageKind.NO, why)
+                raise FileRefusedError(why)
+
+            nursery.start_soon(watch)
+            await run()
+            nursery.cancel_scope.cancel()
+
+
+def _display_name(name: str) -> str:
+    """Return a file name as shown to guests. Names on disk need not be valid UTF-8."""
+    return name.encode(errors="surrogateescape").decode(errors="replace")
+
+
+@contextmanager
+def _translate_os_errors(what: str) -> Iterator[None]:
+    """Convert an OSError to a FileRefusedError whose message discloses no path to the guest."""
+    try:
+        yield
+    except OSError as error:
+        is_missing = error.errno in {errno.ENOENT, errno.ENOTDIR}
+        why = "it does not exist" if is_missing else reason(error)
+        raise FileRefusedError(f"the owner's shared directory cannot be {what}: {why}") from error

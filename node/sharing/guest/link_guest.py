@@ -1,0 +1,113 @@
+"""The guest's side of a link, for `connect LINK`: it needs no daemon, and signs with the node's own key."""
+
+import json
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from typing import Final, NoReturn
+
+import trio
+from trio_websocket import HandshakeError, wrap_client_stream
+
+from consensus.ids import Millis, Network
+from consensus.signing import KeyPair
+from node.exits import CheckFailedError, UnavailableError
+from node.net.nursery import bare_nursery
+from node.sharing.calls import ConsentArguments
+from node.sharing.guest.viewer import Visit
+from node.sharing.guest.visit_file import VisitFile
+from node.sharing.invitation import Invitation
+from node.sharing.links.link import Link
+from node.sharing.links.link_handshake import GuestHandshake, LinkedDesktop
+from node.sharing.links.websocket_stream import WebSocketStream
+from node.sharing.protocol import BadMessageError, SharingMessageKind
+from node.tor.socks import DialFailedError
+from pipeline.proofs.delivery import ReceiptClaim, SeenFrames, receipt_message
+from pipeline.proofs.manifest import consent
+from pipeline.video.fmp4 import PIECE_BYTES_MAX
+
+HANDSHAKE_S: Final = 60.0
+ADVICE: Final = "Check that it is still being shared, and that `share` has reported the link as reachable."
+
+
+class LinkConnector:
+    """Opens authenticated streams to the desktop behind a link. `dial` opens a stream to its gateway."""
+
+    def __init__(self, link: Link, identity: KeyPair, dial: Callable[[], Awaitable[trio.SocketStream]]) -> None:
+        self.link = link
+        self.identity = identity
+        self._dial = dial
+        self._handshake = GuestHandshake(link, identity)
+
+    @asynccontextmanager
+    async def open(self) -> AsyncIterator[tuple[WebSocketStream, LinkedDesktop]]:
+        """Open a stream until the context exits. Raises UnavailableError, or CheckFailedError if it is refused."""
+        try:
+            stream = await self._dial()
+        except DialFailedError as error:
+            raise UnavailableError(f"the link is unreachable: {error}") from error
+        async with stream, bare_nursery() as nursery:
+            try:
+                with trio.fail_after(HANDSHAKE_S):
+                    address = self.link.address
+                    most = PIECE_BYTES_MAX + 5
+                    socket = WebSocketStream(
+                        await wrap_client_stream(nursery, stream, address, "/desk", max_message_size=most)
+                    )
+                    desktop = await self._authenticate(socket)
+            except (HandshakeError, BadMessageError, ValueError, trio.BrokenResourceError, trio.TooSlowError) as error:
+                raise UnavailableError("the desktop did not complete the link's handshake") from error
+            async with socket:
+                yield socket, desktop
+            nursery.cancel_scope.cancel()
+
+    async def _authenticate(self, socket: WebSocketStream) -> LinkedDesktop:
+        await socket.send(SharingMessageKind.KEY, self._handshake.hello())
+        kind, content = await socket.receive()
+        if kind == SharingMessageKind.NO:
+            raise CheckFailedError(str(json.loads(content)))
+        reply, desktop = self._handshake.answer(content)
+        await socket.send(SharingMessageKind.KEY, reply)
+        return desktop
+
+
+class LinkVisit(Visit):
+    """A visit through a link. `desktop` is the result of a first handshake."""
+
+    advice = f"{ADVICE} The viewer keeps retrying."
+
+    def __init__(
+        self,
+        connector: LinkConnector,
+        desktop: LinkedDesktop,
+        print_line: Callable[..., None],
+        *,
+        name: str = "",
+        file: VisitFile | None = None,
+    ) -> None:
+        invitation = Invitation(desktop.owner, (), desktop.session, connector.link.secret, Millis(0))
+        super().__init__(_no_daemon, invitation, print_line, _no_daemon, name=name, file=file)
+        self._connector = connector
+        self.code = desktop.code
+
+    def open_stream(self) -> AbstractAsyncContextManager[trio.abc.Stream]:
+        """Open a stream through the link."""
+        return _stream_of(self._connector)
+
+    async def sign_consent(self, terms: ConsentArguments) -> bytes:
+        """Sign the recording notice with this node's key."""
+        notice = consent(self._invitation.session, bytes.fromhex(terms["policy"]), Millis(terms["started"]))
+        return self._connector.identity.sign("consent", Network(bytes.fromhex(terms["network"])), notice)
+
+    async def sign_receipt(self, seen: SeenFrames, claim: ReceiptClaim) -> bytes:
+        """Sign a view receipt with this node's key."""
+        return self._connector.identity.sign(claim.domain, Network(bytes.fromhex(self._network)), receipt_message(seen))
+
+
+@asynccontextmanager
+async def _stream_of(connector: LinkConnector) -> AsyncIterator[trio.abc.Stream]:
+    async with connector.open() as (socket, _):
+        yield socket
+
+
+def _no_daemon(*_arguments: object) -> NoReturn:
+    raise UnavailableError("a link lasts for one session, so it offers no standing access")

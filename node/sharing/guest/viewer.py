@@ -1,0 +1,441 @@
+"""The guest's side: serves the viewer page on 127.0.0.1 and relays between it and the remote desktop.
+
+    browser ── http://127.0.0.1:PORT/TOKEN/ ──→ the page
+            ── WebSocket ──→ Visit ── `visit` call ──→ the daemon ══→ the desktop
+
+Another website may know the port, but not the token, and the browser reveals its origin. After a broken connection, the
+page initiates the reconnect.
+"""
+
+import json
+import secrets
+import webbrowser
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, suppress
+from typing import Final, NotRequired, Protocol, TypedDict
+
+import trio
+from trio_websocket import ConnectionClosed, ConnectionRejected, HandshakeError, wrap_server_stream
+
+from consensus.encoding import MalformedError
+from consensus.ids import Network
+from node.control.declaration import DaemonCall
+from node.exits import CheckFailedError, CommandError
+from node.log import EventLog
+from node.net.http import HttpConnection, NoHttp, PrefixedStream
+from node.net.nursery import bare_nursery
+from node.net.serving import ConnectionServer
+from node.sharing.calls import CONSENT, SEEN, ConsentArguments, SeenArguments
+from node.sharing.guest.guest_files import FILES, GuestFiles
+from node.sharing.guest.visit_file import NO_STATEMENTS, VisitFile
+from node.sharing.invitation import Invitation
+from node.sharing.policies.policy import describe_policy
+from node.sharing.protocol import (
+    GUEST_BYTES_MAX,
+    BadMessageError,
+    SharingMessage,
+    SharingMessageKind,
+    SharingMessageReader,
+)
+from node.sharing.tunnel import Arguments, DaemonCaller, Result, open_tunnel, tunnel_target
+from node.sharing.view_receipts import ReceiptBudget, ShownFrames, receipt_fields
+from node.sharing.viewer_file import send_viewer
+from pipeline.proofs.delivery import ReceiptClaim, SeenFrames
+from pipeline.proofs.policy import verify_policy
+from pipeline.video.fmp4 import PIECE_BYTES_MAX
+
+CONNECTIONS_MAX: Final = 32
+RECEIPT_S: Final = 5.0
+"""Interval at which the guest's node signs a view receipt."""
+TRY_AGAIN: Final = 1013
+REASON_BYTES_MAX: Final = 123
+"""The maximum length of a WebSocket close reason."""
+FROM_PAGE: Final = frozenset(
+    {SharingMessageKind.RDP, SharingMessageKind.INPUT, SharingMessageKind.PASTE, SharingMessageKind.ASK}
+    | {SharingMessageKind.OPTIONS, SharingMessageKind.CHAT, SharingMessageKind.RESIZE}
+)
+DECLINED: Final = (
+    "you did not agree to the policy of this desktop, so nothing was signed: connect again if you change your mind"
+)
+ONLY_RECEIVED: Final = b"\1"
+"""The suffix of a SHOWN message from a page that cannot know whether the frame was displayed."""
+REPLACED: Final = 4000
+"""The WebSocket close code for a page whose visit has moved to another tab."""
+NOTICE: Final = "The session is recorded. When you open it, your node signs that you were informed of this."
+UNKNOWN: Final = (
+    "this desktop's policy is not signed by its owner or does not match the session: ask the owner for a new invitation"
+)
+UNREACHABLE_ADVICE: Final = (
+    "Check that it is still being shared, and that your node has joined the same network as its owner's "
+    "(`lucid-node status`). The viewer keeps retrying."
+)
+
+
+Agree = Callable[[], Awaitable[str]]
+"""Makes a reconnect agreement for this node, and returns the instructions to show to the guest."""
+
+
+class TermsMessage(ConsentArguments):
+    """The notice that a desktop asks its guest to sign."""
+
+    signed: NotRequired[str]
+    """The signed policy, in hex."""
+
+
+class WelcomeMessage(TypedDict):
+    """The fields of a desktop's admission that the guest's node reads."""
+
+    network: str
+    features: NotRequired[list[str]]
+
+
+class RightsMessage(TypedDict):
+    """The fields of a change of rights that the guest's node reads."""
+
+    allowed: list[str]
+    paused: NotRequired[bool]
+    suspended: NotRequired[str]
+
+
+class Page(Protocol):
+    """The connection to a guest's viewer."""
+
+    async def get_message(self) -> str | bytes:
+        """Return the viewer's next message. Raises ConnectionClosed at the end."""
+
+    async def send_message(self, message: bytes, /) -> None:
+        """Send a message from the desktop to the viewer."""
+
+
+class Visit:
+    """A guest's visit to a desktop, from the first connection until either side ends it."""
+
+    way = b""
+    """The suffix of the HELLO message, which selects the kind of viewer."""
+    advice = UNREACHABLE_ADVICE
+
+    def __init__(
+        self,
+        ask: DaemonCaller,
+        invitation: Invitation,
+        print_line: Callable[..., None],
+        agree: Agree,
+        *,
+        name: str = "",
+        file: VisitFile | None = None,
+    ) -> None:
+        self._ask = ask
+        self._invitation = invitation
+        self._print = print_line
+        self._agree = agree
+        self._token = secrets.token_urlsafe(16)
+        self._port = 0
+        self._network = ""
+        self._reports_failure = True
+        """Whether a failed connection is printed. Only the first is, and none after the guest was admitted."""
+        self._sending = trio.Lock()
+        self._page: Page | None = None
+        self._files = GuestFiles(self.open_stream, self._send_to_page)
+        self.name = name
+        """The display name that the owner sees."""
+        self.code = ""
+        """The verification code, for a visit through a link."""
+        self.file = file
+        """Where the signed frames are saved, if anywhere."""
+        self._claim = ReceiptClaim.SHOWN
+        self._newest = trio.CancelScope()
+        self._one_page = trio.Lock()
+        self._agreed_policy = ""
+        self._receipts = ReceiptBudget()
+        self.ended = trio.Event()
+        self.agreed = trio.Event()
+        self.refusal = ""
+        """The reason why the visit was ended, usually as sent by the desktop."""
+
+    @property
+    def url(self) -> str:
+        """The URL of the viewer page."""
+        return f"http://127.0.0.1:{self._port}/{self._token}/"
+
+    def announce(self) -> None:
+        """Print the viewer's URL and the recording notice."""
+        self._print(f"The desktop is at {self.url}", self.url)
+        self._print(NOTICE)
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Serve the page until cancelled."""
+        (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1", backlog=CONNECTIONS_MAX)
+        self._port = listener.socket.getsockname()[1]
+        await ConnectionServer(EventLog(), CONNECTIONS_MAX).run(listener, self._serve, task_status=task_status)
+
+    def open_stream(self) -> AbstractAsyncContextManager[trio.abc.Stream]:
+        """Open a stream to the desktop. Raises CommandError."""
+        return open_tunnel(self._ask, tunnel_target(self._invitation))
+
+    async def sign_consent(self, terms: ConsentArguments) -> bytes:
+        """Sign the recording notice with this node's key."""
+        return bytes.fromhex((await self._call_daemon(CONSENT, terms))["signature"])
+
+    async def sign_receipt(self, seen: SeenFrames, claim: ReceiptClaim) -> bytes:
+        """Sign a view receipt with this node's key."""
+        arguments = SeenArguments(
+            session=seen.session.hex(),
+            network=self._network,
+            first=seen.first,
+            last=seen.last,
+            frames=seen.frames,
+            digest=seen.digest.hex(),
+        )
+        if claim is ReceiptClaim.RECEIVED:
+            arguments["received"] = True
+        return bytes.fromhex((await self._call_daemon(SEEN, arguments))["signature"])
+
+    async def _serve(self, stream: trio.SocketStream) -> None:
+        with suppress(NoHttp, trio.BrokenResourceError):
+            connection = HttpConnection(stream, GUEST_BYTES_MAX)
+            while (request := await connection.head()) is not None:
+                headers = {name.decode("ascii"): value.decode("latin-1") for name, value in request.headers}
+                token, _, name = request.target.decode("ascii").removeprefix("/").partition("/")
+                here = f"127.0.0.1:{self._port}"
+                is_ours = headers.get("host") == here and headers.get("origin") in {None, f"http://{here}"}
+                if not is_ours or not secrets.compare_digest(token, self._token):
+                    await connection.answer(
+                        403, b"this desktop is available only at the address that its guest was given\n"
+                    )
+                    return
+                if name.startswith(FILES):
+                    if not await self._files.serve(connection, request, name.removeprefix(FILES)):
+                        return
+                    continue
+                while await connection.part():
+                    pass
+                if name == "desk" and headers.get("upgrade", "").lower() == "websocket":
+                    await self._show(PrefixedStream(stream, connection.read))
+                    return
+                if name:
+                    await connection.answer(404, b"there is no such page\n")
+                    return
+                if not await send_viewer(connection, request):
+                    return
+
+    async def _show(self, stream: PrefixedStream) -> None:
+        """Serve one page's WebSocket, relaying to the desktop until either side closes."""
+        with suppress(ConnectionClosed, ConnectionRejected, HandshakeError, trio.BrokenResourceError):
+            async with bare_nursery() as nursery:
+                asked = await wrap_server_stream(nursery, stream, max_message_size=GUEST_BYTES_MAX)
+                self._page = page = await asked.accept()
+                try:
+                    is_replaced = await self._take_over(page)
+                    await page.aclose(REPLACED if is_replaced else 1000)
+                except CheckFailedError as error:
+                    await self._leave(str(error), page)
+                except (CommandError, BadMessageError, OSError) as error:  # the page retries
+                    if self._reports_failure:
+                        self._reports_failure = False
+                        self._print(f"Cannot connect to the desktop: {error}. {self.advice}")
+                    await page.aclose(TRY_AGAIN, str(error).encode()[:REASON_BYTES_MAX].decode(errors="ignore"))
+                nursery.cancel_scope.cancel()
+
+    async def _take_over(self, page: Page) -> bool:
+        """Relay for this page instead of any earlier one. Return True if a later one has replaced it.
+
+        The desktop permanently ends the older of two connections from one node, so the older one is closed here first.
+        """
+        self._newest.cancel()
+        with trio.CancelScope() as scope:
+            self._newest = scope
+            async with self._one_page:
+                await self._relay(page)
+        return scope.cancelled_caught
+
+    async def _from_page(
+        self, data: bytes, page: Page, desktop: trio.abc.Stream, run: ShownFrames
+    ) -> SeenFrames | None:
+        """Handle a message from the viewer. If it ends a sequence of displayed frames, return them for signing."""
+        kind = data[0]
+        content = data[1:]
+        if kind == SharingMessageKind.CONSENT:
+            self.agreed.set()
+        elif kind == SharingMessageKind.NO:
+            await self._leave(DECLINED, page)
+        elif kind == SharingMessageKind.HELLO:
+            self.name = content.decode(errors="replace")
+            await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.HELLO, content))
+        elif kind == SharingMessageKind.SHOWN:
+            await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.SHOWN, content[:4]))
+            if content[4:] == ONLY_RECEIVED:
+                self._claim = ReceiptClaim.RECEIVED  # the weaker claim, so it is also true of the frames before
+            elif content[4:]:
+                return run.end()
+            return run.record_shown(int.from_bytes(content[:4], "big"))
+        elif kind in FROM_PAGE:
+            await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind(kind), content))
+        return None
+
+    async def _relay(self, page: Page) -> None:
+        async with self.open_stream() as desktop, bare_nursery() as nursery:
+            self._claim = ReceiptClaim.SHOWN
+            run = ShownFrames(self._invitation.session)
+
+            async def up() -> None:
+                with suppress(trio.BrokenResourceError, ConnectionClosed):
+                    while True:
+                        data = await page.get_message()
+                        ended = (
+                            await self._from_page(data, page, desktop, run)
+                            if isinstance(data, bytes) and data
+                            else None
+                        )
+                        if ended and self._receipts.spend(trio.current_time()):
+                            nursery.start_soon(self._sign, ended, desktop)
+                if ended := run.end():
+                    await self._sign(ended, desktop)
+                nursery.cancel_scope.cancel()
+
+            async def sign() -> None:
+                while True:
+                    await trio.sleep(RECEIPT_S)
+                    if ended := run.end():
+                        await self._sign(ended, desktop)
+
+            nursery.start_soon(up)
+            nursery.start_soon(sign)
+            with suppress(trio.BrokenResourceError):
+                await self._send_to_desktop(
+                    desktop, SharingMessage(SharingMessageKind.HELLO, self._invitation.secret + self.way)
+                )
+                async for message in SharingMessageReader(desktop.receive_some, PIECE_BYTES_MAX):
+                    if message.kind is SharingMessageKind.FRAME:
+                        run.record_received(int.from_bytes(message.content[:4], "big"), message.content[4:])
+                    if message.kind is SharingMessageKind.AGAIN:
+                        nursery.start_soon(self._accept_reconnect_offer, page)
+                    else:
+                        await self._from_desktop(message, page, desktop)
+                    if message.kind is SharingMessageKind.NO and (ended := run.end()):
+                        await self._sign(ended, desktop)
+            nursery.cancel_scope.cancel()
+
+    async def _from_desktop(self, message: SharingMessage, page: Page, desktop: trio.abc.Stream) -> None:
+        self._save(message)
+        match message.kind:
+            case SharingMessageKind.TERMS:
+                terms: TermsMessage = json.loads(message.content)
+                if terms["session"] != self._invitation.session.hex():
+                    raise CheckFailedError(
+                        "this desktop asks for a signature for another session: ask its owner for a new invitation"
+                    )
+                if any(bytes.fromhex(terms["policy"])) and terms["policy"] != self._agreed_policy:
+                    words, self.agreed = self._policy(terms), trio.Event()
+                    self._print("\n  ".join(("This desktop has a policy:", *words)))
+                    await self.consent(words, page)
+                    await self.agreed.wait()
+                    self._agreed_policy = terms["policy"]
+                signature = await self.sign_consent(terms)
+                await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.CONSENT, signature))
+                return
+            case SharingMessageKind.WELCOME:
+                await self._welcomed(json.loads(message.content), page, desktop)
+            case SharingMessageKind.RIGHTS:
+                self._rights(json.loads(message.content))
+            case SharingMessageKind.NO:
+                await self._leave(json.loads(message.content), page)
+                return
+            case _:
+                pass
+        await page.send_message(bytes((message.kind,)) + message.content)
+
+    async def _welcomed(self, welcome: WelcomeMessage, page: Page, desktop: trio.abc.Stream) -> None:
+        self._network = welcome["network"]
+        self._reports_failure = False
+        self._print("Connected. The session is recorded, and your node has signed the notice.")
+        if self.name:
+            await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.HELLO, self.name.encode()))
+        if self.code:
+            await page.send_message(bytes((SharingMessageKind.KEY,)) + json.dumps({"code": self.code}).encode())
+        if self.file:
+            if "delivery" not in welcome.get("features", ()):
+                raise CheckFailedError(NO_STATEMENTS)
+            await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.OPTIONS, b'["delivery"]'))
+
+    def _save(self, message: SharingMessage) -> None:
+        try:
+            if self.file:
+                self.file.add(message)
+        except OSError as error:
+            raise CheckFailedError(f"your copy cannot be written ({error.strerror}), so it ends here") from error
+
+    def _rights(self, rights: RightsMessage) -> None:
+        """Handle a change of rights. This does nothing here, because the page shows them itself."""
+
+    async def _accept_reconnect_offer(self, page: Page) -> None:
+        """Accept the owner's offer to let this guest join later sessions without an invitation."""
+        try:
+            sentence = await self._agree()
+        except (CommandError, OSError) as error:
+            sentence = (
+                f"The desktop's owner offered to let you reconnect later, but the grant could not be created: {error}"
+            )
+        self._print(sentence)
+        await page.send_message(bytes((SharingMessageKind.AGAIN,)) + json.dumps(sentence).encode())
+
+    async def consent(self, words: Sequence[str], page: Page) -> None:
+        """Ask the guest to accept the policy. `agreed` is set on acceptance."""
+        await page.send_message(bytes((SharingMessageKind.TERMS,)) + json.dumps(words, ensure_ascii=False).encode())
+
+    def _policy(self, terms: TermsMessage) -> Sequence[str]:
+        """Describe the policy for the guest. Raises CheckFailedError if it is not the one that the node would sign."""
+        named = bytes.fromhex(terms["policy"])
+        network = Network(bytes.fromhex(terms["network"]))
+        try:
+            policy = verify_policy(bytes.fromhex(terms["signed"]), named, self._invitation.host, network)
+        except (KeyError, ValueError, MalformedError):
+            raise CheckFailedError(UNKNOWN) from None
+        return [*describe_policy(policy)]
+
+    async def _leave(self, why: str, page: Page) -> None:
+        """End the visit permanently."""
+        self.refusal = why
+        await page.send_message(bytes((SharingMessageKind.NO,)) + json.dumps(why).encode())
+        self.ended.set()
+
+    async def _send_to_page(self, kind: bytes, status: Mapping[str, object]) -> None:
+        """Send a file transfer's status to the current page."""
+        with suppress(ConnectionClosed):
+            if self._page is not None:
+                await self._page.send_message(kind + json.dumps(status).encode())
+
+    async def _send_to_desktop(self, desktop: trio.abc.Stream, message: SharingMessage) -> None:
+        async with self._sending:
+            await desktop.send_all(message.pack())
+
+    async def _sign(self, seen: SeenFrames, desktop: trio.abc.Stream) -> None:
+        """Sign a receipt for frames that the viewer displayed, and send it to the desktop."""
+        claim = self._claim
+        fields = receipt_fields(seen, await self.sign_receipt(seen, claim)) | {"claim": claim.name.lower()}
+        receipt = SharingMessage(SharingMessageKind.RECEIPT, json.dumps(fields).encode())
+        with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
+            await self._send_to_desktop(desktop, receipt)
+
+    async def _call_daemon(self, call: DaemonCall[Arguments, Result], args: Arguments) -> Result:
+        return await trio.to_thread.run_sync(lambda: self._ask(call, args, None), abandon_on_cancel=True)
+
+
+async def visit(one: Visit, *, browser: bool, stop: trio.Event) -> None:
+    """Run a visit until `stop` is set or the owner ends it. In that case, raise CheckFailedError with the reason."""
+    async with trio.open_nursery() as nursery:
+        await nursery.start(one.run)
+        one.announce()
+        if browser:
+            with suppress(webbrowser.Error):
+                await trio.to_thread.run_sync(webbrowser.open, one.url, abandon_on_cancel=True)
+
+        async def ending() -> None:
+            await stop.wait()
+            nursery.cancel_scope.cancel()
+
+        nursery.start_soon(ending)
+        await one.ended.wait()
+        await trio.sleep(0.5)  # let the page show the reason
+        nursery.cancel_scope.cancel()
+    if one.refusal:
+        raise CheckFailedError(one.refusal)

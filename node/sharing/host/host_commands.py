@@ -1,0 +1,251 @@
+"""The owner's commands for a shared desktop. The terminal and the web UI use the same implementation.
+
+terminal ── `parse_command` ──────────────────────────────────────┐
+web UI ─→ daemon ─→ journals/SESSION/owner ── `command_from_args` ┴─→ `execute` ─→ result shown in the terminal
+"""
+
+from collections.abc import Callable, Collection
+from typing import Final, NamedTuple
+
+from node.exits import CheckFailedError, UsageError
+from node.sessions.recording.recorder import Recorder
+from node.sharing.calls import DeskArguments, DeskResult, DesktopRow
+from node.sharing.connections.confirmations import Confirmations
+from node.sharing.connections.guests import Guest
+from node.sharing.files.shared_folder import SharedFiles
+from node.sharing.host.desktop import SharedDesktop
+from node.sharing.policies.policy import PolicyViolationError, describe_policy
+from node.sharing.protocol import SharingMessageKind
+from node.sharing.reconnect import ReconnectEndpoint
+from node.sharing.reconnect_grants import DAYS, DAYS_MAX
+from pipeline.proofs.manifest import Role
+from pipeline.proofs.rights import RIGHT_NAMES, Right, known_rights
+from pipeline.stream import Stream
+
+ONCE: Final = "once"
+COMMANDS: Final = ("allow", "deny", "invite", "end", "again", "say", "stop", "confirm", "cancel")
+GRANTS: Final = ("allow", "invite", "again")
+
+
+class HostCommand(NamedTuple):
+    """A command of the owner, with its arguments."""
+
+    do: str
+    rights: tuple[Right, ...] = ()
+    """The rights to change. If empty, `allow` means keyboard and mouse, and `deny` means all rights."""
+    once: bool = False
+    watch: bool = False
+    """Whether to invite an observer."""
+    node: str = ""
+    """The node ID of a connected guest, or a prefix of it."""
+    days: int = DAYS
+    interactive: bool = False
+    """Whether it was typed or clicked where a guest could have done so. A grant then needs a confirmation."""
+    code: str = ""
+    """The confirmation code, for `confirm`."""
+    text: str = ""
+    """The chat message, for `say`."""
+
+
+def parse_command(line: str) -> HostCommand | None:
+    """Parse a line typed in the terminal. Return None if it is not a command."""
+    match line.lower().split():
+        case ["say", _, *_]:
+            return HostCommand("say", text=line.split(maxsplit=1)[1])
+        case ["allow" | "deny" as do, *named] if {*named} <= {*RIGHT_NAMES, ONCE}:
+            return HostCommand(do, tuple(Right(word) for word in named if word != ONCE), once=ONCE in named)
+        case ["invite", *how] if how in ([], ["watch"]):
+            return HostCommand("invite", watch=bool(how))
+        case ["end", node]:
+            return HostCommand("end", node=node)
+        case ["again", node, *days] if not days or (len(days) == 1 and days[0].isdecimal()):
+            return HostCommand("again", node=node, days=int(days[0]) if days else DAYS)
+        case _:
+            return None
+
+
+def command_from_args(args: DeskArguments) -> HostCommand:
+    """Build a command from the arguments of a daemon call. Raises UsageError."""
+    rights = args.get("rights", [])
+    for name, words, choices in (("do", [args["do"]], COMMANDS), ("rights", rights, RIGHT_NAMES)):
+        if wrong := [word for word in words if word not in choices]:
+            raise UsageError(f"invalid value {wrong[0][:40]!r} for {name}: choose from {', '.join(choices)}")
+    return HostCommand(
+        args["do"],
+        tuple(map(Right, rights)),
+        once=args.get("once", False),
+        watch=args.get("watch", False),
+        node=args.get("node", ""),
+        days=args.get("days", DAYS),
+        interactive=args.get("interactive", False),
+        code=args.get("code", ""),
+        text=args.get("text", ""),
+    )
+
+
+class HostCommandHandler:
+    """Executes the owner's commands on one desktop."""
+
+    def __init__(
+        self,
+        desktop: SharedDesktop,
+        door: ReconnectEndpoint,
+        files: SharedFiles,
+        recorder: Recorder,
+        invite: Callable[[Role], str],
+        say: Callable[[str], None],
+        *,
+        on_allow: Callable[[Collection[Right]], None] = lambda _rights: None,
+        on_executed: Callable[[HostCommand, bool], None] = lambda _order, _has_succeeded: None,
+    ) -> None:
+        """Create the handler. `invite` creates an invitation, and `say` tells the owner something.
+
+        `on_allow` receives the rights that the owner allows, even if they were allowed already. `on_executed` receives
+        each command from the terminal or the indicator that changes access, and whether it succeeded.
+        """
+        self.desktop = desktop
+        self._door = door
+        self._files = files
+        self._recorder = recorder
+        self._invite = invite
+        self._say = say
+        self._on_allow = on_allow
+        self._on_executed = on_executed
+        self.confirmations = Confirmations[HostCommand](desktop)
+
+    async def execute(self, order: HostCommand, *, is_relayed: bool = False) -> DeskResult:
+        """Execute a command, and return any resulting invitation or confirmation.
+
+        `is_relayed` marks a command from the web UI or the API, which log it themselves. Raises CheckFailedError or
+        UsageError.
+        """
+        if order.interactive and order.do in GRANTS:
+            question = await self.confirmations.open(order._replace(interactive=False), self._question(order))
+            return {"confirmation": {"text": question.text, "code": question.code}}
+        if order.do == "confirm":
+            if (confirmed := self.confirmations.answer(order.code)) is None:
+                raise CheckFailedError(
+                    "the code was wrong or the question has expired, so nothing was granted: repeat the command"
+                )
+            return await self.execute(confirmed, is_relayed=is_relayed)
+        has_succeeded = False
+        try:
+            result = await self._carry_out(order)
+            has_succeeded = True
+        finally:
+            if not is_relayed and order.do not in {"say", "cancel"}:
+                self._on_executed(order, has_succeeded)
+        return result
+
+    async def _carry_out(self, order: HostCommand) -> DeskResult:
+        match order.do:
+            case "cancel":
+                self.confirmations.answer("")
+                self._say(f"Nothing was granted. {self.describe_rights()}")
+            case "allow" | "deny":
+                await self._permit(order)
+            case "invite":
+                return {"invitation": self._invite(Role.OBSERVER if order.watch else Role.CLIENT)}
+            case "say":
+                self.desktop.say(order.text)
+            case "end":
+                await self.desktop.end(self._find_guest(order.node).node)
+            case "again":
+                guest = self._reconnecting_guest(order)
+                self._door.offer(guest.node, Role.OBSERVER if guest.watches else Role.CLIENT, order.days)
+                guest.enqueue(SharingMessageKind.AGAIN, {"days": order.days})
+            case _:
+                self._recorder.stop.set()
+        return {}
+
+    def _question(self, order: HostCommand) -> str:
+        """Return the prompt with which the owner confirms a grant. Raises CheckFailedError or UsageError."""
+        if order.do == "invite":
+            seen = " Everyone who is connected can read and use it if it appears on the shared screen."
+            grants = self.desktop.grants
+            given = f" They get the current rights: {grants.describe()}." if grants.allowed and not order.watch else ""
+            return (
+                "Create an invitation for "
+                f"{'an observer' if order.watch else 'a guest'}?{given}{seen * bool(self.desktop.guests)}"
+            )
+        if order.do == "again":
+            return f"Let {self._reconnecting_guest(order).title} join later sessions for {order.days} days?"
+        rights = order.rights or (Right.KEYBOARD, Right.MOUSE)
+        possible = [right for right in rights if right in self.desktop.possible]
+        if not possible:
+            never = f"the policy of this session never allows {' or '.join(rights)}"
+            raise CheckFailedError(self.desktop.grants.refusals.get(rights[0], never))
+        return f"Allow guests: {', '.join(possible)}{' (once)' if order.once else ''}?"
+
+    def _reconnecting_guest(self, order: HostCommand) -> Guest:
+        if not 0 < order.days <= DAYS_MAX:
+            raise UsageError(f"a guest can be allowed to reconnect for 1 to {DAYS_MAX} days")
+        guest = self._find_guest(order.node)
+        if guest.link:
+            raise CheckFailedError("a guest who came by link cannot get standing access: send a new link next time")
+        return guest
+
+    def describe_rights(self) -> str:
+        """Describe the guests' rights, and whether they are suspended."""
+        grants = self.desktop.grants
+        suspended = f" Their input is blocked now: {grants.suspension}." if grants.suspension and grants.allowed else ""
+        return f"Guests may use: {grants.describe()}.{suspended}"
+
+    async def _permit(self, order: HostCommand) -> None:
+        is_allowed = order.do == "allow"
+        refusals = list[str]()
+        rights = order.rights or ((Right.KEYBOARD, Right.MOUSE) if is_allowed else tuple(Right))
+        for right in rights:
+            try:
+                self.desktop.allow(right, yes=is_allowed, once=order.once)
+            except PolicyViolationError as error:
+                refusals.append(str(error))
+        if is_allowed:
+            self._on_allow(rights)
+        else:
+            self.confirmations.answer("")
+        await self.desktop.release()
+        if len(refusals) < len(rights):
+            self._say(self.describe_rights())
+            self.print_hints()
+        if refusals:
+            raise CheckFailedError(refusals[-1])
+
+    def _find_guest(self, node: str) -> Guest:
+        found = [guest for guest in self.desktop.guests if node and guest.node.hex().startswith(node.lower())]
+        if len(found) == 1:
+            return found[0]
+        raise UsageError(
+            f"the IDs of {len(found)} guests start with {node}: type more of the ID"
+            if found
+            else f"no connected guest has an ID that starts with {node[:64] or 'nothing'}: the guest may have just left"
+        )
+
+    def print_hints(self) -> None:
+        """Print the hints that apply to the current rights."""
+        if Right.SOUND in self.desktop.allowed and Stream.SOUND not in self.desktop.opening.streams:
+            self._say("Sound is not being recorded: end this session and run `lucid-node share --sound`.")
+        if self.desktop.allowed & {Right.UPLOAD, Right.DOWNLOAD}:
+            self._say(f"Files exchanged with guests are stored in {self._files.ready()}")
+
+    def to_json(self) -> DesktopRow:
+        """Describe the desktop for the daemon's `desks` call."""
+        desktop = self.desktop
+        opening, grants = desktop.opening, desktop.grants
+        return {
+            "session": opening.session.hex(),
+            "since": opening.started,
+            "answers": True,
+            "guests": [guest.to_json() for guest in sorted(desktop.guests, key=lambda guest: guest.since)],
+            "asks": [{"node": node.hex(), "right": right, "at": at} for (node, right), at in grants.asked.items()],
+            "allowed": [*known_rights(grants.allowed)],
+            "once": [*known_rights(grants.once)],
+            "possible": [*desktop.policy.rights],
+            "refused": {right.value: why for right, why in grants.refusals.items()},
+            "invitations": desktop.invitations.unused(desktop.now()),
+            "missing": grants.missing,
+            "paused": grants.is_paused,
+            "sound": Stream.SOUND in opening.streams,
+            "files": str(self._files.folder),
+            "policy": [*describe_policy(desktop.policy)] if any(opening.policy) else [],
+        }

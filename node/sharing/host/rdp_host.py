@@ -1,0 +1,318 @@
+"""Serves a virtual desktop to standard RDP clients, by running xrdp alongside the recorder.
+
+    client ══ `B` messages ══→ RdpGuest ── socket ──→ xrdp ── libxup ──→ Xorg with xorgxrdp ←── recorded as usual
+
+xrdp encodes the screen separately, so an RDP guest signs no view receipts. The guest's input arrives on dedicated
+devices, which have no effect while they are detached from the display's master keyboard and pointer. There is only one
+pair of devices, so only one RDP guest can be connected at a time.
+
+The guest's clipboard is connected to an otherwise empty display (`lock`). From there, text is forwarded only while the
+owner allows it. Source: xrdp.ini(5), sesman.ini(5); the X Input Extension 2, XIChangeHierarchy.
+"""
+
+import os
+import tempfile
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+import trio
+from Xlib.protocol import rq
+
+from consensus.ids import Millis, NodeId
+from node.exits import UnavailableError
+from node.net.nursery import bare_nursery
+from node.sharing.clipboards.x11_clipboard import X11Clipboard
+from node.sharing.connections.guests import Guest, GuestRefusedError
+from node.sharing.host.virtual_desktop import FORBIDDEN
+from node.sharing.input.xkb import Xkb
+from node.sharing.protocol import READ_BYTES, SharingMessage, SharingMessageKind
+from pipeline.child import child
+from pipeline.proofs.rights import Right
+from pipeline.sources.desktop import virtual_display, x_server
+from pipeline.sources.x11.display import open_display
+
+XORG = "/usr/lib/xorg/Xorg"
+XRDP = "/usr/sbin/xrdp"
+LAYOUTS: Final = "/etc/xrdp/xrdp_keyboard.ini"
+REQUIRED_FILES: Final = (XORG, XRDP, LAYOUTS, "/etc/X11/xrdp/xorg.conf", "/usr/bin/bwrap", "/usr/bin/openssl")
+PACKAGES: Final = "xrdp xorgxrdp bubblewrap"
+START_S: Final = 15.0
+DEVICES: Final = {Right.KEYBOARD: ("xrdpKeyboard", 3), Right.MOUSE: ("xrdpMouse", 2)}
+"""For each right: the name of the guest's device, and the ID of its master device on any X server."""
+ATTACH = 3
+DETACH = 4
+CONFIG: Final = """[Globals]
+ini_version=1
+fork=true
+port=unix://.{place}/door
+security_layer=tls
+certificate={place}/certificate
+key_file={place}/key
+ssl_protocols=TLSv1.2, TLSv1.3
+autorun=Lucid
+allow_channels=true
+bitmap_cache=true
+bitmap_compression=true
+bulk_compression=true
+max_bpp=32
+new_cursors=true
+use_fastpath=both
+hidelogwindow=true
+ls_title=Lucid
+
+[Logging]
+LogFile={place}/log
+LogLevel=INFO
+EnableSyslog=false
+
+[Channels]
+rdpdr=false
+rdpsnd=false
+drdynvc=false
+cliprdr=true
+rail=false
+xrdpvr=false
+
+[Lucid]
+name=Lucid
+lib=libxup.so
+ip=127.0.0.1
+port={place}/xrdp_display_{number}
+chansrvport=/run/xrdp/sockdir/xrdp_chansrv_socket_{lock}
+"""
+CHANNELS: Final = """[Globals]
+ListenAddress=127.0.0.1
+
+[Security]
+RestrictOutboundClipboard=none
+RestrictInboundClipboard=none
+
+[Chansrv]
+EnableFuseMount=false
+"""
+"""The configuration of xrdp-chansrv. With any other address it would listen on the network."""
+MessageHandler = Callable[[Guest, SharingMessage], Awaitable[None]]
+"""Passes a guest's message to the desktop, which checks the guest's rights."""
+
+
+class _MoveDevice(rq.Request):  # type: ignore[misc]
+    """The X request XIChangeHierarchy, which attaches or detaches one input device."""
+
+    _request = rq.Struct(
+        rq.Card8("opcode"),
+        rq.Opcode(43),
+        rq.RequestLength(),
+        rq.Card8("changes"),
+        rq.Pad(3),
+        rq.Card16("change"),
+        rq.Card16("words"),
+        rq.Card16("device"),
+        rq.Card16("master"),
+    )
+
+
+class RdpServer:
+    """An xrdp server with its own display."""
+
+    def __init__(self, display: str, lock: str, place: Path) -> None:
+        """Connect to both displays and detach the guest's devices. Raises NoDisplayError."""
+        self.display = display
+        self.door = place / "door"
+        self.clipboard = X11Clipboard(lock)
+        self.taken = trio.Lock()
+        self._guest = NodeId(b"")
+        """The lock held by the connected RDP guest, and that guest's node."""
+        self._connection = open_display(display)
+        self._connection.xinput_query_version()
+        self._numbers = {device.name: device.deviceid for device in self._connection.xinput_query_device(0).devices}
+        self._moves = dict[Right, bool]()
+        """Whether the device for each right is attached."""
+        self._xkb = Xkb(self._connection)
+        self._mover = ThreadPoolExecutor(1, "RDP devices")
+        """Keeps device changes in order, and keeps an unresponsive X server from blocking the session."""
+        for right in DEVICES:
+            self._moves[right] = False
+            self._move(right, attach=False)
+
+    def allow(self, rights: Collection[Right]) -> None:
+        """Attach the devices for these rights and detach the others. Detaching releases any held keys or buttons."""
+        for right in DEVICES:
+            if (is_allowed := right in rights) is not self._moves.get(right):  # attaching again would release held keys
+                self._moves[right] = is_allowed
+                self._mover.submit(self._move, right, attach=is_allowed)
+
+    def close(self) -> None:
+        """Disconnect from the displays."""
+        self.clipboard.close()
+        self._mover.submit(self._connection.close)
+        self._mover.shutdown(wait=False)
+
+    def _move(self, right: Right, *, attach: bool) -> None:
+        name, master = DEVICES[right]
+        if attach and right == Right.KEYBOARD:
+            # The detached keyboard has followed the guest's Caps Lock and Num Lock. Attaching gives it the display's.
+            self._xkb.lock(self._xkb.state(self._numbers[name]))
+        _MoveDevice(
+            display=self._connection.display,
+            opcode=self._connection.display.get_extension_major("XInputExtension"),
+            changes=1,
+            change=ATTACH if attach else DETACH,
+            words=2,
+            device=self._numbers[name],
+            master=master if attach else 0,
+        )
+        self._connection.flush()
+
+    def admit(
+        self, hear: MessageHandler, node: NodeId, since: Millis, send: Callable[[bytes], Any], *, watches: bool
+    ) -> Guest:
+        """Create the Guest for an RDP client. Raises GuestRefusedError."""
+        if watches:
+            raise GuestRefusedError("view-only guests must use a browser: run the command again without --rdp")
+        if self.taken.locked() and self._guest != node:
+            raise GuestRefusedError(
+                "another guest is using the only RDP connection: run the command again without --rdp"
+            )
+        self._guest = node
+        return RdpGuest(self, hear, node, since, send)
+
+
+class RdpGuest(Guest):
+    """A guest whose client talks to xrdp. The desktop itself sends it only control messages."""
+
+    def __init__(
+        self, server: RdpServer, hear: MessageHandler, node: NodeId, since: Millis, send: Callable[[bytes], Any]
+    ) -> None:
+        alone = trio.Lock()
+
+        async def one_at_a_time(data: bytes) -> None:
+            async with alone:
+                await send(data)
+
+        super().__init__(node, since, one_at_a_time, watches=False)
+        self.gets_frames = False
+        self._server = server
+        self._hear = hear
+        self._rights = list[Right]()
+        self._copied, self._to_copy = trio.open_memory_channel[str](1)
+        self._begun = trio.Event()
+        """Set while this guest holds the RDP devices."""
+        self._xrdp: trio.SocketStream
+
+    @property
+    def connection_summary(self) -> str:
+        """A short description of the connection."""
+        return "RDP (no view receipts)"
+
+    def offer(self, epoch: bytes, number: int, frame: bytes, *, is_key: bool) -> None:
+        """Ignore the frame: xrdp sends the video."""
+
+    def enqueue_sound(self, sound: bytes) -> None:
+        """Ignore the sound, which RDP clients cannot play in this format."""
+
+    def enqueue(self, kind: SharingMessageKind, facts: Any) -> None:
+        """Queue a message. A change of rights takes effect immediately."""
+        if kind is SharingMessageKind.COPIED:
+            with suppress(trio.WouldBlock):
+                self._copied.send_nowait(facts)
+            return
+        if kind in {SharingMessageKind.RIGHTS, SharingMessageKind.NO}:
+            self._rights = facts["allowed"] if kind is SharingMessageKind.RIGHTS else []
+            if self._begun.is_set():
+                self._server.allow(self._rights)
+        super().enqueue(kind, facts)
+
+    async def handle_rdp_data(self, data: bytes) -> None:
+        """Forward the client's data to xrdp."""
+        await self._begun.wait()
+        await self._xrdp.send_all(data)
+
+    async def serve(self) -> None:
+        """Forward xrdp's data to the client until the guest is disconnected."""
+        async with self._server.taken, await trio.open_unix_socket(str(self._server.door)) as self._xrdp:
+            self._begun.set()
+            self._server.allow(self._rights)
+            try:
+                async with bare_nursery() as nursery:
+                    nursery.start_soon(self._pass_on)
+                    nursery.start_soon(self._take_copies)
+                    nursery.start_soon(
+                        self._server.clipboard.watch, lambda: Right.PASTE in self._rights, partial(self._paste, nursery)
+                    )
+                    await super().serve()
+                    nursery.cancel_scope.cancel()
+            finally:
+                self._begun = trio.Event()
+                self._server.allow(())
+                with trio.CancelScope(shield=True):
+                    await self._server.clipboard.put("")  # the next guest must not see this one's clipboard
+
+    async def _take_copies(self) -> None:
+        async for text in self._to_copy:
+            await self._server.clipboard.put(text)
+
+    def _paste(self, nursery: trio.Nursery, text: str) -> None:
+        nursery.start_soon(self._hear, self, SharingMessage(SharingMessageKind.PASTE, text.encode()))
+
+    async def _pass_on(self) -> None:
+        while data := await self._xrdp.receive_some(READ_BYTES):
+            await self._send(SharingMessage(SharingMessageKind.RDP, bytes(data)).pack())
+        raise trio.BrokenResourceError("xrdp has closed the connection")
+
+
+@asynccontextmanager
+async def rdp_server() -> AsyncIterator[RdpServer]:
+    """Run an empty display with an RDP server until the context exits. Raises UnavailableError or NoDisplayError."""
+    if missing := [name for name in REQUIRED_FILES if not os.path.exists(name)]:
+        raise UnavailableError(
+            f"{missing[0]} is missing: apt-get install {PACKAGES}, then systemctl disable --now xrdp xrdp-sesman, "
+            "because Debian's packages start a server that is open to the network"
+        )
+    with tempfile.TemporaryDirectory(prefix="lucid-rdp-") as name:
+        place = Path(name)
+        # fmt: off
+        certify = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes",
+                   "-subj", "/CN=Lucid", "-days", "365", "-keyout", f"{place}/key", "-out", f"{place}/certificate"]
+        # fmt: on
+        xorg = [XORG, "-config", "xrdp/xorg.conf", "-logfile", f"{place}/xorg"]
+        async with (
+            child(certify) as certifying,
+            x_server(xorg, PACKAGES, f"XRDP_SOCKET_PATH={place}") as display,
+            virtual_display(64, 64) as lock,
+        ):
+            await certifying.wait()
+            (place / "config").write_text(CONFIG.format(place=place, number=display[1:], lock=lock[1:]))
+            (place / "channels").write_text(CHANNELS)
+            (place / "layouts").write_text(_layouts())
+            server = await trio.to_thread.run_sync(RdpServer, display, lock, place)
+            # fmt: off
+            wall = ["bwrap", "--die-with-parent", "--unshare-pid", "--dev-bind", "/", "/", "--proc", "/proc",
+                    "--tmpfs", "/run", "--dir", "/run/xrdp/sockdir",
+                    "--ro-bind", f"{place}/channels", "/etc/xrdp/sesman.ini",
+                    "--ro-bind", f"{place}/layouts", LAYOUTS, "--"]
+            # fmt: on
+            begin = f"DISPLAY={lock} HOME={place} {XRDP}-chansrv & exec {XRDP} -n -c {place}/config"
+            async with child([*wall, "sh", "-c", begin]):
+                with trio.move_on_after(START_S):
+                    while not server.door.exists():  # noqa: ASYNC110 - xrdp does not signal readiness
+                        await trio.sleep(0.05)
+                if not server.door.exists():
+                    raise UnavailableError(f"xrdp did not start: {_startup_error(place / 'log')}")
+                yield server
+                server.close()
+
+
+def _layouts() -> str:
+    """Return xrdp's keyboard layouts with a Latin one added to Russian, so that programs recognise Ctrl+C."""
+    return Path(LAYOUTS).read_text(errors="replace").replace("=ru\n", "=ru,us\n")
+
+
+def _startup_error(log: Path) -> str:
+    """Return the reason why xrdp did not start."""
+    if not log.exists():
+        return FORBIDDEN
+    return log.read_text(errors="replace").strip().rpartition("\n")[2]

@@ -1,0 +1,25 @@
+"""Takeover of a display: the newest session that shares it continues, and older ones are ended and sealed normally."""
+
+from contextlib import suppress
+from pathlib import Path
+
+from consensus.ids import SessionId
+from node.home.data_directory import Home
+from node.sessions.recording.journal_lock import is_recording
+from node.sessions.recording.pause_control import END, read_word
+from node.sharing.protocol import GUESTS
+
+
+def take_over_display(home: Home, folder: Path, display: str, *, alone: bool = False) -> list[SessionId]:
+    """End this node's other sessions that share `display`, or with `alone` any display. Return their IDs."""
+    display = display.removesuffix(".0")
+    ended = list[SessionId]()
+    (folder / "display").write_text(display)
+    for other in home.journals.directories():
+        if other == folder or not (other / GUESTS).exists() or not is_recording(other):
+            continue
+        if alone or read_word(other / "display") == display:
+            with suppress(OSError):  # it has just ended
+                (other / "wanted").write_text(END)
+                ended.append(SessionId(bytes.fromhex(other.name)))
+    return ended

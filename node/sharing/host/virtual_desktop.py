@@ -1,0 +1,161 @@
+"""A fresh desktop for guests: a window manager and a terminal on an empty display, in a sandbox.
+
+    X server ←── bubblewrap: separate PID namespace ── D-Bus ── window manager ── everything that guests start
+
+The kernel ends everything in the sandbox together with this process, even if it is killed. Lucid's processes, the
+node's data directory and the services of the owner's own session are invisible from inside. Programs run as the owner
+and can access the owner's files.
+"""
+
+import os
+import shutil
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
+from pathlib import Path
+from typing import Final
+
+import trio
+from Xlib import X
+from Xlib.protocol.event import ClientMessage
+
+from node.exits import UnavailableError
+from node.net.nursery import bare_nursery
+from pipeline.child import child
+from pipeline.sources.activity.audit_trace import DesktopTrace
+from pipeline.sources.x11.display import NoDisplayError, open_display
+from pipeline.sources.x11.viewport import XErrorTranslator
+
+MANAGERS: Final = ("openbox", "x-window-manager")
+_XTERM_PASTE: Final = "XTerm*VT100.translations: #override Ctrl Shift <Key>V: insert-selection(CLIPBOARD)"
+TERMINALS: Final = (
+    # By default xterm uses the primary selection, which guests can neither fill nor read.
+    f"xterm -fa Monospace -fs 11 -xrm 'XTerm*selectToClipboard: true' -xrm '{_XTERM_PASTE}'",
+    "x-terminal-emulator",
+)
+BACKGROUND: Final = 0x2F4F6F
+"""The colour of the empty desktop. A black one would be taken for a screen that is switched off."""
+OF_OTHER_SESSIONS: Final = ("WAYLAND_DISPLAY", "SESSION_MANAGER", "DBUS_SESSION_BUS_ADDRESS", "DESKTOP_STARTUP_ID")
+RUNTIME: Final = "/run/user"
+FORBIDDEN: Final = (
+    "this system does not let bubblewrap create namespaces (on Ubuntu, "
+    "`sysctl kernel.apparmor_restrict_unprivileged_userns=0` allows it)"
+)
+NOT_TRACED: Final = (
+    "The desktop's programs cannot be traced, so the audit trail misses short-lived programs and all opened files. "
+    "Tracing needs a system that allows ptrace, and these packages: apt-get install strace bubblewrap"
+)
+POLL_S: Final = 0.25
+_ADD_STATE: Final = 1
+_DESKTOP: Final = """
+while kill -0 "$PPID" 2>/dev/null; do
+    case $1 in
+        openbox) openbox --startup "$2" ;;
+        *) (sleep 2; eval "$2") & "$1" ;;
+    esac
+    sleep 1
+done"""
+"""The session's script. Windows created while a window manager is starting are never shown; openbox runs its startup
+command once it is ready. Choosing "Exit" in its menu restarts it, because only the owner may end the session.
+It stops once its parent is gone, because without a sandbox nothing else would end it.
+"""
+
+
+@asynccontextmanager
+async def fresh_desktop(
+    display: str, home: Path, warn: Callable[[str], None], *, maximised: bool = False, trace: DesktopTrace | None = None
+) -> AsyncIterator[DesktopTrace | None]:
+    """Run a window manager and a terminal on an empty display until the context exits.
+
+    A `maximised` terminal follows the size of the display. Yields `trace` if the desktop can be traced. Raises
+    UnavailableError or NoDisplayError.
+    """
+    manager, terminal = (
+        next((command for command in some if shutil.which(command.split()[0])), None) for some in (MANAGERS, TERMINALS)
+    )
+    if manager is None or terminal is None:
+        raise UnavailableError("a fresh desktop needs a window manager and a terminal: apt-get install openbox xterm")
+    wall = _sandbox_command(home)
+    if not await _can_sandbox(wall):
+        warn(
+            "Programs that guests start on this desktop may outlive it and can access this node's files: "
+            + (FORBIDDEN if shutil.which("bwrap") else "apt-get install bubblewrap")
+        )
+        wall = []
+    if trace is not None and not (wall and await _can_sandbox([*trace.command(), *wall])):
+        warn(NOT_TRACED)
+        trace = None
+    bus = ["dbus-run-session", "--"] if shutil.which("dbus-run-session") else []
+    clean = [part for name in OF_OTHER_SESSIONS for part in ("-u", name)]
+    begin = ["env", "-C", os.path.expanduser("~"), *clean, f"DISPLAY={display}"]
+    await trio.to_thread.run_sync(_paint, display)
+    session = [*wall, *bus, "sh", "-c", _DESKTOP, "sh", manager, terminal]
+    running = child([*begin, *session]) if trace is None else _traced([*begin, *trace.command(), *session], trace)
+    async with running, bare_nursery() as nursery:
+        if maximised:
+            nursery.start_soon(_maximise_terminal, display)
+        yield trace
+        nursery.cancel_scope.cancel()
+
+
+@asynccontextmanager
+async def _traced(command: Sequence[str], trace: DesktopTrace) -> AsyncIterator[None]:
+    """Run a command whose standard error is a trace, and read that until the context exits."""
+    reading, writing = os.pipe()
+    async with AsyncExitStack() as stack:
+        pipe = await stack.enter_async_context(trio.lowlevel.FdStream(reading))
+        try:
+            await stack.enter_async_context(child(command, stderr=writing))
+        finally:
+            os.close(writing)
+        async with bare_nursery() as nursery:
+            nursery.start_soon(trace.read, pipe)
+            yield
+            nursery.cancel_scope.cancel()
+
+
+async def _maximise_terminal(display: str) -> None:
+    """Maximise the terminal once it appears. xterm's own option only makes its window large."""
+    with suppress(NoDisplayError):  # the recorder reports the loss of the display
+        while not await trio.to_thread.run_sync(_maximise_first_window, display):  # noqa: ASYNC110 - it polls X
+            await trio.sleep(POLL_S)
+
+
+def _maximise_first_window(display: str) -> bool:
+    """Ask the window manager to maximise its first window, and return whether there is one. Source: EWMH."""
+    with closing(open_display(display)) as connection, XErrorTranslator(display):
+        root, atom = connection.screen().root, connection.intern_atom
+        windows = root.get_full_property(atom("_NET_CLIENT_LIST"), X.AnyPropertyType)
+        if windows is None or not windows.value:
+            return False
+        states = [atom("_NET_WM_STATE_MAXIMIZED_HORZ"), atom("_NET_WM_STATE_MAXIMIZED_VERT")]
+        request = ClientMessage(
+            window=windows.value[0], client_type=atom("_NET_WM_STATE"), data=(32, [_ADD_STATE, *states, 0, 0])
+        )
+        root.send_event(request, event_mask=X.SubstructureRedirectMask | X.SubstructureNotifyMask)
+        connection.sync()
+        return True
+
+
+def _paint(display: str) -> None:
+    connection = open_display(display)
+    root = connection.screen().root
+    root.change_attributes(background_pixel=BACKGROUND)
+    root.clear_area()
+    connection.sync()
+    connection.close()
+
+
+def _sandbox_command(home: Path) -> list[str]:
+    """Return the command prefix that runs a command in the sandbox."""
+    wall = ["bwrap", "--die-with-parent", "--unshare-pid", "--dev-bind", "/", "/", "--proc", "/proc"]
+    if os.path.isdir(RUNTIME):
+        wall += ["--tmpfs", RUNTIME, "--perms", "0700", "--dir", f"{RUNTIME}/{os.getuid()}"]
+    return [*wall, "--tmpfs", str(home.resolve()), "--"]
+
+
+async def _can_sandbox(wall: Sequence[str]) -> bool:
+    """Return whether the sandbox can be created on this system."""
+    if shutil.which(wall[0]) is None:
+        return False
+    async with child([*wall, "true"]) as trying:
+        return await trying.wait() == 0

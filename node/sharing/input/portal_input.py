@@ -1,0 +1,275 @@
+"""Input injection through the RemoteDesktop portal, as GNOME and KDE Plasma require on Wayland.
+
+The portal goes on accepting input when its video has stopped, so every event is checked against the live picture. An
+event that the portal refuses costs only that event. Source: org.freedesktop.portal.RemoteDesktop.
+
+Wayland tells only the program that has the focus which layout is active, so the desktop is asked instead. Source: GNOME
+Shell's keyboardManager.js and status/keyboard.js; KWin's org.kde.KeyboardLayouts.
+"""
+
+import time
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from typing import Any, Final, NamedTuple, TypeVar
+
+import trio
+
+from node.sharing.input.input_queue import InputCounter, InputInjector, ignore_input
+from node.sharing.input.layouts import MODIFIERS, Layouts, Stroke
+from node.sharing.input.wayland_input import BUTTONS, WHEEL
+from node.sharing.input.wayland_keymap import KeymapWatcher
+from pipeline.sources.portal.bus import Bus, PortalError
+from pipeline.sources.portal.dialog import PATH, PREFIX, SERVICE
+from pipeline.sources.portal.layout import PortalStream
+from pipeline.sources.portal.session import PortalSession
+from pipeline.sources.rectangles import Rect
+from pipeline.sources.x11.display import NoDisplayError
+from pipeline.sources.x11.monitors import Monitor
+
+T = TypeVar("T")
+
+REST_S: Final = 0.5
+"""After this long without a guest's movement, the owner may have moved the pointer."""
+
+NOT_IN_LAYOUT: Final = "the owner's keyboard layout has no key for them, so paste such text instead"
+NO_LAYOUT: Final = "the owner's keyboard layout cannot be read"
+UNKNOWN_LAYOUT: Final = "the owner's desktop does not reveal which layout is active, so paste such text instead"
+REFUSED: Final = "the owner's desktop refused them"
+SETTINGS: Final = "org.gnome.desktop.input-sources"
+IBUS: Final = "org.freedesktop.IBus"
+LAYOUTS_PER_KEYMAP: Final = 3
+"""GNOME loads this many of the owner's layouts at a time, followed by that of the locale."""
+
+
+async def active_layout(bus: Bus, *, is_gnome: bool) -> int | None:
+    """Return the number of the active layout, starting at 0, or None if the desktop does not reveal it."""
+    try:
+        if not is_gnome:
+            return int((await bus.call("org.kde.keyboard", "/Layouts", "org.kde.KeyboardLayouts.getLayout"))[0])
+        (schemas,) = await bus.call(SERVICE, PATH, f"{PREFIX}Settings.ReadAll", "as", [SETTINGS])
+        has_ibus = await bus.is_running(IBUS)
+    except PortalError:
+        return None
+    settings = {name: value for name, (_, value) in schemas.get(SETTINGS, {}).items()}
+    return layout_in_settings(settings, has_ibus=has_ibus)
+
+
+def layout_in_settings(settings: Mapping[str, Any], *, has_ibus: bool) -> int | None:
+    """Return the active layout according to GNOME's settings, which list the input sources by their last use."""
+    if "sources" not in settings:
+        return None
+    sources = list(dict.fromkeys(settings["sources"]))
+    if len(sources) <= 1:
+        return 0
+    if settings.get("per-window") or not has_ibus:  # the shell does not store every switch then
+        return None
+    number = next((sources.index(source) for source in settings.get("mru-sources", ()) if source in sources), 0)
+    if number and any(kind != "xkb" for kind, _ in sources[: number + 1]):  # an input method may share a layout
+        return None
+    return number % LAYOUTS_PER_KEYMAP
+
+
+class _StreamPixel(NamedTuple):
+    """A pixel of a stream."""
+
+    stream: PortalStream
+    x: int
+    y: int
+
+
+class PortalInputInjector(InputInjector):
+    """Injects input into the monitors of a portal session. Create it in trio, and call it from other threads."""
+
+    needs_video = True
+
+    def __init__(
+        self, portal: PortalSession, keymap: KeymapWatcher, *, is_gnome: bool, count: InputCounter = ignore_input
+    ) -> None:
+        super().__init__(count)
+        self._portal = portal
+        self._keymap = keymap
+        self._is_gnome = is_gnome
+        self._trio = trio.lowlevel.current_trio_token()
+        self._layouts: Layouts | None = None
+        self._active: int | None = None
+        """The keymap and the number of its active layout. Both are read again for each batch of keys."""
+        self._key_problem = ""
+        self._aim: tuple[int, int] | None = None
+        """The pixel of the picture at which the guest pointed last."""
+        self._reached: _StreamPixel | None = None
+        self._moved_at = 0.0
+        self._modifiers = dict[int, ExitStack]()
+        """Releases the modifiers of each button that is down."""
+
+    def monitors(self) -> list[Monitor]:
+        """List the shared monitors with their places in the picture, or none if there is only one."""
+        places = self._places()
+        return [
+            Monitor(stream.name or str(number), place.left, place.top, *place.size, number == 1)
+            for number, (stream, place) in enumerate(places if len(places) > 1 else (), 1)
+        ]
+
+    def close(self) -> None:
+        """Drop pending input, and release the buttons."""
+        self.discard()
+
+    def _is_visible(self) -> bool:
+        return self._portal.is_live
+
+    def _sync(self) -> None:
+        self._layouts = self._active = None
+
+    # ------------------------------------------------------------------ keyboard
+
+    def _stroke(self, keysym: int, modifiers: str) -> bool:
+        strokes, self._key_problem = self._find(keysym, modifiers)
+        if not strokes:
+            return False
+        if not all(map(self._press, strokes)):
+            self._key_problem = REFUSED
+            return False
+        if modifiers:  # a shortcut can switch the layout
+            self._sync()
+        return True
+
+    def _borrow(self, keysym: int, modifiers: str, coming: Iterable[int]) -> bool:  # noqa: ARG002
+        # Pasting is no substitute: its shortcut depends on the focused program, which the portal does not reveal.
+        self._skip_key(self._key_problem)
+        return True
+
+    def _find(self, keysym: int, modifiers: str) -> tuple[tuple[Stroke, ...], str]:
+        """Return the strokes for a keysym, and the reason to report if there are none."""
+        if (layouts := self._layouts or self._read_layouts()) is None:
+            return (), NO_LAYOUT
+        choices = layouts.strokes(keysym, modifiers)
+        if len(set(choices)) == 1:
+            return choices[0], NOT_IN_LAYOUT
+        if self._active is None:
+            self._active = self._in_trio(partial(active_layout, self._portal.bus, is_gnome=self._is_gnome))
+        if self._active is None or self._active >= len(choices):
+            return (), UNKNOWN_LAYOUT
+        return choices[self._active], NOT_IN_LAYOUT
+
+    def _read_layouts(self) -> Layouts | None:
+        with suppress(NoDisplayError, OSError):
+            self._layouts = self._keymap.layouts()
+            if self._layouts is None:  # a desktop without a keyboard gets one, and a keymap, with our first key
+                self._press(Stroke(MODIFIERS["s"], False, ()))
+                self._layouts = self._keymap.layouts()
+        return self._layouts
+
+    def _press(self, stroke: Stroke) -> bool:
+        method = "NotifyKeyboardKeycode" if stroke.is_code else "NotifyKeyboardKeysym"
+        with self._holding(stroke.held) as is_held:
+            if not (is_held and self._notify(method, "iu", stroke.key, 1)):
+                return False
+            self._notify(method, "iu", stroke.key, 0, is_release=True)
+        return True
+
+    @contextmanager
+    def _holding(self, keysyms: Iterable[int]) -> Iterator[bool]:
+        """Hold modifier keys during the block, and yield whether all of them are down."""
+        wanted = list(keysyms)
+        down = [keysym for keysym in wanted if self._notify("NotifyKeyboardKeysym", "iu", keysym, 1)]
+        yield down == wanted
+        for keysym in reversed(down):
+            self._notify("NotifyKeyboardKeysym", "iu", keysym, 0, is_release=True)
+
+    # ------------------------------------------------------------------ pointer
+
+    def _point(self, x: int, y: int) -> None:
+        self._aim = x, y
+        is_resting = time.monotonic() - self._moved_at > REST_S and not self._pressed
+        self._go(x, y, None if is_resting else self._reached)
+
+    def _go(self, x: int, y: int, start: _StreamPixel | None) -> bool:
+        """Move the pointer to a pixel of the picture, and return whether it arrived. `start` is its known position."""
+        self._reached = None
+        if places := self._places():
+            target = _nearest(places, x, y)
+            if self._reach(target, start):
+                self._reached, self._moved_at = target, time.monotonic()
+        return self._reached is not None
+
+    def _reach(self, target: _StreamPixel, start: _StreamPixel | None) -> bool:
+        stream, x, y = target
+        assert stream.place is not None
+        pixels = stream.place.size
+        width, height = stream.size or pixels
+        per_x, per_y = width / pixels[0], height / pixels[1]
+        jump = partial(self._notify, "NotifyPointerMotionAbsolute", "udd", stream.node)
+        if not self._is_gnome:
+            return jump(x * per_x, y * per_y)
+        # Mutter takes the stream's pixels, but the portal refuses those beyond the logical size of a scaled monitor.
+        # The rest of the way is a relative motion, which is in logical units.
+        near = _StreamPixel(stream, min(x, width - 1), min(y, height - 1))
+        if near == target or start is None or start.stream != stream:
+            if not jump(float(near.x), float(near.y)):
+                return False
+            start = near
+        return start == target or self._notify(
+            "NotifyPointerMotion", "dd", (x - start.x) * per_x, (y - start.y) * per_y
+        )
+
+    def _is_on_target(self) -> bool:
+        """Put the pointer where the guest aims, even after a refused movement or one by the owner."""
+        return self._aim is None or bool(self._pressed) or self._go(*self._aim, None)
+
+    def _roll(self, down: int, right: int) -> None:
+        for axis, steps in enumerate((down, right)):
+            if steps:
+                self._notify("NotifyPointerAxisDiscrete", "ui", axis, steps)
+
+    def _button(self, number: int, modifiers: str, *, down: bool) -> None:
+        if not down:
+            if number in BUTTONS:
+                self._notify("NotifyPointerButton", "iu", BUTTONS[number], 0, is_release=True)
+            self._modifiers.pop(number, ExitStack()).close()
+        elif number not in self._modifiers and self._is_on_target():
+            # They stay down with the button, because programs also look at the modifiers of the release.
+            held = self._modifiers[number] = ExitStack()
+            keysyms = [keysym for letter, keysym in MODIFIERS.items() if letter in modifiers]
+            if not held.enter_context(self._holding(keysyms)):
+                return
+            if number in WHEEL:
+                self._roll(*WHEEL[number])
+            else:
+                self._notify("NotifyPointerButton", "iu", BUTTONS[number], 1)
+
+    def _places(self) -> list[tuple[PortalStream, Rect]]:
+        return [(stream, stream.place) for stream in self._portal.streams if stream.place is not None]
+
+    # ------------------------------------------------------------------ the portal
+
+    def _notify(self, method: str, signature: str, *args: Any, is_release: bool = False) -> bool:
+        """Send one event, and return whether the portal took it. Only a release is sent without a live picture."""
+
+        async def send() -> bool:
+            for _ in range(2):  # GNOME occasionally refuses a valid event
+                if not (is_release or self._portal.is_live):
+                    break
+                try:
+                    await self._portal.call("RemoteDesktop", method, f"a{{sv}}{signature}", {}, *args)
+                except PortalError as problem:
+                    if not problem.name:  # there was no answer, so it may have been played
+                        break
+                else:
+                    return True
+            return False
+
+        return self._in_trio(send)
+
+    def _in_trio(self, act: Callable[[], Awaitable[T]]) -> T:
+        return trio.from_thread.run(act, trio_token=self._trio)
+
+
+def _nearest(places: list[tuple[PortalStream, Rect]], x: int, y: int) -> _StreamPixel:
+    """Return the stream's pixel that is nearest to a pixel of the picture, which may lie between the monitors."""
+    found = list[tuple[int, _StreamPixel]]()
+    for stream, place in places:
+        inside_x = max(place.left, min(x, place.right - 1))
+        inside_y = max(place.top, min(y, place.bottom - 1))
+        position = _StreamPixel(stream, inside_x - place.left, inside_y - place.top)
+        found.append((abs(x - inside_x) + abs(y - inside_y), position))
+    return min(found, key=lambda entry: entry[0])[1]

@@ -1,0 +1,214 @@
+"""Type on an X display through XTEST, whatever state its keyboard is in.
+
+The layout and the state are read before every stroke. Locks, the active group and modifiers that the owner holds are
+set aside for the stroke and restored after it, all in one write, so that nothing stays changed if this process ends.
+"""
+
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from itertools import chain
+from typing import Any, Final, NamedTuple
+
+from Xlib import XK, X
+from Xlib.ext import xtest
+
+from node.sharing.input.key_readers import KeyReaders
+from node.sharing.input.keysyms import FUNCTION_KEYS, VOID, is_letter
+from node.sharing.input.spare_keys import LEARN_S, Slot, SpareKeys
+from node.sharing.input.xkb import Keymap, LockState, Xkb
+
+LEVEL_3 = 0xFE03
+LEVEL_5 = 0xFE11
+"""ISO_Level3_Shift (AltGr) and ISO_Level5_Shift."""
+NO_KEY: Final = 8
+_LOCKS: Final = frozenset({XK.XK_Caps_Lock, XK.XK_Shift_Lock, XK.XK_Num_Lock})
+_MODIFIERS: Final = (
+    *(XK.XK_Control_L, XK.XK_Control_R, XK.XK_Alt_L, XK.XK_Alt_R, XK.XK_Super_L, XK.XK_Super_R),
+    *(LEVEL_3, LEVEL_5, XK.XK_Shift_L, XK.XK_Shift_R),
+)
+"""In the order in which they are pressed."""
+
+
+class _KeyPlace(NamedTuple):
+    code: int
+    group: int
+    modifiers: int
+
+
+class XKeyboard:
+    """The guest's keyboard on one X display."""
+
+    def __init__(self, connection: Any, readers: KeyReaders) -> None:
+        """Initialise XKB on the connection. Raises NoDisplayError."""
+        self._display = connection
+        self._xkb = Xkb(connection)
+        self._readers = readers
+        self.spare = SpareKeys(readers.caught_up)
+        self._written = dict[int, tuple[int, int]]()
+        """The two levels of each spare key that has been given a meaning."""
+        self._keymap: Keymap | None = None
+        """The layout to which the spare keys were last matched."""
+        self._restored = list[int]()
+        """The owner's modifiers that XTEST pressed again, and still counts as down."""
+
+    def stroke(self, keysym: int, modifiers: str) -> bool:
+        """Press and release a key, or return False if the layout has none for the keysym."""
+        keymap, state, held = self._read()
+        if (place := _find(keymap, state, keysym, modifiers)) is None:
+            return False
+        self._readers.key_sent()
+        if place.code in self._written:
+            self._readers.note()
+            for level in (0, 1):
+                if keysym == self.spare.meanings[Slot(place.code, level)]:
+                    self.spare.use(Slot(place.code, level))
+        during = LockState(state.locked & keymap.bit(XK.XK_Num_Lock), place.group)
+        with self._only(place.modifiers, keymap, state, during, held):
+            self._keys(X.KeyPress, [place.code])
+            self._keys(X.KeyRelease, [place.code])
+        return True
+
+    @contextmanager
+    def holding(self, modifiers: str, *, with_keys: bool = True) -> Iterator[None]:
+        """Apply exactly these modifiers to the block's pointer events, by pressing their keys or by locking them."""
+        keymap, state, held = self._read()
+        bits = _bits(keymap, modifiers)
+        pressed, locked = (bits, 0) if with_keys else (0, bits)
+        with self._only(pressed, keymap, state, LockState(state.locked | locked, state.group), held):
+            yield
+
+    def close(self) -> None:
+        """Remove the characters that were temporarily mapped to unused keys."""
+        self._read()
+        for code in self._written:
+            self._display.change_keyboard_mapping(code, [[X.NoSymbol]])
+        self._keys(X.KeyRelease, self._restored)
+
+    def _read(self) -> tuple[Keymap, LockState, list[int]]:
+        """Return the layout, the locks and the modifier keys that are down."""
+        # Each keyboard has its own layout, and programs see that of the one used last. This makes it XTEST's.
+        self._keys(X.KeyRelease, [NO_KEY])
+        keymap = self._xkb.keymap()
+        down = self._display.query_keymap()
+        held = list[int]()
+        for code in (8 * at + bit for at, byte in enumerate(down) if byte for bit in range(8) if byte >> bit & 1):
+            if (keysym := keymap.keysym(code, 0, 0)) in _LOCKS:  # pressing it again would toggle the lock
+                self._keys(X.KeyRelease, [code])
+            elif keysym in {*_MODIFIERS, XK.XK_Mode_switch} or code in keymap.modifiers:
+                held.append(code)
+        self._keys(X.KeyRelease, [code for code in self._restored if code not in held])
+        self._restored = [code for code in self._restored if code in held]
+        if keymap is not self._keymap:
+            self._update_spare(keymap)
+        return keymap, self._xkb.state(), held
+
+    def _update_spare(self, keymap: Keymap) -> None:
+        """After a layout change, forget the temporary key mappings that it removed, and note newly unused keys."""
+        self._keymap = keymap
+        self._written = {
+            code: levels
+            for code, levels in self._written.items()
+            if levels == (keymap.keysym(code, 0, 0), keymap.keysym(code, 0, X.ShiftMask))
+        }
+        kept = {slot: keysym for slot, keysym in self.spare.meanings.items() if slot.code in self._written}
+        self.spare.meanings = {Slot(code, level): 0 for level in (0, 1) for code in keymap.unused} | kept
+
+    def borrow(self, keysym: int, modifiers: str, coming: Iterable[int]) -> bool:
+        """Map a keysym, and as many queued ones as fit, to unused keys. Return False to retry later."""
+        keymap, state, _ = self._read()
+        if not self._readers.allow_keymap_change():
+            return False
+        # A keysym on a spare key counts as missing, because an earlier one may be about to take its place.
+        borrowed = set(self.spare.meanings.values())
+        missing = (later for later in coming if later in borrowed or _find(keymap, state, later, "") is None)
+        level = int("s" in modifiers) if modifiers or keysym in FUNCTION_KEYS else None
+        if not (changed := self.spare.assign(chain([keysym], missing), level=level)):
+            return False
+        with self._uninterrupted():
+            for code in {slot.code for slot in changed}:
+                # The server would fill an empty level with the other case of a letter.
+                plain, shifted = (self.spare.meanings[Slot(code, level)] or VOID for level in (0, 1))
+                self._written[code] = plain, shifted
+                self._display.change_keyboard_mapping(code, [self._written[code]])
+        self._keymap = None
+        self._display.sync()
+        time.sleep(LEARN_S)
+        return True
+
+    @contextmanager
+    def _only(
+        self, modifiers: int, keymap: Keymap, before: LockState, during: LockState, held: list[int]
+    ) -> Iterator[None]:
+        """Set exactly the given layout group and modifiers while the context is active."""
+        codes = list[int]()
+        pressed = 0
+        for keysym in _MODIFIERS:
+            for code in keymap.codes(keysym):
+                bit = keymap.modifiers.get(code, 0) or keymap.bit(keysym)
+                # With options such as grp:alt_shift_toggle, the second modifier would switch the layout instead.
+                if bit & modifiers & ~pressed and keymap.keysym(code, during.group, during.locked | pressed) == keysym:
+                    codes.append(code)
+                    pressed |= bit
+        keyless = modifiers & ~pressed
+        is_changed = during != before or bool(held)
+        with self._uninterrupted():
+            self._keys(X.KeyRelease, held)
+            if is_changed:
+                self._xkb.lock(during)
+            self._keys(X.KeyPress, codes)
+            if keyless:
+                self._xkb.lock(during._replace(locked=during.locked | keyless))
+            yield
+            if keyless:
+                self._xkb.lock(during)
+            self._keys(X.KeyRelease, reversed(codes))
+            self._keys(X.KeyPress, held)
+            if is_changed:
+                self._xkb.lock(before)
+        self._restored = held
+
+    @contextmanager
+    def _uninterrupted(self) -> Iterator[None]:
+        """Keep other programs from seeing or changing an intermediate state. The block must not wait for a reply."""
+        self._display.grab_server()
+        try:
+            yield
+        finally:
+            self._display.ungrab_server()
+            self._display.flush()
+
+    def _keys(self, kind: int, codes: Iterable[int]) -> None:
+        for code in codes:
+            xtest.fake_input(self._display, kind, code)
+
+
+def _bits(keymap: Keymap, modifiers: str) -> int:
+    alt = keymap.bit(XK.XK_Alt_L) or X.Mod1Mask
+    meta = keymap.bit(XK.XK_Super_L) or X.Mod4Mask
+    bits = {"c": X.ControlMask, "s": X.ShiftMask, "a": alt, "m": meta}
+    return sum({bits[letter] for letter in modifiers if letter in bits})
+
+
+def _find(keymap: Keymap, state: LockState, keysym: int, modifiers: str) -> _KeyPlace | None:
+    """Find the key, group and modifiers that produce a keysym, preferring the active group."""
+    wanted = _bits(keymap, modifiers)
+    num_lock = state.locked & keymap.bit(XK.XK_Num_Lock)
+    shift = wanted & X.ShiftMask
+    others = wanted & ~X.ShiftMask
+    # Each choice is the modifiers that select the level, and the modifiers that are held.
+    if keysym in FUNCTION_KEYS:  # Shift+Tab is the Tab key, although it produces another keysym
+        choices = [(0, wanted), (shift, wanted)]
+    elif (
+        others
+    ):  # an added Shift or AltGr would make another shortcut, but a symbol may need Shift on the guest's layout only
+        choices = [(shift, wanted)] if is_letter(keysym) else [(shift, wanted), (0, others)]
+    else:
+        levels = (0, keymap.bit(LEVEL_3), keymap.bit(LEVEL_5))
+        choices = [(bits, bits) for level in levels for bits in (level | shift, level | shift ^ X.ShiftMask)]
+    for group in dict.fromkeys((state.group, *range(keymap.groups))):
+        for code in keymap.codes(keysym):
+            for selecting, held in choices:
+                if keymap.keysym(code, group, selecting | num_lock) == keysym:
+                    return _KeyPlace(code, group, held)
+    return None

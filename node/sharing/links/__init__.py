@@ -1,0 +1,1 @@
+"""Sharing by link: the link, its onion service, and the gateway behind it."""

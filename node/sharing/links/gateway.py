@@ -1,0 +1,231 @@
+"""The gateway behind a link's onion service. It authenticates guests and hands them to the shared desktop.
+
+    GET /                    the viewer
+    GET /desk                a WebSocket: the link's handshake, then the sharing protocol
+    PUT, GET /files/TOKEN/…  a browser's file transfers, which GuestFiles carries out as it does for `connect`
+
+Admission, rights and policies are the desktop's business, so they are the same for every guest.
+
+Anyone who knows the onion address can connect, and Tor hides where a connection comes from. When there are too many
+strangers, the oldest is closed. A guest needs only seconds to authenticate, so idle connections cannot keep one out.
+"""
+
+import json
+from collections import defaultdict
+from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager, suppress
+from functools import partial
+from math import inf
+from typing import Final
+
+import trio
+from trio_websocket import ConnectionClosed, HandshakeError, wrap_server_stream
+
+from consensus.ids import NodeId
+from consensus.signing import KeyPair
+from node.log import EventLog
+from node.net.http import HttpConnection, HttpRequest, NoHttp, PrefixedStream
+from node.net.nursery import bare_nursery
+from node.net.serving import ConnectionServer
+from node.sharing.connections.entrance import Entrance, serve_guest
+from node.sharing.connections.guests import GuestRefusedError, LinkGuest
+from node.sharing.guest.guest_files import FILES, GuestFiles
+from node.sharing.links.link_handshake import OwnerHandshake
+from node.sharing.links.websocket_stream import WebSocketStream
+from node.sharing.protocol import GUEST_BYTES_MAX, GUESTS_MAX, BadMessageError, SharingMessageKind
+from node.sharing.viewer_file import send_viewer
+
+_CORS: Final = (
+    (b"access-control-allow-origin", b"*"),
+    (b"access-control-allow-methods", b"GET, PUT"),
+    (b"access-control-allow-headers", b"content-type"),
+)
+"""The standalone viewer has no origin. The token in the path authorises a request, not the origin or a cookie."""
+STRANGERS_MAX: Final = 64
+STRANGER_BYTES_MAX: Final = 32 << 10
+STRANGER_S: Final = 60.0
+"""How long a connection may stay unauthenticated. It includes the download of the viewer."""
+GUEST_CONNECTIONS_MAX: Final = 8
+
+
+class GatewayConnection(trio.abc.Stream):
+    """A connection that is limited in time and in the bytes received until it is authenticated."""
+
+    def __init__(self, stream: trio.abc.Stream) -> None:
+        self.scope = trio.CancelScope(deadline=trio.current_time() + STRANGER_S)
+        self.guest: NodeId | None = None
+        self.is_desktop = False
+        """Whether it carries the video and the input, which file transfers must not displace."""
+        self._stream = stream
+        self._left = STRANGER_BYTES_MAX
+
+    async def receive_some(self, max_bytes: int | None = None) -> bytes | bytearray:
+        """Receive data. Raises trio.BrokenResourceError if a stranger has sent too much."""
+        if self.guest is not None:
+            return await self._stream.receive_some(max_bytes)
+        if not self._left:
+            raise trio.BrokenResourceError("too much data before authentication")
+        data = await self._stream.receive_some(min(max_bytes or self._left, self._left))
+        self._left -= len(data)
+        return data
+
+    async def send_all(self, data: bytes | bytearray | memoryview) -> None:
+        """Send data."""
+        await self._stream.send_all(data)
+
+    async def wait_send_all_might_not_block(self) -> None:
+        """Wait until data can be sent."""
+        await self._stream.wait_send_all_might_not_block()
+
+    async def aclose(self) -> None:
+        """Close the connection."""
+        await self._stream.aclose()
+
+
+class GatewayConnections:
+    """The open connections, oldest first, by the guest's key. Strangers are listed under None."""
+
+    def __init__(self) -> None:
+        self._open = defaultdict[NodeId | None, list[GatewayConnection]](list)
+
+    @contextmanager
+    def track(self, stream: trio.abc.Stream) -> Iterator[GatewayConnection]:
+        """Count a new connection as a stranger's. The block is cancelled if it exceeds a limit."""
+        connection = GatewayConnection(stream)
+        self._add(connection, STRANGERS_MAX)
+        try:
+            with connection.scope:
+                yield connection
+        finally:
+            self._remove(connection)
+
+    def authenticate(self, connection: GatewayConnection, guest: NodeId) -> None:
+        """Lift a stranger's limits from a connection."""
+        self._remove(connection)
+        connection.guest = guest
+        connection.scope.deadline = inf
+        self._add(connection, GUEST_CONNECTIONS_MAX)
+
+    def _add(self, connection: GatewayConnection, most: int) -> None:
+        others = self._open[connection.guest]
+        others.append(connection)
+        if len(others) > most:
+            oldest = min(others[:-1], key=lambda other: other.is_desktop)
+            others.remove(oldest)
+            oldest.scope.cancel()
+
+    def _remove(self, connection: GatewayConnection) -> None:
+        if connection in self._open[connection.guest]:
+            self._open[connection.guest].remove(connection)
+
+
+class _CrossOriginConnection(HttpConnection):
+    async def begin(self, status: int, headers: Collection[tuple[bytes, bytes]]) -> None:
+        await super().begin(status, [*headers, *_CORS])
+
+
+class Gateway:
+    """Serves the connections that arrive through a session's links."""
+
+    def __init__(
+        self,
+        address: str,
+        entrance: Entrance,
+        identity: KeyPair,
+        announce: Callable[[LinkGuest], None],
+        on_declined: Callable[[NodeId], None] = lambda _guest: None,
+    ) -> None:
+        """Create the gateway for the host name `address`.
+
+        `announce` is called once for each guest, and `on_declined` when a browser leaves before its guest has agreed.
+        """
+        self._entrance = entrance
+        desktop = self._desktop = entrance.desktop
+        self._on_declined = on_declined
+        self._announce = announce
+        self._handshake = OwnerHandshake(address, desktop.opening, identity, desktop.redeem)
+        self._connections = GatewayConnections()
+        self._files = dict[str, tuple[NodeId, GuestFiles]]()
+        """The file transfers of each open WebSocket, by its token."""
+
+    async def run(
+        self,
+        listener: trio.abc.Listener[trio.SocketStream],
+        *,
+        task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
+    ) -> None:
+        """Serve until cancelled."""
+        most = 2 * (STRANGERS_MAX + GUESTS_MAX * GUEST_CONNECTIONS_MAX)  # so that GatewayConnections decides
+        await ConnectionServer(EventLog(), most).run(listener, self.serve, task_status=task_status)
+
+    async def serve(self, stream: trio.abc.Stream) -> None:
+        """Serve one connection until it ends, or exceeds a limit."""
+        with self._connections.track(stream) as connection, suppress(NoHttp, trio.BrokenResourceError):
+            http = _CrossOriginConnection(connection, 0)
+            request = await http.head()
+            while request is not None and await self._answer(connection, http, request):
+                request = await http.head()
+
+    async def _answer(self, connection: GatewayConnection, http: HttpConnection, request: HttpRequest) -> bool:
+        """Answer one request, and return whether the connection can be reused."""
+        path = request.target.decode("latin-1")
+        token, _, name = path.removeprefix(f"/{FILES}").partition("/")
+        if token in self._files and request.method != b"OPTIONS":
+            guest, files = self._files[token]
+            self._connections.authenticate(connection, guest)
+            with suppress(ValueError, RecursionError):  # a malformed query
+                return await files.serve(http, request, name)
+            return False
+        while await http.part():
+            pass
+        if request.method == b"OPTIONS":
+            return await http.answer(200, b"")
+        if request.method == b"GET" and path == "/desk":
+            await self._serve_websocket(connection, PrefixedStream(connection, http.read))
+            return False
+        if request.method == b"GET" and path.partition("?")[0] == "/":
+            return await send_viewer(http, request)
+        return await http.answer(404, b"there is no such page\n")
+
+    async def _serve_websocket(self, connection: GatewayConnection, stream: trio.abc.Stream) -> None:
+        with suppress(ConnectionClosed, HandshakeError, BadMessageError, UnicodeError):
+            async with bare_nursery() as nursery:
+                request = await wrap_server_stream(nursery, stream, max_message_size=GUEST_BYTES_MAX + 1)
+                async with WebSocketStream(await request.accept()) as socket:
+                    try:
+                        await self._admit(connection, socket)
+                    except GuestRefusedError as error:
+                        self._entrance.on_refused()
+                        await socket.send(SharingMessageKind.NO, json.dumps(str(error)).encode())
+                nursery.cancel_scope.cancel()
+
+    async def _admit(self, connection: GatewayConnection, socket: WebSocketStream) -> None:
+        challenge = self._handshake.challenge(await socket.expect(SharingMessageKind.KEY))
+        await socket.send(SharingMessageKind.KEY, challenge.message)
+        guest = self._handshake.finish(challenge, await socket.expect(SharingMessageKind.KEY))
+        connection.is_desktop = True
+        self._connections.authenticate(connection, guest.key)
+        if guest.key not in self._desktop.link_guests:
+            self._desktop.link_guests[guest.key] = guest
+            self._announce(guest)
+        files = GuestFiles(partial(self._open_stream, guest.key), partial(_report_transfer, socket))
+        self._files[challenge.token] = guest.key, files
+        try:
+            await serve_guest(self._entrance, guest.key, socket)
+        finally:
+            del self._files[challenge.token]
+        if guest.in_browser and all(participant.key != guest.key for participant in self._desktop.participants):
+            self._on_declined(guest.key)
+
+    @asynccontextmanager
+    async def _open_stream(self, guest: NodeId) -> AsyncIterator[trio.SocketStream]:
+        """Open another stream to the desktop on behalf of an authenticated guest."""
+        ours, theirs = map(trio.SocketStream, trio.socket.socketpair())
+        async with bare_nursery() as nursery, ours:
+            nursery.start_soon(serve_guest, self._entrance, guest, theirs)
+            yield ours
+
+
+async def _report_transfer(socket: WebSocketStream, kind: bytes, state: Mapping[str, object]) -> None:
+    with suppress(trio.BrokenResourceError):
+        await socket.send(kind[0], json.dumps(state).encode())

@@ -1,0 +1,56 @@
+"""Links: the address at which a guest opens a shared desktop with a browser or with `connect`, without a network.
+
+    http://ONION.onion/#FRAGMENT      FRAGMENT = base32 of secret 16 ‖ the first 16 bytes of the owner's key
+
+Browsers do not send the fragment, so a program that previews the link cannot use it up.
+"""
+
+import re
+from base64 import b32decode, b32encode
+from dataclasses import dataclass, field
+from typing import Final
+
+from node.exits import UsageError
+from node.sharing.connections.admission import SECRET_BYTES
+from node.tor.onion import BadOnionError, Onion, parse_onion
+from node.value_parsers import compact
+
+PORT: Final = 80
+FINGERPRINT_BYTES: Final = 16
+_LINK: Final = re.compile(r"([a-z2-7]{56})\.onion/?(?:#|%23)([a-z2-7]{52})")
+
+
+@dataclass(frozen=True, slots=True)
+class Link:
+    """The gateway's address, the secret that admits one guest, and the start of the owner's key."""
+
+    address: str
+    secret: bytes = field(repr=False)
+    fingerprint: bytes
+
+    @property
+    def onion(self) -> Onion:
+        """The onion service that the address names."""
+        return parse_onion(self.address)
+
+    def text(self) -> str:
+        """Return the link as a URL."""
+        fragment = b32encode(self.secret + self.fingerprint).decode().rstrip("=").lower()
+        return f"http://{self.address}/#{fragment}"
+
+
+def is_link(text: str) -> bool:
+    """Return whether a text is meant to be a link, and not an invitation."""
+    return ".onion" in compact(text) or compact(text).startswith("http")
+
+
+def read_link(text: str) -> Link:
+    """Parse a link, even if an email wrapped or quoted it. Raises UsageError."""
+    if (found := _LINK.search(compact(text))) is None:
+        raise UsageError("this is not a complete link: copy all of it, including the 52 characters after #")
+    try:
+        onion = parse_onion(found[1])
+    except BadOnionError:
+        raise UsageError("the link's onion address contains a typo: copy the link again") from None
+    fragment = b32decode(found[2].upper() + "====")
+    return Link(f"{onion}.onion", fragment[:SECRET_BYTES], fragment[SECRET_BYTES:])

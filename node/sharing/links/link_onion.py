@@ -1,0 +1,106 @@
+"""Publishing a link's onion service, with the daemon's tor if it has one and otherwise with the command's own."""
+
+import socket
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from pathlib import Path
+
+import trio
+
+from node.command_tor import CommandTor
+from node.control.client import ask
+from node.control.declaration import NoFields
+from node.control.server import ControlServer, Request
+from node.exits import CommandError, UnavailableError, UsageError
+from node.net.nursery import bare_nursery
+from node.sharing.calls import LINK, LinkArguments
+from node.sharing.links.link import PORT
+from node.tor.external import ExternalTor
+from node.tor.interface import OnionService, Tor
+from node.tor.onion import onion_of
+
+WITHDRAW_S = 5.0
+
+
+async def publish_link(
+    home: Path, tor: CommandTor, seed: bytes, port: int, report: Callable[[str], None], reachable: Callable[[], None]
+) -> None:
+    """Keep an onion service published that leads to a loopback port, until cancelled. Raises UnavailableError.
+
+    `report` receives tor's progress. If the daemon stops, the command's own tor takes over the same address.
+    """
+    with suppress(CommandError, OSError):
+        await _through_daemon(home, seed, port, report, reachable)
+    own = await tor.connected(report)
+
+    async def published() -> None:
+        reachable()
+
+    report("tor: publishing the link")
+    await _serve(own, seed, port, published)
+
+
+async def _serve(tor: Tor, seed: bytes, port: int, published: Callable[[], Awaitable[None]]) -> None:
+    try:
+        await tor.serve(OnionService(seed, {PORT: ("127.0.0.1", port)}))
+        await published()
+        await trio.sleep_forever()
+    finally:
+        with trio.CancelScope(shield=True), trio.move_on_after(WITHDRAW_S):
+            await tor.withdraw(onion_of(seed))
+
+
+async def _through_daemon(
+    home: Path, seed: bytes, port: int, report: Callable[[str], None], reachable: Callable[[], None]
+) -> None:
+    """Have the daemon publish the service for as long as it can. Raises CommandError if it cannot."""
+    ours, theirs = socket.socketpair()
+    token = trio.lowlevel.current_trio_token()
+
+    def progress(facts: dict[str, object]) -> None:
+        with suppress(trio.RunFinishedError):
+            if facts.get("published"):
+                token.run_sync_soon(reachable)
+            else:
+                token.run_sync_soon(report, str(facts["status"]))
+
+    def call() -> None:
+        with theirs:
+            ask(home, LINK, LinkArguments(seed=seed.hex(), port=port), progress=progress, fd=theirs.fileno())
+
+    with ours:
+        await trio.to_thread.run_sync(call, abandon_on_cancel=True)
+
+
+class LinkApi:
+    """The daemon's call that lends its tor to `share --link`."""
+
+    def __init__(self, tor: Tor | None) -> None:
+        self._tor = tor
+
+    def register(self, control: ControlServer) -> None:
+        """Register the handler."""
+        control.register(LINK, self.publish)
+
+    async def publish(self, request: Request[LinkArguments]) -> NoFields:
+        """Host an onion service until the caller closes its socket, which also happens if the caller is killed."""
+        tor = self._tor
+        if tor is None or isinstance(tor, ExternalTor):
+            raise UnavailableError("this node has no tor that can create onion services")
+        try:
+            seed = bytes.fromhex(request.args["seed"])
+            onion_of(seed)
+        except ValueError as error:
+            raise UsageError("the argument seed must be 64 hex digits") from error
+        port = request.args["port"]
+        if not 0 < port < 1 << 16:
+            raise UsageError("the argument port must be between 1 and 65535")
+        caller = trio.SocketStream(trio.socket.from_stdlib_socket(socket.socket(fileno=request.take_fd())))
+        async with caller, bare_nursery() as nursery:
+            status = tor.status()
+            await request.progress({"status": f"tor: {status.progress} %, {status.reason or 'publishing the link'}"})
+            nursery.start_soon(_serve, tor, seed, port, lambda: request.progress({"published": True}))
+            with suppress(trio.BrokenResourceError):
+                await caller.receive_some(1)
+            nursery.cancel_scope.cancel()
+        return {}

@@ -1,0 +1,1 @@
+"""Policies that limit what guests can do: their files and their evaluation."""

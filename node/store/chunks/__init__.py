@@ -1,0 +1,1 @@
+"""Sealed chunks and replicas as files, on the local disk or offloaded."""

@@ -1,0 +1,1 @@
+"""In-memory and loopback implementations of the store, the swarm and Tor."""

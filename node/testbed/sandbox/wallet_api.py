@@ -1,0 +1,346 @@
+"""The java-tron HTTP endpoints that the sandbox serves under /wallet and, for solidified blocks, /walletsolidity.
+
+Each public method is the endpoint of the same name. Clients build and sign their own transactions; only tronweb asks
+the node to build its contract calls, which it checks before signing.
+
+Source: java-tron 4.8.0, Wallet and the servlets in services/http; and the requests that tronpy and tronweb make.
+"""
+
+import json
+from collections.abc import Mapping
+from typing import Any, Final
+
+from consensus.ids import Address, keccak256
+from node.testbed.sandbox import tvm
+from node.testbed.sandbox.blocks import VERSION, Sandbox, SandboxBlock, txid
+from node.testbed.sandbox.fronts import Front
+from node.testbed.sandbox.ledger import (
+    BANDWIDTH,
+    ENERGY,
+    FREE,
+    TRX,
+    SandboxAccount,
+    SandboxWorld,
+    TransactionInfo,
+    TransactionRefusedError,
+    check_signatures,
+    log_json,
+    used,
+)
+from node.testbed.sandbox.wire import TRANSACTION, long, raw_from_json, raw_to_json, sha256, to_json, without_zeros
+from node.tron.addresses import format_address, parse
+
+RequestFields = Mapping[str, object]
+"""The fields of a request. If `visible` is true, addresses are in base58."""
+CALL_LIVES_MS: Final = 60_000
+
+
+def _result(asked: RequestFields, code: str, message: str) -> dict[str, str]:
+    """Format the result of a failed request. Unless `visible` is set, its message is in hex."""
+    return without_zeros({"code": code, "message": message if asked.get("visible") else message.encode().hex()})
+
+
+def _integer(asked: RequestFields, name: str, default: int = 0) -> int:
+    """Return a numeric field, which a query string gives as text. Raises TypeError or ValueError."""
+    value = asked.get(name) or default
+    if not isinstance(value, int | float | str):
+        raise TypeError(f"{name} is not a number")
+    return int(value)
+
+
+def _calldata(asked: RequestFields) -> bytes:
+    """Return a request's call data, given either as a function selector with parameters or as raw bytes."""
+    if selector := asked.get("function_selector"):
+        return keccak256(str(selector).encode())[:4] + bytes.fromhex(str(asked.get("parameter") or ""))
+    return bytes.fromhex(str(asked.get("data") or ""))
+
+
+def _format_transaction(asked: RequestFields, raw: Any) -> dict[str, object]:
+    """Format a transaction as java-tron does."""
+    visible = bool(asked.get("visible"))
+    data = raw.SerializeToString()
+    response = {"txID": sha256(data).hex(), "raw_data": raw_to_json(raw, visible=visible), "raw_data_hex": data.hex()}
+    return {"visible": visible, **response}
+
+
+class WalletApi:
+    """The emulated java-tron wallet endpoints, serving the state at the newest block or at the newest final one."""
+
+    def __init__(self, sandbox: Sandbox, *, is_solid: bool, front: Front | None = None, is_deaf: bool = False) -> None:
+        self._sandbox = sandbox
+        self._front = front or Front(sandbox)
+        self._is_solid = is_solid
+        self.is_deaf = is_deaf
+        """Whether to acknowledge broadcast transactions and then drop them."""
+
+    @property
+    def _head(self) -> SandboxBlock:
+        return self._sandbox.solid if self._is_solid else self._sandbox.head
+
+    @property
+    def _world(self) -> SandboxWorld:
+        return self._sandbox.solid_world if self._is_solid else self._front.world
+
+    def _address(self, asked: RequestFields, address: Address) -> str:
+        return format_address(address) if asked.get("visible") else long(address).hex()
+
+    # ------------------------------------------------------------------ blocks
+
+    def _block(self, asked: RequestFields, block: SandboxBlock) -> dict[str, object]:
+        raw = {
+            "number": block.number,
+            "txTrieRoot": block.trie_root.hex(),
+            "witness_address": self._address(asked, self._sandbox.moment().witness),
+            "parentHash": block.parent.hex(),
+            "version": VERSION if block.number else 0,
+            "timestamp": block.ms,
+        }
+        response: dict[str, object] = {"blockID": block.id.hex(), "block_header": {"raw_data": without_zeros(raw)}}
+        if block.transactions:
+            response["transactions"] = [self._transaction(asked, block, at) for at in range(len(block.transactions))]
+        return response
+
+    def _transaction(self, asked: RequestFields, block: SandboxBlock, at: int) -> dict[str, object]:
+        transaction = block.transactions[at]
+        return _format_transaction(asked, transaction.raw_data) | {
+            "ret": [{"contractRet": block.receipts[at]["receipt"].get("result", "SUCCESS")}],
+            "signature": [signature.hex() for signature in transaction.signature],
+        }
+
+    def getnowblock(self, asked: RequestFields) -> dict[str, object]:
+        return self._block(asked, self._head)
+
+    def _find_block(self, number: int) -> SandboxBlock | None:
+        return self._front.block(number) if number <= self._head.number else None
+
+    def getblockbynum(self, asked: RequestFields) -> dict[str, object]:
+        found = self._find_block(_integer(asked, "num"))
+        return {} if found is None else self._block(asked, found)
+
+    def getblockbyid(self, asked: RequestFields) -> dict[str, object]:
+        name = bytes.fromhex(str(asked["value"]))
+        found = self._find_block(int.from_bytes(name[:8], "big"))
+        return self._block(asked, found) if found is not None and found.id == name else {}
+
+    def getblock(self, asked: RequestFields) -> dict[str, object]:
+        which = str(asked.get("id_or_num", "")) or str(self._head.number)
+        is_id = len(which) == 64
+        found = self._find_block(int(which[:16], 16) if is_id else int(which))
+        if found is None or (is_id and found.id != bytes.fromhex(which)):
+            return {}
+        return self._block(asked, found if asked.get("detail") else found._replace(transactions=()))
+
+    def getnodeinfo(self, _asked: RequestFields) -> dict[str, object]:
+        head, solid = (f"Num:{block.number},ID:{block.id.hex()}" for block in (self._sandbox.head, self._sandbox.solid))
+        config = {
+            "codeVersion": "lucid sandbox, no TRON node",
+            "p2pVersion": "0",
+            "supportConstant": self._front.settings.constant_calls,
+        }
+        return {"block": head, "solidityBlock": solid, "configNodeInfo": config}
+
+    def getchainparameters(self, _asked: RequestFields) -> dict[str, object]:
+        rows = [without_zeros({"key": key, "value": value}) for key, value in self._world.parameters.items()]
+        return {"chainParameter": rows}
+
+    # ------------------------------------------------------------------ accounts
+
+    def _holding(self, asked: RequestFields) -> tuple[Address, SandboxAccount | None]:
+        address = parse(str(asked["address"]))
+        return address, self._world.accounts.get(address)
+
+    def getaccount(self, asked: RequestFields) -> dict[str, object]:
+        address, holding = self._holding(asked)
+        if holding is None:
+            return {}
+        visible = bool(asked.get("visible"))
+        active = self._world.permission(address, 2)
+        response = {
+            "type": "Contract" if holding.is_contract else "",
+            "address": self._address(asked, address),
+            "balance": self._world.evm(self._sandbox.moment()).get_balance(address),
+            "create_time": holding.created_ms,
+            "latest_opration_time": holding.operated_ms,
+            "owner_permission": to_json(self._world.permission(address, 0), visible=visible),
+            "active_permission": [to_json(permission, visible=visible) for permission in holding.actives or [active]],
+            "frozenV2": [
+                without_zeros({"amount": holding.staked[BANDWIDTH]}),
+                without_zeros({"type": "ENERGY", "amount": holding.staked[ENERGY]}),
+                {"type": "TRON_POWER"},
+            ],
+            "unfrozenV2": [
+                without_zeros({"type": "ENERGY" if kind else "", "unfreeze_amount": sun, "unfreeze_expire_time": due})
+                for kind, sun, due in holding.unfreezing
+            ],
+            "delegated_frozenV2_balance_for_bandwidth": self._world.lent(address, BANDWIDTH),
+            "acquired_delegated_frozenV2_balance_for_bandwidth": self._world.lent(address, BANDWIDTH, 1),
+            "account_resource": without_zeros(
+                {
+                    "energy_usage": used(holding, ENERGY, self._head.ms),
+                    "delegated_frozenV2_balance_for_energy": self._world.lent(address, ENERGY),
+                    "acquired_delegated_frozenV2_balance_for_energy": self._world.lent(address, ENERGY, 1),
+                }
+            ),
+        }
+        return without_zeros(response)
+
+    def getaccountresource(self, asked: RequestFields) -> dict[str, object]:
+        address, holding = self._holding(asked)
+        if holding is None:
+            return {}
+        response: dict[str, object] = {
+            "freeNetLimit": self._world.parameters["getFreeNetLimit"],
+            "TotalNetLimit": self._world.parameters["getTotalNetLimit"],
+            "TotalNetWeight": self._world.staked[BANDWIDTH] // TRX,
+            "TotalEnergyLimit": self._world.parameters["getTotalEnergyCurrentLimit"],
+            "TotalEnergyWeight": self._world.staked[ENERGY] // TRX,
+        }
+        for kind, name in ((FREE, "freeNet"), (BANDWIDTH, "Net"), (ENERGY, "Energy")):
+            response[f"{name}Used"] = used(holding, kind, self._head.ms)
+            response[f"{name}Limit"] = self._world.limit(address, kind)
+        return without_zeros(response)
+
+    def getcandelegatedmaxsize(self, asked: RequestFields) -> dict[str, object]:
+        address = parse(str(asked["owner_address"]))
+        kind = _integer(asked, "type", BANDWIDTH)
+        if address not in self._world.accounts or kind not in {BANDWIDTH, ENERGY}:
+            return {}
+        sun = self._world.lendable(address, kind, self._head.ms)
+        return {"max_size": sun} if sun >= TRX else {}
+
+    # ------------------------------------------------------------------ contracts
+
+    def getcontract(self, asked: RequestFields) -> dict[str, object]:
+        found = self._world.contracts.get(parse(str(asked["value"])))
+        return {} if found is None else to_json(found, visible=bool(asked.get("visible")))
+
+    def getcontractinfo(self, asked: RequestFields) -> dict[str, object]:
+        if not (contract := self.getcontract(asked)):
+            return {}
+        address = parse(str(asked["value"]))
+        cycle = self._head.ms // max(1, self._world.parameters["getMaintenanceTimeInterval"])
+        return {
+            "runtimecode": self._world.evm(self._sandbox.moment()).get_code(address).hex(),
+            "smart_contract": contract,
+            "contract_state": without_zeros({"energy_factor": self._world.factors.get(address), "update_cycle": cycle}),
+        }
+
+    def estimateenergy(self, asked: RequestFields) -> dict[str, object]:
+        """Refuse, as a node does unless `vm.estimateEnergy` is set."""
+        return {"result": _result(asked, "CONTRACT_VALIDATE_ERROR", "this node does not support estimate energy")}
+
+    def _view(self, asked: RequestFields) -> tvm.CodeRun:
+        """Run a read-only contract call. Raises TransactionRefusedError."""
+        owner = parse(str(asked["owner_address"]))
+        to = parse(str(asked["contract_address"])) if asked.get("contract_address") else None
+        return self._front.simulate(self._world, owner, to, _calldata(asked), _integer(asked, "call_value"))
+
+    def triggerconstantcontract(self, asked: RequestFields) -> dict[str, object]:
+        try:
+            ran = self._view(asked)
+        except TransactionRefusedError as error:
+            return {"result": _result(asked, error.code, str(error))}
+        result: dict[str, object] = {"result": True}
+        if is_refused := ran.result != "SUCCESS":
+            result |= _result(asked, "", "REVERT opcode executed")
+        response = {
+            "energy_used": ran.energy,
+            "energy_penalty": ran.penalty,
+            "constant_result": [ran.output.hex()],
+            "logs": log_json(ran),
+        }
+        return {
+            "result": result,
+            **without_zeros(response),
+            "transaction": {"ret": [{"ret": "FAILED"} if is_refused else {}]},
+        }
+
+    def triggersmartcontract(self, asked: RequestFields) -> dict[str, object]:
+        head = self._head
+        call = {
+            "type": "TriggerSmartContract",
+            "parameter": {"value": {**asked, "data": _calldata(asked).hex()}},
+            "Permission_id": asked.get("Permission_id"),
+        }
+        times = {"timestamp": self._sandbox.ms, "expiration": head.ms + CALL_LIVES_MS}
+        ref = {"ref_block_bytes": head.id[6:8].hex(), "ref_block_hash": head.id[8:16].hex()}
+        raw = raw_from_json({"contract": [call], "fee_limit": asked.get("fee_limit"), **times, **ref})
+        return {"result": {"result": True}, "transaction": _format_transaction(asked, raw)}
+
+    # ------------------------------------------------------------------ transactions
+
+    def gettransactionbyid(self, asked: RequestFields) -> dict[str, object]:
+        found = self._front.transaction(bytes.fromhex(str(asked["value"])))
+        return {} if found is None or found[0].number > self._head.number else self._transaction(asked, *found)
+
+    def _info(self, asked: RequestFields, receipt: TransactionInfo) -> dict[str, object]:
+        response = dict(receipt)
+        if "contract_address" in receipt:
+            response["contract_address"] = self._address(asked, parse(receipt["contract_address"]))
+        return response
+
+    def gettransactioninfobyid(self, asked: RequestFields) -> dict[str, object]:
+        block, at = self._front.receipt(bytes.fromhex(str(asked["value"]))) or (None, 0)
+        return {} if block is None or block.number > self._head.number else self._info(asked, block.receipts[at])
+
+    def gettransactioninfobyblocknum(self, asked: RequestFields) -> dict[str, object] | list[dict[str, object]]:
+        if (number := _integer(asked, "num")) <= 0:
+            return {}
+        block = self._find_block(number)
+        if block is None or not self._front.settings.transaction_history:
+            return []
+        return [self._info(asked, receipt) for receipt in block.receipts]
+
+    def _parse_signed(self, asked: RequestFields) -> Any:
+        raw, signatures = asked["raw_data"], asked.get("signature") or []
+        if not isinstance(raw, dict) or not isinstance(signatures, list):
+            raise TypeError("raw_data must be an object, and signature a list")
+        return TRANSACTION(raw_data=raw_from_json(raw), signature=[*map(bytes.fromhex, signatures)])
+
+    def getsignweight(self, asked: RequestFields) -> dict[str, object]:
+        transaction = self._parse_signed(asked)
+        visible = bool(asked.get("visible"))
+        inner = _format_transaction(asked, transaction.raw_data) | {"signature": asked.get("signature") or []}
+        response: dict[str, object] = {
+            "transaction": {"result": {"result": True}, "txid": inner["txID"], "transaction": inner}
+        }
+        try:
+            permission, weight, signers = check_signatures(self._world, transaction)
+        except TransactionRefusedError as error:
+            return response | {"result": {"code": "PERMISSION_ERROR", "message": str(error)}}
+        return response | {
+            "result": {} if weight >= permission.threshold else {"code": "NOT_ENOUGH_PERMISSION"},
+            "approved_list": [self._address(asked, who) for who in signers],
+            "permission": to_json(permission, visible=visible),
+            "current_weight": weight,
+        }
+
+    def broadcasttransaction(self, asked: RequestFields) -> dict[str, object]:
+        transaction = self._parse_signed(asked)
+        refusal = self._broadcast(transaction)
+        result = {"result": True} if refusal is None else _result(asked, refusal.code, str(refusal))
+        return {**result, "txid": txid(transaction).hex()}
+
+    def broadcasthex(self, asked: RequestFields) -> dict[str, object]:
+        """Broadcast a serialised transaction. Unlike the others, this response has every field, and plain text."""
+        transaction = TRANSACTION.FromString(bytes.fromhex(str(asked["transaction"])))
+        printed = json.dumps({"raw_data": raw_to_json(transaction.raw_data, visible=True)})
+        refusal = self._broadcast(transaction)
+        return {
+            "result": refusal is None,
+            "code": "SUCCESS" if refusal is None else refusal.code,
+            "message": "" if refusal is None else str(refusal),
+            "transaction": printed,
+            "txid": txid(transaction).hex(),
+        }
+
+    def _broadcast(self, transaction: Any) -> TransactionRefusedError | None:
+        """Put a transaction into the pool; return the refusal, if any."""
+        if self._front.remember(txid(transaction)):
+            return TransactionRefusedError("DUP_TRANSACTION_ERROR", "Transaction already exists.")
+        try:
+            if not self.is_deaf:
+                self._sandbox.broadcast(transaction)
+        except TransactionRefusedError as error:
+            return error
+        return None

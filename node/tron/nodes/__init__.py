@@ -1,0 +1,1 @@
+"""Requests to TRON nodes, whose responses are validated and compared."""

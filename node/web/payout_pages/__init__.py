@@ -1,0 +1,1 @@
+"""The pages for earnings, payouts and governance. Their templates are in node/web/pages."""

@@ -1,0 +1,213 @@
+"""The payouts page: batches that await this node's signature or KYC attestation, and its own USDT."""
+
+import secrets
+from argparse import ArgumentTypeError
+from base64 import b64decode
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Final, TypeVar
+
+from fastapi import APIRouter, Request
+from fastapi.responses import Response
+
+from consensus.errors import LucidError
+from consensus.records import pack
+from node.control.client import ask, memory_file
+from node.exits import CheckFailedError, CommandError, UsageError
+from node.home.data_directory import Home
+from node.network_spec.calls import EXPLAIN
+from node.network_spec.membership import current_payouts, joined_network
+from node.network_spec.payout_config import ledger_mode
+from node.network_spec.stage_revisions import ledger_spans
+from node.payouts.batches.batch import NEEDED, BatchFile, is_ready, net
+from node.payouts.batches.inbox import batch_id, list_batches
+from node.payouts.batches.send_problems import read_problems
+from node.payouts.calls import (
+    ATTEST_BATCH,
+    PASS_BATCH,
+    PAUSE_PAYOUTS,
+    PAYOUT_DUTIES,
+    PAYROLL,
+    PREPARE_BATCH,
+    REVIEW_BATCH,
+    SEND_BATCH,
+    SIGN_BATCH,
+    TRON_ACCOUNT,
+    TRON_ORDER,
+    AttestBatchArguments,
+    PausePayoutsArguments,
+    PayoutDuties,
+    PrepareBatchArguments,
+    SendBatchArguments,
+    TronOrderArguments,
+    WaitArguments,
+    accepted_fee,
+)
+from node.tron.addresses import format_address
+from node.value_parsers import dollars, dollars_or_all
+from node.web.accounts import Scope
+from node.web.auth import PAYS, Form, needs
+from node.web.daemon_client import DaemonClientDep
+from node.web.rendering import page, see_other
+
+router: Final = APIRouter(prefix="/payouts")
+_Amount = TypeVar("_Amount")
+SHOWN: Final = 500
+"""The number of payments listed per batch. The total covers all of them."""
+
+
+def payouts(home: Home) -> dict[str, Any]:
+    """Return the pending payment batches and the account's balance. Blocks."""
+    terms = joined_network(home)
+    paying = current_payouts(terms)
+    facts: dict[str, Any] = {
+        "ledger": ledger_mode(paying),
+        "ledgers": ledger_spans(terms),
+        "wallet": None,
+        "unknown": "",
+        "duties": None,
+        "batches": [],
+    }
+    if terms is None or paying is None:
+        return facts
+    try:
+        facts["wallet"] = ask(home.path, TRON_ACCOUNT)
+        facts["duties"] = ask(home.path, PAYOUT_DUTIES)
+        facts["is_author"] = ask(home.path, EXPLAIN)["node"] == terms.genesis.author.hex()
+        pauses = facts["duties"]["pauses"]
+        facts["is_pauser"] = facts["is_author"] if pauses is None else pauses
+    except CommandError as error:  # usually because no TRON node is configured
+        return facts | {"unknown": str(error)}
+    with suppress(CommandError):  # no payout period is closed yet
+        facts["last"] = ask(home.path, PAYROLL)["last"]
+    newest = dict[int, BatchFile]()
+    for waiting in list_batches(home.inbox):
+        newest.setdefault(waiting.file.batch.month, waiting.file)
+    problems = read_problems(home.payrolls)
+    facts["batches"] = [
+        _describe_batch(home, file, facts["duties"]) | {"problem": problems.get(month, "")}
+        for month, file in newest.items()
+    ]
+    return facts
+
+
+def _describe_batch(home: Home, file: BatchFile, duties: PayoutDuties | None) -> dict[str, object]:
+    """Describe a payment batch, including whether this node calculates the same payments."""
+    batch = file.batch
+    signed = {approval.signer.hex() for approval in file.approvals}
+    ready = [payment for payment in batch.payments if is_ready(payment)]
+    trouble = ""
+    sent = {}
+    try:
+        with memory_file(pack(file)) as fd:
+            sent = ask(home.path, REVIEW_BATCH, fd=fd)["sent"]
+    except CommandError as error:
+        trouble = str(error)
+    return {
+        "id": batch_id(file),
+        "month": batch.month,
+        "made": batch.made,
+        "expires": batch.expires,
+        "fee": batch.fee,
+        "total": sum(net(batch, payment) for payment in ready),
+        "count": len(ready),
+        "payments": [{"to": format_address(payment.to), "amount": net(batch, payment)} for payment in ready[:SHOWN]],
+        "lacking": [format_address(payment.account) for payment in batch.payments if not is_ready(payment)],
+        "signers": [format_address(approval.signer) for approval in file.approvals],
+        "is_signed": len(signed) >= NEEDED,
+        "is_mine": duties is not None and duties["account"] in signed,
+        "trouble": trouble,
+        "sent": sent,
+    }
+
+
+def _find_batch(home: Home, wanted: str) -> bytes:
+    """Return the payment batch that the page showed, with any signatures that have arrived since. Blocks."""
+    for waiting in list_batches(home.inbox):
+        if batch_id(waiting.file) == wanted:
+            return pack(waiting.file)
+    raise CheckFailedError("these payments are no longer pending: reload the page")
+
+
+def _read(reader: Callable[[str], _Amount], text: str) -> _Amount:
+    try:
+        return reader(text)
+    except ArgumentTypeError as error:
+        raise UsageError(str(error)) from error
+
+
+@router.post("/prepare", dependencies=[needs(Scope.PAY)])
+async def prepare_batch(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
+    """Prepare a payout period's batch and distribute it to the signers. Nothing is signed or paid."""
+    if not sent["month"].isdecimal():
+        raise UsageError("enter the payout period as a number")
+    price = _read(dollars, sent["price"])
+    made = await ask(PREPARE_BATCH, PrepareBatchArguments(month=int(sent["month"]), trx_price=price, elsewhere=[]))
+    await ask.with_file(b64decode(made["batch"]), PASS_BATCH, WaitArguments(wait=False))
+    if made["held"]:
+        return page(request, "held_payments.html", held=made["held"][:SHOWN], count=len(made["held"]))
+    return see_other("/payouts")
+
+
+@router.post("/attest", dependencies=PAYS)
+async def attest_batch(ask: DaemonClientDep, sent: Form) -> Response:
+    """Attest the recipients' identity checks (KYC) with the compliance key."""
+    await ask.with_file(
+        await ask.run_in_thread(_find_batch, sent["batch"]), ATTEST_BATCH, AttestBatchArguments(people=sent["people"])
+    )
+    return see_other("/payouts")
+
+
+@router.post("/sign", dependencies=PAYS)
+async def sign_batch(ask: DaemonClientDep, sent: Form) -> Response:
+    """Sign the payment batch that the page showed."""
+    await ask.with_file(await ask.run_in_thread(_find_batch, sent["batch"]), SIGN_BATCH)
+    return see_other("/payouts")
+
+
+@router.post("/send", dependencies=PAYS)
+async def send_batch(ask: DaemonClientDep, sent: Form) -> Response:
+    """Start sending a batch that has two signatures. The page shows the progress."""
+    await ask.with_file(await ask.run_in_thread(_find_batch, sent["batch"]), SEND_BATCH, SendBatchArguments(wait=False))
+    return see_other("/payouts")
+
+
+@router.post("/pause", dependencies=PAYS)
+async def pause_payouts(ask: DaemonClientDep, sent: Form) -> Response:
+    """Pause or resume all payouts."""
+    await ask(PAUSE_PAYOUTS, PausePayoutsArguments(pause=sent["do"] == "stop"))
+    return see_other("/payouts")
+
+
+@router.post("/withdraw", dependencies=[needs(Scope.PAY)])
+async def preview_withdrawal(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
+    """Show the fee of a withdrawal and ask for confirmation."""
+    order = TronOrderArguments(do="withdraw", to=sent["to"], look=True)
+    if (amount := _read(dollars_or_all, sent["amount"] or "all")) is not None:
+        order["amount"] = amount
+    quote = await ask(TRON_ORDER, order)
+    return page(request, "withdrawal.html", quote=quote, name=secrets.token_hex(16), most=accepted_fee(quote))
+
+
+@router.post("/withdraw/yes", dependencies=PAYS)
+async def withdraw(ask: DaemonClientDep, sent: Form) -> Response:
+    """Send a withdrawal, paying at most the fee that was shown. Resubmitting the form does not send it again."""
+    if not (sent["amount"].isdecimal() and sent["most"].isdecimal() and sent["name"]):
+        raise UsageError("this withdrawal form is incomplete: start again on the Payouts page")
+    order = TronOrderArguments(
+        do="withdraw", amount=int(sent["amount"]), most=int(sent["most"]), to=sent["to"], name=sent["name"]
+    )
+    await ask.run_in_thread(_submit_order, order)
+    return see_other("/payouts")
+
+
+class _SubmittedError(LucidError):
+    """Ends the wait for a submitted transaction. The daemon completes it, and the page shows its state."""
+
+
+def _submit_order(home: Home, order: TronOrderArguments) -> None:
+    def stop_waiting(_facts: object) -> None:
+        raise _SubmittedError
+
+    with suppress(_SubmittedError):
+        ask(home.path, TRON_ORDER, order, progress=stop_waiting)

@@ -1,0 +1,1 @@
+"""The pages that list, search, export and delete sessions. Their templates are in node/web/pages."""

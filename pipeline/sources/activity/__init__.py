@@ -1,0 +1,1 @@
+"""The audit stream: user activity, programs and opened files."""

@@ -1,0 +1,1 @@
+"""Turns pictures into H.264 frames and lossless tiles."""

@@ -1,0 +1,189 @@
+"""The last picture of a screen, as grabbed and as the encoder needs it. Only changed parts are copied and converted."""
+
+import ctypes
+import math
+from collections.abc import Sequence
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+import av
+import numpy as np
+from av.video.reformatter import Colorspace, VideoReformatter
+
+from pipeline.sources.encoding import cells
+from pipeline.sources.encoding.cells import CELL, Cells
+from pipeline.sources.encoding.encoders import WIDE_PIXELS, Search
+from pipeline.sources.rectangles import Rect
+from pipeline.sources.source import GrabError, Picture
+from pipeline.video.tile_layer import Pixels, planes_of
+
+_LARGE_CELLS: Final = 256
+"""The size of a change from which it pays to examine how it moved."""
+_MOSTLY: Final = 7 / 8
+
+_memcmp: Final = ctypes.CDLL(None).memcmp
+_memcmp.argtypes = [ctypes.c_void_p, ctypes.c_void_p, ctypes.c_size_t]
+_ROW_STEP: Final = 13
+"""The distance between the examined rows. It is a prime, so that they do not all fall between lines of text."""
+_EDGE: Final = 12
+"""The step between neighbouring pixels that the encoder's quantiser begins to preserve."""
+_SMOOTH_SHARE: Final = 0.005
+_PROBE: Final = (4, 48)
+"""The rows and columns of a piece that is searched for in the previous picture."""
+_PROBES: Final = 3
+
+
+class Difference:
+    """The difference between two pictures of one size."""
+
+    def __init__(self, new: Pixels, old: Pixels) -> None:
+        self._new, self._old = new, old
+        green = np.subtract(new[::_ROW_STEP, :, 1], old[::_ROW_STEP, :, 1], dtype=np.int16)
+        self._edges = np.abs(green[:, 1:] - green[:, :-1]) > _EDGE
+
+    @property
+    def is_smooth(self) -> bool:
+        """Whether the difference has so few edges that it is cheap to encode, whatever may have moved."""
+        return bool(np.count_nonzero(self._edges) <= _SMOOTH_SHARE * self._edges.size)
+
+    def scrolled_by(self) -> int:
+        """Guess how many rows further down the new picture's content was in the old one. Return 0 if it was not."""
+        edges = np.flatnonzero(self._edges)
+        rows, columns = _PROBE
+        for probe in range(1, _PROBES + 1) if edges.size else ():
+            row, left = divmod(int(edges[edges.size * probe // (_PROBES + 1)]), self._edges.shape[1])
+            top, strip = row * _ROW_STEP, slice(left, left + columns)
+            piece = self._new[top : top + rows, strip]
+            if (piece != piece[0, 0]).any():  # a blank piece would match anywhere
+                found, offset = divmod(self._old[:, strip].tobytes().find(piece.tobytes()), piece[0].size)
+                if found >= 0 and not offset:
+                    return int(found - top)
+        return 0
+
+
+class Changes(NamedTuple):
+    """The difference between two frames."""
+
+    cells: Cells
+    places: Sequence[Rect]
+    """Pixels that include those cells."""
+    search: Search
+    """How far the encoder should search for motion."""
+
+
+class FrameBuffer:
+    """Collects the changes of pictures of one size."""
+
+    def __init__(self, width: int, height: int) -> None:
+        self._whole = Rect(0, 0, width, height)
+        self.size = width + width % 2, height + height % 2
+        """The size of the video. H.264 requires even sizes, so there may be a black row or column."""
+        grid = cells.count(height), cells.count(width)
+        self.pixels: Pixels = np.zeros((CELL * grid[0], CELL * grid[1], 4), np.uint8)
+        """The picture, padded to whole cells."""
+        self.frame = av.VideoFrame(*self.size, "yuv420p")
+        self._planes = planes_of(self.frame)
+        self._changed: Cells = np.ones(grid, np.bool_)
+        self._smooth = self._scrolled = 0
+        """The number of changed cells whose difference has no fine detail, and the longest scrolling distance."""
+        self._is_empty = True
+
+    def update(self, picture: Picture) -> list[Rect]:
+        """Take over a picture, and return the parts that differ from the previous one, as rectangles of cells.
+
+        Raises GrabError for a picture of another size.
+        """
+        if picture.pixels.shape[1::-1] != self._whole.size:
+            raise GrabError("the screen changed its size while it was being copied")
+        if self._is_empty:
+            self._is_empty = False
+            self.pixels[self._whole.slices] = picture.pixels
+            self._convert(everything := cells.enclosing(self._whole))
+            return [everything]
+        places = [self._whole] if picture.damage is None else picture.damage
+        found = list[Rect]()
+        for block in (cells.enclosing(part) for place in places if not (part := place.within(self._whole)).is_empty):
+            index = cells.in_pixels(block).within(self._whole).slices
+            if picture.damage is None and _is_identical(picture.pixels, self.pixels[index]):
+                break
+            differing = cells.differing(picture.pixels[index], self.pixels[index])
+            self._changed[block.slices] |= differing
+            for band in cells.bands(differing):
+                found.append(band.moved(block.left, block.top))
+                self._replace(found[-1], picture.pixels)
+        return found
+
+    def take_changes(self) -> Changes:
+        """Return what has changed since the last call."""
+        changed, self._changed = self._changed, np.zeros(self._changed.shape, np.bool_)
+        search = Search.FAR if self._scrolled > WIDE_PIXELS else Search.WIDE
+        if not self._scrolled and self._smooth > _MOSTLY * np.count_nonzero(changed):
+            search = Search.NARROW
+        self._smooth = self._scrolled = 0
+        places = [self._in_video(band) for band in cells.bands(changed)]
+        return Changes(changed, places, search)
+
+    def _replace(self, block: Rect, new: Pixels) -> None:
+        """Copy and convert a rectangle of cells."""
+        part = cells.in_pixels(block).within(self._whole).slices
+        left = [block]
+        if math.prod(block.size) >= _LARGE_CELLS:
+            difference = Difference(new[part], self.pixels[part])
+            if difference.is_smooth:
+                self._smooth += int(np.count_nonzero(self._changed[block.slices]))
+            elif shift := difference.scrolled_by():
+                self._scrolled = max(self._scrolled, abs(shift))
+                if not shift % 2:  # two rows share their colour
+                    left = self._scroll(block, new, shift)
+        self.pixels[part] = new[part]
+        for band in left:
+            self._convert(band)
+
+    def _scroll(self, block: Rect, new: Pixels, shift: int) -> list[Rect]:
+        """Move what is already converted, which takes less time. Return the cells for which that was wrong."""
+        bottom = (self._whole.bottom - max(0, shift)) // CELL
+        moved = block.within(Rect(block.left, cells.count(max(0, -shift)), block.right, bottom))
+        if moved.is_empty:
+            return [block]
+        target = cells.in_pixels(moved).within(self._whole)
+        is_wrong = np.ones(block.size[::-1], np.bool_)
+        is_wrong[moved.top - block.top : moved.bottom - block.top] = cells.differing(
+            new[target.slices], self.pixels[target.moved(0, shift).slices]
+        )
+        place = self._in_video(moved)
+        for to, source in zip(self._parts(place), self._parts(place.moved(0, shift)), strict=True):
+            to[:] = source
+        return [band.moved(block.left, block.top) for band in cells.bands(is_wrong)]
+
+    def _convert(self, block: Rect) -> None:
+        place = self._in_video(block)
+        # Averaging each 2×2 block needs no neighbouring pixels, so a part converts as in a whole frame, to within 1.
+        converted = _reformatter(place.size).reformat(
+            av.VideoFrame.from_numpy_buffer(self.pixels[place.slices], "bgra"),
+            format="yuv420p",
+            dst_colorspace=Colorspace.ITU709,
+            dst_color_range="MPEG",
+            interpolation="AREA",
+            threads=1,
+        )
+        for part, new in zip(self._parts(place), planes_of(converted), strict=True):
+            part[:] = new
+
+    def _in_video(self, block: Rect) -> Rect:
+        return cells.in_pixels(block).within(Rect(0, 0, *self.size))
+
+    def _parts(self, place: Rect) -> list[Pixels]:
+        """Return a rectangle's part of each plane of the frame."""
+        half = Rect(*(edge // 2 for edge in place)).slices
+        return [self._planes[0][place.slices], self._planes[1][half], self._planes[2][half]]
+
+
+@lru_cache(32)
+def _reformatter(_size: tuple[int, int]) -> VideoReformatter:
+    """Return a converter for one size. Setting one up for another size takes longer than a small conversion."""
+    return VideoReformatter()
+
+
+def _is_identical(one: Pixels, other: Pixels) -> bool:
+    """Compare pictures of one size quickly. Return False if they are not laid out for that."""
+    return one.flags.c_contiguous and other.flags.c_contiguous and not _memcmp(one.ctypes, other.ctypes, one.nbytes)

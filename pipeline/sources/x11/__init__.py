@@ -1,0 +1,1 @@
+"""X displays: their monitors, windows and pictures, and the redaction of windows."""
