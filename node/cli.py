@@ -23,7 +23,7 @@ from node.runtime.shutdown import quit_as_terminate
 from node.runtime.startup import permanent_imports
 
 COMMANDS: Final = {
-    # By group, in the order of `--help`: the command, its summary, and its module in node/commands.
+    # By group, in the order of `--help`: the command, its summary, and its module below node/commands.
     "getting started": (
         ("open", "open the web UI, setting up and starting the node if needed", "getting_started.launcher"),
         ("init", "create a data directory with new keys and a configuration file", "getting_started.init"),

@@ -24,6 +24,8 @@ PACKAGES: Final = ("consensus", "pipeline", "node", "netsim")
 VAGUE: Final = {"utils", "util", "helpers", "helper", "common", "misc", "base", "manager", "core"}
 VAGUE_ENDINGS: Final = ("Manager", "Helper", "Helpers", "Util", "Utils", "Impl", "Base")
 DEPTH_MAX = 4
+MODULES_MAX: Final = 20
+"""The limit for one directory, not counting `__init__.py`."""
 
 LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     # Where each third-party library may be imported: a file, or a directory and its contents.
@@ -221,6 +223,8 @@ def complaints(sources: Mapping[str, str]) -> list[str]:
             wrong += [f"{path}:{getattr(item, 'lineno', 0)}: {sentence}" for sentence in of_item(path, item)]
             if isinstance(item, ast.ClassDef):
                 classes[item.name] += 1
+    directories = Counter(str(PurePosixPath(path).parent) for path in sources if not path.endswith("/__init__.py"))
+    wrong += [f"{name}: {n} modules: split it by subject" for name, n in directories.items() if n > MODULES_MAX]
     return wrong + [f"class {name} is defined {n} times" for name, n in classes.items() if n > 1]
 
 
@@ -430,6 +434,12 @@ def test_each_rule_for_modules_fires(path: str, text: str, complaint: str) -> No
     found = complaints({path: text})
     assert len(found) == 1
     assert complaint in found[0]
+
+
+def test_directory_with_too_many_modules_is_reported() -> None:
+    full = {f"node/a/{name}.py": GOOD for name in ("__init__", "sub/b", *(f"m{n}" for n in range(20)))}
+    assert complaints(full) == []
+    assert complaints(full | {"node/a/last.py": GOOD}) == ["node/a: 21 modules: split it by subject"]
 
 
 KEPT: Final = """
