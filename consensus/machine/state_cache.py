@@ -58,7 +58,7 @@ class StateCache:
         return slot // size <= self.latest_state(state).slot // size + EMPTY_HOURS
 
     def approach(self, state: State, slot: int) -> None:
-        """Advance a block's state towards `slot` by up to EMPTY_HOURS epochs without blocks, and cache the progress."""
+        """Advance a block's state towards `slot` by up to EMPTY_HOURS empty epochs, and cache the progress."""
         size = self._rules.law.params.hour_slots
         self._hour_after(state, min(slot // size, self.latest_state(state).slot // size + EMPTY_HOURS) * size)
 

@@ -136,7 +136,7 @@ def evaluate_rules(
 ) -> tuple[dict[str, HeldAlert], list[Alert]]:
     """Evaluate the rules; return their new state and the alerts to send.
 
-    `found` maps the code of each current finding to its message. `looked` is the time of the previous evaluation, and
+    `found` maps the code of each current finding to its message. `looked` is the time of the last evaluation, and
     `has_daemon` is whether a connected daemon was queried. The `remedied` alerts resolve as soon as their finding is
     absent, because the operator has changed the setting that caused them.
     """

@@ -34,7 +34,7 @@ POLL_S: Final = 1
 
 
 class Club:
-    """The demonstration's nodes and steps. `facts` collects its results."""
+    """The demonstration's nodes and steps. `shown` collects its results."""
 
     def __init__(self, folder: Path, carrier: Carrier, torrc: str, daemons: AsyncExitStack, console: Console) -> None:
         self._folder = folder

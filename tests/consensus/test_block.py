@@ -46,7 +46,7 @@ from consensus.members.admission import (
 from consensus.members.report import HourReport, SignedReport
 from consensus.records import pack
 from consensus.signing import verify
-from tests.consensus.worlds import NETWORK, Village, key, named
+from tests.consensus.worlds import NETWORK, ChainBuilder, key, named
 
 LAST = (1 << 64) - 1
 ME = NodeId(key(1).public)
@@ -220,7 +220,7 @@ def test_body_over_count_limits_cannot_be_encoded(changed: dict[str, object]) ->
         pack(replace(BODY, **changed))  # type: ignore[arg-type]
 
 
-WORLD = Village(4)
+WORLD = ChainBuilder(4)
 HONEST = WORLD.block(
     WORLD.genesis, 5, BlockBody(votes=WORLD.votes(WORLD.at(WORLD.genesis, 5)), payload=b"what the other layer reads")
 )

@@ -41,8 +41,8 @@ from consensus.machine.participant import ConsensusParticipant
 from consensus.members.tally import EpochCredits
 from consensus.params import DEVNET, ERA_LOT
 from consensus.records import pack, unpack
+from tests.consensus.clusters import BEGAN, Cluster, ClusterNode, verify
 from tests.consensus.test_participant import STRANGER, execute_payloads, restart_from
-from tests.consensus.towns import BEGAN, Dweller, Town, verify
 from tests.consensus.worlds import FULL
 
 pytestmark = pytest.mark.component
@@ -55,21 +55,21 @@ class SyncSource:
     """A seven-node network run for several eras, with the checkpoint file its first node could offer in each epoch."""
 
     def __init__(self) -> None:
-        self.town = Town(7, ERAS, work=FULL)
+        self.cluster = Cluster(7, ERAS, work=FULL)
         self.offers: dict[int, list[bytes]] = {}
         for hour in range(1, HOURS):
-            self.town.run(hour * ERAS.hour_slots)
+            self.cluster.run(hour * ERAS.hour_slots)
             if (found := sections(self.me.stored)) is not None:
                 self.offers[hour] = [*found]
         self.last = self.offers[max(self.offers)]
 
     @property
-    def me(self) -> Dweller:
-        return self.town.up[0]
+    def me(self) -> ClusterNode:
+        return self.cluster.up[0]
 
     @property
     def law(self) -> ConsensusConfig:
-        return self.town.law
+        return self.cluster.law
 
 
 @pytest.fixture(scope="module")
@@ -83,12 +83,14 @@ def rows_of(offered: VerifiedCheckpoint) -> dict[Any, bytes]:
 
 def caught_up(source: SyncSource, rows: dict[Any, bytes]) -> ConsensusParticipant:
     """Return a new node started from `rows` after it has fetched the missing blocks from the first node."""
-    made = restart_from(source.town, rows)
+    made = restart_from(source.cluster, rows)
     questions = [made.block_locator()]
     while questions:
-        doing = made.on_sync_response(source.town.now, STRANGER, source.me.participant.serve_blocks(questions.pop()))[1]
+        doing = made.on_sync_response(
+            source.cluster.now, STRANGER, source.me.participant.serve_blocks(questions.pop())
+        )[1]
         questions += [
-            one.question for one in execute_payloads(source.town, made, doing) if isinstance(one, FetchBlocks)
+            one.question for one in execute_payloads(source.cluster, made, doing) if isinstance(one, FetchBlocks)
         ][:1]
     return made
 
@@ -100,7 +102,7 @@ def test_node_started_from_checkpoint_reaches_canonical_chain(source: SyncSource
     offered = accept(source.law, source.last, verify)
     assert offered.verdict.trust == "genesis"
     assert offered.point.hour > 2 * ERAS.era_hours
-    begun = restart_from(source.town, rows_of(offered))
+    begun = restart_from(source.cluster, rows_of(offered))
     assert begun.tree.root == offered.point.block
     assert (begun.final, begun.head()) == (offered.point, offered.state)
     made = caught_up(source, rows_of(offered))
@@ -114,20 +116,20 @@ def test_node_started_from_checkpoint_votes_and_offers_checkpoints() -> None:
     """The fallback proposer restarts with only its keys and a checkpoint file; with three voters the quorum needs
     it.
     """
-    town = Town(3, ERAS, work=FULL)
-    town.run(10 * ERAS.hour_slots + 2)
-    found = sections(town.up[1].stored)
+    cluster = Cluster(3, ERAS, work=FULL)
+    cluster.run(10 * ERAS.hour_slots + 2)
+    found = sections(cluster.up[1].stored)
     assert found is not None
-    rows = rows_of(accept(town.law, found, verify))
-    town.stop(0)
-    journal = {key: row for key, row in town.down.pop(0).items() if key[0] == "journal"}
-    town.start(0, rows | journal)
-    town.run(19 * ERAS.hour_slots + 2)
-    assert len(town.heads()) == 1
-    assert min(town.finals()) >= 16
-    offers = [sections(town.up[number].stored) for number in (0, 1)]
-    assert [None if one is None else [*one] for one in offers] == [[*(sections(town.up[0].stored) or ())]] * 2
-    assert accept(town.law, sections(town.up[0].stored) or (), verify).point.hour >= 12
+    rows = rows_of(accept(cluster.law, found, verify))
+    cluster.stop(0)
+    journal = {key: row for key, row in cluster.down.pop(0).items() if key[0] == "journal"}
+    cluster.start(0, rows | journal)
+    cluster.run(19 * ERAS.hour_slots + 2)
+    assert len(cluster.heads()) == 1
+    assert min(cluster.finals()) >= 16
+    offers = [sections(cluster.up[number].stored) for number in (0, 1)]
+    assert [None if one is None else [*one] for one in offers] == [[*(sections(cluster.up[0].stored) or ())]] * 2
+    assert accept(cluster.law, sections(cluster.up[0].stored) or (), verify).point.hour >= 12
 
 
 def test_recent_checkpoint_is_available_in_most_epochs(source: SyncSource) -> None:
@@ -144,39 +146,39 @@ def test_each_era_has_one_handover_across_restarts(source: SyncSource) -> None:
 
     steps = [unpack(HandOver, row) for row in kept(source.me.rows)]
     assert [one.finality.point.hour // ERAS.era_hours for one in steps] == [1, 2, 3]
-    town = Town(3, ERAS, work=FULL)
+    cluster = Cluster(3, ERAS, work=FULL)
     for hour in range(2, 16):  # restart one node in every epoch
-        town.run(hour * ERAS.hour_slots + 2)
-        town.stop(1)
-        town.start(1)
-    assert kept(town.up[1].rows) == kept(town.up[0].rows)
-    assert len(kept(town.up[1].rows)) == 2
+        cluster.run(hour * ERAS.hour_slots + 2)
+        cluster.stop(1)
+        cluster.start(1)
+    assert kept(cluster.up[1].rows) == kept(cluster.up[0].rows)
+    assert len(kept(cluster.up[1].rows)) == 2
 
 
 def test_restart_from_snapshot_during_handover_still_proves_finality() -> None:
     """Voters are named in epoch 5 and hand over in epochs 5 and 6, so the first votes precede the epoch 6 snapshot."""
-    town = Town(3, replace(ERAS, era_hours=5), work=FULL)
-    town.run(8 * ERAS.hour_slots + 2)
-    assert unpack(HandOver, town.up[1].rows["handovers", (key_of(0),)]).finality.point.hour == 5
-    town.stop(1)
-    town.start(1)
-    assert town.up[1].participant.finalised.snapshots.point.hour == 6
-    town.run(14 * ERAS.hour_slots + 2)
-    steady, restarted = (town.up[number].rows["proof", (NEWEST,)] for number in (0, 1))
+    cluster = Cluster(3, replace(ERAS, era_hours=5), work=FULL)
+    cluster.run(8 * ERAS.hour_slots + 2)
+    assert unpack(HandOver, cluster.up[1].rows["handovers", (key_of(0),)]).finality.point.hour == 5
+    cluster.stop(1)
+    cluster.start(1)
+    assert cluster.up[1].participant.finalised.snapshots.point.hour == 6
+    cluster.run(14 * ERAS.hour_slots + 2)
+    steady, restarted = (cluster.up[number].rows["proof", (NEWEST,)] for number in (0, 1))
     assert read_proof(restarted).finality.point.hour == 12
     assert restarted == steady
 
 
 def test_node_without_handovers_follows_chain_but_offers_no_checkpoint() -> None:
-    town = Town(3, ERAS, work=FULL)
-    town.run(16 * ERAS.hour_slots + 2)
-    town.stop(1)
-    damaged = {key: row for key, row in town.down.pop(1).items() if key[0] != "handovers"}
-    town.start(1, damaged)
-    town.run(23 * ERAS.hour_slots)
-    assert len(town.heads()) == 1
-    assert sections(town.up[1].stored) is None
-    assert sections(town.up[0].stored) is not None
+    cluster = Cluster(3, ERAS, work=FULL)
+    cluster.run(16 * ERAS.hour_slots + 2)
+    cluster.stop(1)
+    damaged = {key: row for key, row in cluster.down.pop(1).items() if key[0] != "handovers"}
+    cluster.start(1, damaged)
+    cluster.run(23 * ERAS.hour_slots)
+    assert len(cluster.heads()) == 1
+    assert sections(cluster.up[1].stored) is None
+    assert sections(cluster.up[0].stored) is not None
 
 
 @pytest.mark.parametrize("table", ["snapshot", "credits", "handovers", "proof"])
@@ -328,7 +330,7 @@ def test_first_header_belongs_to_child_of_checkpoint_block(source: SyncSource) -
     assert read_block(block).header == header
     assert header.parent == offered.point.block
     assert isinstance(offered.rows[0], Keep)
-    assert source.town.now > BEGAN
+    assert source.cluster.now > BEGAN
 
 
 def test_file_fits_seventy_years_of_handovers_at_maximum_voters(source: SyncSource) -> None:

@@ -13,12 +13,12 @@ from consensus.history.succession import NEWEST, with_hand_overs
 from consensus.params import DEVNET, RULES_1, RULES_2, absent_hours
 from consensus.reasons import Reason
 from consensus.records import unpack
-from tests.consensus.towns import LASTING, Town, verify
+from tests.consensus.clusters import LASTING, Cluster, verify
 from tests.consensus.worlds import FULL
 
 
-class Club(Town):
-    """A town that is driven in epochs and names nodes by their numbers."""
+class Club(Cluster):
+    """A cluster that is driven in epochs and names nodes by their numbers."""
 
     def checkpoint(self) -> Checkpoint:
         return min(self.up.items())[1].participant.next()[0].checkpoint
@@ -28,14 +28,14 @@ class Club(Town):
         self.run((min(self.up.items())[1].participant.slot_at(self.now) // size + count) * size + 1)
 
     def voters(self) -> set[int]:
-        return {self.village.nodes.index(node) for node, _ in self.checkpoint().voters}
+        return {self.builder.nodes.index(node) for node, _ in self.checkpoint().voters}
 
     def final(self, number: int) -> int:
         return self.up[number].participant.final.hour
 
     def endorse(self, voter: int, *numbers: int, admit: bool = True) -> None:
         for number in numbers:
-            actions = self.up[voter].participant.endorse(self.village.nodes[number], admit=admit)
+            actions = self.up[voter].participant.endorse(self.builder.nodes[number], admit=admit)
             assert not isinstance(actions, Reason), actions
             self.do(self.up[voter], actions)
         self.settle()
@@ -106,7 +106,7 @@ def test_absent_voter_is_removed_and_returns_without_new_endorsements():
     assert club.voters() == {0, 1, 2}
     club.epochs(10)
     assert club.voters() == {1, 2}
-    assert club.village.nodes[0] not in club.checkpoint().registry.members
+    assert club.builder.nodes[0] not in club.checkpoint().registry.members
     club.start(0)
     club.epochs(12)
     assert club.voters() == {0, 1, 2}
@@ -126,7 +126,7 @@ def test_dismissed_voter_stays_out_although_it_works():
         club.endorse(voter, 0, admit=False)
     club.epochs(15)
     assert club.voters() == {1, 2, 3}
-    assert club.up[0].participant.endorse(club.village.nodes[0], admit=True) is Reason.ENDORSER_NO_VOTER
+    assert club.up[0].participant.endorse(club.builder.nodes[0], admit=True) is Reason.ENDORSER_NO_VOTER
 
 
 @pytest.mark.parametrize(("guests", "voters"), [(1, {0}), (2, {0, 1, 2})])
@@ -162,7 +162,7 @@ def test_restored_voter_does_not_wait_for_an_expelled_one():
     state = restored.next()[0]
     assert restored.signatory.unconfirmed(state) == 1
     for number, unconfirmed in ((3, 0), (2, 1)):  # a voter that has signed does not count twice
-        at = replace(state.checkpoint, expelled={club.village.nodes[number]: 3})
+        at = replace(state.checkpoint, expelled={club.builder.nodes[number]: 3})
         assert restored.signatory.unconfirmed(replace(state, recent=(*state.recent[:-1], at))) == unconfirmed
 
 
@@ -184,7 +184,7 @@ def test_network_adopts_rules_2_with_a_handover_that_proofs_show():
     club.epochs(5)
     old = club.proof(1)
     assert club.checkpoint().rules == RULES_1
-    assert club.up[0].participant.endorse(club.village.nodes[1], admit=False) is Reason.NO_ENDORSEMENTS
+    assert club.up[0].participant.endorse(club.builder.nodes[1], admit=False) is Reason.NO_ENDORSEMENTS
     club.epochs(1)
     assert (club.checkpoint().rules, club.checkpoint().voters_rules) == (RULES_2, RULES_1)
     club.epochs(2)

@@ -26,7 +26,7 @@ from consensus.rewards.electorate import (
 )
 from consensus.rewards.eligibility import MONTHS
 from consensus.rewards.facts import NOBODY, ListCommitment, credits_entries, list_root, voters_entries
-from tests.consensus.worlds import Village, named
+from tests.consensus.worlds import ChainBuilder, named
 
 MONTH = 5
 """Epochs per payout period."""
@@ -115,20 +115,20 @@ def test_uptimes_and_electorate_round_trip(month: dict[NodeId, int]) -> None:
 
 
 def test_block_payee_is_marked_paid_at_next_epoch() -> None:
-    village = Village(2)
-    members = [Member(one, one, one, one, account, 0, 0) for one, account in zip(village.nodes, ACCOUNTS.values())]  # noqa: B905
-    first = village.after(village.genesis, 1)
+    builder = ChainBuilder(2)
+    members = [Member(one, one, one, one, account, 0, 0) for one, account in zip(builder.nodes, ACCOUNTS.values())]  # noqa: B905
+    first = builder.after(builder.genesis, 1)
     first = replace(first, recent=(replace(first.checkpoint, registry=registry_of(0, members, {})),))
-    paid = village.after(first, 2, BlockBody())
+    paid = builder.after(first, 2, BlockBody())
     assert paid.payout is not None
     assert paid.happened.paid == {paid.payout.payee}
-    assert village.at(paid, 4).checkpoint.electorate.paid == {paid.payout.payee}
-    assert village.at(paid, 4).happened.paid == frozenset()
+    assert builder.at(paid, 4).checkpoint.electorate.paid == {paid.payout.payee}
+    assert builder.at(paid, 4).happened.paid == frozenset()
 
 
 def test_facts_commit_to_last_settled_credits_and_voters() -> None:
-    village = Village(2)
-    state = village.genesis
+    builder = ChainBuilder(2)
+    state = builder.genesis
     block_facts = facts_of(state)
     assert (block_facts.credits, block_facts.voters) == (EMPTY_LIST, EMPTY_LIST)
     pools = {POOL: Pool((), 1, b"", POOLED)}

@@ -2,21 +2,21 @@
 
 from consensus.blocks.block import skipped_seed
 from consensus.history.final_chain import SEED_HOURS
-from tests.consensus.towns import Town
+from tests.consensus.clusters import Cluster
 from tests.consensus.worlds import NETWORK
 
 
 def test_slot_seed_matches_branch_within_retention_and_is_none_before() -> None:
-    town = Town(3)
-    town.run(6)
-    participant = town.up[0].participant
+    cluster = Cluster(3)
+    cluster.run(6)
+    participant = cluster.up[0].participant
     tree, head = participant.tree, participant.head()
     known = {0: participant.law.network} | {one.slot: one.seed for one in tree.ancestors(head.id)}
     finalised = participant.finalised
     assert {slot: finalised.seed_of(tree, head, slot) for slot in known} == known
     later = skipped_seed(NETWORK, skipped_seed(NETWORK, head.seed, head.slot + 1), head.slot + 2)
     assert finalised.seed_of(tree, head, head.slot + 2) == later
-    town.run(30)
+    cluster.run(30)
     head = participant.head()
     assert participant.final.hour > 3
     known |= {one.slot: one.seed for one in tree.ancestors(head.id)}
@@ -31,9 +31,9 @@ def test_slot_seed_matches_branch_within_retention_and_is_none_before() -> None:
 
 
 def test_seeds_are_dropped_after_retention_period() -> None:
-    town = Town(3)
-    town.run(4 * (SEED_HOURS + 6))
-    participant = town.up[0].participant
+    cluster = Cluster(3)
+    cluster.run(4 * (SEED_HOURS + 6))
+    participant = cluster.up[0].participant
     head, size = participant.head(), participant.params.hour_slots
     oldest = participant.tree.parent(participant.tree.root).slot - SEED_HOURS * size
     assert participant.finalised.seed_of(participant.tree, head, oldest) is None

@@ -12,9 +12,9 @@ from consensus.blocks.forks import BlockTree
 from consensus.blocks.state import State
 from consensus.ids import Digest, NodeId
 from consensus.params import SERVER_RANK
-from tests.consensus.worlds import Village, named
+from tests.consensus.worlds import ChainBuilder, named
 
-GENESIS = Village(1).genesis
+GENESIS = ChainBuilder(1).genesis
 ROOT = GENESIS.id
 VOTERS = [NodeId(named(1_000 + number)) for number in range(6)]
 

@@ -32,41 +32,41 @@ from consensus.rewards.governed import (
     params_in_force,
 )
 from consensus.rewards.reward import ChainReceipt, ClosedSession, SlotWork
-from tests.consensus.towns import LASTING, Town
-from tests.consensus.worlds import Village, key, named, sign_registration
+from tests.consensus.clusters import LASTING, Cluster
+from tests.consensus.worlds import ChainBuilder, key, named, sign_registration
 
 EPOCH = DEVNET.hour_slots
 ERA = DEVNET.era_hours * EPOCH
 
 
-def execute(village: Village, state: State, slot: int, **values: int) -> State:
+def execute(builder: ChainBuilder, state: State, slot: int, **values: int) -> State:
     """Return the state after a block in which proposals set these values."""
     payload = encode_payload([ParameterSet(*item) for item in values.items()], b"block")
-    return village.after(state, slot, BlockBody(payload=payload))
+    return builder.after(state, slot, BlockBody(payload=payload))
 
 
 @pytest.mark.parametrize(("slot", "era"), [(EPOCH - 1, 1), (EPOCH, 2), (ERA - 1, 2)])
 def test_value_takes_effect_with_the_first_era_after_two_whole_epochs(slot: int, era: int) -> None:
-    village = Village(3, rules_2_era=0)
-    state = execute(village, village.genesis, slot, cooldownSlots=24)
-    assert village.at(state, era * ERA - 1).checkpoint.governed == GovernedValues({}, {COOLDOWN: PendingValue(24, era)})
-    assert village.at(state, era * ERA).checkpoint.governed == GovernedValues({COOLDOWN: 24})
+    builder = ChainBuilder(3, rules_2_era=0)
+    state = execute(builder, builder.genesis, slot, cooldownSlots=24)
+    assert builder.at(state, era * ERA - 1).checkpoint.governed == GovernedValues({}, {COOLDOWN: PendingValue(24, era)})
+    assert builder.at(state, era * ERA).checkpoint.governed == GovernedValues({COOLDOWN: 24})
 
 
 def test_later_proposal_replaces_a_pending_value_and_unsuitable_ones_are_ignored() -> None:
-    village = Village(3, rules_2_era=0)
-    state = execute(village, village.genesis, 1, cooldownSlots=24, baseMbPerSession=9)
-    state = execute(village, state, EPOCH, cooldownSlots=32)
-    state = execute(village, state, EPOCH + 1, cooldownSlots=65, slotTimeoutMs=500, dMinPpm=PPM, payoutEpochHours=168)
-    assert village.at(state, ERA).checkpoint.governed == GovernedValues({BASE_MB: 9}, {COOLDOWN: PendingValue(32, 2)})
-    assert village.at(state, 2 * ERA).checkpoint.governed == GovernedValues({BASE_MB: 9, COOLDOWN: 32})
+    builder = ChainBuilder(3, rules_2_era=0)
+    state = execute(builder, builder.genesis, 1, cooldownSlots=24, baseMbPerSession=9)
+    state = execute(builder, state, EPOCH, cooldownSlots=32)
+    state = execute(builder, state, EPOCH + 1, cooldownSlots=65, slotTimeoutMs=500, dMinPpm=PPM, payoutEpochHours=168)
+    assert builder.at(state, ERA).checkpoint.governed == GovernedValues({BASE_MB: 9}, {COOLDOWN: PendingValue(32, 2)})
+    assert builder.at(state, 2 * ERA).checkpoint.governed == GovernedValues({BASE_MB: 9, COOLDOWN: 32})
 
 
 def test_parameter_event_is_invalid_until_the_network_has_adopted_rules_2() -> None:
-    village = Village(3, rules_2_era=1)
+    builder = ChainBuilder(3, rules_2_era=1)
     with pytest.raises(InvalidBlockError, match="requires rules 2"):
-        execute(village, village.genesis, ERA - 1, cooldownSlots=24)
-    assert execute(village, village.genesis, ERA, cooldownSlots=24).happened.parameters == {COOLDOWN: 24}
+        execute(builder, builder.genesis, ERA - 1, cooldownSlots=24)
+    assert execute(builder, builder.genesis, ERA, cooldownSlots=24).happened.parameters == {COOLDOWN: 24}
     with pytest.raises(MalformedError):
         split(encode_payload([ParameterSet(COOLDOWN, -1)], b""))
 
@@ -101,72 +101,72 @@ def test_reward_follows_the_values_in_force(values: dict[str, int], amount: int)
 
 
 def test_stabiliser_scales_the_payout_of_a_block() -> None:
-    village = Village(1, rules_2_era=0)
-    (node,) = village.nodes
+    builder = ChainBuilder(1, rules_2_era=0)
+    (node,) = builder.nodes
     registry = genesis_registry([node], {node: Address(b"\1" * 20)})
-    first = replace(village.genesis, recent=(replace(village.genesis.checkpoint, registry=registry),))
-    state = execute(village, first, 1, stabiliserPpm=500_000)
+    first = replace(builder.genesis, recent=(replace(builder.genesis.checkpoint, registry=registry),))
+    state = execute(builder, first, 1, stabiliserPpm=500_000)
     receipts = tuple(ChainReceipt(named(1), MB, named(holder), placed=True) for holder in range(3))
     sessions = [ClosedSession(SessionId(named(number)), b"owner", receipts, 1) for number in range(10)]
-    paid = [payout_of(village.at(state, slot), slot, node, None, sessions) for slot in (ERA - 1, ERA)]
+    paid = [payout_of(builder.at(state, slot), slot, node, None, sessions) for slot in (ERA - 1, ERA)]
     assert [payout and payout.amount for payout in paid] == [50, 25]
 
 
 def test_longer_cooldown_keeps_a_proposer_out_of_the_election() -> None:
-    village = Village(200, rules_2_era=0)  # with equal weights, up to 25 slots of cooldown apply
+    builder = ChainBuilder(200, rules_2_era=0)  # with equal weights, up to 25 slots of cooldown apply
     slot = 21
-    state = replace(village.genesis, slot=slot - 1)
-    (first, *_) = leaders(village.law, state, slot)
+    state = replace(builder.genesis, slot=slot - 1)
+    (first, *_) = leaders(builder.law, state, slot)
     state = replace(state, publishers=((1, first),))
-    assert leaders(village.law, state, slot)[0] == first
+    assert leaders(builder.law, state, slot)[0] == first
     longer = replace(state, recent=(replace(state.checkpoint, governed=GovernedValues({COOLDOWN: 24})),))
-    assert first not in leaders(village.law, longer, slot)
+    assert first not in leaders(builder.law, longer, slot)
 
 
 def test_slot_timeout_moves_the_turns_of_the_proposers() -> None:
-    town = Town(1, DEVNET, rules_2_era=0)
-    state = execute(town.village, town.village.genesis, 1, slotTimeoutMs=499)
-    signatory: Signatory = town.up[0].participant.signatory
+    cluster = Cluster(1, DEVNET, rules_2_era=0)
+    state = execute(cluster.builder, cluster.builder.genesis, 1, slotTimeoutMs=499)
+    signatory: Signatory = cluster.up[0].participant.signatory
     for slot, timeout in ((ERA - 1, 300), (ERA, 499)):
-        duties = signatory.schedule_duties(town.village.at(state, slot), slot, (), Millis(0))
+        duties = signatory.schedule_duties(cluster.builder.at(state, slot), slot, (), Millis(0))
         assert Wake(("propose", slot, SERVER_RANK), Millis(6 * timeout)) in duties
     assert parameter_ranges(DEVNET)[SLOT_TIMEOUT].high == 499
 
 
 def test_snapshots_restore_every_epoch_while_the_window_shrinks_and_grows() -> None:
-    village = Village(1, replace(DEVNET, window_hours=96), rules_2_era=0)
-    state = execute(village, village.genesis, 99 * EPOCH, leaderWindowDays=3)
+    builder = ChainBuilder(1, replace(DEVNET, window_hours=96), rules_2_era=0)
+    state = execute(builder, builder.genesis, 99 * EPOCH, leaderWindowDays=3)
     lengths = []
     for hour in range(100, 112):
-        state = village.at(state, hour * EPOCH)
+        state = builder.at(state, hour * EPOCH)
         rows = rows_of(state)
         stored = {name: credits_row(credit) for name, credit in rows.hours.items()}
-        restored, _ = read(village.law, rows.snapshot, stored.get)
+        restored, _ = read(builder.law, rows.snapshot, stored.get)
         assert restored.recent == state.recent
         lengths.append(len(state.checkpoint.tally.hours))
         if hour == 105:
-            state = execute(village, state, hour * EPOCH, leaderWindowDays=4)
+            state = execute(builder, state, hour * EPOCH, leaderWindowDays=4)
     assert lengths == [96, 96, 72, 72, 72, 72, 72, 72, 73, 74, 75, 76]
     assert state.checkpoint.governed.current == {WINDOW: 4}
 
 
 @pytest.mark.parametrize("rules_2_era", [0, None])
 def test_admitted_node_may_vote_on_proposals_as_soon_as_it_names_an_account(rules_2_era: int | None) -> None:
-    village = Village(2, LASTING, rules_2_era=rules_2_era, guests=1)
+    builder = ChainBuilder(2, LASTING, rules_2_era=rules_2_era, guests=1)
     accounts = [Address(bytes([number]) * 20) for number in (1, 2, 3)]
     asked = [
-        sign_registration(replace(village.registration(village.genesis, number).registration, address=to), key(number))
+        sign_registration(replace(builder.registration(builder.genesis, number).registration, address=to), key(number))
         for number, to in enumerate(accounts)
     ]
-    state = village.after(village.genesis, 1, BlockBody(registrations=tuple(sorted(asked, key=_node_of))))
-    state = village.at(state, EPOCH)
+    state = builder.after(builder.genesis, 1, BlockBody(registrations=tuple(sorted(asked, key=_node_of))))
+    state = builder.at(state, EPOCH)
     assert state.checkpoint.electorate.voters == ({} if rules_2_era is None else dict.fromkeys(accounts[:2], True))
     if (roster := state.checkpoint.roster) is not None:
-        decisions = {village.nodes[1]: Decision(admitted=False, hour=1), village.nodes[2]: Decision(True, 1)}
+        decisions = {builder.nodes[1]: Decision(admitted=False, hour=1), builder.nodes[2]: Decision(True, 1)}
         changed = replace(state.checkpoint, roster=replace(roster, decisions={**roster.decisions, **decisions}))
-        state = village.at(replace(state, recent=(*state.recent[:-1], changed)), 2 * EPOCH)
+        state = builder.at(replace(state, recent=(*state.recent[:-1], changed)), 2 * EPOCH)
         assert state.checkpoint.electorate.voters == dict.fromkeys(accounts, True)
-        later = village.at(state, LASTING.era_hours * EPOCH).checkpoint
+        later = builder.at(state, LASTING.era_hours * EPOCH).checkpoint
         assert later.electorate.voters == dict(zip(accounts, (True, False, True), strict=True))
 
 

@@ -22,17 +22,17 @@ from consensus.blocks.state import State, leaders
 from consensus.ids import NodeId
 from consensus.params import DEVNET, SERVER_RANK, UNCLE_SLOTS
 from consensus.reasons import BLAMED, Reason
-from tests.consensus.towns import LASTING, verify, verify_proof
-from tests.consensus.worlds import FULL, NETWORK, Village, key, named, sign_registration
+from tests.consensus.clusters import LASTING, verify, verify_proof
+from tests.consensus.worlds import FULL, NETWORK, ChainBuilder, key, named, sign_registration
 
 
-def village(founders: int = 7) -> Village:
-    made = Village(founders, LASTING)
+def builder(founders: int = 7) -> ChainBuilder:
+    made = ChainBuilder(founders, LASTING)
     made.rules = Rules(made.law, verify, verify_proof)
     return made
 
 
-V = village()
+V = builder()
 FIRST = V.after(V.genesis, 1)
 NOW = V.at(FIRST, 5)
 
@@ -80,7 +80,7 @@ def test_uncle_is_valid_for_eight_slots_regardless_of_block_count() -> None:
 
 
 def test_era_keys_cover_all_retained_epochs() -> None:
-    other = Village(3, DEVNET)
+    other = ChainBuilder(3, DEVNET)
     start = other.at(other.genesis, 1)
     made = other.registration(start, 1).registration
     joined = sign_registration(replace(made, era_key=key(50).public), key(1))

@@ -14,15 +14,15 @@ from consensus.records import unpack
 from consensus.signing import KeyPair
 from node.wallet.eras import ERAS_KEPT, EraKeyFiles, write
 from node.wallet.vault import EraSecrets
-from tests.consensus.towns import Dweller, Town
+from tests.consensus.clusters import Cluster, ClusterNode
 from tests.consensus.worlds import NETWORK, key, named
 
 PARAMS = replace(DEVNET, window_hours=24)
-EXEMPT = (type, FunctionType, ModuleType, Town, Dweller)
+EXEMPT = (type, FunctionType, ModuleType, Cluster, ClusterNode)
 """Code, and the test's own records."""
 
 
-class LoneNode(Town):
+class LoneNode(Cluster):
     """One node whose era keys are erased as in a daemon."""
 
     def __init__(self, folder):
@@ -56,19 +56,19 @@ class LoneNode(Town):
 
 def test_participant_keeps_no_more_objects_after_sixteen_more_eras(tmp_path, monkeypatch):
     monkeypatch.setattr(ancestry, "CACHED_BLOCKS_MAX", 16)
-    town = LoneNode(tmp_path / "eras")
+    cluster = LoneNode(tmp_path / "eras")
     # The counts vary with the distance to the last final checkpoint, so take the least of four eras.
-    early, late = (reduce(and_, map(town.census, range(first, first + 12, 3))) for first in (48, 96))
-    assert town.up[0].participant.final.hour >= 96
+    early, late = (reduce(and_, map(cluster.census, range(first, first + 12, 3))) for first in (48, 96))
+    assert cluster.up[0].participant.final.hour >= 96
     assert not {kind: more for kind, more in (late - early).items() if more >= 8}, "half an object per era"
     assert late[KeyPair] <= 3 * ERAS_KEPT, "erased era keys do not stay in memory"
-    assert sum(table == "journal" for table, _ in town.up[0].rows) <= 3 * ERAS_KEPT
+    assert sum(table == "journal" for table, _ in cluster.up[0].rows) <= 3 * ERAS_KEPT
 
 
 def test_journal_of_an_erased_key_stays_while_it_holds_the_last_vote_or_block(tmp_path):
-    town = LoneNode(tmp_path / "eras")
-    town.census(4)
-    node = town.up[0]
+    cluster = LoneNode(tmp_path / "eras")
+    cluster.census(4)
+    node = cluster.up[0]
     signatory = node.participant.signatory
 
     def journals():
@@ -76,19 +76,19 @@ def test_journal_of_an_erased_key_stays_while_it_holds_the_last_vote_or_block(tm
 
     pairs = [(kept.target_hour, kept.slot) for kept in journals()]
     signatory.own = replace(signatory.own, keys_of=lambda _public: None)
-    town.do(node, signatory.forget_erased())
+    cluster.do(node, signatory.forget_erased())
     assert sorted((kept.target_hour, kept.slot) for kept in journals()) == sorted(
         {max(pairs), max(pairs, key=lambda pair: pair[1])}
     )
 
 
 def test_requests_for_payloads_expire_with_their_slot(tmp_path):
-    town = LoneNode(tmp_path / "eras")
-    participant = town.up[0].participant
-    town.dying = {town.up[0].node}  # its payloads are never built
-    town.run(20, PARAMS.vote_ms)
+    cluster = LoneNode(tmp_path / "eras")
+    participant = cluster.up[0].participant
+    cluster.dying = {cluster.up[0].node}  # its payloads are never built
+    cluster.run(20, PARAMS.vote_ms)
     awaited = [call for call in range(200) if participant.awaits_payload(call)]
     assert 1 <= len(awaited) <= 2, "as the leader and as the fallback proposer of the current slot"
-    town.run(21, 0)
+    cluster.run(21, 0)
     assert not participant.awaits_payload(awaited[0])
-    assert not participant.on_payload_built(town.now, awaited[0], named(1), b"")
+    assert not participant.on_payload_built(cluster.now, awaited[0], named(1), b"")

@@ -58,9 +58,19 @@ from consensus.params import DEVNET, EARLY_MS, OMISSION_SLOTS, SERVER_RANK, Para
 from consensus.reasons import Acceptance, Reason
 from consensus.records import pack, unpack
 from node.daemon.chain_status import chain_status
+from tests.consensus.clusters import (
+    BEGAN,
+    EMPTY,
+    LASTING,
+    SLOT,
+    Cluster,
+    ClusterNode,
+    state_snapshot,
+    verify,
+    verify_proof,
+)
 from tests.consensus.test_transition import pool, sign_pool
-from tests.consensus.towns import BEGAN, EMPTY, LASTING, SLOT, Dweller, Town, state_snapshot, verify, verify_proof
-from tests.consensus.worlds import FULL, NETWORK, Village, key, named, sign_registration
+from tests.consensus.worlds import FULL, NETWORK, ChainBuilder, key, named, sign_registration
 from tests.examples import examples
 
 pytestmark = pytest.mark.component
@@ -70,24 +80,24 @@ FAST = replace(LASTING, hour_slots=4)
 
 
 @pytest.fixture(scope="module")
-def seven() -> Town:
+def seven() -> Cluster:
     """A network of seven founders after ten epochs."""
-    town = Town(7, work=FULL)
-    town.run(44)
-    return town
+    cluster = Cluster(7, work=FULL)
+    cluster.run(44)
+    return cluster
 
 
-def observer(town: Town, rules: Rules | None = None) -> ConsensusParticipant:
+def observer(cluster: Cluster, rules: Rules | None = None) -> ConsensusParticipant:
     """Return a keyless observer in the current slot, started from the stored rows of the first running node."""
-    first = town.up[min(town.up)]
-    made = ConsensusParticipant(rules or town.rules, town.village.genesis, BEGAN, None, dict(first.rows))
-    made.start(Millis(town.now - SLOT))
-    made.wake(town.now, ("slot", made.slot_at(town.now)))
+    first = cluster.up[min(cluster.up)]
+    made = ConsensusParticipant(rules or cluster.rules, cluster.builder.genesis, BEGAN, None, dict(first.rows))
+    made.start(Millis(cluster.now - SLOT))
+    made.wake(cluster.now, ("slot", made.slot_at(cluster.now)))
     return made
 
 
 def execute_payloads(
-    town: Town, participant: ConsensusParticipant, doing: list[ConsensusAction]
+    cluster: Cluster, participant: ConsensusParticipant, doing: list[ConsensusAction]
 ) -> list[ConsensusAction]:
     """Answer every payload execution request as valid and return the remaining actions."""
     out: list[ConsensusAction] = []
@@ -95,31 +105,31 @@ def execute_payloads(
     while waiting:
         one = waiting.pop(0)
         if isinstance(one, ExecutePayload):
-            waiting[:0] = participant.on_payload_executed(town.now, one.call, valid=True)
+            waiting[:0] = participant.on_payload_executed(cluster.now, one.call, valid=True)
         else:
             out.append(one)
     return out
 
 
 def deliver(
-    town: Town, participant: ConsensusParticipant, topic: Topic, record: Any
+    cluster: Cluster, participant: ConsensusParticipant, topic: Topic, record: Any
 ) -> tuple[Acceptance, list[ConsensusAction]]:
     data = record if isinstance(record, bytes) else pack(record)
-    heard, doing = participant.on_record(town.now, topic, data, STRANGER)
-    return heard, execute_payloads(town, participant, doing)
+    heard, doing = participant.on_record(cluster.now, topic, data, STRANGER)
+    return heard, execute_payloads(cluster, participant, doing)
 
 
 def make_block(
-    town: Town, participant: ConsensusParticipant, slot: int, rank: int = 0, parent: Any = None, **body: Any
+    cluster: Cluster, participant: ConsensusParticipant, slot: int, rank: int = 0, parent: Any = None, **body: Any
 ) -> Block:
     """Return the block of the given rank on top of `parent`, or of the head by default."""
     made = participant.head() if parent is None else parent
-    return block_with_empty_payload(town.village, made, slot, rank, BlockBody(**body))
+    return block_with_empty_payload(cluster.builder, made, slot, rank, BlockBody(**body))
 
 
-def block_with_empty_payload(village: Village, parent: Any, slot: int, rank: int, body: BlockBody) -> Block:
-    header = replace(village.header(parent, slot, body, rank), payload=Digest(EMPTY))
-    return Block(sign_header(header, village.keys[header.entity], NETWORK), body)
+def block_with_empty_payload(builder: ChainBuilder, parent: Any, slot: int, rank: int, body: BlockBody) -> Block:
+    header = replace(builder.header(parent, slot, body, rank), payload=Digest(EMPTY))
+    return Block(sign_header(header, builder.keys[header.entity], NETWORK), body)
 
 
 # ---------------------------------------------------------------------- finality
@@ -127,22 +137,22 @@ def block_with_empty_payload(village: Village, parent: Any, slot: int, rank: int
 
 @pytest.mark.parametrize("founders", [1, 3, 5, 7])
 def test_epoch_is_justified_in_itself_and_finalised_in_the_next(founders: int) -> None:
-    town = Town(founders)
+    cluster = Cluster(founders)
     for hour in range(1, 5):
-        town.run((hour + 1) * 4)
-        for one in town.up.values():
+        cluster.run((hour + 1) * 4)
+        for one in cluster.up.values():
             head = one.participant.head()
             assert head.justified.hour == hour
             assert head.final.hour == hour - 1
             assert len(one.votes()) == hour
             assert one.votes()[-1].vote.target_hour == hour
-    assert len(town.heads()) == 1
-    town.run(20, into=0)
-    assert [one.point.hour for one in town.up[0].told(NewFinal)] == [1, 2, 3]
-    assert not any(one.told(RecordRefused) or one.told(DoubleHeard) for one in town.up.values())
+    assert len(cluster.heads()) == 1
+    cluster.run(20, into=0)
+    assert [one.point.hour for one in cluster.up[0].told(NewFinal)] == [1, 2, 3]
+    assert not any(one.told(RecordRefused) or one.told(DoubleHeard) for one in cluster.up.values())
 
 
-def test_every_voter_votes_once_per_epoch_for_same_target(seven: Town) -> None:
+def test_every_voter_votes_once_per_epoch_for_same_target(seven: Cluster) -> None:
     for one in seven.up.values():
         hours = [signed.vote.target_hour for signed in one.votes()]
         assert hours == [*range(1, 11)]
@@ -151,85 +161,85 @@ def test_every_voter_votes_once_per_epoch_for_same_target(seven: Town) -> None:
     assert seven.finals() == {9}
 
 
-def test_reports_are_included_and_earn_weight(seven: Town) -> None:
+def test_reports_are_included_and_earn_weight(seven: Cluster) -> None:
     at = seven.up[0].participant.head().checkpoint
     assert {len(of) for hour, of in at.reports.items() if hour < at.hour - 1} == {7}
     assert {one.hours for one in at.tally.sums.values() if one.hours} == {sum(one.hour >= 0 for one in at.tally.hours)}
 
 
 def test_three_nodes_tolerate_one_failure_except_fallback_proposer() -> None:
-    town = Town(3)
-    town.run(8)
-    town.stop(2)
-    town.run(20)
-    assert town.finals() == {3}
-    town.start(2)
-    town.stop(0)
-    town.run(36)
-    assert len(town.heads()) == 1
-    assert town.finals() == {3}  # no finality without the fallback proposer
-    town.start(0)
-    town.run(52)
-    assert town.finals() == {11}
-    assert len(town.heads()) == 1
+    cluster = Cluster(3)
+    cluster.run(8)
+    cluster.stop(2)
+    cluster.run(20)
+    assert cluster.finals() == {3}
+    cluster.start(2)
+    cluster.stop(0)
+    cluster.run(36)
+    assert len(cluster.heads()) == 1
+    assert cluster.finals() == {3}  # no finality without the fallback proposer
+    cluster.start(0)
+    cluster.run(52)
+    assert cluster.finals() == {11}
+    assert len(cluster.heads()) == 1
 
 
 def test_minority_partition_finalises_nothing_and_rejoins() -> None:
-    town = Town(10)
-    town.run(12)
-    before = town.finals()
-    town.part(range(7), range(7, 10))
-    town.run(28)
-    most = {town.up[number].participant.head().final.hour for number in range(7)}
-    few = {town.up[number].participant.head().final.hour for number in range(7, 10)}
+    cluster = Cluster(10)
+    cluster.run(12)
+    before = cluster.finals()
+    cluster.part(range(7), range(7, 10))
+    cluster.run(28)
+    most = {cluster.up[number].participant.head().final.hour for number in range(7)}
+    few = {cluster.up[number].participant.head().final.hour for number in range(7, 10)}
     assert (before, most, few) == ({1}, {5}, {1})
-    assert len(town.heads()) == 2
-    town.part(range(10))
-    town.run(40)
-    assert len(town.heads()) == 1
-    assert town.finals() == {8}
-    assert not town.up[0].told(DoubleHeard)
-    assert town.up[0].participant.head().checkpoint.expelled == {}
+    assert len(cluster.heads()) == 2
+    cluster.part(range(10))
+    cluster.run(40)
+    assert len(cluster.heads()) == 1
+    assert cluster.finals() == {8}
+    assert not cluster.up[0].told(DoubleHeard)
+    assert cluster.up[0].participant.head().checkpoint.expelled == {}
 
 
 def test_partition_without_quorum_stalls_finality_until_healed() -> None:
-    town = Town(7)
-    town.run(10)
-    town.part(range(4), range(4, 7))
-    town.run(14)
-    assert town.finals() == {1}
-    town.part(range(7))
-    town.run(28)
-    assert len(town.heads()) == 1
-    assert town.finals() == {5}
+    cluster = Cluster(7)
+    cluster.run(10)
+    cluster.part(range(4), range(4, 7))
+    cluster.run(14)
+    assert cluster.finals() == {1}
+    cluster.part(range(7))
+    cluster.run(28)
+    assert len(cluster.heads()) == 1
+    assert cluster.finals() == {5}
 
 
 @pytest.mark.parametrize(("seed", "founders", "params"), [(1, 4, DEVNET), (4, 3, LASTING), (7, 7, DEVNET)])
 def test_random_partitions_and_restarts_converge_without_violations(seed: int, founders: int, params: Params) -> None:
     chance, slot = Random(seed), 5
-    town = Town(founders, params, work=FULL)
+    cluster = Cluster(founders, params, work=FULL)
     for _ in range(12):
         slot += chance.randrange(1, 7)
-        town.run(slot, into=chance.randrange(SLOT))
+        cluster.run(slot, into=chance.randrange(SLOT))
         match chance.choice(["part", "part", "heal", "stop", "stop", "start"]):
             case "part":
                 side = [number for number in range(founders) if chance.random() < 0.5]
-                town.part(side, [number for number in range(founders) if number not in side])
+                cluster.part(side, [number for number in range(founders) if number not in side])
             case "heal":
-                town.part(range(founders))
-            case "stop" if len(town.up) > 1:
-                town.stop(chance.choice([*town.up]))
-            case _ if town.down:
-                town.start(chance.choice([*town.down]))
+                cluster.part(range(founders))
+            case "stop" if len(cluster.up) > 1:
+                cluster.stop(chance.choice([*cluster.up]))
+            case _ if cluster.down:
+                cluster.start(chance.choice([*cluster.down]))
             case _:
                 pass
-    for number in [*town.down]:
-        town.start(number)
-    town.part(range(founders))
-    town.run(slot // 4 * 4 + 40)
-    assert len(town.heads()) == 1
-    assert town.finals() == {slot // 4 + 8}
-    for one in town.up.values():
+    for number in [*cluster.down]:
+        cluster.start(number)
+    cluster.part(range(founders))
+    cluster.run(slot // 4 * 4 + 40)
+    assert len(cluster.heads()) == 1
+    assert cluster.finals() == {slot // 4 + 8}
+    for one in cluster.up.values():
         assert one.participant.head().checkpoint.expelled == {}
         assert not one.told(DoubleHeard)
         assert not one.told(RecordRefused)
@@ -240,16 +250,16 @@ def test_random_partitions_and_restarts_converge_without_violations(seed: int, f
 
 @pytest.mark.parametrize("away", [1, 70, 200])
 def test_node_syncs_to_head_after_downtime(away: int) -> None:
-    town = Town(3, replace(LASTING, hour_slots=20))
-    town.run(3)
-    town.stop(2)
-    town.run(3 + away, into=2_500)
-    town.start(2)
-    assert town.up[2].participant.head() == town.up[0].participant.head()
-    assert town.up[2].participant.head().height > away - 2
-    town.run(3 + away + 2)
-    assert len({one.participant.final for one in town.up.values()}) == 1
-    assert len(town.heads()) == 1
+    cluster = Cluster(3, replace(LASTING, hour_slots=20))
+    cluster.run(3)
+    cluster.stop(2)
+    cluster.run(3 + away, into=2_500)
+    cluster.start(2)
+    assert cluster.up[2].participant.head() == cluster.up[0].participant.head()
+    assert cluster.up[2].participant.head().height > away - 2
+    cluster.run(3 + away + 2)
+    assert len({one.participant.final for one in cluster.up.values()}) == 1
+    assert len(cluster.heads()) == 1
 
 
 def test_fork_deeper_than_one_sync_response_heals(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -257,76 +267,76 @@ def test_fork_deeper_than_one_sync_response_heals(monkeypatch: pytest.MonkeyPatc
     entry.
     """
     monkeypatch.setattr(catchup, "ANSWER_BLOCKS", 4)
-    town = Town(3, replace(LASTING, hour_slots=3_000))
-    town.run(100)
-    town.part(range(2), range(2, 3))
-    one, other = town.up[0].participant, town.up[2].participant
+    cluster = Cluster(3, replace(LASTING, hour_slots=3_000))
+    cluster.run(100)
+    cluster.part(range(2), range(2, 3))
+    one, other = cluster.up[0].participant, cluster.up[2].participant
     for slot in range(100, 140):
-        town.run(slot, into=4_500)
-        deliver(town, other, Topic.BLOCKS, make_block(town, other, slot, 0))
-    assert len(town.heads()) == 2
-    assert one.final == other.final == town.village.genesis.final
-    town.part(range(3))
-    town.run(143)
-    assert len(town.heads()) == 1
+        cluster.run(slot, into=4_500)
+        deliver(cluster, other, Topic.BLOCKS, make_block(cluster, other, slot, 0))
+    assert len(cluster.heads()) == 2
+    assert one.final == other.final == cluster.builder.genesis.final
+    cluster.part(range(3))
+    cluster.run(143)
+    assert len(cluster.heads()) == 1
 
 
 def test_sync_response_with_invalid_block_is_rejected() -> None:
-    town = Town(3)
-    town.run(6)
-    fresh = ConsensusParticipant(town.rules, town.village.genesis, BEGAN, None, {})
-    fresh.start(town.now)
-    answer = unpack(BlockAnswer, town.up[0].participant.serve_blocks(fresh.block_locator()))
+    cluster = Cluster(3)
+    cluster.run(6)
+    fresh = ConsensusParticipant(cluster.rules, cluster.builder.genesis, BEGAN, None, {})
+    fresh.start(cluster.now)
+    answer = unpack(BlockAnswer, cluster.up[0].participant.serve_blocks(fresh.block_locator()))
     first = read_block(answer.blocks[0])
     wrong = pack(Block(replace(first.signed, signatures=read_block(answer.blocks[1]).signed.signatures), first.body))
-    heard, doing = fresh.on_sync_response(town.now, STRANGER, pack(BlockAnswer((wrong, *answer.blocks[1:]))))
+    heard, doing = fresh.on_sync_response(cluster.now, STRANGER, pack(BlockAnswer((wrong, *answer.blocks[1:]))))
     assert heard is Acceptance.REJECT
     assert [*map(type, doing)] == [Notify]
     for garbage in (b"", b"\x00", pack(BlockAnswer((b"x",)))):
-        heard, doing = fresh.on_sync_response(town.now, STRANGER, garbage)
+        heard, doing = fresh.on_sync_response(cluster.now, STRANGER, garbage)
         assert (heard, len(doing)) == (Acceptance.REJECT, 1)
-    assert fresh.on_sync_response(town.now, STRANGER, pack(BlockAnswer(()))) == (Acceptance.ACCEPT, [])
+    assert fresh.on_sync_response(cluster.now, STRANGER, pack(BlockAnswer(()))) == (Acceptance.ACCEPT, [])
     assert len(fresh.tree) == 1
-    heard, doing = fresh.on_sync_response(town.now, STRANGER, pack(answer))
-    out = execute_payloads(town, fresh, doing)
+    heard, doing = fresh.on_sync_response(cluster.now, STRANGER, pack(answer))
+    out = execute_payloads(cluster, fresh, doing)
     assert heard is Acceptance.ACCEPT
-    assert fresh.head().id == town.up[0].participant.head().id
+    assert fresh.head().id == cluster.up[0].participant.head().id
     assert out[-1] == FetchBlocks(STRANGER, fresh.block_locator(fresh.head().id))
 
 
 def test_sync_with_known_blocks_continues_only_while_it_progresses() -> None:
-    town = Town(1)
-    town.run(8)
-    me = observer(town)
-    blocks = unpack(BlockAnswer, town.up[0].participant.serve_blocks(genesis_locator(town))).blocks
+    cluster = Cluster(1)
+    cluster.run(8)
+    me = observer(cluster)
+    blocks = unpack(BlockAnswer, cluster.up[0].participant.serve_blocks(genesis_locator(cluster))).blocks
     once, twice = pack(BlockAnswer(blocks[:3])), pack(BlockAnswer(blocks[:5]))
-    assert me.on_sync_response(town.now, STRANGER, once)[1] == [
+    assert me.on_sync_response(cluster.now, STRANGER, once)[1] == [
         FetchBlocks(STRANGER, me.block_locator(encoded_block_id(blocks[2])))
     ]
-    assert me.on_sync_response(town.now, STRANGER, once) == (Acceptance.ACCEPT, [])
-    assert len(me.on_sync_response(town.now, STRANGER, once)[1]) == 1
-    assert len(me.on_sync_response(town.now, STRANGER, twice)[1]) == 1
+    assert me.on_sync_response(cluster.now, STRANGER, once) == (Acceptance.ACCEPT, [])
+    assert len(me.on_sync_response(cluster.now, STRANGER, once)[1]) == 1
+    assert len(me.on_sync_response(cluster.now, STRANGER, twice)[1]) == 1
     for number in range(2 * REMEMBERED_MAX):
-        me.on_sync_response(town.now, NodeId(named(number)), once)
+        me.on_sync_response(cluster.now, NodeId(named(number)), once)
     assert len(me._catching) == REMEMBERED_MAX
 
 
 def test_disconnected_sync_response_reports_that_peer_is_pruned() -> None:
-    town = Town(1)
-    town.run(8)
-    me = ConsensusParticipant(town.rules, town.village.genesis, BEGAN, None, {})
-    me.start(town.now)
-    blocks = unpack(BlockAnswer, town.up[0].participant.serve_blocks(me.block_locator())).blocks
+    cluster = Cluster(1)
+    cluster.run(8)
+    me = ConsensusParticipant(cluster.rules, cluster.builder.genesis, BEGAN, None, {})
+    me.start(cluster.now)
+    blocks = unpack(BlockAnswer, cluster.up[0].participant.serve_blocks(me.block_locator())).blocks
     later = read_block(blocks[2]).header
-    assert me.on_sync_response(town.now, STRANGER, pack(BlockAnswer(blocks[2:]))) == (
+    assert me.on_sync_response(cluster.now, STRANGER, pack(BlockAnswer(blocks[2:]))) == (
         Acceptance.ACCEPT,
         [Notify(BeginsLater(STRANGER, later.slot))],
     )
     assert len(me.tree) == 1
 
 
-def genesis_locator(town: Town) -> bytes:
-    fresh = ConsensusParticipant(town.rules, town.village.genesis, BEGAN, None, {})
+def genesis_locator(cluster: Cluster) -> bytes:
+    fresh = ConsensusParticipant(cluster.rules, cluster.builder.genesis, BEGAN, None, {})
     return fresh.block_locator()
 
 
@@ -338,69 +348,69 @@ def encoded_block_id(data: bytes) -> Digest:
 
 
 def test_one_block_per_slot_and_only_fallback_proposes_when_idle() -> None:
-    town = Town(3)
-    town.run(42)
-    blocks = town.up[1].told(NewBlock)
+    cluster = Cluster(3)
+    cluster.run(42)
+    blocks = cluster.up[1].told(NewBlock)
     assert len({fact.slot for fact in blocks}) == len(blocks) == 40  # exactly one per slot
     idle = [fact for fact in blocks if fact.rank == SERVER_RANK]
     busy = [fact for fact in blocks if fact.rank < SERVER_RANK]
-    assert {fact.entity for fact in idle} == {town.law.server}
+    assert {fact.entity for fact in idle} == {cluster.law.server}
     assert busy
     assert {fact.rank for fact in busy} == {0}  # all nodes are up and delivery is instant
 
 
 def test_payload_built_after_other_block_or_after_slot_is_not_signed() -> None:
-    town = Town(3)
-    town.run(5, into=100)
-    me = town.up[0].participant
+    cluster = Cluster(3)
+    cluster.run(5, into=100)
+    me = cluster.up[0].participant
     head, state = me.head(), me.next()[0]
     builds: list[ConsensusAction] = []
     for _ in range(3):
-        builds += me.wake(town.now, ("propose", 5, SERVER_RANK))
+        builds += me.wake(cluster.now, ("propose", 5, SERVER_RANK))
     first, second, third = (one.call for one in builds if isinstance(one, BuildPayload))
     assert builds[0] == BuildPayload(first, payload_attributes(state, 5, me.own.node), state)  # type: ignore[union-attr]
     assert builds[0].terms[:3] == (head.payload, 5, state.seed)
-    deliver(town, me, Topic.BLOCKS, make_block(town, me, 5, 0))
+    deliver(cluster, me, Topic.BLOCKS, make_block(cluster, me, 5, 0))
     assert me.head().slot == 5
-    assert me.on_payload_built(town.now, first, Digest(EMPTY), b"") == []
-    assert me.wake(town.now, ("propose", 5, SERVER_RANK)) == []
+    assert me.on_payload_built(cluster.now, first, Digest(EMPTY), b"") == []
+    assert me.wake(cluster.now, ("propose", 5, SERVER_RANK)) == []
     me._building[first] = me.next()[0], 5, SERVER_RANK, me.own.node
     me.wake(Millis(BEGAN + 6 * SLOT), ("slot", 6))
     assert (
-        me.on_payload_built(town.now, second, Digest(EMPTY), b"")
-        == me.on_payload_built(town.now, first, Digest(EMPTY), b"")
+        me.on_payload_built(cluster.now, second, Digest(EMPTY), b"")
+        == me.on_payload_built(cluster.now, first, Digest(EMPTY), b"")
         == []
     )
-    assert me.on_payload_built(town.now, third, Digest(EMPTY), b"") == []
+    assert me.on_payload_built(cluster.now, third, Digest(EMPTY), b"") == []
 
 
 def test_no_proposal_for_foreign_rank_or_other_slot() -> None:
-    town = Town(3)
-    town.run(5, into=100)
-    me = town.up[1].participant
+    cluster = Cluster(3)
+    cluster.run(5, into=100)
+    me = cluster.up[1].participant
     drawn = me.leaders(me.next()[0], 5)
     other = next(rank for rank, entity in enumerate(drawn) if entity != me.own.node)  # type: ignore[union-attr]
     me._was_pending = True
-    assert me.wake(town.now, ("propose", 5, other)) == []
-    assert me.wake(town.now, ("propose", 4, 0)) == []
-    assert me.wake(town.now, ("vote", 4)) == []
-    assert observer(town).wake(town.now, ("propose", 5, 0)) == []
-    assert observer(town).wake(town.now, ("vote", 5)) == []
+    assert me.wake(cluster.now, ("propose", 5, other)) == []
+    assert me.wake(cluster.now, ("propose", 4, 0)) == []
+    assert me.wake(cluster.now, ("vote", 4)) == []
+    assert observer(cluster).wake(cluster.now, ("propose", 5, 0)) == []
+    assert observer(cluster).wake(cluster.now, ("vote", 5)) == []
 
 
 def test_invalid_payload_is_rejected_after_execution_and_then_cached() -> None:
-    town = Town(3)
-    town.run(5, into=100)
-    me = observer(town)
+    cluster = Cluster(3)
+    cluster.run(5, into=100)
+    me = observer(cluster)
     before = state_snapshot(me)
-    data = pack(make_block(town, me, 5))
-    heard, (wish,) = me.on_record(town.now, Topic.BLOCKS, data, STRANGER)
+    data = pack(make_block(cluster, me, 5))
+    heard, (wish,) = me.on_record(cluster.now, Topic.BLOCKS, data, STRANGER)
     assert heard is Acceptance.ACCEPT
     assert isinstance(wish, ExecutePayload)
-    assert me.on_record(town.now, Topic.BLOCKS, data, STRANGER) == (Acceptance.IGNORE, [])  # still executing
+    assert me.on_record(cluster.now, Topic.BLOCKS, data, STRANGER) == (Acceptance.IGNORE, [])  # still executing
     refused = [Notify(RecordRefused(Topic.BLOCKS, INVALID_PAYLOAD))]
-    assert me.on_payload_executed(town.now, wish.call, valid=False) == refused
-    assert me.on_record(town.now, Topic.BLOCKS, data, STRANGER) == (Acceptance.REJECT, refused)
+    assert me.on_payload_executed(cluster.now, wish.call, valid=False) == refused
+    assert me.on_record(cluster.now, Topic.BLOCKS, data, STRANGER) == (Acceptance.REJECT, refused)
     assert state_snapshot(me) == before
 
 
@@ -408,23 +418,26 @@ def test_invalid_payload_is_rejected_after_execution_and_then_cached() -> None:
 
 
 def test_early_block_is_held_until_due_and_then_relayed() -> None:
-    town = Town(3)
-    town.run(5, into=100)
-    me = observer(town)
+    cluster = Cluster(3)
+    cluster.run(5, into=100)
+    me = observer(cluster)
     parent = me.head()
-    soon, later = make_block(town, me, 6, 0), make_block(town, me, 7, 0)
+    soon, later = make_block(cluster, me, 6, 0), make_block(cluster, me, 7, 0)
     due = BEGAN + 6 * SLOT
     before = state_snapshot(me)
-    assert deliver(town, me, Topic.BLOCKS, later) == (
+    assert deliver(cluster, me, Topic.BLOCKS, later) == (
         Acceptance.IGNORE,
         [Wake(("early",), Millis(due + SLOT - EARLY_MS))],
     )
     first = Wake(("early",), Millis(due - EARLY_MS))
-    assert deliver(town, me, Topic.BLOCKS, soon) == (Acceptance.IGNORE, [first])  # the timer moves to the earlier block
-    assert deliver(town, me, Topic.BLOCKS, soon) == (Acceptance.IGNORE, [])
+    assert deliver(cluster, me, Topic.BLOCKS, soon) == (
+        Acceptance.IGNORE,
+        [first],
+    )  # the timer moves to the earlier block
+    assert deliver(cluster, me, Topic.BLOCKS, soon) == (Acceptance.IGNORE, [])
     assert state_snapshot(me) == before
-    town.now = Millis(due - EARLY_MS)
-    out = execute_payloads(town, me, me.wake(town.now, ("early",)))
+    cluster.now = Millis(due - EARLY_MS)
+    out = execute_payloads(cluster, me, me.wake(cluster.now, ("early",)))
     assert [one for one in out if isinstance(one, Spread)] == [Spread(Topic.BLOCKS, pack(soon))]
     assert Wake(("early",), Millis(due + SLOT - EARLY_MS)) in out
     assert me.head().slot == 6
@@ -432,16 +445,16 @@ def test_early_block_is_held_until_due_and_then_relayed() -> None:
 
 
 def test_far_future_block_is_ignored_and_invalid_early_block_not_held() -> None:
-    town = Town(3)
-    town.run(5, into=100)
-    me = observer(town)
+    cluster = Cluster(3)
+    cluster.run(5, into=100)
+    me = observer(cluster)
     for slot in (8, 1 << 40, (1 << 64) - 1):
-        header = replace(make_block(town, me, 6).header, slot=slot)
-        block = Block(sign_header(header, town.village.keys[header.entity], NETWORK), BlockBody())
-        assert deliver(town, me, Topic.BLOCKS, block) == (Acceptance.IGNORE, [])
-    wrong = replace(make_block(town, me, 6).header, state=named(1))
+        header = replace(make_block(cluster, me, 6).header, slot=slot)
+        block = Block(sign_header(header, cluster.builder.keys[header.entity], NETWORK), BlockBody())
+        assert deliver(cluster, me, Topic.BLOCKS, block) == (Acceptance.IGNORE, [])
+    wrong = replace(make_block(cluster, me, 6).header, state=named(1))
     heard, emitted = deliver(
-        town, me, Topic.BLOCKS, Block(sign_header(wrong, town.village.keys[wrong.entity], NETWORK), BlockBody())
+        cluster, me, Topic.BLOCKS, Block(sign_header(wrong, cluster.builder.keys[wrong.entity], NETWORK), BlockBody())
     )
     assert heard is Acceptance.REJECT
     assert emitted == [Notify(RecordRefused(Topic.BLOCKS, "block has the wrong state digest"))]
@@ -449,27 +462,27 @@ def test_far_future_block_is_ignored_and_invalid_early_block_not_held() -> None:
 
 
 def test_early_block_flood_holds_one_block_per_rank() -> None:
-    town = Town(7)
-    town.run(5, into=100)
-    me = observer(town)
+    cluster = Cluster(7)
+    cluster.run(5, into=100)
+    me = observer(cluster)
     for turn in range(40):
-        deliver(town, me, Topic.BLOCKS, make_block(town, me, 6, 0, payload=bytes([16 + turn])))
+        deliver(cluster, me, Topic.BLOCKS, make_block(cluster, me, 6, 0, payload=bytes([16 + turn])))
     assert len(me._early) == 1
     for slot in (6, 7):
         for rank in range(7):
-            deliver(town, me, Topic.BLOCKS, make_block(town, me, slot, rank))
+            deliver(cluster, me, Topic.BLOCKS, make_block(cluster, me, slot, rank))
     assert len(me._early) == 14
     for parent in [*me.tree.ancestors(me.head().id)][1:]:
         for slot in (6, 7):
             for rank in range(7):
-                deliver(town, me, Topic.BLOCKS, make_block(town, me, slot, rank, parent))
+                deliver(cluster, me, Topic.BLOCKS, make_block(cluster, me, slot, rank, parent))
     assert len(me._early) == EARLY_MAX
 
 
 def test_duties_missed_during_suspend_are_skipped() -> None:
-    town = Town(1)
-    town.run(5)
-    me = town.up[0].participant
+    cluster = Cluster(1)
+    cluster.run(5)
+    me = cluster.up[0].participant
     late = Millis(BEGAN + 90 * SLOT + 3)
     assert me.wake(late, ("slot", 5)) == [Wake(("slot", 91), Millis(BEGAN + 91 * SLOT))]
     assert me.wake(late, ("vote", 5)) == me.wake(late, ("propose", 5, SERVER_RANK)) == []
@@ -483,90 +496,92 @@ def test_long_halt_is_processed_in_steps_and_chain_resumes(monkeypatch: pytest.M
         return next_checkpoint(law, recent, *rest)
 
     monkeypatch.setattr("consensus.blocks.state.next_checkpoint", counted)
-    town = Town(3)
-    town.run(4 * LASTING.hour_slots)
-    vote = town.up[0].spread(Topic.VOTES)[-1]
-    town.stop(0, 1, 2)
+    cluster = Cluster(3)
+    cluster.run(4 * LASTING.hour_slots)
+    vote = cluster.up[0].spread(Topic.VOTES)[-1]
+    cluster.stop(0, 1, 2)
     still = 5 * EMPTY_HOURS + 9
-    town.now = Millis(BEGAN + (4 + still) * LASTING.hour_slots * SLOT + 1)
+    cluster.now = Millis(BEGAN + (4 + still) * LASTING.hour_slots * SLOT + 1)
     for number in range(3):
         rolled.clear()
-        me = town.start(number).participant
-        slot = me.slot_at(town.now)
+        me = cluster.start(number).participant
+        slot = me.slot_at(cluster.now)
         on_time = Wake(("slot", slot + 1), me.start_of(slot + 1))
-        again = Wake(("approach",), Millis(town.now + EMPTY_PAUSE_MS))
-        assert me.wake(town.now, ("slot", slot)) == [on_time, again]
+        again = Wake(("approach",), Millis(cluster.now + EMPTY_PAUSE_MS))
+        assert me.wake(cluster.now, ("slot", slot)) == [on_time, again]
         steps = 0
         while me.is_behind:
             assert len(rolled) <= 2 * EMPTY_HOURS + 9
-            assert chain_status(me, Timeline(Millis(0), 120_000, 30, 168), town.now)["hours_behind"] > EMPTY_HOURS - 9
-            assert me.on_record(town.now, Topic.VOTES, vote, STRANGER) == (Acceptance.IGNORE, [])
-            assert me.wake(town.now, ("vote", slot)) == []
+            assert (
+                chain_status(me, Timeline(Millis(0), 120_000, 30, 168), cluster.now)["hours_behind"] > EMPTY_HOURS - 9
+            )
+            assert me.on_record(cluster.now, Topic.VOTES, vote, STRANGER) == (Acceptance.IGNORE, [])
+            assert me.wake(cluster.now, ("vote", slot)) == []
             rolled.clear()
-            assert me.wake(town.now, ("approach",)) == [again]
+            assert me.wake(cluster.now, ("approach",)) == [again]
             steps += 1
         assert steps == 3
-        assert me.wake(town.now, ("approach",)) == []
+        assert me.wake(cluster.now, ("approach",)) == []
     rolled.clear()
-    town.run((4 + still + 5) * LASTING.hour_slots)
-    assert {one.participant.head().slot // LASTING.hour_slots for one in town.up.values()} == {still + 8}
-    assert min(town.finals()) >= still + 6
+    cluster.run((4 + still + 5) * LASTING.hour_slots)
+    assert {one.participant.head().slot // LASTING.hour_slots for one in cluster.up.values()} == {still + 8}
+    assert min(cluster.finals()) >= still + 6
     assert rolled.count(still) <= 3, "the way that was followed is followed once"
 
 
 def test_state_cache_retains_only_recently_advanced_branches() -> None:
-    town = Town(1)
-    me = StateCache(town.rules)
+    cluster = Cluster(1)
+    me = StateCache(cluster.rules)
     for number in range(FOLLOWED_MAX + 3):
-        branch = replace(town.village.genesis, id=Digest(bytes([number]) * 32))
+        branch = replace(cluster.builder.genesis, id=Digest(bytes([number]) * 32))
         me.approach(branch, 2 * LASTING.hour_slots)
         assert me.latest_state(branch).checkpoint.hour == 2
-    forgotten = replace(town.village.genesis, id=Digest(bytes(32)))
+    forgotten = replace(cluster.builder.genesis, id=Digest(bytes(32)))
     assert me.latest_state(forgotten) == forgotten
 
 
 def test_time_before_genesis_is_slot_zero() -> None:
-    town = Town(1)
-    assert town.up[0].participant.slot_at(Millis(5)) == 0
+    cluster = Cluster(1)
+    assert cluster.up[0].participant.slot_at(Millis(5)) == 0
 
 
 # ---------------------------------------------------------------------- signing journal and duplicate instances
 
 
 def test_nothing_is_signed_in_start_slot_or_the_next() -> None:
-    town = Town(1)
-    town.run(6)
-    assert min(fact.at for fact in town.up[0].told(DutyDone) if fact.what == "block") == 2
-    town.stop(0)
-    town.run(9, into=10)
-    town.start(0)
-    town.run(12)
-    slots = [fact.at for fact in town.up[0].told(DutyDone) if fact.what == "block"]
+    cluster = Cluster(1)
+    cluster.run(6)
+    assert min(fact.at for fact in cluster.up[0].told(DutyDone) if fact.what == "block") == 2
+    cluster.stop(0)
+    cluster.run(9, into=10)
+    cluster.start(0)
+    cluster.run(12)
+    slots = [fact.at for fact in cluster.up[0].told(DutyDone) if fact.what == "block"]
     assert slots == [11]
 
 
 @pytest.mark.parametrize("into", [0, 1, 2, 3])
 @pytest.mark.parametrize("hour", [2, 5])
 def test_restart_in_any_slot_restores_state_without_equivocation(hour: int, into: int) -> None:
-    town = Town(3, work=FULL)
+    cluster = Cluster(3, work=FULL)
     signed: list[SignedVote] = []
-    town.run(4 * hour + into, into=3_500)
-    old = town.up[0]
+    cluster.run(4 * hour + into, into=3_500)
+    old = cluster.up[0]
     signed += old.votes()
-    town.stop(0)
-    made = town.start(0)
+    cluster.stop(0)
+    made = cluster.start(0)
     assert made.participant.head() == old.participant.head()
     assert made.participant.final == old.participant.head().final  # the old instance would apply this in the next slot
     assert made.participant.final.block == made.participant.tree.root
-    town.run(4 * hour + 16)
+    cluster.run(4 * hour + 16)
     signed += made.votes()
     hours = [one.vote.target_hour for one in signed]
     assert hours == sorted({*hours})
     assert not made.told(DoubleHeard)
-    assert not town.up[1].participant.pools.double_votes
-    assert not town.up[1].participant.pools.double_proposals
-    assert town.finals() == {hour + 2}
-    assert len(town.heads()) == 1
+    assert not cluster.up[1].participant.pools.double_votes
+    assert not cluster.up[1].participant.pools.double_proposals
+    assert cluster.finals() == {hour + 2}
+    assert len(cluster.heads()) == 1
 
 
 def track_validated_slots(monkeypatch: pytest.MonkeyPatch) -> list[int]:
@@ -582,21 +597,21 @@ def track_validated_slots(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 
 
 @pytest.fixture(scope="module")
-def long_running() -> Town:
+def long_running() -> Cluster:
     """A network of three founders after twenty epochs."""
-    town = Town(3, replace(DEVNET, hour_slots=4, era_hours=7, month_hours=70), work=FULL)
-    town.run(20 * 4 + 2)
-    return town
+    cluster = Cluster(3, replace(DEVNET, hour_slots=4, era_hours=7, month_hours=70), work=FULL)
+    cluster.run(20 * 4 + 2)
+    return cluster
 
 
-def restart_from(town: Town, rows: dict[Any, bytes]) -> ConsensusParticipant:
+def restart_from(cluster: Cluster, rows: dict[Any, bytes]) -> ConsensusParticipant:
     """Start a participant from stored rows."""
-    made = ConsensusParticipant(town.rules, town.village.genesis, BEGAN, None, rows)
-    made.start(town.now)
+    made = ConsensusParticipant(cluster.rules, cluster.builder.genesis, BEGAN, None, rows)
+    made.start(cluster.now)
     return made
 
 
-def test_restart_resumes_from_last_snapshot(long_running: Town, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_restart_resumes_from_last_snapshot(long_running: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     me = long_running.up[0]
     alone = restart_from(
         long_running, {key: row for key, row in me.rows.items() if key[0] not in {"snapshot", "credits"}}
@@ -617,7 +632,7 @@ def test_restart_resumes_from_last_snapshot(long_running: Town, monkeypatch: pyt
     assert len(credits_kept) <= long_running.params.window_hours + SNAPSHOT_HOURS + 9
 
 
-def test_branch_table_holds_only_unfinalised_blocks(long_running: Town) -> None:
+def test_branch_table_holds_only_unfinalised_blocks(long_running: Cluster) -> None:
     me = long_running.up[0]
     assert {key[1][0] for key in me.rows if key[0] == "branches"} == {
         state.id for state in me.participant.tree.ancestors(me.participant.head().id)
@@ -628,7 +643,7 @@ def test_branch_table_holds_only_unfinalised_blocks(long_running: Town) -> None:
 
 
 @pytest.mark.parametrize("table", ["snapshot", "credits", "blocks", "chain"])
-def test_node_recovers_from_corrupt_row_by_syncing(long_running: Town, table: str) -> None:
+def test_node_recovers_from_corrupt_row_by_syncing(long_running: Cluster, table: str) -> None:
     me = long_running.up[0]
     for name in sorted(name for name in me.rows if name[0] == table)[::9]:
         for damaged in (None, b"\0" + me.rows[name][1:]):
@@ -645,10 +660,10 @@ def test_node_recovers_from_corrupt_row_by_syncing(long_running: Town, table: st
             assert made.head().id == me.participant.head().id
 
 
-def test_rows_from_release_without_chain_index_are_migrated(long_running: Town) -> None:
+def test_rows_from_release_without_chain_index_are_migrated(long_running: Cluster) -> None:
     me = long_running.up[0]
     old = {key: row for key, row in me.rows.items() if key[0] in {"blocks", "journal"}}
-    made = ConsensusParticipant(long_running.rules, long_running.village.genesis, BEGAN, None, old)
+    made = ConsensusParticipant(long_running.rules, long_running.builder.genesis, BEGAN, None, old)
     rows = dict(old)
     for one in made.start(long_running.now):
         if isinstance(one, Keep):
@@ -662,41 +677,41 @@ def test_rows_from_release_without_chain_index_are_migrated(long_running: Town) 
 
 def test_stale_copy_of_data_directory_does_not_equivocate() -> None:
     """The journal is three epochs old, so the node learns from its peers what its key has signed since."""
-    town = Town(3, work=FULL)
-    town.run(9, into=3_500)
-    copy = dict(town.up[0].rows)
-    town.run(21, into=3_500)
-    before = town.up[0].votes()
-    town.stop(0)
-    made = town.start(0, copy)
+    cluster = Cluster(3, work=FULL)
+    cluster.run(9, into=3_500)
+    copy = dict(cluster.up[0].rows)
+    cluster.run(21, into=3_500)
+    before = cluster.up[0].votes()
+    cluster.stop(0)
+    made = cluster.start(0, copy)
     journal = unpack(SigningJournal, made.rows["journal", ("signed", made.node)])
     silence = unpack(SigningJournal, made.rows["journal", SILENCE])
     assert silence.target_hour == 6, "it learns by then whether another one goes on"
     assert journal.target_hour == max(hour for (hour, node) in made.participant.pools.votes if node == made.node) > 3
     for one in before:
-        town.give(made, Topic.VOTES, pack(one), STRANGER)
+        cluster.give(made, Topic.VOTES, pack(one), STRANGER)
     assert (
         unpack(SigningJournal, made.rows["journal", ("signed", made.node)]).target_hour == before[-1].vote.target_hour
     )
-    town.run(36)
+    cluster.run(36)
     hours = [one.vote.target_hour for one in (*before, *made.votes())]
     assert hours == sorted({*hours})
     assert not made.told(DoubleHeard)
-    assert town.finals() == {7}
+    assert cluster.finals() == {7}
 
 
 def test_duplicate_instance_detects_the_other_and_stops_signing() -> None:
-    town = Town(3, work=FULL)
-    town.run(9)
-    double = Dweller(town, 0, dict(town.up[0].rows))
-    town.do(double, double.participant.start(town.now))
-    town.run(12)
-    for one in (*town.up[1].sent, *town.up[0].sent):
-        town.do(double, double.participant.on_record(town.now, one.topic, one.data, town.up[1].node)[1])
-    town.settle()
+    cluster = Cluster(3, work=FULL)
+    cluster.run(9)
+    double = ClusterNode(cluster, 0, dict(cluster.up[0].rows))
+    cluster.do(double, double.participant.start(cluster.now))
+    cluster.run(12)
+    for one in (*cluster.up[1].sent, *cluster.up[0].sent):
+        cluster.do(double, double.participant.on_record(cluster.now, one.topic, one.data, cluster.up[1].node)[1])
+    cluster.settle()
     assert double.told(DoubleHeard)[:1] == [DoubleHeard("block")] or double.told(DoubleHeard)
     assert double.participant.is_doubled
-    assert not town.up[0].participant.is_doubled
+    assert not cluster.up[0].participant.is_doubled
     for slot in range(13, 21):
         now = Millis(BEGAN + slot * SLOT)
         doing = double.participant.wake(now, ("slot", slot))
@@ -705,21 +720,21 @@ def test_duplicate_instance_detects_the_other_and_stops_signing() -> None:
 
 
 def test_forged_or_replayed_records_do_not_trigger_duplicate_detection() -> None:
-    town = Town(3, work=FULL)
-    town.run(10, into=100)
-    me, node = town.up[0].participant, town.up[0].node
-    vote = town.up[0].votes()[-1]
-    block = read_block(town.up[0].spread(Topic.BLOCKS)[-1])
+    cluster = Cluster(3, work=FULL)
+    cluster.run(10, into=100)
+    me, node = cluster.up[0].participant, cluster.up[0].node
+    vote = cluster.up[0].votes()[-1]
+    block = read_block(cluster.up[0].spread(Topic.BLOCKS)[-1])
     forged = [
         (Topic.VOTES, SignedVote(replace(vote.vote, head=named(1)), vote.signature)),
         (Topic.VOTES, sign_vote(replace(vote.vote, target_hour=3), key(1), NETWORK)),
         (Topic.VOTES, sign_vote(replace(vote.vote, head=named(1)), key(1), NETWORK)),
         (Topic.BLOCKS, Block(sign_header(replace(block.header, payload=named(1)), key(1), NETWORK), block.body)),
-        *((Topic.VOTES, one) for one in town.up[0].votes()),
-        *((Topic.BLOCKS, data) for data in town.up[0].spread(Topic.BLOCKS)),
+        *((Topic.VOTES, one) for one in cluster.up[0].votes()),
+        *((Topic.BLOCKS, data) for data in cluster.up[0].spread(Topic.BLOCKS)),
     ]
     for topic, record in forged:
-        heard, _ = deliver(town, me, topic, record)
+        heard, _ = deliver(cluster, me, topic, record)
         assert heard is not Acceptance.ACCEPT
     assert not me.is_doubled
     assert node not in me._doubles
@@ -728,49 +743,49 @@ def test_forged_or_replayed_records_do_not_trigger_duplicate_detection() -> None
 
 
 def test_stored_blocks_after_a_gap_are_not_loaded() -> None:
-    town = Town(3)
-    town.run(22)
-    rows = dict(town.up[1].rows)
+    cluster = Cluster(3)
+    cluster.run(22)
+    rows = dict(cluster.up[1].rows)
     middle = sorted(
         ((read_block(data).header.slot, name) for name, data in rows.items() if name[0] == "blocks"),
     )[10]
     del rows[middle[1]]
-    made = ConsensusParticipant(town.rules, town.village.genesis, BEGAN, None, rows)
-    made.start(town.now)
+    made = ConsensusParticipant(cluster.rules, cluster.builder.genesis, BEGAN, None, rows)
+    made.start(cluster.now)
     assert made.head().slot == middle[0] - 1
-    assert len(town.up[1].participant._bytes) <= SERVED_CACHE_BLOCKS
+    assert len(cluster.up[1].participant._bytes) <= SERVED_CACHE_BLOCKS
 
 
 # ---------------------------------------------------------------------- hostile peers
 
 
-def records(town: Town) -> list[tuple[Topic, bytes]]:
+def records(cluster: Cluster) -> list[tuple[Topic, bytes]]:
     """Return valid records of each kind: some that every node has received and some that none has."""
-    first = town.up[1]
+    first = cluster.up[1]
     me = first.participant
     state, slot = me.next()
-    fresh = make_block(town, me, slot)
+    fresh = make_block(cluster, me, slot)
     return [
         (Topic.BLOCKS, pack(fresh)),
         *((Topic.BLOCKS, data) for data in first.spread(Topic.BLOCKS)[-2:]),
         *((Topic.VOTES, data) for data in first.spread(Topic.VOTES)[-3:]),
         *((Topic.REPORTS, data) for data in first.spread(Topic.REPORTS)[-2:]),
-        (Topic.ADMISSIONS, pack(town.village.registration(state, 40))),
+        (Topic.ADMISSIONS, pack(cluster.builder.registration(state, 40))),
         (Topic.POOLS, pack(sign_pool(pool()))),
     ]
 
 
 @pytest.fixture(scope="module")
-def watched(seven: Town) -> tuple[Town, ConsensusParticipant, list[tuple[Topic, bytes]]]:
+def watched(seven: Cluster) -> tuple[Cluster, ConsensusParticipant, list[tuple[Topic, bytes]]]:
     return seven, observer(seven, Rules(seven.law, verify, verify_proof)), records(seven)
 
 
 @settings(max_examples=examples(400))
 @given(data=st.data())
 def test_tampered_record_does_not_change_state(
-    watched: tuple[Town, ConsensusParticipant, list[tuple[Topic, bytes]]], data: st.DataObject
+    watched: tuple[Cluster, ConsensusParticipant, list[tuple[Topic, bytes]]], data: st.DataObject
 ) -> None:
-    town, me, good = watched
+    cluster, me, good = watched
     before = state_snapshot(me)
     for _ in range(data.draw(st.integers(1, 4))):
         topic, packed = data.draw(st.sampled_from(good))
@@ -790,7 +805,7 @@ def test_tampered_record_does_not_change_state(
                 bad[at:] = other[at:]
                 if bytes(bad) in {one for _, one in good}:
                     continue
-        heard, doing = me.on_record(town.now, topic, bytes(bad), STRANGER)
+        heard, doing = me.on_record(cluster.now, topic, bytes(bad), STRANGER)
         assert heard is not Acceptance.ACCEPT
         assert sum(isinstance(one, Notify) and isinstance(one.fact, RecordRefused) for one in doing) == (
             heard is Acceptance.REJECT
@@ -802,7 +817,7 @@ def test_tampered_record_does_not_change_state(
 
 
 @given(data=st.data())
-def test_replayed_records_do_not_change_state(seven: Town, data: st.DataObject) -> None:
+def test_replayed_records_do_not_change_state(seven: Cluster, data: st.DataObject) -> None:
     me = seven.up[3].participant
     sent = [one for each in seven.up.values() for one in each.sent]
     before = state_snapshot(me)
@@ -813,7 +828,7 @@ def test_replayed_records_do_not_change_state(seven: Town, data: st.DataObject) 
 
 
 @given(st.sampled_from([*Topic]), st.binary(max_size=200))
-def test_random_bytes_are_rejected_without_exception(seven: Town, topic: Topic, data: bytes) -> None:
+def test_random_bytes_are_rejected_without_exception(seven: Cluster, topic: Topic, data: bytes) -> None:
     me = seven.up[2].participant
     before = state_snapshot(me)
     heard, doing = me.on_record(seven.now, topic, data, STRANGER)
@@ -828,28 +843,28 @@ keys = st.lists(st.one_of(st.sampled_from(["slot", "propose", "vote", "early"]),
 
 @settings(max_examples=examples(20))
 @given(st.lists(keys, max_size=9))
-def test_arbitrary_timer_key_raises_no_exception(seven: Town, names: list[list[str | int]]) -> None:
+def test_arbitrary_timer_key_raises_no_exception(seven: Cluster, names: list[list[str | int]]) -> None:
     me = observer(seven)
     for name in names:
         me.wake(seven.now, tuple(name))
 
 
 def test_orphans_are_bounded_and_forgeries_do_not_block_genuine_block() -> None:
-    town = Town(3)
-    town.run(5, into=100)
-    me = observer(town)
-    first = make_block(town, me, 5)
+    cluster = Cluster(3)
+    cluster.run(5, into=100)
+    me = observer(cluster)
+    first = make_block(cluster, me, 5)
     after = me._known.after(me.head(), first, encoded_block_id(pack(first)))
     assert not isinstance(after, Exception)
-    town.now = Millis(BEGAN + 6 * SLOT)
-    second = block_with_empty_payload(town.village, after, 6, 0, BlockBody())
+    cluster.now = Millis(BEGAN + 6 * SLOT)
+    second = block_with_empty_payload(cluster.builder, after, 6, 0, BlockBody())
     forged = Block(replace(second.signed, signatures=first.signed.signatures), second.body)
     for block in (forged, second):
-        heard, (fetch,) = deliver(town, me, Topic.BLOCKS, block)
+        heard, (fetch,) = deliver(cluster, me, Topic.BLOCKS, block)
         assert heard is Acceptance.IGNORE
         assert fetch == FetchBlocks(STRANGER, me.block_locator())
-        assert deliver(town, me, Topic.BLOCKS, block) == (Acceptance.IGNORE, [])
-    heard, out = deliver(town, me, Topic.BLOCKS, first)
+        assert deliver(cluster, me, Topic.BLOCKS, block) == (Acceptance.IGNORE, [])
+    heard, out = deliver(cluster, me, Topic.BLOCKS, first)
     assert heard is Acceptance.ACCEPT
     assert [one.fact.reason for one in out if isinstance(one, Notify) and isinstance(one.fact, RecordRefused)] == [
         "block has an invalid proposer signature"
@@ -857,177 +872,182 @@ def test_orphans_are_bounded_and_forgeries_do_not_block_genuine_block() -> None:
     assert me.head().id == encoded_block_id(pack(second))
     for number in range(ORPHANS_MAX + 9):
         header = replace(second.header, parent=named(number))
-        deliver(town, me, Topic.BLOCKS, Block(sign_header(header, key(0), NETWORK), second.body))
+        deliver(cluster, me, Topic.BLOCKS, Block(sign_header(header, key(0), NETWORK), second.body))
     assert len(me._orphans) == ORPHANS_MAX
 
 
-def test_blocks_excluded_by_finality_are_neither_stored_nor_fetched(seven: Town) -> None:
+def test_blocks_excluded_by_finality_are_neither_stored_nor_fetched(seven: Cluster) -> None:
     me = observer(seven)
     assert me.tree.parent(me.tree.root).slot > 20
     for number in range(3):
         header = replace(make_block(seven, me, 44).header, slot=5 + number, parent=named(number))
-        block = Block(sign_header(header, seven.village.keys[header.entity], NETWORK), BlockBody())
+        block = Block(sign_header(header, seven.builder.keys[header.entity], NETWORK), BlockBody())
         assert deliver(seven, me, Topic.BLOCKS, block) == (Acceptance.IGNORE, [])
     assert len(me._orphans) == 0
 
 
 def test_invalid_block_flood_uses_bounded_memory() -> None:
-    town = Town(3)
-    town.run(5, into=100)
-    me = observer(town, Rules(town.law, verify, verify_proof))
-    block = make_block(town, me, 5)
+    cluster = Cluster(3)
+    cluster.run(5, into=100)
+    me = observer(cluster, Rules(cluster.law, verify, verify_proof))
+    block = make_block(cluster, me, 5)
     before = state_snapshot(me)
     for number in range(2 * REMEMBERED_MAX):
         header = replace(block.header, payload=named(number))
-        heard, emitted = deliver(town, me, Topic.BLOCKS, Block(replace(block.signed, header=header), block.body))
+        heard, emitted = deliver(cluster, me, Topic.BLOCKS, Block(replace(block.signed, header=header), block.body))
         assert (heard, len(emitted)) == (Acceptance.REJECT, 1)
     assert len(me._known) <= REMEMBERED_MAX
     assert state_snapshot(me) == before
 
 
 def test_votes_for_unknown_block_are_held_only_for_voters() -> None:
-    town = Town(3)
-    town.run(5, into=100)
-    me = observer(town)
-    good = town.village.vote(me.next()[0], 1)
+    cluster = Cluster(3)
+    cluster.run(5, into=100)
+    me = observer(cluster)
+    good = cluster.builder.vote(me.next()[0], 1)
     for number in range(30):
         away = replace(good.vote, target=named(number))
-        assert deliver(town, me, Topic.VOTES, sign_vote(away, key(2), NETWORK)) == (Acceptance.IGNORE, [])
+        assert deliver(cluster, me, Topic.VOTES, sign_vote(away, key(2), NETWORK)) == (Acceptance.IGNORE, [])
         stranger = replace(away, voter=NodeId(key(50).public))
-        assert deliver(town, me, Topic.VOTES, sign_vote(stranger, key(50), NETWORK)) == (Acceptance.IGNORE, [])
+        assert deliver(cluster, me, Topic.VOTES, sign_vote(stranger, key(50), NETWORK)) == (Acceptance.IGNORE, [])
     assert me._unplaced == {}
     for number in range(30):  # voting for many targets is equivocation
-        heard, _ = deliver(town, me, Topic.VOTES, sign_vote(replace(good.vote, target=named(number)), key(1), NETWORK))
+        heard, _ = deliver(
+            cluster, me, Topic.VOTES, sign_vote(replace(good.vote, target=named(number)), key(1), NETWORK)
+        )
         assert heard is (Acceptance.ACCEPT if number < 2 else Acceptance.IGNORE)
     assert len(me._unplaced) == 1
     assert {*me.pools.double_votes} == {good.vote.voter}
     assert me.latest == {}
     for hour in (0, 1 << 40):
         out = sign_vote(replace(good.vote, source_hour=hour, target_hour=hour + 6), key(1), NETWORK)
-        assert deliver(town, me, Topic.VOTES, out) == (Acceptance.IGNORE, [])
+        assert deliver(cluster, me, Topic.VOTES, out) == (Acceptance.IGNORE, [])
 
 
 def test_held_vote_counts_when_its_block_arrives() -> None:
-    town = Town(3)
-    town.run(8, into=100)
-    me = observer(town)
-    last = make_block(town, me, 7, SERVER_RANK, [*me.tree.ancestors(me.head().id)][1])
+    cluster = Cluster(3)
+    cluster.run(8, into=100)
+    me = observer(cluster)
+    last = make_block(cluster, me, 7, SERVER_RANK, [*me.tree.ancestors(me.head().id)][1])
     state = me._known.after(me.tree.parent(me.head().id), last, encoded_block_id(pack(last)))
     assert not isinstance(state, Exception)
-    vote = town.village.vote(town.village.at(state, 9), 1)
-    town.now = Millis(BEGAN + 9 * SLOT)
-    me.wake(town.now, ("slot", 9))
-    assert deliver(town, me, Topic.VOTES, vote)[0] is Acceptance.ACCEPT
-    assert deliver(town, me, Topic.VOTES, vote) == (Acceptance.IGNORE, [])
+    vote = cluster.builder.vote(cluster.builder.at(state, 9), 1)
+    cluster.now = Millis(BEGAN + 9 * SLOT)
+    me.wake(cluster.now, ("slot", 9))
+    assert deliver(cluster, me, Topic.VOTES, vote)[0] is Acceptance.ACCEPT
+    assert deliver(cluster, me, Topic.VOTES, vote) == (Acceptance.IGNORE, [])
     assert vote.vote.voter not in me.latest or me.latest[vote.vote.voter][0] < 2
     header = replace(last.header, payload=Digest(EMPTY))
-    made = Block(sign_header(header, town.village.keys[header.entity], NETWORK), last.body)
-    assert deliver(town, me, Topic.BLOCKS, made)[0] is Acceptance.ACCEPT
+    made = Block(sign_header(header, cluster.builder.keys[header.entity], NETWORK), last.body)
+    assert deliver(cluster, me, Topic.BLOCKS, made)[0] is Acceptance.ACCEPT
     assert me.latest[vote.vote.voter] == (2, vote.vote.head)
     assert me._unplaced == {}
 
 
 def test_vote_for_non_checkpoint_target_is_dropped() -> None:
-    town = Town(3)
-    town.run(6, into=100)
-    me = observer(town)
+    cluster = Cluster(3)
+    cluster.run(6, into=100)
+    me = observer(cluster)
     head = me.head()
-    vote = town.village.vote(me.next()[0], 1)
+    vote = cluster.builder.vote(me.next()[0], 1)
     wrong = sign_vote(replace(vote.vote, target=head.id), key(1), NETWORK)  # a block inside the target epoch
-    assert deliver(town, me, Topic.VOTES, wrong) == (Acceptance.IGNORE, [])
+    assert deliver(cluster, me, Topic.VOTES, wrong) == (Acceptance.IGNORE, [])
     assert me._unplaced == {}
 
 
 def test_state_of_other_target_is_computed_only_for_signed_votes() -> None:
-    town = Town(3)
-    town.run(6, into=100)
-    me = observer(town)
-    good = town.village.vote(me.next()[0], 1)
-    elsewhere = replace(good.vote, target=town.village.genesis.id)
-    assert deliver(town, me, Topic.VOTES, sign_vote(elsewhere, key(2), NETWORK)) == (Acceptance.IGNORE, [])
+    cluster = Cluster(3)
+    cluster.run(6, into=100)
+    me = observer(cluster)
+    good = cluster.builder.vote(me.next()[0], 1)
+    elsewhere = replace(good.vote, target=cluster.builder.genesis.id)
+    assert deliver(cluster, me, Topic.VOTES, sign_vote(elsewhere, key(2), NETWORK)) == (Acceptance.IGNORE, [])
     assert me._views == {}
     refused = [Notify(RecordRefused(Topic.VOTES, Reason.VOTE_UNSIGNED))]
-    assert deliver(town, me, Topic.VOTES, sign_vote(good.vote, key(2), NETWORK)) == (Acceptance.REJECT, refused)
+    assert deliver(cluster, me, Topic.VOTES, sign_vote(good.vote, key(2), NETWORK)) == (Acceptance.REJECT, refused)
     nobody = sign_vote(replace(good.vote, voter=NodeId(key(50).public)), key(50), NETWORK)
-    assert deliver(town, me, Topic.VOTES, nobody) == (
+    assert deliver(cluster, me, Topic.VOTES, nobody) == (
         Acceptance.REJECT,
         [Notify(RecordRefused(Topic.VOTES, Reason.NO_VOTER))],
     )
-    assert deliver(town, me, Topic.VOTES, sign_vote(elsewhere, key(1), NETWORK))[0] is Acceptance.ACCEPT
+    assert deliver(cluster, me, Topic.VOTES, sign_vote(elsewhere, key(1), NETWORK))[0] is Acceptance.ACCEPT
     assert len(me._views) == 2
 
 
 def test_double_voter_is_ignored_and_expelled_by_all_nodes() -> None:
-    town = Town(7)
-    town.run(5, into=100)
-    me = town.up[0].participant
+    cluster = Cluster(7)
+    cluster.run(5, into=100)
+    me = cluster.up[0].participant
     state = me.next()[0]
-    one, two = (town.village.vote(state, 6, head=head) for head in (me.head().id, me.tree.root))
+    one, two = (cluster.builder.vote(state, 6, head=head) for head in (me.head().id, me.tree.root))
     for number in range(7):
         for vote in (one, two) if number % 2 else (two, one):
-            town.give(town.up[number], Topic.VOTES, pack(vote), STRANGER)
-    town.settle()
-    assert town.up[6].participant.is_doubled  # it receives a vote signed with its own key
-    town.run(13)
-    for dweller in town.up.values():
-        assert town.village.nodes[6] in dweller.participant.head().checkpoint.expelled
-        assert town.village.nodes[6] in dweller.participant._doubles
-        assert dweller.participant.pools.double_votes == {}
-    assert len(town.heads()) == 1
-    again = town.village.vote(town.up[0].participant.next()[0], 6)
-    assert deliver(town, town.up[0].participant, Topic.VOTES, again) == (Acceptance.IGNORE, [])
-    fresh = observer(town)  # learns of the double vote only from a block
-    assert fresh._doubles == {town.village.nodes[6]}
+            cluster.give(cluster.up[number], Topic.VOTES, pack(vote), STRANGER)
+    cluster.settle()
+    assert cluster.up[6].participant.is_doubled  # it receives a vote signed with its own key
+    cluster.run(13)
+    for member in cluster.up.values():
+        assert cluster.builder.nodes[6] in member.participant.head().checkpoint.expelled
+        assert cluster.builder.nodes[6] in member.participant._doubles
+        assert member.participant.pools.double_votes == {}
+    assert len(cluster.heads()) == 1
+    again = cluster.builder.vote(cluster.up[0].participant.next()[0], 6)
+    assert deliver(cluster, cluster.up[0].participant, Topic.VOTES, again) == (Acceptance.IGNORE, [])
+    fresh = observer(cluster)  # learns of the double vote only from a block
+    assert fresh._doubles == {cluster.builder.nodes[6]}
     fresh._doubles.clear()
-    heard, emitted = deliver(town, fresh, Topic.VOTES, again)
+    heard, emitted = deliver(cluster, fresh, Topic.VOTES, again)
     assert (heard, emitted) == (Acceptance.REJECT, [Notify(RecordRefused(Topic.VOTES, Reason.NO_VOTER))])
-    town.run(28)
-    assert town.finals() == {5}
+    cluster.run(28)
+    assert cluster.finals() == {5}
 
 
 def test_double_proposal_yields_evidence_and_third_block_is_ignored() -> None:
-    town = Town(7)
-    town.run(5, into=10)
-    me = observer(town)
-    twice = [make_block(town, me, 5, 1, payload=bytes([16 + turn])) for turn in range(4)]
+    cluster = Cluster(7)
+    cluster.run(5, into=10)
+    me = observer(cluster)
+    twice = [make_block(cluster, me, 5, 1, payload=bytes([16 + turn])) for turn in range(4)]
     heard = []
     for block in twice:
         header = replace(block.header, payload=named(0))
         heard.append(
             deliver(
-                town,
+                cluster,
                 me,
                 Topic.BLOCKS,
-                Block(sign_header(header, town.village.keys[header.entity], NETWORK), block.body),
+                Block(sign_header(header, cluster.builder.keys[header.entity], NETWORK), block.body),
             )[0]
         )
     assert heard == [Acceptance.ACCEPT, Acceptance.ACCEPT, Acceptance.IGNORE, Acceptance.IGNORE]
     assert {*me.pools.double_proposals} == {twice[0].header.entity}
     third = pack(twice[2])
     assert execute_payloads(
-        town, me, me.on_sync_response(town.now, STRANGER, pack(BlockAnswer((third,))))[1]
+        cluster, me, me.on_sync_response(cluster.now, STRANGER, pack(BlockAnswer((third,))))[1]
     )  # accepted when it arrives in a sync response
-    for dweller in town.up.values():
+    for member in cluster.up.values():
         for block in twice[:2]:
-            town.give(dweller, Topic.BLOCKS, pack(block), STRANGER)
-    town.settle()
-    assert not any(one.participant.is_doubled for one in town.up.values() if one.node != twice[0].header.entity)
+            cluster.give(member, Topic.BLOCKS, pack(block), STRANGER)
+    cluster.settle()
+    assert not any(one.participant.is_doubled for one in cluster.up.values() if one.node != twice[0].header.entity)
 
 
 def test_pending_registrations_and_pools_are_bounded() -> None:
-    town = Town(1)
-    town.run(5, into=100)
-    me = observer(town)
-    good = town.village.registration(me.next()[0], 40)
-    assert deliver(town, me, Topic.ADMISSIONS, good) == (Acceptance.ACCEPT, [])
-    assert deliver(town, me, Topic.ADMISSIONS, good) == (Acceptance.IGNORE, [])
-    assert deliver(town, me, Topic.POOLS, sign_pool(pool())) == (Acceptance.ACCEPT, [])
-    assert deliver(town, me, Topic.POOLS, sign_pool(pool())) == (Acceptance.IGNORE, [])
+    cluster = Cluster(1)
+    cluster.run(5, into=100)
+    me = observer(cluster)
+    good = cluster.builder.registration(me.next()[0], 40)
+    assert deliver(cluster, me, Topic.ADMISSIONS, good) == (Acceptance.ACCEPT, [])
+    assert deliver(cluster, me, Topic.ADMISSIONS, good) == (Acceptance.IGNORE, [])
+    assert deliver(cluster, me, Topic.POOLS, sign_pool(pool())) == (Acceptance.ACCEPT, [])
+    assert deliver(cluster, me, Topic.POOLS, sign_pool(pool())) == (Acceptance.IGNORE, [])
     me.pools.registrations |= {(1, NodeId(named(number))): good for number in range(WAITING_MAX)}
     me.pools.pools |= {(1, named(number)): sign_pool(pool()) for number in range(WAITING_MAX // 8)}
-    assert deliver(town, me, Topic.ADMISSIONS, town.village.registration(me.next()[0], 41)) == (Acceptance.IGNORE, [])
+    assert deliver(cluster, me, Topic.ADMISSIONS, cluster.builder.registration(me.next()[0], 41)) == (
+        Acceptance.IGNORE,
+        [],
+    )
     other = sign_pool(pool(threshold=1), 30)
-    assert deliver(town, me, Topic.POOLS, other) == (Acceptance.IGNORE, [])
+    assert deliver(cluster, me, Topic.POOLS, other) == (Acceptance.IGNORE, [])
 
 
 @pytest.mark.parametrize(
@@ -1042,26 +1062,26 @@ def test_pending_registrations_and_pools_are_bounded() -> None:
 def test_registration_invalid_on_every_branch_is_rejected_not_ignored(
     change: dict[str, Any], by: int, heard: Acceptance
 ) -> None:
-    town = Town(1)
-    town.run(5, into=100)
-    me = observer(town)
-    made = replace(town.village.registration(me.next()[0], 40).registration, **change)
-    assert deliver(town, me, Topic.ADMISSIONS, sign_registration(made, key(by)))[0] is heard
+    cluster = Cluster(1)
+    cluster.run(5, into=100)
+    me = observer(cluster)
+    made = replace(cluster.builder.registration(me.next()[0], 40).registration, **change)
+    assert deliver(cluster, me, Topic.ADMISSIONS, sign_registration(made, key(by)))[0] is heard
     wrong = sign_pool(pool(era=2)) if heard is Acceptance.IGNORE else sign_pool(pool(vrf_key=bytes(32)))
-    assert deliver(town, me, Topic.POOLS, wrong)[0] is heard
+    assert deliver(cluster, me, Topic.POOLS, wrong)[0] is heard
     assert (me.pools.registrations, me.pools.pools) == ({}, {})
 
 
 def test_report_is_relayed_once_and_never_outside_its_window() -> None:
-    town = Town(3)
-    town.run(5, into=100)
-    me = observer(town)
+    cluster = Cluster(3)
+    cluster.run(5, into=100)
+    me = observer(cluster)
     state = me.next()[0]
-    good = town.village.report(state, 0, 1)
-    assert deliver(town, me, Topic.REPORTS, good) == (Acceptance.ACCEPT, [])
-    assert deliver(town, me, Topic.REPORTS, good) == (Acceptance.IGNORE, [])
-    assert deliver(town, me, Topic.REPORTS, town.village.report(state, 1, 1)) == (Acceptance.IGNORE, [])
-    assert {*me.pools.reports} == {(0, town.village.nodes[1])}
+    good = cluster.builder.report(state, 0, 1)
+    assert deliver(cluster, me, Topic.REPORTS, good) == (Acceptance.ACCEPT, [])
+    assert deliver(cluster, me, Topic.REPORTS, good) == (Acceptance.IGNORE, [])
+    assert deliver(cluster, me, Topic.REPORTS, cluster.builder.report(state, 1, 1)) == (Acceptance.IGNORE, [])
+    assert {*me.pools.reports} == {(0, cluster.builder.nodes[1])}
 
 
 # ---------------------------------------------------------------------- omitted reports
@@ -1070,26 +1090,26 @@ def test_report_is_relayed_once_and_never_outside_its_window() -> None:
 @pytest.mark.parametrize("is_full", [False, True])
 def test_head_that_omits_long_pending_report_gets_a_vote_only_if_full(is_full: bool) -> None:
     """Protocol §4: applies after more than ten slots, unless the block was full."""
-    town = Town(3, replace(LASTING, hour_slots=40, report_slots=80))
-    town.run(43)
-    me = town.up[1]
+    cluster = Cluster(3, replace(LASTING, hour_slots=40, report_slots=80))
+    cluster.run(43)
+    me = cluster.up[1]
     state = me.participant.next()[0]
-    good = town.village.report(state, 0, 1)
-    censor = [dweller for dweller in town.up.values() if dweller is not me]
-    town.do(me, me.participant.submit(good))
-    for dweller in (me, *censor):
-        dweller.sent.clear()
-    for dweller in censor:  # all other nodes omit the report
-        dweller.participant.pools.reports.clear()
-    town._queue.clear()
+    good = cluster.builder.report(state, 0, 1)
+    censor = [node for node in cluster.up.values() if node is not me]
+    cluster.do(me, me.participant.submit(good))
+    for member in (me, *censor):
+        member.sent.clear()
+    for member in censor:  # all other nodes omit the report
+        member.participant.pools.reports.clear()
+    cluster._queue.clear()
     head = me.participant.head
     before = me.participant.pools.heard_at[0, me.node]
     assert before == 42
     for slot in range(43, 43 + OMISSION_SLOTS + 1):
-        block = make_block(town, me.participant, slot, SERVER_RANK)
-        town.now = Millis(BEGAN + slot * SLOT + 4_000)
-        me.participant.wake(town.now, ("slot", slot))
-        deliver(town, me.participant, Topic.BLOCKS, block)
+        block = make_block(cluster, me.participant, slot, SERVER_RANK)
+        cluster.now = Millis(BEGAN + slot * SLOT + 4_000)
+        me.participant.wake(cluster.now, ("slot", slot))
+        deliver(cluster, me.participant, Topic.BLOCKS, block)
         assert head().slot == slot
         assert me.participant.pools.omits_report(me.participant.rules, head()) == (slot > before + OMISSION_SLOTS)
     tip, parent = head(), me.participant.tree.parent(head().id)
@@ -1098,48 +1118,48 @@ def test_head_that_omits_long_pending_report_gets_a_vote_only_if_full(is_full: b
     copied = deepcopy(me.participant.pools.reports)
     (signed,) = [
         read_vote(one.data)
-        for one in me.participant.wake(town.now, ("vote", tip.slot))
+        for one in me.participant.wake(cluster.now, ("vote", tip.slot))
         if isinstance(one, Spread) and one.topic is Topic.VOTES
     ]
     assert signed.vote.head == (tip if is_full else parent).id
     assert copied == me.participant.pools.reports
-    assert me.participant.wake(town.now, ("vote", tip.slot)) == []  # votes only once
+    assert me.participant.wake(cluster.now, ("vote", tip.slot)) == []  # votes only once
 
 
 # ---------------------------------------------------------------------- eras
 
 
 def test_nodes_reregister_in_every_era() -> None:
-    town = Town(3, DEVNET, work=FULL)
-    town.run(5 * 12 + 2)
-    at = town.up[0].participant.head().checkpoint
+    cluster = Cluster(3, DEVNET, work=FULL)
+    cluster.run(5 * 12 + 2)
+    at = cluster.up[0].participant.head().checkpoint
     assert at.registry.era == 5
-    assert {*at.registry.members} == {*town.village.nodes}
-    assert not {one.era_key for one in at.registry.members.values()} & {*town.village.nodes}
-    assert len(town.heads()) == 1
-    assert min(town.finals()) >= 13
-    assert not any(one.told(RecordRefused) or one.told(DoubleHeard) for one in town.up.values())
+    assert {*at.registry.members} == {*cluster.builder.nodes}
+    assert not {one.era_key for one in at.registry.members.values()} & {*cluster.builder.nodes}
+    assert len(cluster.heads()) == 1
+    assert min(cluster.finals()) >= 13
+    assert not any(one.told(RecordRefused) or one.told(DoubleHeard) for one in cluster.up.values())
 
 
 def test_restart_across_era_boundary_keeps_keys_without_equivocation() -> None:
-    town = Town(3, DEVNET, work=FULL)
-    town.run(23, into=3_500)
-    old = town.up[1]
-    town.stop(1)
-    made = town.start(1)
+    cluster = Cluster(3, DEVNET, work=FULL)
+    cluster.run(23, into=3_500)
+    old = cluster.up[1]
+    cluster.stop(1)
+    made = cluster.start(1)
     assert made.participant.head() == old.participant.head()
     assert made.participant.final == old.participant.final
-    town.run(50)
+    cluster.run(50)
     hours = [one.vote.target_hour for one in (*old.votes(), *made.votes())]
     assert hours == sorted({*hours})
-    assert len(town.heads()) == 1
-    assert min(town.finals()) >= 9
+    assert len(cluster.heads()) == 1
+    assert min(cluster.finals()) >= 9
 
 
 def test_admission_work_is_requested_and_stale_proofs_are_ignored() -> None:
-    town = Town(1, difficulty=4)
-    town.run(10)
-    me = town.up[0]
+    cluster = Cluster(1, difficulty=4)
+    cluster.run(10)
+    me = cluster.up[0]
     *overtaken, latest = me.proving
     assert latest.difficulty == 4
     for one in overtaken:
@@ -1150,49 +1170,49 @@ def test_admission_work_is_requested_and_stale_proofs_are_ignored() -> None:
     found = unpack(SignedRegistration, spread.data).registration
     assert (found.era, found.checkpoint) == (1, latest.checkpoint)
     assert me.participant.on_work_proven(latest.call, bytes(16)) == []
-    assert observer(town).on_work_proven(1, bytes(16)) == []
+    assert observer(cluster).on_work_proven(1, bytes(16)) == []
 
 
 def test_chain_continues_after_fallback_proposer_is_expelled() -> None:
-    town = Town(7, work=FULL)
-    town.run(5, into=100)
-    me = town.up[1].participant
+    cluster = Cluster(7, work=FULL)
+    cluster.run(5, into=100)
+    me = cluster.up[1].participant
     state = me.next()[0]
-    for vote in (town.village.vote(state, 0), town.village.vote(state, 0, head=named(1))):
-        for dweller in town.up.values():
-            town.give(dweller, Topic.VOTES, pack(vote), STRANGER)
-    town.settle()
-    town.run(33)
-    after = [fact for fact in town.up[1].told(NewBlock) if fact.slot >= 12]
+    for vote in (cluster.builder.vote(state, 0), cluster.builder.vote(state, 0, head=named(1))):
+        for member in cluster.up.values():
+            cluster.give(member, Topic.VOTES, pack(vote), STRANGER)
+    cluster.settle()
+    cluster.run(33)
+    after = [fact for fact in cluster.up[1].told(NewBlock) if fact.slot >= 12]
     assert after
-    assert all(fact.entity != town.law.server for fact in after)
-    assert town.law.server in town.up[1].participant.head().checkpoint.expelled
-    assert town.finals() == {6} or town.finals() == {7}
-    assert len(town.heads()) == 1
+    assert all(fact.entity != cluster.law.server for fact in after)
+    assert cluster.law.server in cluster.up[1].participant.head().checkpoint.expelled
+    assert cluster.finals() == {6} or cluster.finals() == {7}
+    assert len(cluster.heads()) == 1
 
 
 def test_backup_ranks_propose_only_if_records_were_pending_at_slot_start() -> None:
-    town = Town(3)
-    town.run(4)
+    cluster = Cluster(3)
+    cluster.run(4)
     now = Millis(BEGAN + 6 * SLOT)
     for number in range(3):
-        me = town.up[number].participant
+        me = cluster.up[number].participant
         me.wake(now, ("slot", 6))
-        rank = me.leaders(me.next()[0], 6).index(town.village.nodes[number])
-        me.pools.add_vote(town.village.vote(me.next()[0], 0))
+        rank = me.leaders(me.next()[0], 6).index(cluster.builder.nodes[number])
+        me.pools.add_vote(cluster.builder.vote(me.next()[0], 0))
         assert bool(me.wake(now, ("propose", 6, rank))) == (rank == 0)
         me.wake(now, ("slot", 6))
         assert [*map(type, me.wake(now, ("propose", 6, rank)))] == [BuildPayload]
 
 
 def test_transactions_pending_at_slot_start_trigger_backup_proposal() -> None:
-    town = Town(3)
-    town.run(4)
+    cluster = Cluster(3)
+    cluster.run(4)
     now = Millis(BEGAN + 6 * SLOT)
     behind = 0
     for number in range(3):
-        me = town.up[number].participant
-        rank = me.leaders(me.next()[0], 6).index(town.village.nodes[number])
+        me = cluster.up[number].participant
+        rank = me.leaders(me.next()[0], 6).index(cluster.builder.nodes[number])
         behind += rank > 0
         for is_empty in (True, False, True):
             me.mempool_changed(is_empty=is_empty)
@@ -1203,37 +1223,39 @@ def test_transactions_pending_at_slot_start_trigger_backup_proposal() -> None:
 
 
 def test_node_with_skewed_clock_neither_proposes_nor_votes() -> None:
-    town = Town(1)
-    town.run(5, into=10)
-    me, slot = town.up[0].participant, 5
+    cluster = Cluster(1)
+    cluster.run(5, into=10)
+    me, slot = cluster.up[0].participant, 5
     for is_on_time in (False, True):
         me.set_clock_status(is_on_time=is_on_time)
-        assert bool(me.wake(town.now, ("propose", slot, SERVER_RANK))) == is_on_time
-        assert bool(me.wake(town.now, ("vote", slot))) == is_on_time
+        assert bool(me.wake(cluster.now, ("propose", slot, SERVER_RANK))) == is_on_time
+        assert bool(me.wake(cluster.now, ("vote", slot))) == is_on_time
 
 
 def test_block_at_report_limit_is_marked_full(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(participant, "REPORTS_MAX", 1)
-    town = Town(3)
-    town.run(5, into=100)
-    me = observer(town)
+    cluster = Cluster(3)
+    cluster.run(5, into=100)
+    me = observer(cluster)
     assert (
-        deliver(town, me, Topic.BLOCKS, make_block(town, me, 5, reports=(town.village.report(me.next()[0], 0, 1),)))[0]
+        deliver(
+            cluster, me, Topic.BLOCKS, make_block(cluster, me, 5, reports=(cluster.builder.report(me.next()[0], 0, 1),))
+        )[0]
         is Acceptance.ACCEPT
     )
     assert me._full == {me.head().id}
 
 
 def test_observer_builds_no_blocks() -> None:
-    town = Town(1)
-    town.run(5)
-    me = observer(town)
+    cluster = Cluster(1)
+    cluster.run(5)
+    me = observer(cluster)
     me._building[9] = me.head(), 5, 0, me.head().id
-    assert me.on_payload_built(town.now, 9, Digest(EMPTY), b"") == []
+    assert me.on_payload_built(cluster.now, 9, Digest(EMPTY), b"") == []
     assert not me.is_doubled
 
 
-def test_block_orphaned_by_finality_during_execution_is_dropped(seven: Town) -> None:
+def test_block_orphaned_by_finality_during_execution_is_dropped(seven: Cluster) -> None:
     me = observer(seven)
     block, size = make_block(seven, me, 44), len(me.tree)
     elsewhere = replace(block.signed, header=replace(block.header, parent=named(1)))
@@ -1243,29 +1265,29 @@ def test_block_orphaned_by_finality_during_execution_is_dropped(seven: Town) -> 
 
 
 def test_state_cache_is_shared_in_simulation_and_pruned_otherwise() -> None:
-    town = Town(1)
-    town.run(6)
-    shared = town.rules.shared
+    cluster = Cluster(1)
+    cluster.run(6)
+    shared = cluster.rules.shared
     assert shared
-    alone = observer(town, Rules(town.law, verify, verify_proof))
-    town.now = Millis(BEGAN + 6 * SLOT)
-    alone.wake(town.now, ("slot", 6))
+    alone = observer(cluster, Rules(cluster.law, verify, verify_proof))
+    cluster.now = Millis(BEGAN + 6 * SLOT)
+    alone.wake(cluster.now, ("slot", 6))
     assert len(alone._known) <= 3
 
 
-def test_sync_response_is_bounded(seven: Town) -> None:
+def test_sync_response_is_bounded(seven: Cluster) -> None:
     answer = unpack(BlockAnswer, seven.up[0].participant.serve_blocks(genesis_locator(seven)))
     assert len(answer.blocks) == min(ANSWER_BLOCKS, 42)
 
 
 def test_leader_crash_during_payload_build_does_not_lose_the_slot() -> None:
-    town = Town(5, work=FULL)
-    town.run(9, into=100)
-    state, slot = town.up[0].participant.next()
-    leader = NodeId(town.up[0].participant.leaders(state, slot)[0])
-    town.dying = {leader}
-    town.run(17, into=100)
-    slots = {fact.slot: fact for fact in town.up[0].facts if isinstance(fact, NewBlock)}
+    cluster = Cluster(5, work=FULL)
+    cluster.run(9, into=100)
+    state, slot = cluster.up[0].participant.next()
+    leader = NodeId(cluster.up[0].participant.leaders(state, slot)[0])
+    cluster.dying = {leader}
+    cluster.run(17, into=100)
+    slots = {fact.slot: fact for fact in cluster.up[0].facts if isinstance(fact, NewBlock)}
     assert {*range(slot, 17)} <= {*slots}
     assert slots[slot].rank > 0
     assert leader not in {slots[at].entity for at in range(slot, 17)}

@@ -23,7 +23,7 @@ from consensus.machine.pool_messages import (
 from consensus.machine.pool_terms import POOL_TABLE, check_terms, creator_secret, new_terms
 from consensus.members.admission import pool_id
 from consensus.params import DEVNET, RANKS
-from tests.consensus.towns import BEGAN, Town
+from tests.consensus.clusters import BEGAN, Cluster
 from tests.consensus.worlds import NETWORK, key
 
 ACCOUNT = Address(b"p" * 20)
@@ -31,14 +31,14 @@ ERA = DEVNET.era_hours * DEVNET.hour_slots
 SIGNERS = (1, 2, 3)
 
 
-class PoolTown(Town):
+class PoolCluster(Cluster):
     """Node 0 is the only founder and stays outside. Node 1 creates a pool of nodes 1 to 4, in which 4 does not sign."""
 
     def __init__(self, rules_2_era=0, threshold=2, joining=(1, 2, 3, 4), signers=SIGNERS):
         self.messages = []
         self.lost = ()
         super().__init__(1, DEVNET, rules_2_era=rules_2_era, guests=4)
-        nodes = self.village.nodes
+        nodes = self.builder.nodes
         self.terms = new_terms(key(1), NETWORK, [nodes[one] for one in signers], threshold, nodes[1:], ACCOUNT)
         self.name = pool_id(self.terms, NETWORK)
         for number in joining:
@@ -54,24 +54,24 @@ class PoolTown(Town):
     def join(self, number, terms):
         self.do(self.up[number], self.up[number].participant.pool_signer.set_terms(terms, self.slot // ERA))
 
-    def do(self, dweller, doing):
+    def do(self, member, doing):
         doing = [*doing]
-        super().do(dweller, doing)
+        super().do(member, doing)
         for at, action in enumerate(doing):
             if isinstance(action, SendToSigner):
                 message = read_pool_message(action.data)
                 if isinstance(message, BlockHeader | HeaderSigned):
                     assert any(isinstance(one, Keep) and one.table == POOL_TABLE for one in doing[:at])
-                receiver = self.village.nodes.index(action.peer)
-                self.messages.append((dweller.number, receiver, message))
+                receiver = self.builder.nodes.index(action.peer)
+                self.messages.append((member.number, receiver, message))
                 if receiver in self.up and not isinstance(message, self.lost):
-                    self._queue.append(partial(self._deliver, dweller.number, receiver, message))
+                    self._queue.append(partial(self._deliver, member.number, receiver, message))
 
     def _deliver(self, sender, receiver, message):
         self.do(self.up[receiver], self.tell(sender, receiver, message))
 
     def tell(self, sender, receiver, message):
-        node = self.village.nodes[sender]
+        node = self.builder.nodes[sender]
         return self.up[receiver].participant.on_pool_message(self.now, node, write_pool_message(message))
 
     def checkpoint(self):
@@ -79,7 +79,7 @@ class PoolTown(Town):
 
     def members(self):
         entities = self.checkpoint().registry.entities
-        return {number for number, node in enumerate(self.village.nodes) if entities.get(node) == self.name}
+        return {number for number, node in enumerate(self.builder.nodes) if entities.get(node) == self.name}
 
     def eras(self, count):
         """Run for some eras, and return the pool's blocks that node 0 accepted meanwhile."""
@@ -107,157 +107,162 @@ class PoolTown(Town):
 
 @pytest.mark.parametrize("rules_2_era", [None, 0], ids=["rules 1", "rules 2"])
 def test_pool_registers_in_every_era_and_its_signers_publish_in_turn(rules_2_era):
-    town = PoolTown(rules_2_era).started()
+    cluster = PoolCluster(rules_2_era).started()
     for _ in range(3):
-        assert town.members() == {1, 2, 3, 4}
-        assert town.eras(1)
-    published = {number: [*map(read_block, town.up[number].spread(Topic.BLOCKS))] for number in town.up}
-    pooled = {number: [one for one in made if one.header.entity == town.name] for number, made in published.items()}
+        assert cluster.members() == {1, 2, 3, 4}
+        assert cluster.eras(1)
+    published = {number: [*map(read_block, cluster.up[number].spread(Topic.BLOCKS))] for number in cluster.up}
+    pooled = {number: [one for one in made if one.header.entity == cluster.name] for number, made in published.items()}
     assert len({number for number in SIGNERS if pooled[number]}) > 1
     assert not pooled[4]
     blocks = [block for made in pooled.values() for block in made]
     assert {len(block.signed.signatures.signatures) for block in blocks} == {2}
     assert len({block.header.slot for block in blocks}) == len(blocks)
-    assert ACCOUNT in town.checkpoint().electorate.paid
-    assert len(town.heads()) == 1
-    assert {receiver for _, receiver, _ in town.messages} == {*SIGNERS}
+    assert ACCOUNT in cluster.checkpoint().electorate.paid
+    assert len(cluster.heads()) == 1
+    assert {receiver for _, receiver, _ in cluster.messages} == {*SIGNERS}
 
 
 def test_pool_outlasts_its_creator_and_a_restart_and_lapses_below_its_threshold():
-    town = PoolTown().started()
-    secret = creator_secret(key(1), town.name)
-    assert secret not in town.up[2].rows[POOL_TABLE, (NETWORK,)]
-    town.stop(1, 2, 3)
-    town.start(2)
-    town.start(3)
-    town.eras(2)
-    assert town.eras(1)
-    assert town.members() == {2, 3, 4}
-    town.stop(2)
-    assert not town.eras(2)
-    assert not town.checkpoint().registry.pools
-    assert town.checkpoint().registry.entities[town.village.nodes[4]] == town.village.nodes[4]
+    cluster = PoolCluster().started()
+    secret = creator_secret(key(1), cluster.name)
+    assert secret not in cluster.up[2].rows[POOL_TABLE, (NETWORK,)]
+    cluster.stop(1, 2, 3)
+    cluster.start(2)
+    cluster.start(3)
+    cluster.eras(2)
+    assert cluster.eras(1)
+    assert cluster.members() == {2, 3, 4}
+    cluster.stop(2)
+    assert not cluster.eras(2)
+    assert not cluster.checkpoint().registry.pools
+    assert cluster.checkpoint().registry.entities[cluster.builder.nodes[4]] == cluster.builder.nodes[4]
 
 
 def test_only_nodes_that_joined_work_or_sign_for_the_pool_and_a_node_can_leave():
-    town = PoolTown(joining=(1, 4)).started()
-    assert not town.checkpoint().registry.pools
-    town.join(2, town.terms)
-    town.eras(2)
-    assert town.members() == {1, 2, 4}
-    assert 3 not in {sender for sender, _, _ in town.messages}
-    town.join(2, None)
-    assert town.eras(1), "it signs as long as its work counts for the pool"
-    town.eras(2)
-    assert not town.members()
-    assert town.up[2].participant.pool_signer.membership.secrets == ()
-    assert town.up[2].participant.pool_signer.name is None
+    cluster = PoolCluster(joining=(1, 4)).started()
+    assert not cluster.checkpoint().registry.pools
+    cluster.join(2, cluster.terms)
+    cluster.eras(2)
+    assert cluster.members() == {1, 2, 4}
+    assert 3 not in {sender for sender, _, _ in cluster.messages}
+    cluster.join(2, None)
+    assert cluster.eras(1), "it signs as long as its work counts for the pool"
+    cluster.eras(2)
+    assert not cluster.members()
+    assert cluster.up[2].participant.pool_signer.membership.secrets == ()
+    assert cluster.up[2].participant.pool_signer.name is None
 
 
 def test_member_leaves_when_the_signers_change_the_account():
-    town = PoolTown().started()
+    cluster = PoolCluster().started()
     other = Address(b"q" * 20)
-    town.eras(1)
+    cluster.eras(1)
     for number in (1, 2):
-        town.join(number, replace(town.terms, address=other))
-    town.eras(4)
-    assert town.members() == {1, 2}
-    assert town.up[3].told(PoolLeft) == town.up[4].told(PoolLeft) == [PoolLeft(town.name, other)]
+        cluster.join(number, replace(cluster.terms, address=other))
+    cluster.eras(4)
+    assert cluster.members() == {1, 2}
+    assert cluster.up[3].told(PoolLeft) == cluster.up[4].told(PoolLeft) == [PoolLeft(cluster.name, other)]
 
 
 def test_single_signer_publishes_alone():
-    town = PoolTown(threshold=1, signers=(1,)).started()
-    assert town.eras(1)
-    assert not town.messages
+    cluster = PoolCluster(threshold=1, signers=(1,)).started()
+    assert cluster.eras(1)
+    assert not cluster.messages
 
 
 def test_signers_that_disagree_about_the_builder_sign_only_their_own_header():
-    town = PoolTown().started()
-    town.lost = (Standby,)
-    town.run(town.slot + 2)
-    town.held_header()
-    offers = [sent for sent in town.messages if isinstance(sent[2], BlockHeader)]
+    cluster = PoolCluster().started()
+    cluster.lost = (Standby,)
+    cluster.run(cluster.slot + 2)
+    cluster.held_header()
+    offers = [sent for sent in cluster.messages if isinstance(sent[2], BlockHeader)]
     assert {sender for sender, _, _ in offers} == {*SIGNERS}
     for sender, receiver, header in offers:
-        assert not town.tell(sender, receiver, header)
+        assert not cluster.tell(sender, receiver, header)
 
 
 def test_signer_signs_one_valid_header_per_slot_even_after_a_restart():
-    town = PoolTown().started()
-    builder, signer, header = town.held_header()
-    participant = town.up[signer].participant
+    cluster = PoolCluster().started()
+    builder, signer, header = cluster.held_header()
+    participant = cluster.up[signer].participant
     for wrong in (
         replace(header, slot=header.slot - 1),
         replace(header, slot=header.slot + 2),
         replace(header, rank=header.rank % 6 + 1),
         replace(header, parent=Digest(bytes(32))),
     ):
-        assert not town.tell(builder, signer, wrong)
+        assert not cluster.tell(builder, signer, wrong)
     (third,) = {*SIGNERS} - {builder, signer}
     for sender, receiver in ((third, signer), (4, signer), (builder, 4)):
-        assert not town.tell(sender, receiver, header)
+        assert not cluster.tell(sender, receiver, header)
     participant.is_on_time = False
-    assert not town.tell(builder, signer, header)
+    assert not cluster.tell(builder, signer, header)
     participant.is_on_time = True
-    row, sent = town.tell(builder, signer, header)
-    assert not town.tell(builder, signer, replace(header, body=Digest(bytes(32))))
-    assert not town.tell(third, builder, read_pool_message(sent.data)), "the signature is not the sender's"
-    assert town.tell(signer, builder, read_pool_message(sent.data))
-    building = town.up[builder].participant
+    row, sent = cluster.tell(builder, signer, header)
+    assert not cluster.tell(builder, signer, replace(header, body=Digest(bytes(32))))
+    assert not cluster.tell(third, builder, read_pool_message(sent.data)), "the signature is not the sender's"
+    assert cluster.tell(signer, builder, read_pool_message(sent.data))
+    building = cluster.up[builder].participant
     state = building.next()[0]
-    assert building.pool_signer.propose(state, header.slot, header.rank, town.name, header.payload, b"\1") == (None, [])
-    town.do(town.up[signer], [row])
-    town.stop(signer)
-    assert town.start(signer).participant.pool_signer.membership.signed_slot == header.slot
+    assert building.pool_signer.propose(state, header.slot, header.rank, cluster.name, header.payload, b"\1") == (
+        None,
+        [],
+    )
+    cluster.do(cluster.up[signer], [row])
+    cluster.stop(signer)
+    assert cluster.start(signer).participant.pool_signer.membership.signed_slot == header.slot
 
 
 def test_signer_stops_when_its_keys_are_in_use_elsewhere():
-    town = PoolTown().started()
-    builder, signer, header = town.held_header()
-    town.up[signer].participant.signatory.stop()
-    assert not town.tell(builder, signer, header)
+    cluster = PoolCluster().started()
+    builder, signer, header = cluster.held_header()
+    cluster.up[signer].participant.signatory.stop()
+    assert not cluster.tell(builder, signer, header)
 
 
 def test_signer_restored_from_its_keys_waits_an_epoch_and_fetches_the_secret():
-    town = PoolTown().started()
-    town.stop(2)
-    town.start(2, {})
-    town.join(2, town.terms)
-    town.messages.clear()
-    town.run((town.slot // DEVNET.hour_slots + 2) * DEVNET.hour_slots - 1)
-    assert not [one for sender, _, one in town.messages if sender == 2 and isinstance(one, Standby | HeaderSigned)]
-    town.stop(1)
-    assert town.eras(2)
-    assert town.up[2].participant.pool_signer.membership.secrets
+    cluster = PoolCluster().started()
+    cluster.stop(2)
+    cluster.start(2, {})
+    cluster.join(2, cluster.terms)
+    cluster.messages.clear()
+    cluster.run((cluster.slot // DEVNET.hour_slots + 2) * DEVNET.hour_slots - 1)
+    assert not [one for sender, _, one in cluster.messages if sender == 2 and isinstance(one, Standby | HeaderSigned)]
+    cluster.stop(1)
+    assert cluster.eras(2)
+    assert cluster.up[2].participant.pool_signer.membership.secrets
 
 
 def test_secret_goes_only_to_signers_and_a_wrong_one_is_not_stored():
-    town = PoolTown()
-    town.lost = (SecretGiven,)
-    town.run(2 * ERA)
-    town.stop(1)
-    assert not town.eras(1), "no signer can build a block"
-    town.start(1)
-    town.run(town.slot + 2)
-    wanted = SecretWanted(town.name, town.terms.vrf_key)
-    assert not town.tell(4, 1, wanted)
-    assert not town.tell(0, 1, wanted)
-    (given,) = town.tell(2, 1, wanted)
-    assert vrf.public_key(read_pool_message(given.data).secret) == town.terms.vrf_key
-    assert not town.tell(1, 2, SecretGiven(town.name, bytes(32)))
-    assert town.tell(1, 2, read_pool_message(given.data))
-    assert not town.tell(3, 2, read_pool_message(given.data)), "it is stored once"
-    known = dict(town.up[1].participant.pool_signer.standby)
-    town.tell(0, 1, Standby(town.name, town.slot, True))
-    town.tell(2, 1, Standby(town.name, 1_000, True))
-    assert town.up[1].participant.pool_signer.standby == known
+    cluster = PoolCluster()
+    cluster.lost = (SecretGiven,)
+    cluster.run(2 * ERA)
+    cluster.stop(1)
+    assert not cluster.eras(1), "no signer can build a block"
+    cluster.start(1)
+    cluster.run(cluster.slot + 2)
+    wanted = SecretWanted(cluster.name, cluster.terms.vrf_key)
+    assert not cluster.tell(4, 1, wanted)
+    assert not cluster.tell(0, 1, wanted)
+    (given,) = cluster.tell(2, 1, wanted)
+    assert vrf.public_key(read_pool_message(given.data).secret) == cluster.terms.vrf_key
+    assert not cluster.tell(1, 2, SecretGiven(cluster.name, bytes(32)))
+    assert cluster.tell(1, 2, read_pool_message(given.data))
+    assert not cluster.tell(3, 2, read_pool_message(given.data)), "it is stored once"
+    known = dict(cluster.up[1].participant.pool_signer.standby)
+    cluster.tell(0, 1, Standby(cluster.name, cluster.slot, True))
+    cluster.tell(2, 1, Standby(cluster.name, 1_000, True))
+    assert cluster.up[1].participant.pool_signer.standby == known
 
 
 def test_node_without_keys_ignores_pool_messages_and_timers():
-    town = PoolTown()
-    observer = ConsensusParticipant(town.rules, town.village.genesis, BEGAN, None, {})
+    cluster = PoolCluster()
+    observer = ConsensusParticipant(cluster.rules, cluster.builder.genesis, BEGAN, None, {})
     observer.start(BEGAN)
-    assert not observer.on_pool_message(BEGAN, town.village.nodes[1], write_pool_message(Standby(town.name, 1, True)))
+    assert not observer.on_pool_message(
+        BEGAN, cluster.builder.nodes[1], write_pool_message(Standby(cluster.name, 1, True))
+    )
     assert not observer.wake(BEGAN, ("pool", 0))
 
 

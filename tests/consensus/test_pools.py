@@ -22,10 +22,10 @@ from consensus.machine.pools import VOTES_KEPT, RecordPools
 from consensus.members.admission import PoolRegistration, SignatureList, SignedPool, pool_id, pool_signable
 from consensus.params import DEVNET, OMISSION_SLOTS, UNCLE_SLOTS
 from consensus.signing import KeyPair
-from tests.consensus.worlds import NETWORK, Village, key, named, sign_registration
+from tests.consensus.worlds import NETWORK, ChainBuilder, key, named, sign_registration
 
-WORLD = Village(4)
-LASTING = Village(4, replace(DEVNET, hour_slots=24, report_slots=24))
+WORLD = ChainBuilder(4)
+LASTING = ChainBuilder(4, replace(DEVNET, hour_slots=24, report_slots=24))
 """A setup whose epochs are longer than the time a report may be omitted."""
 
 
@@ -179,7 +179,7 @@ def test_body_includes_skipped_ranks_as_uncles() -> None:
 
 
 def test_body_respects_count_limits() -> None:
-    many = Village(2, replace(DEVNET, era_hours=12))
+    many = ChainBuilder(2, replace(DEVNET, era_hours=12))
     state, pools = many.at(many.genesis, 5), RecordPools()
     for number in range(REGISTRATIONS_MAX + 2):
         pools.add_registration(many.registration(state, 100 + number))
@@ -258,7 +258,7 @@ def test_evidence_is_dropped_once_offender_is_expelled() -> None:
 
 def test_registration_with_stale_or_foreign_checkpoint_is_dropped() -> None:
     """The pool keeps only the first registration per node and era, so dropping it lets the node register again."""
-    world = Village(1, replace(DEVNET, era_hours=100, month_hours=100))
+    world = ChainBuilder(1, replace(DEVNET, era_hours=100, month_hours=100))
     pools, begin = RecordPools(), world.at(world.genesis, 5)
     assert pools.add_registration(world.registration(begin, 7))
     on_branch = world.at(world.genesis, 4 * 25)

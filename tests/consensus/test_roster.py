@@ -29,10 +29,10 @@ from consensus.members.roster import (
 from consensus.params import RULES_2, SERVER_RANK
 from consensus.reasons import Acceptance, Reason
 from consensus.records import pack, to_value, unpack
-from tests.consensus.towns import BEGAN, LASTING
-from tests.consensus.worlds import NETWORK, Village, key, named
+from tests.consensus.clusters import BEGAN, LASTING
+from tests.consensus.worlds import NETWORK, ChainBuilder, key, named
 
-V = Village(3, LASTING, rules_2_era=0, guests=1)
+V = ChainBuilder(3, LASTING, rules_2_era=0, guests=1)
 A, B, C, D = V.nodes
 VOTERS = {A, B, C}
 ROSTER = first_roster(VOTERS, 0, RULES_2)
@@ -115,7 +115,7 @@ def test_a_voter_has_a_limited_number_of_undecided_endorsements():
 def test_blocks_refuse_duplicates_and_rules_1_refuse_all():
     with pytest.raises(InvalidBlockError, match=Reason.SECOND_ENDORSEMENT):
         V.after(V.genesis, 1, BlockBody(endorsements=(endorsed(0), endorsed(0))))
-    old = Village(3, LASTING)
+    old = ChainBuilder(3, LASTING)
     with pytest.raises(InvalidBlockError, match=Reason.NO_ENDORSEMENTS):
         old.after(old.genesis, 1, BlockBody(endorsements=(endorsed(0),)))
 
@@ -145,10 +145,10 @@ def test_a_body_without_endorsements_has_one_encoding_which_earlier_releases_rea
 
 
 def test_only_the_slots_fallback_proposers_may_use_the_last_rank():
-    five = Village(5, LASTING, rules_2_era=0)
+    five = ChainBuilder(5, LASTING, rules_2_era=0)
     turns = [fallback_proposers(five.law, five.genesis.checkpoint, slot) for slot in range(1, 6)]
     assert {turn[0] for turn in turns} == {*five.nodes}
-    for slot, entitled in enumerate(turns[:3], 1):  # the village signs the last rank as the first founder
+    for slot, entitled in enumerate(turns[:3], 1):  # the builder signs the last rank as the first founder
         if five.law.server in entitled:
             assert five.after(five.genesis, slot, rank=SERVER_RANK).rank == SERVER_RANK
         else:

@@ -23,7 +23,7 @@ from consensus.replicas.session_events import (
     roots_digest,
     split,
 )
-from tests.consensus.worlds import Village
+from tests.consensus.worlds import ChainBuilder
 
 digests = st.binary(min_size=32, max_size=32).map(Digest)
 sessions = digests.map(SessionId)
@@ -98,10 +98,10 @@ def test_non_canonical_events_are_malformed(wrong: bytes) -> None:
 
 
 def test_block_with_malformed_events_is_malformed() -> None:
-    village = Village(2)
-    good = village.block(village.genesis, 1, BlockBody(payload=events_payload([0, S, A]) + b"block"))
+    builder = ChainBuilder(2)
+    good = builder.block(builder.genesis, 1, BlockBody(payload=events_payload([0, S, A]) + b"block"))
     assert read_block(pack(good)).body.payload == events_payload([0, S, A]) + b"block"
-    wrong = village.block(village.genesis, 1, BlockBody(payload=events_payload([0, S, A])[:-1]))
+    wrong = builder.block(builder.genesis, 1, BlockBody(payload=events_payload([0, S, A])[:-1]))
     with pytest.raises(MalformedError):
         read_block(pack(wrong))
 

@@ -10,7 +10,7 @@ from consensus.history.snapshot import Rows, _wrap_row, credits_row, read, rows_
 from consensus.ids import Digest, Network
 from consensus.members.tally import EpochCredits, Tally
 from consensus.params import DEVNET
-from tests.consensus.towns import Town
+from tests.consensus.clusters import Cluster
 from tests.consensus.worlds import FULL
 
 ERAS = replace(DEVNET, hour_slots=4, era_hours=6, month_hours=60)
@@ -21,17 +21,17 @@ def row_of(rows: Rows) -> dict[bytes, bytes]:
     return {name: credits_row(hour) for name, hour in rows.hours.items()}
 
 
-def states(town: Town) -> list[State]:
+def states(cluster: Cluster) -> list[State]:
     """Return the state at the start of the next epoch for each block up to the first node's head."""
-    participant, size = town.up[0].participant, town.law.params.hour_slots
+    participant, size = cluster.up[0].participant, cluster.law.params.hour_slots
     found = participant.tree.ancestors(participant.head().id)
-    return [at_slot(town.law, one, (one.checkpoint.hour + 1) * size) for one in found]
+    return [at_slot(cluster.law, one, (one.checkpoint.hour + 1) * size) for one in found]
 
 
 @pytest.fixture(scope="module")
-def town() -> Town:
+def cluster() -> Cluster:
     """Five founders in their third era, with reports, registrations and misses: one was offline for several epochs."""
-    made = Town(5, ERAS, work=FULL)
+    made = Cluster(5, ERAS, work=FULL)
     made.run(9 * 4 + 2)
     made.stop(3)
     made.run(13 * 4 + 1)
@@ -40,30 +40,30 @@ def town() -> Town:
     return made
 
 
-def test_state_round_trips(town: Town) -> None:
-    found = states(town)
+def test_state_round_trips(cluster: Cluster) -> None:
+    found = states(cluster)
     for of in ("reports", "joining", "misses"):
         assert any(getattr(state.checkpoint, of) for state in found)
     for of in ("published", "publishers", "links"):
         assert any(getattr(state, of) for state in found)
     assert any(state.happened.votes for state in found)
-    first = at_slot(town.law, town.village.genesis, town.law.params.hour_slots)
+    first = at_slot(cluster.law, cluster.builder.genesis, cluster.law.params.hour_slots)
     for state in [*found, first]:
         rows = rows_of(state)
-        back, point = read(town.law, rows.snapshot, row_of(rows).get)
+        back, point = read(cluster.law, rows.snapshot, row_of(rows).get)
         assert (back, point) == (state, state.checkpoint.point)
         assert rows_of(back) == rows
 
 
-def test_shared_registry_stays_shared_after_restore(town: Town) -> None:
-    state = states(town)[0]
+def test_shared_registry_stays_shared_after_restore(cluster: Cluster) -> None:
+    state = states(cluster)[0]
     rows = rows_of(state)
-    back, _ = read(town.law, rows.snapshot, row_of(rows).get)
+    back, _ = read(cluster.law, rows.snapshot, row_of(rows).get)
     assert len({id(one.registry) for one in back.recent}) == len({id(one.registry) for one in state.recent}) == 2
 
 
-def test_corrupt_or_missing_rows_are_reported(town: Town) -> None:
-    state = states(town)[0]
+def test_corrupt_or_missing_rows_are_reported(cluster: Cluster) -> None:
+    state = states(cluster)[0]
     rows = rows_of(state)
     for at in range(0, len(rows.snapshot), 37):
         damaged = bytearray(rows.snapshot)
@@ -71,20 +71,20 @@ def test_corrupt_or_missing_rows_are_reported(town: Town) -> None:
         with pytest.raises(
             MalformedError, match="damaged" if at else "format version 05; this program reads version 4"
         ):
-            read(town.law, bytes(damaged), row_of(rows).get)
+            read(cluster.law, bytes(damaged), row_of(rows).get)
     with pytest.raises(MalformedError, match="damaged"):
-        read(town.law, rows.snapshot[:-1], row_of(rows).get)
+        read(cluster.law, rows.snapshot[:-1], row_of(rows).get)
     with pytest.raises(MalformedError, match=r"credits .* are missing"):
-        read(town.law, rows.snapshot, lambda _: None)
+        read(cluster.law, rows.snapshot, lambda _: None)
     for change, sentence in ((b"\1", "format version 01; this program reads version 4"), (b"\4\1", "damaged")):
         others = {name: change + row[len(change) :] for name, row in row_of(rows).items()}
         with pytest.raises(MalformedError, match=sentence):
-            read(town.law, rows.snapshot, others.get)
+            read(cluster.law, rows.snapshot, others.get)
 
 
-def test_duplicate_or_excess_credit_digests_are_rejected_before_reading(town: Town) -> None:
-    state = states(town)[-1]
-    most = town.law.params.window_hours
+def test_duplicate_or_excess_credit_digests_are_rejected_before_reading(cluster: Cluster) -> None:
+    state = states(cluster)[-1]
+    most = cluster.law.params.window_hours
 
     def unread(_name: Digest) -> bytes | None:
         raise AssertionError("credits were read")
@@ -97,18 +97,18 @@ def test_duplicate_or_excess_credit_digests_are_rejected_before_reading(town: To
         )
         rows = rows_of(replace(state, recent=doubled, at_final=doubled[0]))
         with pytest.raises(MalformedError, match="lists credits twice"):
-            read(town.law, rows.snapshot, unread)
+            read(cluster.law, rows.snapshot, unread)
 
 
-def test_snapshot_of_another_network_is_rejected(town: Town) -> None:
-    state = states(town)[0]
+def test_snapshot_of_another_network_is_rejected(cluster: Cluster) -> None:
+    state = states(cluster)[0]
     rows = rows_of(state)
-    other = replace(town.law, network=Network(bytes(32)))
+    other = replace(cluster.law, network=Network(bytes(32)))
     with pytest.raises(MalformedError, match="does not match its state digest"):
         read(other, rows.snapshot, row_of(rows).get)
 
 
 @pytest.mark.parametrize("body", [7, [], [0] * 6])
-def test_intact_row_of_wrong_shape_is_malformed(town: Town, body: int | list[int]) -> None:
+def test_intact_row_of_wrong_shape_is_malformed(cluster: Cluster, body: int | list[int]) -> None:
     with pytest.raises(MalformedError, match="does not encode a consensus state"):
-        read(town.law, _wrap_row(encode(body)), lambda _name: None)
+        read(cluster.law, _wrap_row(encode(body)), lambda _name: None)

@@ -25,10 +25,10 @@ from consensus.blocks.state import (
 from consensus.ids import Digest, NodeId
 from consensus.members.schedule import ranks
 from consensus.params import DEVNET, RANKS, SERVER_RANK, STATE_HOURS, settled_hours
-from tests.consensus.towns import LASTING, verify, verify_proof
-from tests.consensus.worlds import NETWORK, Village, key, named
+from tests.consensus.clusters import LASTING, verify, verify_proof
+from tests.consensus.worlds import NETWORK, ChainBuilder, key, named
 
-V = Village(7, LASTING)
+V = ChainBuilder(7, LASTING)
 V.rules = Rules(V.law, verify, verify_proof)
 
 
@@ -133,7 +133,7 @@ def test_votes_of_previous_epoch_are_kept_and_older_ones_dropped() -> None:
 
 
 def test_recent_proposer_is_excluded_during_cooldown() -> None:
-    many = Village(33, LASTING)
+    many = ChainBuilder(33, LASTING)
     first = many.after(many.genesis, 1)
     drawn = leaders(many.law, many.at(first, 2), 2)
     assert first.publishers[-1][1] not in drawn
@@ -149,8 +149,8 @@ def test_recent_proposer_is_excluded_during_cooldown() -> None:
 
 @pytest.mark.parametrize("founders", [1, 2])
 def test_all_founders_of_tiny_network_are_leaders(founders: int) -> None:
-    village = Village(founders, LASTING)
-    assert {*leaders(village.law, village.at(village.genesis, 1), 1)} == {*village.nodes}
+    builder = ChainBuilder(founders, LASTING)
+    assert {*leaders(builder.law, builder.at(builder.genesis, 1), 1)} == {*builder.nodes}
 
 
 def test_proposer_keys_are_found_only_for_valid_proposer() -> None:
@@ -167,21 +167,21 @@ def test_proposer_keys_are_found_only_for_valid_proposer() -> None:
 
 
 def test_era_admits_timely_registrations_and_leaders_use_earlier_weights() -> None:
-    village = Village(3, DEVNET)
-    start = village.at(village.genesis, 1)
-    joining = tuple(village.registration(start, number) for number in (0, 1, 9))
-    state = village.after(village.genesis, 1, BlockBody(registrations=joining))
-    era = village.at(state, 12)
+    builder = ChainBuilder(3, DEVNET)
+    start = builder.at(builder.genesis, 1)
+    joining = tuple(builder.registration(start, number) for number in (0, 1, 9))
+    state = builder.after(builder.genesis, 1, BlockBody(registrations=joining))
+    era = builder.at(state, 12)
     assert era.checkpoint.registry.era == 1
     newcomer = NodeId(key(9).public)
-    assert {*era.checkpoint.registry.members} == {village.nodes[0], village.nodes[1], newcomer}
-    assert {*leaders(village.law, era, 12)} == {village.nodes[0], village.nodes[1]}  # weights lag by two epochs
-    later = village.at(state, 20)
-    assert newcomer in leaders(village.law, later, 20)
-    too_late = village.after(
-        village.genesis, 4, BlockBody(registrations=(village.registration(village.at(village.genesis, 4), 9),))
+    assert {*era.checkpoint.registry.members} == {builder.nodes[0], builder.nodes[1], newcomer}
+    assert {*leaders(builder.law, era, 12)} == {builder.nodes[0], builder.nodes[1]}  # weights lag by two epochs
+    later = builder.at(state, 20)
+    assert newcomer in leaders(builder.law, later, 20)
+    too_late = builder.after(
+        builder.genesis, 4, BlockBody(registrations=(builder.registration(builder.at(builder.genesis, 4), 9),))
     )
-    assert newcomer not in village.at(too_late, 12).checkpoint.registry.members
+    assert newcomer not in builder.at(too_late, 12).checkpoint.registry.members
 
 
 def test_genesis_is_final_and_its_id_is_the_network_id() -> None:

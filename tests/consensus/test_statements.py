@@ -9,8 +9,8 @@ from consensus.members.statements import statement_rule, statements_needed
 from consensus.members.tally import Credit, EpochCredits, Tally, Work
 from consensus.params import RULES_1, RULES_2, WITNESSES
 from consensus.reasons import Reason
-from tests.consensus.towns import LASTING
-from tests.consensus.worlds import FULL, Village
+from tests.consensus.clusters import LASTING
+from tests.consensus.worlds import FULL, ChainBuilder
 
 NODE = NodeId(bytes(32))
 TRUE, DENIED, INFLATED = Work(1_000, 10, 900), Work(0, 0, 0), Work(9_000, 90, 1_000)
@@ -62,7 +62,7 @@ def test_one_ally_among_three_witnesses_cannot_raise_work():
 
 @pytest.mark.parametrize(("era", "expected"), [(None, Reason.FEW_WITNESSES), (0, IncludedReport(FULL, b""))])
 def test_report_of_a_club_of_three_with_a_sleeper_follows_the_networks_rules(era, expected):
-    three = Village(3, LASTING, rules_2_era=era)
+    three = ChainBuilder(3, LASTING, rules_2_era=era)
     slot = LASTING.hour_slots
     state = three.at(three.genesis, slot)
     assert check_report(three.rules, state, slot, three.report(state, 0, 0, silent=[1])) == expected

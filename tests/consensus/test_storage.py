@@ -41,7 +41,7 @@ from consensus.replicas.storage import (
     storage_value,
 )
 from consensus.rewards.reward import OWNER_HOURS, PAID_SLOTS_MIN, ChainReceipt, ClosedSession, paid_slots
-from tests.consensus.worlds import NETWORK, Village, named
+from tests.consensus.worlds import NETWORK, ChainBuilder, named
 
 HOUR_SLOTS: Final = 4
 SIZE: Final = 8_000_000
@@ -244,7 +244,7 @@ def test_storage_round_trips_as_part_of_pending_state() -> None:
     storage = Storage(storage.sessions, ((9, node(1)),))
     assert read_storage(decode(encode(storage_value(storage)))) == storage
     assert read_storage(decode(encode(storage_value(NOTHING)))) == NOTHING
-    state = Village(2).genesis
+    state = ChainBuilder(2).genesis
     before, after = pending_state_value(state), pending_state_value(replace(state, storage=storage))
     assert isinstance(before, list)
     assert isinstance(after, list)
@@ -254,18 +254,18 @@ def test_storage_round_trips_as_part_of_pending_state() -> None:
 # ---------------------------------------------------------------------- in blocks
 
 
-def registered_founders() -> tuple[Village, State]:
+def registered_founders() -> tuple[ChainBuilder, State]:
     """Return founders that are all registered with capacity, and the state after the first block."""
-    village = Village(6)
-    members = [Member(one, one, one, one, account(100 + number), SIZE, 0) for number, one in enumerate(village.nodes)]
-    first = village.after(village.genesis, 1)
+    builder = ChainBuilder(6)
+    members = [Member(one, one, one, one, account(100 + number), SIZE, 0) for number, one in enumerate(builder.nodes)]
+    first = builder.after(builder.genesis, 1)
     checkpoint = replace(first.checkpoint, registry=registry_of(1, members, {}))
-    return village, replace(first, recent=(checkpoint,))
+    return builder, replace(first, recent=(checkpoint,))
 
 
 def test_session_events_in_blocks_determine_reward_of_paying_slot() -> None:
-    village, first = registered_founders()
-    law, others = village.law, [SessionId(named(number)) for number in (60, 61)]
+    builder, first = registered_founders()
+    law, others = builder.law, [SessionId(named(number)) for number in (60, 61)]
 
     def events(kind: int) -> list[SessionEvent]:
         made: list[SessionEvent] = []
@@ -280,7 +280,7 @@ def test_session_events_in_blocks_determine_reward_of_paying_slot() -> None:
         return made
 
     def after(state: State, slot: int, *said: SessionEvent) -> State:
-        return village.after(state, slot, BlockBody(payload=encode_payload(said, b"block")))
+        return builder.after(state, slot, BlockBody(payload=encode_payload(said, b"block")))
 
     state = after(first, 2, *events(0))
     assert {one.closed for one in state.storage.sessions.values()} == {2}
@@ -293,20 +293,20 @@ def test_session_events_in_blocks_determine_reward_of_paying_slot() -> None:
     at = at_slot(law, state, pays)
     sessions = payable_sessions(at.storage, pays, law.params.hour_slots)
     assert [one.session for one in sessions] == others
-    credited = EpochCredits.of(11, sorted((one, Credit(9 * (one != village.nodes[5]), 0)) for one in village.nodes))
+    credited = EpochCredits.of(11, sorted((one, Credit(9 * (one != builder.nodes[5]), 0)) for one in builder.nodes))
     at = replace(at, recent=(replace(at.checkpoint, tally=Tally((credited,), {})),))
-    payout = payout_of(at, pays, village.nodes[1], law.server, sessions)
+    payout = payout_of(at, pays, builder.nodes[1], law.server, sessions)
     assert payout is not None
     # S = 2, B = 16 MB, so W = 4; N = 5 (the sixth had no credit): 1 + 49 · 1 · min(20 − 5, 20) ÷ (36 · 5)
     assert payout.amount == 1 + 49 * 15 // 180 == 5
-    empty = payout_of(at, pays, village.nodes[1], law.server, ())
+    empty = payout_of(at, pays, builder.nodes[1], law.server, ())
     assert empty is not None
     assert empty.amount == 1
 
 
 def test_block_seed_selects_holders_for_commitments_two_slots_earlier() -> None:
-    village, first = registered_founders()
-    state = village.after(first, 2, BlockBody(payload=encode_payload([ENDED, NAMED], b"")))
-    state = village.after(state, 4)
+    builder, first = registered_founders()
+    state = builder.after(first, 2, BlockBody(payload=encode_payload([ENDED, NAMED], b"")))
+    state = builder.after(state, 4)
     assert state.storage.sessions[SESSION].chunks[0].seed == state.seed
-    assert village.after(state, 5).storage.sessions[SESSION].chunks[0].seed == state.seed
+    assert builder.after(state, 5).storage.sessions[SESSION].chunks[0].seed == state.seed

@@ -27,8 +27,8 @@ from consensus.members.admission import PoolRegistration, SignatureList, SignedP
 from consensus.members.report import SignedReport, report_signable
 from consensus.params import DEVNET, SERVER_RANK
 from consensus.reasons import Reason
-from tests.consensus.towns import LASTING, verify, verify_proof
-from tests.consensus.worlds import NETWORK, Village, key, named, sign_registration
+from tests.consensus.clusters import LASTING, verify, verify_proof
+from tests.consensus.worlds import NETWORK, ChainBuilder, key, named, sign_registration
 
 SLOT = 10
 
@@ -36,7 +36,7 @@ SLOT = 10
 class BlockContext(NamedTuple):
     """The context of a test block: seven founders, two epochs of history, and the third slot of the third epoch."""
 
-    village: Village
+    builder: ChainBuilder
     rules: Rules
     fork: State
     """The parent's grandparent; rank 2 published slot 5 on top of it."""
@@ -44,10 +44,10 @@ class BlockContext(NamedTuple):
 
     @property
     def now(self) -> State:
-        return self.village.at(self.parent, SLOT)
+        return self.builder.at(self.parent, SLOT)
 
     def block(self, rank: int = 0, **body: Any) -> Block:
-        return self.village.block(self.parent, SLOT, BlockBody(**body), rank)
+        return self.builder.block(self.parent, SLOT, BlockBody(**body), rank)
 
     def header(self, **changes: Any) -> Block:
         """Return a block with a modified header, signed by the legitimate proposer."""
@@ -61,13 +61,13 @@ def resigned(header: BlockHeader, by: bytes, body: BlockBody) -> Block:
 
 
 def make_context(founders: int = 7, difficulty: int = 1) -> BlockContext:
-    village = Village(founders, LASTING, difficulty)
-    village.rules = rules = Rules(village.law, verify, verify_proof)
-    fork = village.after(village.after(village.genesis, 1), 2, rank=3)
-    reports = (village.report(village.at(fork, 5), 0, 0), village.report(village.at(fork, 5), 0, 1))
-    fifth = village.after(fork, 5, BlockBody(votes=village.votes(village.at(fork, 5)), reports=reports), rank=2)
-    votes = village.votes(village.at(fifth, 9))[:-1]
-    return BlockContext(village, rules, fork, village.after(fifth, 9, BlockBody(votes=votes)))
+    builder = ChainBuilder(founders, LASTING, difficulty)
+    builder.rules = rules = Rules(builder.law, verify, verify_proof)
+    fork = builder.after(builder.after(builder.genesis, 1), 2, rank=3)
+    reports = (builder.report(builder.at(fork, 5), 0, 0), builder.report(builder.at(fork, 5), 0, 1))
+    fifth = builder.after(fork, 5, BlockBody(votes=builder.votes(builder.at(fork, 5)), reports=reports), rank=2)
+    votes = builder.votes(builder.at(fifth, 9))[:-1]
+    return BlockContext(builder, rules, fork, builder.after(fifth, 9, BlockBody(votes=votes)))
 
 
 @pytest.fixture(scope="module")
@@ -78,16 +78,16 @@ def place() -> BlockContext:
 @pytest.fixture(scope="module")
 def after_expulsion(place: BlockContext) -> BlockContext:
     """The context after voter 6 has been expelled and a new epoch has started; the next slot is 13, not SLOT."""
-    state = place.village.after(place.parent, SLOT, BlockBody(double_votes=(double_vote(place, 6),)))
-    return place._replace(parent=place.village.after(state, 12))
+    state = place.builder.after(place.parent, SLOT, BlockBody(double_votes=(double_vote(place, 6),)))
+    return place._replace(parent=place.builder.after(state, 12))
 
 
 def double_vote(place: BlockContext, voter: int) -> DoubleVote:
-    return DoubleVote(place.village.vote(place.now, voter), place.village.vote(place.now, voter, head=named(1)))
+    return DoubleVote(place.builder.vote(place.now, voter), place.builder.vote(place.now, voter, head=named(1)))
 
 
 def double_proposal(place: BlockContext, entity: bytes | None = None, slot: int = SLOT) -> DoubleProposal:
-    header = place.village.header(place.parent, SLOT, BlockBody())
+    header = place.builder.header(place.parent, SLOT, BlockBody())
     header = replace(header, slot=slot, entity=header.entity if entity is None else entity)
     return DoubleProposal(
         resigned(header, header.entity, BlockBody()).signed,
@@ -97,7 +97,7 @@ def double_proposal(place: BlockContext, entity: bytes | None = None, slot: int 
 
 def other(place: BlockContext) -> bytes:
     """Return a leader other than the slot's first rank."""
-    return leaders(place.village.law, place.now, SLOT)[1]
+    return leaders(place.builder.law, place.now, SLOT)[1]
 
 
 def pool(era: int = 1, **changes: Any) -> PoolRegistration:
@@ -114,23 +114,23 @@ def sign_pool(one: PoolRegistration, *numbers: int) -> SignedPool:
 
 
 def vote(place: BlockContext, **changes: Any) -> SignedVote:
-    good = place.village.vote(place.now, 6)
+    good = place.builder.vote(place.now, 6)
     return sign_vote(replace(good.vote, **changes), key(6), NETWORK)
 
 
 def report(place: BlockContext, *, hour: int = 1, number: int = 0, **changes: Any) -> SignedReport:
-    made = replace(place.village.report(place.now, hour, number).report, **changes)
+    made = replace(place.builder.report(place.now, hour, number).report, **changes)
     return SignedReport(made, key(number).sign_as_is(report_signable(made, NETWORK)))
 
 
 def registration_of(place: BlockContext, number: int = 20, by: int | None = None, **changes: Any) -> Any:
-    made = replace(place.village.registration(place.now, number).registration, **changes)
+    made = replace(place.builder.registration(place.now, number).registration, **changes)
     return sign_registration(made, key(number if by is None else by))
 
 
 def uncle_header(place: BlockContext, rank: int, slot: int = 5) -> SignedHeader:
     """Return the header of a skipped rank in `slot`, on top of the fork."""
-    return place.village.block(place.fork, slot, rank=rank).signed
+    return place.builder.block(place.fork, slot, rank=rank).signed
 
 
 def mask_of(place: BlockContext, mask: int, signatures: int) -> Block:
@@ -151,11 +151,11 @@ BROKEN: dict[str, tuple[str, Callable[[BlockContext], Block]]] = {
     ),
     "the Server's rank": (
         "proposer is not registered",
-        lambda p: p.header(rank=SERVER_RANK, entity=p.village.nodes[1]),
+        lambda p: p.header(rank=SERVER_RANK, entity=p.builder.nodes[1]),
     ),
     "a proof of another slot": (
         "invalid VRF proof",
-        lambda p: p.header(proof=p.village.header(p.parent, 11, BlockBody(), SERVER_RANK).proof),
+        lambda p: p.header(proof=p.builder.header(p.parent, 11, BlockBody(), SERVER_RANK).proof),
     ),
     "another's signature": (
         "invalid proposer signature",
@@ -168,12 +168,12 @@ BROKEN: dict[str, tuple[str, Callable[[BlockContext], Block]]] = {
     # votes
     "a vote twice": ("duplicate vote", lambda p: p.block(votes=(vote(p), vote(p)))),
     "two votes": ("duplicate vote", lambda p: p.block(votes=(vote(p), vote(p, head=named(1))))),
-    "a vote that is on the chain": ("duplicate vote", lambda p: p.block(votes=(p.village.vote(p.now, 0),))),
+    "a vote that is on the chain": ("duplicate vote", lambda p: p.block(votes=(p.builder.vote(p.now, 0),))),
     "a vote for another block": ("another checkpoint", lambda p: p.block(votes=(vote(p, target=named(1)),))),
     "a vote for an HOUR to come": ("another checkpoint", lambda p: p.block(votes=(vote(p, target_hour=3),))),
     "a vote for an HOUR long past": (
         "another checkpoint",
-        lambda p: p.village.block(p.parent, 16, BlockBody(votes=(vote(p),))),
+        lambda p: p.builder.block(p.parent, 16, BlockBody(votes=(vote(p),))),
     ),
     "a vote from another source": ("not justified", lambda p: p.block(votes=(vote(p, source=named(1)),))),
     "a vote from a later source": (
@@ -193,7 +193,7 @@ BROKEN: dict[str, tuple[str, Callable[[BlockContext], Block]]] = {
     "a report too early": ("report is outside its inclusion window", lambda p: p.block(reports=(report(p, hour=2),))),
     "a report too late": (
         "report is outside its inclusion window",
-        lambda p: p.village.block(p.parent, 16, BlockBody(reports=(report(p),))),
+        lambda p: p.builder.block(p.parent, 16, BlockBody(reports=(report(p),))),
     ),
     "a report twice": ("duplicate report", lambda p: p.block(reports=(report(p), report(p)))),
     "a report that is on the chain": ("duplicate report", lambda p: p.block(reports=(report(p, hour=0),))),
@@ -215,7 +215,7 @@ BROKEN: dict[str, tuple[str, Callable[[BlockContext], Block]]] = {
     ),
     "a report with three of six witnesses": (
         "too few witness statements",
-        lambda p: p.block(reports=(p.village.report(p.now, 1, 0, silent=(0, 2, 4)),)),
+        lambda p: p.block(reports=(p.builder.report(p.now, 1, 0, silent=(0, 2, 4)),)),
     ),
     # registrations
     "a registration for this ERA": (
@@ -260,7 +260,7 @@ BROKEN: dict[str, tuple[str, Callable[[BlockContext], Block]]] = {
     ),
     "votes of two voters": (
         "no conflicting messages",
-        lambda p: p.block(double_votes=(DoubleVote(vote(p), p.village.vote(p.now, 0, head=named(1))),)),
+        lambda p: p.block(double_votes=(DoubleVote(vote(p), p.builder.vote(p.now, 0, head=named(1))),)),
     ),
     "votes that somebody else signed": (
         "not signed by the accused",
@@ -306,7 +306,7 @@ BROKEN: dict[str, tuple[str, Callable[[BlockContext], Block]]] = {
     "headers of one who has voted twice": (
         "already expelled",
         lambda p: p.block(
-            double_votes=(double_vote(p, 6),), double_proposals=(double_proposal(p, p.village.nodes[6]),)
+            double_votes=(double_vote(p, 6),), double_proposals=(double_proposal(p, p.builder.nodes[6]),)
         ),
     ),
     # uncles
@@ -325,7 +325,7 @@ BROKEN: dict[str, tuple[str, Callable[[BlockContext], Block]]] = {
     ),
     "an uncle after nine slots": (
         "rank was skipped",
-        lambda p: p.village.block(p.parent, 14, BlockBody(uncles=(uncle_header(p, 0),))),
+        lambda p: p.builder.block(p.parent, 14, BlockBody(uncles=(uncle_header(p, 0),))),
     ),
 }
 
@@ -355,49 +355,49 @@ def test_valid_block_with_every_record_type_is_applied(place: BlockContext) -> N
     state = extend(place.rules, place.parent, block)
     assert place.parent == before
     assert (state.slot, state.height, state.rank) == (SLOT, place.parent.height + 1, 0)
-    assert state.happened.votes[2, place.village.nodes[6]] == Point(1, place.now.checkpoint.points[1])
-    assert {place.village.nodes[0], place.village.nodes[2]} == {node for _, node in state.happened.reports}
+    assert state.happened.votes[2, place.builder.nodes[6]] == Point(1, place.now.checkpoint.points[1])
+    assert {place.builder.nodes[0], place.builder.nodes[2]} == {node for _, node in state.happened.reports}
     assert {one.includer for one in state.happened.reports.values()} == {block.header.entity}
     assert [*state.happened.registrations] == [key(20).public]
     assert [*state.happened.pools] == [pool_id(pool(), NETWORK)]
-    assert state.happened.expelled == (place.village.nodes[5], block.header.entity)
+    assert state.happened.expelled == (place.builder.nodes[5], block.header.entity)
     assert next(one for one in state.published if one.slot == 5).uncles == (1, 0)
     with pytest.raises(InvalidBlockError, match="duplicate uncle"):
-        extend(place.rules, state, place.village.block(state, 11, BlockBody(uncles=(uncle_header(place, 1),))))
+        extend(place.rules, state, place.builder.block(state, 11, BlockBody(uncles=(uncle_header(place, 1),))))
     for slot in (11, 13):  # in this epoch and in the next
         for body in (BlockBody(registrations=(registration_of(place),)), BlockBody(pools=(sign_pool(pool()),))):
             with pytest.raises(InvalidBlockError, match="duplicate registration"):
-                extend(place.rules, state, place.village.block(state, slot, body, SERVER_RANK))
+                extend(place.rules, state, place.builder.block(state, slot, body, SERVER_RANK))
         with pytest.raises(InvalidBlockError, match="duplicate report"):
             again = BlockBody(reports=(report(place),))
-            extend(place.rules, state, place.village.block(state, slot, again, SERVER_RANK))
+            extend(place.rules, state, place.builder.block(state, slot, again, SERVER_RANK))
         with pytest.raises(InvalidBlockError, match="already expelled"):
             again = BlockBody(double_votes=(found,))
-            extend(place.rules, state, place.village.block(state, slot, again, SERVER_RANK))
+            extend(place.rules, state, place.builder.block(state, slot, again, SERVER_RANK))
 
 
 EXPELLED_CASES: dict[str, tuple[str, Callable[[BlockContext, State], BlockBody]]] = {
-    "vote": ("not a voter", lambda p, state: BlockBody(votes=(p.village.vote(state, 6),))),
+    "vote": ("not a voter", lambda p, state: BlockBody(votes=(p.builder.vote(state, 6),))),
     "report": (
         "report from an unregistered node",
-        lambda p, state: BlockBody(reports=(p.village.report(state, 2, 6),)),
+        lambda p, state: BlockBody(reports=(p.builder.report(state, 2, 6),)),
     ),
     "registration": (
         "from an expelled node",
-        lambda p, state: BlockBody(registrations=(p.village.registration(state, 6),)),
+        lambda p, state: BlockBody(registrations=(p.builder.registration(state, 6),)),
     ),
     "evidence": ("already expelled", lambda p, _: BlockBody(double_votes=(double_vote(p, 6),))),
-    "header": ("already expelled", lambda p, _: BlockBody(double_proposals=(double_proposal(p, p.village.nodes[6]),))),
+    "header": ("already expelled", lambda p, _: BlockBody(double_proposals=(double_proposal(p, p.builder.nodes[6]),))),
 }
 
 
 @pytest.mark.parametrize("what", EXPELLED_CASES)
 def test_records_of_expelled_node_are_rejected(after_expulsion: BlockContext, what: str) -> None:
     sentence, body = EXPELLED_CASES[what]
-    block = after_expulsion.village.block(
+    block = after_expulsion.builder.block(
         after_expulsion.parent,
         13,
-        body(after_expulsion, after_expulsion.village.at(after_expulsion.parent, 13)),
+        body(after_expulsion, after_expulsion.builder.at(after_expulsion.parent, 13)),
         SERVER_RANK,
     )
     with pytest.raises(InvalidBlockError, match=sentence):
@@ -405,17 +405,17 @@ def test_records_of_expelled_node_are_rejected(after_expulsion: BlockContext, wh
 
 
 def test_expelled_node_cannot_propose_even_if_elected(after_expulsion: BlockContext) -> None:
-    outcast = after_expulsion.village.nodes[6]
+    outcast = after_expulsion.builder.nodes[6]
     drawn = {
-        slot: leaders(after_expulsion.village.law, after_expulsion.village.at(after_expulsion.parent, slot), slot)
+        slot: leaders(after_expulsion.builder.law, after_expulsion.builder.at(after_expulsion.parent, slot), slot)
         for slot in range(13, 20)
     }
     slot = next(slot for slot, who in drawn.items() if outcast in who)
     with pytest.raises(InvalidBlockError, match="proposer is not registered"):
-        after_expulsion.village.after(after_expulsion.parent, slot, rank=drawn[slot].index(outcast))
-    after = after_expulsion.village.at(after_expulsion.parent, 24)
+        after_expulsion.builder.after(after_expulsion.parent, slot, rank=drawn[slot].index(outcast))
+    after = after_expulsion.builder.at(after_expulsion.parent, 24)
     assert outcast not in after.checkpoint.weights
-    assert all(outcast not in leaders(after_expulsion.village.law, after, slot) for slot in range(24, 28))
+    assert all(outcast not in leaders(after_expulsion.builder.law, after, slot) for slot in range(24, 28))
 
 
 def test_expelled_pool_cannot_register_again(place: BlockContext) -> None:
@@ -447,11 +447,11 @@ def test_work_valid_in_another_era_is_not_blamed() -> None:
 
 
 def test_rank_beyond_number_of_founders_has_no_proposer() -> None:
-    village = Village(3, LASTING)
-    block = village.block(village.genesis, 1)
+    builder = ChainBuilder(3, LASTING)
+    block = builder.block(builder.genesis, 1)
     header = replace(block.header, rank=3)
     with pytest.raises(InvalidBlockError, match="rank 3 of slot 1"):
-        extend(village.rules, village.genesis, resigned(header, header.entity, block.body))
+        extend(builder.rules, builder.genesis, resigned(header, header.entity, block.body))
 
 
 def test_signature_checks_are_bounded_by_block_content(place: BlockContext) -> None:
@@ -484,49 +484,49 @@ def test_signature_checks_are_bounded_by_block_content(place: BlockContext) -> N
 
 def test_miss_is_charged_after_busy_block_without_uncle_in_eight_slots(place: BlockContext) -> None:
     """Rank 3 published an empty block in slot 2, and rank 2 a busy block in slot 5."""
-    village = place.village
+    builder = place.builder
     zero, one, *_ = next(published.drawn for published in place.parent.published if published.slot == 5)
     assert 2 in {published.slot for published in place.parent.published}
-    at_13 = village.after(place.parent, 13)
+    at_13 = builder.after(place.parent, 13)
     assert (at_13.happened.misses, at_13.published[0].slot) == ({}, 5)
-    assert village.after(place.parent, 14).happened.misses == {zero: 1, one: 1}
-    saved = village.after(place.parent, 13, BlockBody(uncles=(uncle_header(place, 1),)))
-    assert village.after(saved, 14).happened.misses == {zero: 1}
-    both = village.after(place.parent, 13, BlockBody(uncles=(uncle_header(place, 1), uncle_header(place, 0))))
-    assert village.after(both, 14).happened.misses == {}
-    charged = village.at(village.after(saved, 14), 16).checkpoint
+    assert builder.after(place.parent, 14).happened.misses == {zero: 1, one: 1}
+    saved = builder.after(place.parent, 13, BlockBody(uncles=(uncle_header(place, 1),)))
+    assert builder.after(saved, 14).happened.misses == {zero: 1}
+    both = builder.after(place.parent, 13, BlockBody(uncles=(uncle_header(place, 1), uncle_header(place, 0))))
+    assert builder.after(both, 14).happened.misses == {}
+    charged = builder.at(builder.after(saved, 14), 16).checkpoint
     assert charged.misses == {zero: (3,)}
 
 
-def finalised(founders: int, *sides: tuple[int, ...]) -> tuple[Village, list[State]]:
+def finalised(founders: int, *sides: tuple[int, ...]) -> tuple[ChainBuilder, list[State]]:
     """Return one branch per side, each with that side's votes in the first two epochs."""
-    village = Village(founders, LASTING)
-    village.rules = Rules(village.law, verify, verify_proof)
+    builder = ChainBuilder(founders, LASTING)
+    builder.rules = Rules(builder.law, verify, verify_proof)
     made = []
     for rank, side in enumerate(sides):
-        state = village.after(village.genesis, 1, rank=rank)
+        state = builder.after(builder.genesis, 1, rank=rank)
         for slot in (5, 9):
-            votes = village.votes(village.at(state, slot))
-            state = village.after(state, slot, BlockBody(votes=tuple(votes[voter] for voter in side)))
+            votes = builder.votes(builder.at(state, slot))
+            state = builder.after(state, slot, BlockBody(votes=tuple(votes[voter] for voter in side)))
         made.append(state)
-    return village, made
+    return builder, made
 
 
 def test_conflicting_finality_needs_a_third_to_equivocate_and_expels_them() -> None:
-    village, (one, other) = finalised(7, (0, 1, 2, 3, 4), (2, 3, 4, 5, 6))
+    builder, (one, other) = finalised(7, (0, 1, 2, 3, 4), (2, 3, 4, 5, 6))
     assert one.final.hour == other.final.hour == 1
     assert one.final.block != other.final.block
     votes: dict[int, list[SignedVote]] = {voter: [] for voter in range(7)}
     for side in ((0, 1, 2, 3, 4), (2, 3, 4, 5, 6)):
-        start = village.after(village.genesis, 1, rank=int(side[0] > 0))
+        start = builder.after(builder.genesis, 1, rank=int(side[0] > 0))
         for voter in side:
-            votes[voter].append(village.vote(village.at(start, 5), voter))
+            votes[voter].append(builder.vote(builder.at(start, 5), voter))
     found = tuple(DoubleVote(*both) for both in votes.values() if len(both) == 2)
     assert 3 * len(found) > 7
     for branch in (one, other):
-        after = village.at(village.after(branch, 10, BlockBody(double_votes=found)), 12)
-        assert {*after.checkpoint.expelled} == {*village.nodes[2:5]}
-        assert {*after.checkpoint.weights} == {*village.nodes[:2], *village.nodes[5:]}
+        after = builder.at(builder.after(branch, 10, BlockBody(double_votes=found)), 12)
+        assert {*after.checkpoint.expelled} == {*builder.nodes[2:5]}
+        assert {*after.checkpoint.weights} == {*builder.nodes[:2], *builder.nodes[5:]}
         assert {*after.checkpoint.expelled.values()} == {2}
 
 
@@ -536,63 +536,63 @@ def test_with_fewer_equivocators_only_one_branch_finalises() -> None:
 
 
 def test_below_seven_voters_fallback_proposer_can_finalise_two_branches() -> None:
-    village, (one, other) = finalised(5, (0, 1, 2), (0, 3, 4))
+    builder, (one, other) = finalised(5, (0, 1, 2), (0, 3, 4))
     assert one.final.hour == other.final.hour == 1
     assert one.final.block != other.final.block
     _, (with_server, without) = finalised(5, (0, 1, 2), (1, 2, 3, 4))
     assert (with_server.final.hour, without.final.hour) == (1, 0)
-    assert village.law.server == village.nodes[0]
+    assert builder.law.server == builder.nodes[0]
 
 
 def test_source_is_finalised_only_by_justifying_the_next_epoch() -> None:
-    village = Village(7, LASTING)
-    village.rules = Rules(village.law, verify, verify_proof)
-    first = village.after(village.genesis, 1)
-    state = village.after(first, 5, BlockBody(votes=village.votes(village.at(first, 5))))
+    builder = ChainBuilder(7, LASTING)
+    builder.rules = Rules(builder.law, verify, verify_proof)
+    first = builder.after(builder.genesis, 1)
+    state = builder.after(first, 5, BlockBody(votes=builder.votes(builder.at(first, 5))))
     assert (state.justified.hour, state.final.hour) == (1, 0)
-    skipped = village.after(state, 13, BlockBody(votes=village.votes(village.at(state, 13))))
+    skipped = builder.after(state, 13, BlockBody(votes=builder.votes(builder.at(state, 13))))
     assert (skipped.justified.hour, skipped.final.hour) == (3, 0)
     assert sorted(skipped.happened.justified) == [0, 1, 3]
-    joined = village.after(skipped, 17, BlockBody(votes=village.votes(village.at(skipped, 17))))
+    joined = builder.after(skipped, 17, BlockBody(votes=builder.votes(builder.at(skipped, 17))))
     assert (joined.justified.hour, joined.final.hour) == (4, 3)
     assert sorted(joined.happened.justified) == [3, 4]
     assert joined.at_final.point == joined.final
 
 
 def test_votes_of_previous_epoch_count_and_older_ones_are_rejected() -> None:
-    village = Village(3, LASTING)
-    village.rules = Rules(village.law, verify, verify_proof)
-    first = village.after(village.genesis, 1)
-    votes = village.votes(village.at(first, 5))
-    part = village.after(first, 5, BlockBody(votes=votes[1:]))
+    builder = ChainBuilder(3, LASTING)
+    builder.rules = Rules(builder.law, verify, verify_proof)
+    first = builder.after(builder.genesis, 1)
+    votes = builder.votes(builder.at(first, 5))
+    part = builder.after(first, 5, BlockBody(votes=votes[1:]))
     assert part.justified.hour == 0  # the fallback proposer has not voted
-    late = village.after(part, 9, BlockBody(votes=votes[:1]))
+    late = builder.after(part, 9, BlockBody(votes=votes[:1]))
     assert late.justified.hour == 1
-    assert late.links == {(Point(0, village.genesis.id), Point(1, first.id)): frozenset(village.nodes)}
+    assert late.links == {(Point(0, builder.genesis.id), Point(1, first.id)): frozenset(builder.nodes)}
     with pytest.raises(InvalidBlockError, match="another checkpoint"):
-        village.after(part, 12, BlockBody(votes=votes[:1]))
+        builder.after(part, 12, BlockBody(votes=votes[:1]))
 
 
 def test_pool_proposes_with_multisig_and_is_expelled_as_a_whole() -> None:
-    village = Village(3, DEVNET)
-    village.rules = Rules(village.law, verify, verify_proof)
+    builder = ChainBuilder(3, DEVNET)
+    builder.rules = Rules(builder.law, verify, verify_proof)
     name = pool_id(pool(), NETWORK)
-    start = village.at(village.genesis, 1)
+    start = builder.at(builder.genesis, 1)
     registrations = (
-        village.registration(start, 0),
-        village.registration(start, 1, name),
-        village.registration(start, 2, name),
+        builder.registration(start, 0),
+        builder.registration(start, 1, name),
+        builder.registration(start, 2, name),
     )
-    state = village.after(village.genesis, 1, BlockBody(registrations=registrations, pools=(sign_pool(pool()),)))
-    village.keys = {**village.keys, name: key(30)}
+    state = builder.after(builder.genesis, 1, BlockBody(registrations=registrations, pools=(sign_pool(pool()),)))
+    builder.keys = {**builder.keys, name: key(30)}
     slot, rank = next(
-        (slot, leaders(village.law, village.at(state, slot), slot).index(name))
+        (slot, leaders(builder.law, builder.at(state, slot), slot).index(name))
         for slot in range(20, 24)
-        if name in leaders(village.law, village.at(state, slot), slot)
+        if name in leaders(builder.law, builder.at(state, slot), slot)
     )
-    assert village.at(state, 20).checkpoint.registry.era == 1
-    assert set(leaders(village.law, village.at(state, slot), slot)) == {village.nodes[0], name}
-    header = village.header(state, slot, BlockBody(), rank)
+    assert builder.at(state, 20).checkpoint.registry.era == 1
+    assert set(leaders(builder.law, builder.at(state, slot), slot)) == {builder.nodes[0], name}
+    header = builder.header(state, slot, BlockBody(), rank)
 
     def sign(one: BlockHeader, *numbers: int) -> SignedHeader:
         mask = sum(1 << (number - 30) for number in numbers)
@@ -600,15 +600,15 @@ def test_pool_proposes_with_multisig_and_is_expelled_as_a_whole() -> None:
         return SignedHeader(one, SignatureList(mask, tuple(key(number).sign_as_is(message) for number in numbers)))
 
     with pytest.raises(InvalidBlockError, match="invalid proposer signature"):
-        extend(village.rules, state, Block(sign(header, 30), BlockBody()))
-    led = extend(village.rules, state, Block(sign(header, 30, 31), BlockBody()))
+        extend(builder.rules, state, Block(sign(header, 30), BlockBody()))
+    led = extend(builder.rules, state, Block(sign(header, 30, 31), BlockBody()))
     assert led.publishers[-1] == (slot, name)
     second = replace(header, payload=Digest(blake3(b"x").digest()))
     found = BlockBody(double_proposals=(DoubleProposal(sign(header, 30, 31), sign(second, 30, 31)),))
-    assert village.after(led, slot + 1, found, SERVER_RANK).happened.expelled == (name,)
+    assert builder.after(led, slot + 1, found, SERVER_RANK).happened.expelled == (name,)
     half = BlockBody(double_proposals=(DoubleProposal(sign(header, 30, 31), sign(second, 31)),))
     with pytest.raises(InvalidBlockError, match="not signed by the accused"):
-        village.after(led, slot + 1, half, SERVER_RANK)
+        builder.after(led, slot + 1, half, SERVER_RANK)
 
 
 def test_header_commits_to_body_digest(place: BlockContext) -> None:

@@ -36,7 +36,7 @@ def named(number: int) -> Digest:
     return Digest(number.to_bytes(32, "big"))
 
 
-class Village:
+class ChainBuilder:
     """A genesis and builders for its founders' records; `nodes` is in founder order.
 
     The founders remain the members until a node registers. `guests` further nodes follow them in `nodes`.

@@ -58,14 +58,14 @@ def measure_blocks(folder: Path, sessions: int) -> tuple[int, int, int]:
     calls, payloads, before = calls_by_slot(sessions), 0, 0
     law = ChainLaw(LAW.chain_id, LAW.began_s, [*ACCOUNTS, *STRANGERS], LAW.slot_s)
     with open_rows(folder) as rows:
-        town = RewardChain()
-        town.engine = Engine(Evm(rows, law), law)
+        cluster = RewardChain()
+        cluster.engine = Engine(Evm(rows, law), law)
         for slot in range(1, FIRST + BLOCKS):
             if slot == FIRST:
                 before, payloads = rows.size(), 0
-            terms, name, payload, block = town.built(slot, *calls.get(slot, ()))
-            town.engine.verbs["judge"](encode_terms(terms), name, payload)
-            town.state = extend(town.village.rules, town.state, block)
+            terms, name, payload, block = cluster.built(slot, *calls.get(slot, ()))
+            cluster.engine.verbs["judge"](encode_terms(terms), name, payload)
+            cluster.state = extend(cluster.builder.rules, cluster.state, block)
             payloads += len(payload)
         return rows.size() - before, payloads, sum(map(len, calls.values()))
 

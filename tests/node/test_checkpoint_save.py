@@ -5,8 +5,8 @@ import pytest
 from consensus.history.checkpoint_sync import sections
 from node.exits import UnavailableError
 from node.joining import checkpoint
+from tests.consensus.clusters import LASTING, verify
 from tests.consensus.test_club import Club
-from tests.consensus.towns import LASTING, verify
 from tests.node.test_invitations import TERMS
 
 pytestmark = pytest.mark.component

@@ -55,7 +55,7 @@ from consensus.members.report import (
 from consensus.members.tally import Work
 from consensus.params import ERA_LOT, MAINNET
 from consensus.records import pack
-from tests.consensus.worlds import NETWORK, Village, key, named, sign_registration
+from tests.consensus.worlds import NETWORK, ChainBuilder, key, named, sign_registration
 from tests.vectors.spoken import Entry, record, text
 
 ME: Final = NodeId(key(1).public)
@@ -167,7 +167,7 @@ def history() -> list[dict[str, Any]]:
 
     They cover votes, reports, registrations, an uncle, a double vote and empty slots.
     """
-    world = Village(4)
+    world = ChainBuilder(4)
     state, made = world.genesis, []
     passed: tuple[SignedHeader, ...] = ()
     for slot in range(1, 41):
@@ -194,7 +194,7 @@ def history() -> list[dict[str, Any]]:
     return made
 
 
-def state_summary(world: Village, state: State) -> dict[str, Any]:
+def state_summary(world: ChainBuilder, state: State) -> dict[str, Any]:
     """Return a summary of the state after a block."""
     at = state.checkpoint
     return {
@@ -209,7 +209,7 @@ def state_summary(world: Village, state: State) -> dict[str, Any]:
 
 def history_v4() -> dict[str, Any]:
     """Return the first ten epochs of a four-node devnet; in the last, leader election is weighted by work."""
-    world = Village(4)
+    world = ChainBuilder(4)
     return {
         "origin": (
             "The first blocks whose states know who stores sessions and who may vote, made by agreed.py; "
@@ -226,7 +226,7 @@ def consensus_v1() -> dict[str, Any]:
 
     The stored file also contains blocks that predate history_v2.
     """
-    world = Village(4)
+    world = ChainBuilder(4)
     first = world.genesis.checkpoint
     return {
         "origin": "Records and the first HOURs of version 1 as first released, made by agreed.py.",

@@ -10,7 +10,7 @@ from consensus.blocks.state import at_slot, state_digest
 from consensus.history.checkpoint_sync import encode_sections, sections
 from consensus.history.snapshot import credits_row, rows_of
 from consensus.params import DEVNET
-from tests.consensus.towns import Town
+from tests.consensus.clusters import Cluster
 from tests.consensus.worlds import FULL, NETWORK
 from tests.vectors.paying import ACCOUNTS, stored
 
@@ -24,21 +24,23 @@ def snapshot_v4() -> dict[str, Any]:
 
     Stored sessions, a paid session and paid, eligible accounts are added because the simulated network has none.
     """
-    town = Town(FOUNDERS, LAW, work=FULL)
-    town.run(18 * LAW.hour_slots + 2)
-    participant = town.up[0].participant
-    state = at_slot(town.law, participant.tree.parent(participant.tree.root), participant.final.hour * LAW.hour_slots)
+    cluster = Cluster(FOUNDERS, LAW, work=FULL)
+    cluster.run(18 * LAW.hour_slots + 2)
+    participant = cluster.up[0].participant
+    state = at_slot(
+        cluster.law, participant.tree.parent(participant.tree.root), participant.final.hour * LAW.hour_slots
+    )
     at = state.checkpoint
     voters = {ACCOUNTS[0]: True, ACCOUNTS[1]: False}
     at = replace(at, electorate=replace(at.electorate, paid=frozenset(ACCOUNTS[:3]), voters=voters))
     state = replace(state, recent=(*state.recent[:-1], at), storage=stored())
-    state = replace(state, names=(*state.names[:-1], checkpoint_digest(town.law, at)))
-    state = replace(state, state=state_digest(town.law, state))
+    state = replace(state, names=(*state.names[:-1], checkpoint_digest(cluster.law, at)))
+    state = replace(state, state=state_digest(cluster.law, state))
     rows = rows_of(state)
     return {
         "origin": "Rows of version 4 as first released, made by snapped.py from a town of three founders.",
         "network": NETWORK.hex(),
-        "founders": [node.hex() for node in town.village.nodes],
+        "founders": [node.hex() for node in cluster.builder.nodes],
         "window_hours": LAW.window_hours,
         "state": {
             "id": state.id.hex(),
@@ -57,9 +59,9 @@ def snapshot_v4() -> dict[str, Any]:
 
 def checkpoint_v3() -> dict[str, Any]:
     """Return the checkpoint file that the node serves in the second era: one handover, a snapshot and its credits."""
-    town = Town(FOUNDERS, LAW, work=FULL)
-    town.run(16 * LAW.hour_slots + 2)
-    found, point = sections(town.up[0].stored), town.up[0].participant.finalised.snapshots.point
+    cluster = Cluster(FOUNDERS, LAW, work=FULL)
+    cluster.run(16 * LAW.hour_slots + 2)
+    found, point = sections(cluster.up[0].stored), cluster.up[0].participant.finalised.snapshots.point
     assert found is not None
     assert point is not None
     return {
@@ -68,7 +70,7 @@ def checkpoint_v3() -> dict[str, Any]:
             "made by snapped.py from a town of three founders."
         ),
         "network": NETWORK.hex(),
-        "founders": [node.hex() for node in town.village.nodes],
+        "founders": [node.hex() for node in cluster.builder.nodes],
         "window_hours": LAW.window_hours,
         "file": b"".join(encode_sections(found)).hex(),
         "point": [point.hour, point.block.hex()],

@@ -12,7 +12,7 @@ from consensus.blocks.finality import SignedVote, read_vote
 from consensus.blocks.transition import extend
 from consensus.members.admission import PoolRegistration
 from consensus.records import pack, unpack
-from tests.consensus.worlds import NETWORK, Village
+from tests.consensus.worlds import NETWORK, ChainBuilder
 from tests.vectors import agreed
 from tests.vectors.spoken import Entry
 from tests.vectors.stored import vector
@@ -56,7 +56,7 @@ def test_ids_are_domain_separated_hashes() -> None:
 
 
 def test_replaying_stored_blocks_gives_stored_states() -> None:
-    world = Village(len(STORED["genesis"]["founders"]))
+    world = ChainBuilder(len(STORED["genesis"]["founders"]))
     state = world.genesis
     assert [node.hex() for node in world.nodes] == STORED["genesis"]["founders"]
     assert [part.hex() for part in part_digests(world.law, state.checkpoint)] == STORED["genesis"]["parts"]

@@ -28,7 +28,7 @@ CONTRACTS: Final = (
     "Governance",
 )
 """The contracts in address order. One without a compiled artefact is an address without code."""
-PLACES: Final = {name: Address(b"Lucid" + number.to_bytes(15, "big")) for number, name in enumerate(CONTRACTS, start=1)}
+PLACES: Final = {name: Address(b"Lucid" + number.to_bytes(15, "big")) for number, name in enumerate(CONTRACTS, 1)}
 WITHDRAWALS: Final = Address(bytes.fromhex("00000961ef480eb55e80d19ad83579a64c007002"))
 CONSOLIDATIONS: Final = Address(bytes.fromhex("0000bbddc7ce488642fb579f8b00f3a590007251"))
 PRECOMPILES: Final = 0x11

@@ -107,8 +107,8 @@ def _problems(found: RestoreResult) -> Iterator[tuple[int, str]]:
     unasked = found["holders_unreached"] + found["holders_outdated"]
     if not found["known"] and not found["missing"] and unasked:
         why = (
-            f"{found['holders_unreached']} did not respond, {found['holders_outdated']} run a version that cannot list "
-            "its replicas"
+            f"{found['holders_unreached']} did not respond, {found['holders_outdated']} run a version that cannot "
+            "list its replicas"
         )
         yield (
             UNAVAILABLE,

@@ -41,7 +41,7 @@ from pipeline.proofs.manifest import Closer, Head, Manifest, Opening, Signed, id
 from pipeline.proofs.manifest import sign as signed_record
 from pipeline.stream import Stream
 from tests.consensus.long_history import LongHistory
-from tests.consensus.worlds import NETWORK, Village, key, named
+from tests.consensus.worlds import NETWORK, ChainBuilder, key, named
 
 pytestmark = pytest.mark.component
 
@@ -104,7 +104,7 @@ class AnchoredSession:
 
     trust: TrustPoint
     evidence: AnchorEvidence
-    village: Village
+    builder: ChainBuilder
     rows: dict[tuple[str, tuple[Any, ...]], bytes]
     """The rows of a node's store for this chain."""
     executed: MemoryRows
@@ -131,13 +131,13 @@ CALLS = {
 def anchored() -> AnchoredSession:
     """Slots 1 to 27 of a single-node devnet, four of which contain an anchor."""
     executed = MemoryRows()
-    village, evm = Village(1), Evm(executed, LAW)
+    builder, evm = ChainBuilder(1), Evm(executed, LAW)
     rows: dict[tuple[str, tuple[Any, ...]], bytes] = {}
-    state, parent, nonce = village.genesis, evm.genesis, 0
+    state, parent, nonce = builder.genesis, evm.genesis, 0
     chain: list[tuple[Block, State]] = []
     where: dict[int, tuple[State, Digest]] = {}
     for slot in range(1, 28):
-        at = village.at(state, slot)
+        at = builder.at(state, slot)
         grants = (Grant(OWNER, 10**8),) if slot == 1 else ()
         says = Attributes(LAW.began_s + 5 * slot, named(slot), Address(bytes(20)), named(slot), grants)
         sent = [
@@ -151,16 +151,16 @@ def anchored() -> AnchoredSession:
         nonce += len(sent)
         name, payload = evm.build(parent, says, sent)
         evm.execute(parent, says, payload)
-        votes = village.votes(at) if slot % 4 == 1 and slot > 4 else ()
-        header = replace(village.header(state, slot, BlockBody(votes=votes)), payload=name)
-        block = Block(sign_header(header, village.keys[header.entity], NETWORK), BlockBody(votes=votes))
-        state, parent = extend(village.rules, state, block), name
+        votes = builder.votes(at) if slot % 4 == 1 and slot > 4 else ()
+        header = replace(builder.header(state, slot, BlockBody(votes=votes)), payload=name)
+        block = Block(sign_header(header, builder.keys[header.entity], NETWORK), BlockBody(votes=votes))
+        state, parent = extend(builder.rules, state, block), name
         chain.append((block, state))
         evm.follow(name)
         rows["chain", (key_of(slot),)], rows["heights", (state.id,)] = state.id, key_of(slot)
         rows["blocks", (state.id,)] = pack(block)
         where[slot] = state, name
-    trust = genesis_trust(village.law)
+    trust = genesis_trust(builder.law)
     shown = prove(trust, chain, where[3][0].id)
     assert isinstance(shown, ChainProof)
     anchors = []
@@ -180,7 +180,7 @@ def anchored() -> AnchoredSession:
     assert newest is not None
     rows[PROOF, (NEWEST,)] = pack(newest)
     anchored = AnchorEvidence(replace(whole, headers=headers), tuple(anchors))
-    return AnchoredSession(trust, anchored, village, rows, executed)
+    return AnchoredSession(trust, anchored, builder, rows, executed)
 
 
 def test_evidence_proves_times_of_opening_heads_and_close(anchored: AnchoredSession) -> None:

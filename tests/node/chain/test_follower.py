@@ -24,9 +24,9 @@ from node.log import EventLog
 from node.overlay.consensus.agreement import MempoolChanged, PayloadJudged
 from node.overlay.pubsub.topics import Delivered, Publish
 from node.secp256k1 import address_of
-from tests.consensus.worlds import NETWORK, Village, named
+from tests.consensus.worlds import NETWORK, ChainBuilder, named
 
-VILLAGE = Village(2)
+BUILDER = ChainBuilder(2)
 SECRET = b"\1" * 32
 
 
@@ -40,14 +40,14 @@ class FollowerHarness:
         self.kept: dict[Digest, bytes] = {}
         self.law = ChainLaw(1, 0, (), 5)
         self.refuses = False
-        first = VILLAGE.genesis
+        first = BUILDER.genesis
         self.blocks: list[Block] = []
         for slot in (1, 2):
             body = BlockBody(payload=BUSY + bytes([slot]))
-            block = VILLAGE.block(first, slot, body)
-            first = VILLAGE.after(first, slot, body)
+            block = BUILDER.block(first, slot, body)
+            first = BUILDER.after(first, slot, body)
             self.blocks.append(block)
-        self.finalised = SimpleNamespace(past=SimpleNamespace(genesis=VILLAGE.genesis.id))
+        self.finalised = SimpleNamespace(past=SimpleNamespace(genesis=BUILDER.genesis.id))
         self.out = StringIO()
         self.chain = Chain(self, self, self, SECRET, EventLog(out=self.out, as_json=True))  # type: ignore[arg-type]
 
@@ -82,7 +82,7 @@ class FollowerHarness:
         return named(9), b""
 
     async def asked(self) -> list[Any]:
-        terms = PayloadAttributes(named(1), 2, named(2), VILLAGE.genesis.payload, named(3), (), None, ())  # type: ignore[arg-type]
+        terms = PayloadAttributes(named(1), 2, named(2), BUILDER.genesis.payload, named(3), (), None, ())  # type: ignore[arg-type]
         await self.chain._validate_payload(ExecutePayload(7, self.blocks[1], terms))
         return self.told
 
@@ -120,7 +120,7 @@ async def test_unavailable_parent_leaves_request_open_without_crash(harness: Fol
 def test_mempool_state_is_notified_only_on_change(harness: FollowerHarness) -> None:
     sent = [sign(SECRET, harness.law.chain_id, nonce, address_of(SECRET), b"", 21_000) for nonce in (0, 1)]
     for data in (*sent, sent[0]):
-        harness.chain._on_delivered(Delivered(TOPIC, VILLAGE.nodes[0], b"", VILLAGE.nodes[0], data))
+        harness.chain._on_delivered(Delivered(TOPIC, BUILDER.nodes[0], b"", BUILDER.nodes[0], data))
     assert harness.told == [MempoolChanged(is_empty=False)]
     harness.chain.mempool.settle({address_of(SECRET): (2, 0)})
     for _ in range(2):
@@ -150,7 +150,7 @@ async def test_local_transaction_is_rebroadcast_with_backoff_until_included(harn
         isinstance(order, Publish) and harness.told.append((trio.current_time() / 5, order.data))
     )
     await harness.chain.submit(ours)
-    harness.chain._on_delivered(Delivered(TOPIC, VILLAGE.nodes[0], b"", VILLAGE.nodes[0], theirs))
+    harness.chain._on_delivered(Delivered(TOPIC, BUILDER.nodes[0], b"", BUILDER.nodes[0], theirs))
     nursery.start_soon(harness.chain._rebroadcast)
     await trio.sleep(500)
     harness.chain.mempool.settle({address_of(SECRET): (1, 10**18)})

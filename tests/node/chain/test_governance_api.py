@@ -50,7 +50,7 @@ from node.log import EventLog
 from node.secp256k1 import address_of
 from node.testbed.doubles.memory_store import MemoryStore
 from node.tron.addresses import format_address
-from tests.consensus.worlds import Village, named
+from tests.consensus.worlds import ChainBuilder, named
 from tests.contracts.world import World
 from tests.node.chain import test_outbox
 from tests.node.chain.test_outbox import LAW, LEADER, ME, SECRET, Branches
@@ -119,8 +119,8 @@ class Voter:
 
     def __init__(self, hall: Hall, rules_2_era: int | None = 0) -> None:
         self.hall = hall
-        village = Village(1, rules_2_era=rules_2_era)
-        hall.participant = SimpleNamespace(law=village.law, next=lambda: (village.genesis, 1), own=None)
+        builder = ChainBuilder(1, rules_2_era=rules_2_era)
+        hall.participant = SimpleNamespace(law=builder.law, next=lambda: (builder.genesis, 1), own=None)
         self.outbox = Outbox(MemoryStore(), hall, SECRET, LAW.chain_id, EventLog(level="error"))
         self.governing = GovernanceApi(hall, self.outbox, lambda: Millis(1_000 * LAW.began_s))
         self.said: list[Mapping[str, Any]] = []

@@ -26,11 +26,11 @@ pytestmark = pytest.mark.component
 class InProcessExecutor:
     """An executor that calls an engine in process."""
 
-    def __init__(self, town: RewardChain) -> None:
-        self._town, self.law = town, LAW
+    def __init__(self, cluster: RewardChain) -> None:
+        self._cluster, self.law = cluster, LAW
 
     async def calls(self, name: Digest, to: Address, datas: Sequence[bytes]) -> list[bytes | None]:
-        found: list[bytes | None] = self._town.engine.verbs["calls"](name, to, list(datas))
+        found: list[bytes | None] = self._cluster.engine.verbs["calls"](name, to, list(datas))
         return found
 
 
@@ -43,7 +43,7 @@ class OracleChain(RewardChain):
         self.voters: Mapping[Address, bool] = {}
 
     def knowing(self) -> State:
-        entries = sorted((bytes(node), Credit(50, 0)) for node in self.village.nodes)
+        entries = sorted((bytes(node), Credit(50, 0)) for node in self.builder.nodes)
         checkpoint = replace(
             self.state.checkpoint,
             tally=Tally((EpochCredits.of(self.hour, entries),), {}),
@@ -54,9 +54,9 @@ class OracleChain(RewardChain):
     def shown(self, slot: int) -> list[Order]:
         """Return the publisher's oracle updates for a slot and execute a block with them."""
         self.state = self.knowing()
-        at = self.village.at(self.state, slot)
+        at = self.builder.at(self.state, slot)
         at = replace(at, recent=(*at.recent[:-1], self.state.checkpoint))
-        entity = self.village.nodes[0]
+        entity = self.builder.nodes[0]
         terms: PayloadAttributes = payload_attributes(at, slot, entity)
         orders: list[Order] = trio.run(oracle_updates.orders, InProcessExecutor(self), terms, at)
         sent = [self.signed(1, order) for order in orders]

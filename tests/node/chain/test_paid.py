@@ -45,7 +45,7 @@ from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
 from node.chain.execution.worker_protocol import encode_terms
 from node.secp256k1 import address_of
-from tests.consensus.worlds import NETWORK, Village, named
+from tests.consensus.worlds import NETWORK, ChainBuilder, named
 
 pytestmark = pytest.mark.component
 
@@ -63,12 +63,12 @@ class RewardChain:
     """A chain with six founders registered with disk space and coins, using real execution and consensus state."""
 
     def __init__(self) -> None:
-        self.village = Village(6)
+        self.builder = ChainBuilder(6)
         members = [
             Member(node, node, node, node, account, SIZE, 0)
-            for node, account in zip(self.village.nodes, ACCOUNTS, strict=True)
+            for node, account in zip(self.builder.nodes, ACCOUNTS, strict=True)
         ]
-        first = self.village.genesis
+        first = self.builder.genesis
         self.state = replace(first, recent=(replace(first.checkpoint, registry=registry_of(0, members, {})),))
         self.engine = Engine(Evm(MemoryRows(), LAW), LAW)
         self.nonces = dict.fromkeys(ACCOUNTS, 0)
@@ -81,8 +81,8 @@ class RewardChain:
 
     def built(self, slot: int, *calls: tuple[int, Order]) -> tuple[PayloadAttributes, bytes, bytes, Block]:
         """Build a block for the slot: the previous block's mint call, then the given calls."""
-        entity = self.village.header(self.state, slot, BlockBody()).entity
-        terms = payload_attributes(self.village.at(self.state, slot), slot, entity)
+        entity = self.builder.header(self.state, slot, BlockBody()).entity
+        terms = payload_attributes(self.builder.at(self.state, slot), slot, entity)
         sent = []
         if terms.payout is not None:
             order = mint(terms.payout, LAW.time_of(slot), terms.siblings)
@@ -90,8 +90,8 @@ class RewardChain:
         sent += [self.signed(*call) for call in calls]
         name, payload = self.engine.verbs["build"](encode_terms(terms), sent)
         body = BlockBody(payload=payload)
-        header = replace(self.village.header(self.state, slot, body), payload=Digest(name))
-        return terms, name, payload, Block(sign_header(header, self.village.keys[entity], NETWORK), body)
+        header = replace(self.builder.header(self.state, slot, body), payload=Digest(name))
+        return terms, name, payload, Block(sign_header(header, self.builder.keys[entity], NETWORK), body)
 
     def block(self, slot: int, *calls: tuple[int, Order]) -> State:
         """Build and validate such a block and return the new state."""
@@ -100,7 +100,7 @@ class RewardChain:
     def accept(self, terms: PayloadAttributes, name: bytes, payload: bytes, block: Block) -> State:
         """Validate a built block and return the new state."""
         self.engine.verbs["judge"](encode_terms(terms), name, payload)
-        self.state = extend(self.village.rules, self.state, block)
+        self.state = extend(self.builder.rules, self.state, block)
         return self.state
 
     def lucid(self, account: Address) -> int:
@@ -125,34 +125,34 @@ def closed(who: int) -> tuple[int, Order]:
 
 def chain_with_closed_sessions() -> RewardChain:
     """Return a chain with two closed sessions, each stored by three other nodes and proven to one of them."""
-    town = RewardChain()
-    town.block(1, opened(0), opened(1))
-    town.block(2, committed(0, named(70)), committed(1, named(71), named(72)))
+    cluster = RewardChain()
+    cluster.block(1, opened(0), opened(1))
+    cluster.block(2, committed(0, named(70)), committed(1, named(71), named(72)))
     holding = [(who, hold_chunks(one, 0, 1, who - 2)) for one in SESSIONS for who in (2, 3, 4)]
-    town.block(5, *holding)
-    town.block(CLOSED, *[(2, show_replica(one, 0, 1, ACCOUNTS[3])) for one in SESSIONS], closed(0), closed(1))
-    return town
+    cluster.block(5, *holding)
+    cluster.block(CLOSED, *[(2, show_replica(one, 0, 1, ACCOUNTS[3])) for one in SESSIONS], closed(0), closed(1))
+    return cluster
 
 
 def test_stored_and_proven_sessions_are_rewarded_in_payout_slot() -> None:
-    town = chain_with_closed_sessions()
-    assert {one.passed for one in town.state.storage.sessions.values()} == {1}
-    pays = CLOSED + paid_slots(town.village.law.params.hour_slots)
-    earlier = town.block(pays - 1).payout
+    cluster = chain_with_closed_sessions()
+    assert {one.passed for one in cluster.state.storage.sessions.values()} == {1}
+    pays = CLOSED + paid_slots(cluster.builder.law.params.hour_slots)
+    earlier = cluster.block(pays - 1).payout
     assert earlier is not None
     assert earlier.amount <= 2
-    payout = town.block(pays).payout
+    payout = cluster.block(pays).payout
     assert payout is not None
     # S = 2, W = ⌈16 MB ÷ 5 MB⌉ = 4; no node has credit yet, so N = 1 and the density is 1: 1 + 49 · 1 · 4 ÷ 36
     assert payout == BlockReward(pays, payout.payee, 1 + 49 * 4 // 36)
-    had = town.lucid(payout.payee)
-    assert town.block(pays + 1).storage.sessions == {}
-    assert town.lucid(payout.payee) == had + payout.amount * 10**18
+    had = cluster.lucid(payout.payee)
+    assert cluster.block(pays + 1).storage.sessions == {}
+    assert cluster.lucid(payout.payee) == had + payout.amount * 10**18
 
 
 def test_payload_lists_contract_session_events_in_order() -> None:
-    town = RewardChain()
-    town.block(1, opened(0))
+    cluster = RewardChain()
+    cluster.block(1, opened(0))
     calls = [
         committed(0, named(70), named(71)),
         (2, hold_chunks(SESSIONS[0], 0, 0b11, 1)),
@@ -168,7 +168,7 @@ def test_payload_lists_contract_session_events_in_order() -> None:
         ),
         closed(0),
     ]
-    _, _, payload, _ = town.built(2, *calls)
+    _, _, payload, _ = cluster.built(2, *calls)
     chunks = tuple(ChunkNamed(name, SIZE, roots_digest(ROOTS)) for name in (named(70), named(71)))
     assert split(payload)[0] == (
         ChunksNamed(SESSIONS[0], ACCOUNTS[0], 0, chunks),
@@ -179,9 +179,9 @@ def test_payload_lists_contract_session_events_in_order() -> None:
 
 
 def test_payload_with_wrong_session_events_is_rejected() -> None:
-    town = RewardChain()
-    town.block(1, opened(0), opened(1))
-    terms, name, payload, _ = town.built(2, committed(0, named(70)), closed(1))
+    cluster = RewardChain()
+    cluster.block(1, opened(0), opened(1))
+    terms, name, payload, _ = cluster.built(2, committed(0, named(70)), closed(1))
     events, block = split(payload)
     lies: list[tuple[SessionEvent, ...]] = [
         events[:1],
@@ -193,25 +193,25 @@ def test_payload_with_wrong_session_events_is_rejected() -> None:
     wrong: list[bytes] = [encode_payload(lie, block) for lie in lies]
     for data in wrong:
         with pytest.raises(InvalidPayloadError, match="session events differ"):
-            town.engine.verbs["judge"](encode_terms(terms), name, data)
+            cluster.engine.verbs["judge"](encode_terms(terms), name, data)
     for kind, reason in ((BUSY, "session events differ"), (IDLE, "idle or busy marker")):
         with pytest.raises(InvalidPayloadError, match=reason):
-            town.engine.verbs["judge"](encode_terms(terms), name, kind + block)
+            cluster.engine.verbs["judge"](encode_terms(terms), name, kind + block)
     with pytest.raises(InvalidPayloadError, match="are truncated"):
-        town.engine.verbs["judge"](encode_terms(terms), name, payload[:9])
-    town.engine.verbs["judge"](encode_terms(terms), name, payload)
+        cluster.engine.verbs["judge"](encode_terms(terms), name, payload[:9])
+    cluster.engine.verbs["judge"](encode_terms(terms), name, payload)
 
 
 def test_oversized_payload_is_rebuilt_with_fewer_calls(monkeypatch: pytest.MonkeyPatch) -> None:
-    town = RewardChain()
-    town.block(1, opened(0))
+    cluster = RewardChain()
+    cluster.block(1, opened(0))
     calls: list[tuple[int, Order]] = [
         (0, commit_chunks(SESSIONS[0], at, [Commitment(named(at), 1, ROOTS)])) for at in range(8)
     ]
     monkeypatch.setattr("node.chain.engine.PAYLOAD_BYTES_MAX", 3_000)
-    terms, name, payload, _ = town.built(2, *calls)
+    terms, name, payload, _ = cluster.built(2, *calls)
     assert 1_500 < len(payload) <= 3_000
-    town.engine.verbs["judge"](encode_terms(terms), name, payload)
+    cluster.engine.verbs["judge"](encode_terms(terms), name, payload)
     told_chunks: Any = split(payload)[0]
     assert [one.first for one in told_chunks] == [0]
     assert 2 <= len(told_chunks[0].chunks) <= 4

@@ -28,7 +28,7 @@ from node.chain.voting.governance import (
     proposal_id,
     set_parameter,
 )
-from tests.consensus.worlds import Village
+from tests.consensus.worlds import ChainBuilder
 from tests.node.chain.test_governance_api import Direct
 from tests.node.chain.test_paid import ACCOUNTS, LAW, RewardChain
 
@@ -47,11 +47,11 @@ def governance_call(data: bytes) -> tuple[int, Order]:
 async def pass_proposal(rules_2_era: int | None) -> tuple[RewardChain, Proposal]:
     """Return a chain with a devnet's contracts on which a proposal is ready to be executed, and that proposal."""
     chain = RewardChain()
-    chain.village = Village(6, replace(DEVNET, era_hours=12), rules_2_era=rules_2_era)
+    chain.builder = ChainBuilder(6, replace(DEVNET, era_hours=12), rules_2_era=rules_2_era)
     chain.engine = engine_with(ContractSet.DEVNET)
     voters = {ACCOUNTS[0]: True}
     first = replace(chain.state.checkpoint, electorate=Electorate(voters=voters))
-    chain.state = replace(chain.state, recent=(replace(first, roster=chain.village.genesis.checkpoint.roster),))
+    chain.state = replace(chain.state, recent=(replace(first, roster=chain.builder.genesis.checkpoint.roster),))
     facts = facts_of(chain.state)
     entries, proofs = [VoterEntry(0, ACCOUNTS[0], True)], list_proofs(voters_entries(voters))
     chain.block(1, (0, enrol_voters(facts.voters, LAW.time_of(1), facts_proof(facts, VOTERS), entries, proofs)))
@@ -82,7 +82,7 @@ async def test_executed_proposal_is_an_event_only_under_rules_2(rules_2_era: int
     chain.accept(terms, name, payload, block)
     recorded = {row["name"]: row["value"] for row in await parameters(Direct(chain.engine), name)}
     assert recorded[STABILISER] == 250_000
-    later = chain.village.at(chain.state, 2 * 12 * DEVNET.hour_slots).checkpoint
+    later = chain.builder.at(chain.state, 2 * 12 * DEVNET.hour_slots).checkpoint
     assert later.governed.current == ({} if rules_2_era else {STABILISER: 250_000})
 
 

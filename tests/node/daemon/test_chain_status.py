@@ -27,7 +27,7 @@ from node.daemon.chain_status import chain_status, credit_breakdown, session_sto
 from node.daemon.status_api import StatusApi
 from node.exits import DONE, NO, UnavailableError, UsageError
 from node.home.data_directory import Home
-from tests.consensus.towns import Town
+from tests.consensus.clusters import Cluster
 from tests.consensus.worlds import named
 
 HOURS = 8
@@ -36,25 +36,27 @@ UNKNOWN_NODE = NodeId(b"s" * 32)
 
 
 @pytest.fixture(scope="module")
-def town() -> Town:
-    made = Town(3, DEVNET, work=Work(100, 40, 900))  # its usual work per epoch is known after two epochs
+def cluster() -> Cluster:
+    made = Cluster(3, DEVNET, work=Work(100, 40, 900))  # its usual work per epoch is known after two epochs
     made.run(HOURS * DEVNET.hour_slots)
     return made
 
 
 @pytest.fixture
-def participant(town: Town) -> ConsensusParticipant:
-    return town.up[1].participant
+def participant(cluster: Cluster) -> ConsensusParticipant:
+    return cluster.up[1].participant
 
 
-def test_status_reflects_the_head_and_explains_leader_election(town: Town, participant: ConsensusParticipant) -> None:
-    facts = json.loads(json.dumps(chain_status(participant, CALENDAR, town.now)))
+def test_status_reflects_the_head_and_explains_leader_election(
+    cluster: Cluster, participant: ConsensusParticipant
+) -> None:
+    facts = json.loads(json.dumps(chain_status(participant, CALENDAR, cluster.now)))
     head = participant.head()
     assert (facts["head"], facts["head_slot"], facts["height"]) == (head.id.hex(), head.slot, head.height)
     assert facts["final_hour"] == head.final.hour >= HOURS - 3
     assert facts["justified_hour"] >= facts["final_hour"]
     assert (facts["registered"], facts["voters"], facts["doubled"]) == (3, 3, False)
-    assert facts["leader"] in {node.hex() for node in town.village.nodes}
+    assert facts["leader"] in {node.hex() for node in cluster.builder.nodes}
     assert "selected by sortition with the seed of slot" in facts["why"]
     assert "among 3" in facts["why"]
     weighed = weights_checkpoint(participant.next()[0]).hour
@@ -75,7 +77,7 @@ def test_status_reflects_the_head_and_explains_leader_election(town: Town, parti
 
 
 def test_fallback_proposer_leads_a_network_without_weight(monkeypatch: pytest.MonkeyPatch) -> None:
-    fresh = Town(3)
+    fresh = Cluster(3)
     participant = fresh.up[0].participant
     assert chain_status(participant, CALENDAR, fresh.now)["leader"] != participant.law.server.hex()
     monkeypatch.setattr(participant, "leaders", lambda _state, _slot: ())  # founders always start with weight
@@ -85,8 +87,8 @@ def test_fallback_proposer_leads_a_network_without_weight(monkeypatch: pytest.Mo
     assert facts["why"] == "no registered node has weight: a fallback proposer publishes"
 
 
-def test_credit_breakdown_is_consistent(town: Town, participant: ConsensusParticipant) -> None:
-    facts = json.loads(json.dumps(credit_breakdown(participant, town.village.nodes[2])))
+def test_credit_breakdown_is_consistent(cluster: Cluster, participant: ConsensusParticipant) -> None:
+    facts = json.loads(json.dumps(credit_breakdown(participant, cluster.builder.nodes[2])))
     assert facts["registered"]
     assert facts["voter"]
     assert facts["expelled_hour"] is None
@@ -98,9 +100,9 @@ def test_credit_breakdown_is_consistent(town: Town, participant: ConsensusPartic
 
 
 def test_node_offline_for_days_shows_its_last_24_credited_epochs(
-    town: Town, participant: ConsensusParticipant, monkeypatch: pytest.MonkeyPatch
+    cluster: Cluster, participant: ConsensusParticipant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    node, (state, slot) = town.village.nodes[2], participant.next()
+    node, (state, slot) = cluster.builder.nodes[2], participant.next()
     earned = [EpochCredits.of(hour, [(node, Credit(7, 0))]) for hour in range(30)]
     tally = Tally((*earned, *map(EpochCredits, range(30, 90))), {})
     known = replace(state, recent=(replace(state.checkpoint, tally=tally),))
@@ -125,9 +127,9 @@ def run_explain(facts: Mapping[str, Any], monkeypatch: pytest.MonkeyPatch) -> tu
 
 
 def test_explain_shows_the_sources_of_weight(
-    town: Town, participant: ConsensusParticipant, monkeypatch: pytest.MonkeyPatch
+    cluster: Cluster, participant: ConsensusParticipant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    facts = credit_breakdown(participant, town.village.nodes[2])
+    facts = credit_breakdown(participant, cluster.builder.nodes[2])
     code, said = run_explain(facts, monkeypatch)
     assert code == DONE
     assert facts["node"] in said
@@ -155,12 +157,12 @@ def test_explain_of_unknown_node_exits_with_1(
 
 
 async def test_explain_call_takes_64_hex_digits_or_defaults_to_own_node(
-    town: Town, participant: ConsensusParticipant
+    cluster: Cluster, participant: ConsensusParticipant
 ) -> None:
     async def told(_facts: Mapping[str, Any]) -> None:
         """Ignore progress events; the call sends none."""
 
-    me = town.village.nodes[1]
+    me = cluster.builder.nodes[1]
     daemon: Any = SimpleNamespace(me=me, peer=SimpleNamespace(agreement=SimpleNamespace(participant=participant)))
     calls = StatusApi(daemon)
     assert (await calls._explain(Request({}, None, told)))["node"] == me.hex()

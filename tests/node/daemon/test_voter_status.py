@@ -22,8 +22,8 @@ from node.exits import CheckFailedError, UsageError
 from node.health.finality import describe_finality, explain_stall, finality_findings, tolerance
 from node.home.data_directory import Home
 from node.network_spec.calls import MEMBERS, RESUME_VOTING, FinalityStatus
+from tests.consensus.clusters import LASTING
 from tests.consensus.test_club import Club
-from tests.consensus.towns import LASTING
 
 CALENDAR = Timeline(Millis(0), 120_000, 30, 168)
 
@@ -39,14 +39,14 @@ def codes(facts: FinalityStatus, nodes: int = 3) -> list[str]:
 
 def test_missing_voters_are_named_and_warned_of_once_the_quorum_is_lost() -> None:
     club = Club(3, LASTING, rules_2_era=0)
-    ids = [node.hex() for node in club.village.nodes]
+    ids = [node.hex() for node in club.builder.nodes]
     club.epochs(3)
     assert (finality(club, 2)["missing"], codes(finality(club, 2))) == ([], [])
     club.stop(0)
     club.epochs(4)
     assert (finality(club, 2)["missing"], codes(finality(club, 2))) == ([ids[0]], [])
     traces = last_traces(club.up[2].participant.next()[0])
-    assert traces[club.village.nodes[0]] <= 3 < 6 <= traces[club.village.nodes[2]]
+    assert traces[club.builder.nodes[0]] <= 3 < 6 <= traces[club.builder.nodes[2]]
     club.stop(1)
     club.epochs(4)
     facts = finality(club, 2)
@@ -91,7 +91,7 @@ def test_single_voter_is_advised_to_admit_until_it_has() -> None:
     club.endorse(0, 1, 2)
     club.epochs(1)
     state, _ = club.up[0].participant.next()
-    assert [role_of(state.checkpoint, node) for node in club.village.nodes] == ["voter", "admitted", "admitted"]
+    assert [role_of(state.checkpoint, node) for node in club.builder.nodes] == ["voter", "admitted", "admitted"]
     assert (endorsers(state), finality(club, 0)["joining"], codes(finality(club, 0))) == ({}, 2, [])
 
 
@@ -100,7 +100,7 @@ def test_admitted_node_is_told_that_it_does_not_vote_yet() -> None:
     club.epochs(1)
     club.endorse(0, 1)
     club.epochs(1)
-    founder, *guests = club.village.nodes
+    founder, *guests = club.builder.nodes
     for number, reason in ((1, "is admitted, but is not a voter yet"), (2, "only voters admit and dismiss")):
         context: Any = SimpleNamespace(me=guests[number - 1])
         with pytest.raises(CheckFailedError, match=reason):

@@ -25,7 +25,7 @@ from node.overlay.consensus.clocks import (
 )
 from node.overlay.feeds.logs import Out
 from node.overlay.machine import Channel, Noted, Rejected, Send, SetTimer
-from tests.consensus.towns import BEGAN, LASTING, Town
+from tests.consensus.clusters import BEGAN, LASTING, Cluster
 from tests.consensus.worlds import key
 
 HOUR = 3_600_000
@@ -35,16 +35,16 @@ STRANGER = NodeId(key(99).public)
 
 
 @pytest.fixture(scope="module")
-def town() -> Town:
+def cluster() -> Cluster:
     """Twenty founders."""
-    return Town(20)
+    return Cluster(20)
 
 
-def clocks(town: Town, me: int = 1, now: Millis = NOW) -> Clocks:
-    participant = ConsensusParticipant(town.rules, town.village.genesis, BEGAN, town.own(me), {})
+def clocks(cluster: Cluster, me: int = 1, now: Millis = NOW) -> Clocks:
+    participant = ConsensusParticipant(cluster.rules, cluster.builder.genesis, BEGAN, cluster.own(me), {})
     exchanges = count(1)
     agreement = Agreement(participant, StubExecution(), exchanges.__next__)
-    made = Clocks(town.village.nodes[me], Random(1), agreement, exchanges.__next__)
+    made = Clocks(cluster.builder.nodes[me], Random(1), agreement, exchanges.__next__)
     agreement.start(now)
     assert made.start(now) == [SetTimer(ASK, Millis(now + LASTING.slot_ms * LASTING.hour_slots))]
     return made
@@ -72,28 +72,30 @@ def run_round(made: Clocks, offsets: dict[NodeId, int], rtt: int = 200, now: Mil
 
 
 def test_samples_are_evaluated_before_next_round_with_shortest_epochs() -> None:
-    town = Town(1, replace(LASTING, slot_ms=1_000, hour_slots=3, vote_ms=601, rank_ms=100))
+    cluster = Cluster(1, replace(LASTING, slot_ms=1_000, hour_slots=3, vote_ms=601, rank_ms=100))
     made = Clocks(
-        STRANGER, Random(1), Agreement(town.up[0].participant, StubExecution(), count(1).__next__), count(1).__next__
+        STRANGER, Random(1), Agreement(cluster.up[0].participant, StubExecution(), count(1).__next__), count(1).__next__
     )
     timers = {one.key: one.at for one in made.on_timer(NOW, ASK) if isinstance(one, SetTimer)}
     assert NOW < timers[WEIGH] < timers[ASK]
 
 
-def test_request_is_answered_with_local_time(town: Town) -> None:
-    assert clocks(town).on_frame(NOW, STRANGER, b"", -5) == [Send(STRANGER, Channel.CLOCK, NOW.to_bytes(8, "big"), -5)]
+def test_request_is_answered_with_local_time(cluster: Cluster) -> None:
+    assert clocks(cluster).on_frame(NOW, STRANGER, b"", -5) == [
+        Send(STRANGER, Channel.CLOCK, NOW.to_bytes(8, "big"), -5)
+    ]
 
 
-def test_offset_is_median_of_peer_samples(town: Town) -> None:
-    made = clocks(town)
-    server, *others = (town.village.nodes[number] for number in (0, 2, 3, 4, 5))
+def test_offset_is_median_of_peer_samples(cluster: Cluster) -> None:
+    made = clocks(cluster)
+    server, *others = (cluster.builder.nodes[number] for number in (0, 2, 3, 4, 5))
     assert run_round(made, {server: 9_999, others[0]: -70, others[1]: 40, others[2]: 10, others[3]: 60}) == (25, 5)
     assert (made.offset, made.samples, made._participant.is_on_time) == (10, 5, True)
 
 
-def answer(town: Town, made: Clocks, *offsets: int, rtt: int = 200) -> bool:
+def answer(cluster: Cluster, made: Clocks, *offsets: int, rtt: int = 200) -> bool:
     """Run a round in which members respond with these offsets, and return whether the node then signs."""
-    run_round(made, dict(zip(town.village.nodes[2:], offsets, strict=False)), rtt)
+    run_round(made, dict(zip(cluster.builder.nodes[2:], offsets, strict=False)), rtt)
     return made._participant.is_on_time
 
 
@@ -113,31 +115,31 @@ def answer(town: Town, made: Clocks, *offsets: int, rtt: int = 200) -> bool:
     ],
 )
 def test_majority_decides_and_in_a_tie_the_clock_that_is_ahead_waits(
-    town: Town, me: int, offsets: tuple[int, ...], verdict: ClockVerdict, signs: bool
+    cluster: Cluster, me: int, offsets: tuple[int, ...], verdict: ClockVerdict, signs: bool
 ) -> None:
-    made = clocks(town, me)
-    assert (answer(town, made, *offsets), made.verdict) == (signs, verdict)
+    made = clocks(cluster, me)
+    assert (answer(cluster, made, *offsets), made.verdict) == (signs, verdict)
 
 
-def test_confirmed_clock_survives_a_tie_until_it_is_outvoted(town: Town) -> None:
-    made = clocks(town)
-    assert answer(town, made, 0)
-    assert answer(town, made, -HOUR)
-    assert made.dissenters == {town.village.nodes[2]: -HOUR}
-    assert not answer(town, made, -HOUR, -HOUR)
-    made.on_peer_lost(town.village.nodes[3])
-    assert not answer(town, made, -HOUR)
-    assert answer(town, made, 0)
+def test_confirmed_clock_survives_a_tie_until_it_is_outvoted(cluster: Cluster) -> None:
+    made = clocks(cluster)
+    assert answer(cluster, made, 0)
+    assert answer(cluster, made, -HOUR)
+    assert made.dissenters == {cluster.builder.nodes[2]: -HOUR}
+    assert not answer(cluster, made, -HOUR, -HOUR)
+    made.on_peer_lost(cluster.builder.nodes[3])
+    assert not answer(cluster, made, -HOUR)
+    assert answer(cluster, made, 0)
 
 
-def test_two_members_that_disagree_do_not_slew_towards_each_other(town: Town) -> None:
-    assert run_round(clocks(town), {town.village.nodes[2]: HOUR}) == (0, 1)
+def test_two_members_that_disagree_do_not_slew_towards_each_other(cluster: Cluster) -> None:
+    assert run_round(clocks(cluster), {cluster.builder.nodes[2]: HOUR}) == (0, 1)
 
 
-def test_lost_responses_change_nothing_until_the_last_one_is_too_old(town: Town) -> None:
-    made = clocks(town)
-    assert answer(town, made, 0, 0, -HOUR, -HOUR)
-    late = dict.fromkeys(town.village.nodes[4:6], -HOUR)
+def test_lost_responses_change_nothing_until_the_last_one_is_too_old(cluster: Cluster) -> None:
+    made = clocks(cluster)
+    assert answer(cluster, made, 0, 0, -HOUR, -HOUR)
+    late = dict.fromkeys(cluster.builder.nodes[4:6], -HOUR)
     for _ in range(KEPT_ROUNDS - 1):
         run_round(made, late)
         assert made._participant.is_on_time
@@ -145,19 +147,19 @@ def test_lost_responses_change_nothing_until_the_last_one_is_too_old(town: Town)
     assert not made._participant.is_on_time
 
 
-def test_slow_response_adjusts_nothing_and_disagrees_only_beyond_its_delay(town: Town) -> None:
-    made = clocks(town)
-    assert run_round(made, dict.fromkeys(town.village.nodes[2:4], 9_000), rtt=20_000) == (None, 0)
+def test_slow_response_adjusts_nothing_and_disagrees_only_beyond_its_delay(cluster: Cluster) -> None:
+    made = clocks(cluster)
+    assert run_round(made, dict.fromkeys(cluster.builder.nodes[2:4], 9_000), rtt=20_000) == (None, 0)
     assert made.verdict is ClockVerdict.AGREED
-    assert not answer(town, made, HOUR, HOUR, rtt=20_000)
+    assert not answer(cluster, made, HOUR, HOUR, rtt=20_000)
 
 
 @pytest.mark.parametrize(("lead", "signs"), [(UNCONFIRMED_LEAD_MS, True), (UNCONFIRMED_LEAD_MS + 1, False)])
 def test_node_that_reaches_nobody_signs_after_a_round_unless_its_clock_is_far_ahead(
-    town: Town, lead: int, signs: bool
+    cluster: Cluster, lead: int, signs: bool
 ) -> None:
     now = Millis(BEGAN + lead)
-    made = clocks(town, now=now)
+    made = clocks(cluster, now=now)
     assert not made._participant.is_on_time
     made.on_timer(now, ASK)
     made.on_timer(now, WEIGH)
@@ -165,28 +167,30 @@ def test_node_that_reaches_nobody_signs_after_a_round_unless_its_clock_is_far_ah
 
 
 def test_only_member_signs_from_the_start_after_any_pause() -> None:
-    assert clocks(Town(1), 0, Millis(BEGAN + 2 * UNCONFIRMED_LEAD_MS))._participant.is_on_time
+    assert clocks(Cluster(1), 0, Millis(BEGAN + 2 * UNCONFIRMED_LEAD_MS))._participant.is_on_time
 
 
 @pytest.mark.parametrize(("offset", "signs"), [(0, True), (-HOUR, True), (-UNCONFIRMED_LEAD_MS - 1, False)])
-def test_node_whose_members_leave_signs_unless_they_found_it_far_ahead(town: Town, offset: int, signs: bool) -> None:
-    made = clocks(town)
-    run_round(made, dict.fromkeys(town.village.nodes[2:4], offset))
-    for node in town.village.nodes[2:4]:
+def test_node_whose_members_leave_signs_unless_they_found_it_far_ahead(
+    cluster: Cluster, offset: int, signs: bool
+) -> None:
+    made = clocks(cluster)
+    run_round(made, dict.fromkeys(cluster.builder.nodes[2:4], offset))
+    for node in cluster.builder.nodes[2:4]:
         made.on_peer_lost(node)
     run_round(made, {}, now=NOW)
     assert made._participant.is_on_time is signs
 
 
-def test_clock_step_starts_a_round(town: Town) -> None:
-    made = clocks(town)
-    answer(town, made, 0, 0)
-    assert {*clock_requests(made.on_clock_stepped(NOW))} == {*town.village.nodes[2:4]}
+def test_clock_step_starts_a_round(cluster: Cluster) -> None:
+    made = clocks(cluster)
+    answer(cluster, made, 0, 0)
+    assert {*clock_requests(made.on_clock_stepped(NOW))} == {*cluster.builder.nodes[2:4]}
 
 
-def test_unsolicited_or_malformed_frames_are_rejected(town: Town) -> None:
-    made = clocks(town)
-    peer, other = town.village.nodes[2:4]
+def test_unsolicited_or_malformed_frames_are_rejected(cluster: Cluster) -> None:
+    made = clocks(cluster)
+    peer, other = cluster.builder.nodes[2:4]
     exchange = clock_requests(made.on_peer_up(NOW, peer))[peer]
     for sender, frame, of in (
         (other, bytes(8), exchange),
@@ -203,17 +207,17 @@ def test_unsolicited_or_malformed_frames_are_rejected(town: Town) -> None:
     assert isinstance(noted, Noted)
 
 
-def test_members_are_queried_on_connect_and_their_response_counts_at_once(town: Town) -> None:
-    made = clocks(town)
+def test_members_are_queried_on_connect_and_their_response_counts_at_once(cluster: Cluster) -> None:
+    made = clocks(cluster)
     assert made.on_peer_up(NOW, STRANGER) == []
-    peer = town.village.nodes[2]
+    peer = cluster.builder.nodes[2]
     made.on_frame(NOW, peer, NOW.to_bytes(8, "big"), clock_requests(made.on_peer_up(NOW, peer))[peer])
     assert made._participant.is_on_time
 
 
-def test_round_queries_sixteen_connected_members(town: Town) -> None:
-    made = clocks(town)
-    nodes = [node for node in town.village.nodes if node != made._me]
+def test_round_queries_sixteen_connected_members(cluster: Cluster) -> None:
+    made = clocks(cluster)
+    nodes = [node for node in cluster.builder.nodes if node != made._me]
     for node in (*nodes, STRANGER):
         made.on_peer_up(NOW, node)
     made.on_peer_lost(nodes[-1])
@@ -225,17 +229,17 @@ def test_round_queries_sixteen_connected_members(town: Town) -> None:
 
 @given(st.lists(st.integers(-2_000, 2_000), min_size=4, max_size=9), st.lists(st.integers(0, 1 << 62), max_size=3))
 def test_lying_minority_cannot_move_offset_outside_honest_range(honest: list[int], lies: list[int]) -> None:
-    town = _shared_network()
-    said = dict(zip(town.village.nodes[2:], [*honest, *lies], strict=False))
-    fact = run_round(clocks(town), said)
+    cluster = _shared_network()
+    said = dict(zip(cluster.builder.nodes[2:], [*honest, *lies], strict=False))
+    fact = run_round(clocks(cluster), said)
     assert fact.offset is not None
     assert min(0, *honest) <= fact.offset <= max(0, *honest)
 
 
-_CROWD: list[Town] = []
+_CROWD: list[Cluster] = []
 
 
-def _shared_network() -> Town:
+def _shared_network() -> Cluster:
     if not _CROWD:
-        _CROWD.append(Town(20))
+        _CROWD.append(Cluster(20))
     return _CROWD[0]

@@ -17,7 +17,7 @@ from node.chain.contract_calls import Order, hold_chunks, show_replica
 from node.overlay.replica_protocol.host_messages import Challenged
 from node.sessions.onchain.storage_claims import HOLD, PROBE, SPAN, StorageClaimer
 from node.store import Key
-from tests.consensus.worlds import NETWORK, Village, named
+from tests.consensus.worlds import NETWORK, ChainBuilder, named
 
 ME, OTHER, THIRD = (NodeId(named(number)) for number in (1, 2, 3))
 ACCOUNTS = {node: Address(bytes([number]) * 20) for number, node in enumerate((ME, OTHER, THIRD), 1)}
@@ -55,7 +55,7 @@ class Scene:
 
     # the chain and its participant
     def head(self) -> Any:
-        state = Village(2).genesis
+        state = ChainBuilder(2).genesis
         followed = StoredSession(0, 9, named(4), self.chunks, self.passed)
         sessions = {SESSION: followed} if self.is_followed else {}
         checkpoint = replace(state.checkpoint, registry=registry_of(0, self.members, {}))

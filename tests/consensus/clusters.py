@@ -37,7 +37,7 @@ from consensus.members.report import SignedReport, assemble, report_signable, si
 from consensus.members.tally import Work
 from consensus.params import DEVNET, Params
 from consensus.signing import KeyPair, verify_as_is
-from tests.consensus.worlds import FULL, NETWORK, Village, key
+from tests.consensus.worlds import FULL, NETWORK, ChainBuilder, key
 
 BEGAN: Final = Millis(1_000_000)
 LASTING: Final = replace(DEVNET, era_hours=100, month_hours=100)
@@ -67,14 +67,14 @@ def verify_proof(public: bytes, alpha: bytes, proof: bytes) -> bytes | None:
     return found
 
 
-class Dweller:
+class ClusterNode:
     """A simulated node: its participant, stored rows, timers and emitted events."""
 
-    def __init__(self, town: "Town", number: int, rows: Rows) -> None:
-        self.number, self.node, self.rows = number, town.village.nodes[number], rows
+    def __init__(self, cluster: "Cluster", number: int, rows: Rows) -> None:
+        self.number, self.node, self.rows = number, cluster.builder.nodes[number], rows
         read = {key: row for key, row in rows.items() if key[0] in {"journal", "branches"}}
         self.participant = ConsensusParticipant(
-            town.rules, town.village.genesis, BEGAN, town.own(number), read, self.stored
+            cluster.rules, cluster.builder.genesis, BEGAN, cluster.own(number), read, self.stored
         )
         self.timers: dict[tuple[str | int, ...], Millis] = {}
         self.facts: list[Any] = []
@@ -98,7 +98,7 @@ class Dweller:
         return [read_vote(data) for data in self.spread(Topic.VOTES)]
 
 
-class Town:
+class Cluster:
     """A network of founders, initially all running and connected. With `work`, each submits a report every epoch."""
 
     def __init__(
@@ -111,13 +111,13 @@ class Town:
         rules_2_era: int | None = None,
         guests: int = 0,
     ) -> None:
-        self.village = Village(founders, params, difficulty, rules_2_era, guests)
-        self.law, self.params, self.work = self.village.law, params, work
-        self.keys = {one: EraKeys(pair, pair.secret[:32]) for one, pair in self.village.keys.items()}
+        self.builder = ChainBuilder(founders, params, difficulty, rules_2_era, guests)
+        self.law, self.params, self.work = self.builder.law, params, work
+        self.keys = {one: EraKeys(pair, pair.secret[:32]) for one, pair in self.builder.keys.items()}
         self.rules = Rules(self.law, verify, verify_proof, {})
         self.now = BEGAN
         self.sides = dict.fromkeys(range(founders + guests), 0)
-        self.up: dict[int, Dweller] = {}
+        self.up: dict[int, ClusterNode] = {}
         self.down: dict[int, Rows] = {}
         self.dying: set[NodeId] = set()
         """Nodes that crash while building a payload."""
@@ -156,10 +156,10 @@ class Town:
 
     # membership
 
-    def start(self, number: int, rows: Mapping[Any, bytes] | None = None) -> Dweller:
+    def start(self, number: int, rows: Mapping[Any, bytes] | None = None) -> ClusterNode:
         """Start a node from its stored rows and connect it to its partition."""
         kept = self.down.pop(number, {}) if rows is None else dict(rows)
-        made = self.up[number] = Dweller(self, number, kept)
+        made = self.up[number] = ClusterNode(self, number, kept)
         self.do(made, made.participant.start(self.now))
         self.meet()
         return made
@@ -181,17 +181,15 @@ class Town:
                 self.do(one, one.participant.peer_up(other.node))
         self.settle()
 
-    def side(self, dweller: Dweller) -> list[Dweller]:
+    def side(self, member: ClusterNode) -> list[ClusterNode]:
         """Return the other running nodes in a node's partition."""
         return [
-            one
-            for one in self.up.values()
-            if one is not dweller and self.sides[one.number] == self.sides[dweller.number]
+            one for one in self.up.values() if one is not member and self.sides[one.number] == self.sides[member.number]
         ]
 
     # event processing
 
-    def do(self, dweller: Dweller, doing: Iterable[ConsensusAction]) -> None:
+    def do(self, member: ClusterNode, doing: Iterable[ConsensusAction]) -> None:
         """Execute a participant's actions."""
         wanted = [*doing]
         kinds = [
@@ -200,49 +198,47 @@ class Town:
             if is_journal_row(one) or isinstance(one, Spread)
         ]
         assert kinds == sorted(kinds, reverse=False), wanted
-        participant = dweller.participant
+        participant = member.participant
         for one in wanted:
             match one:
                 case Keep(table, name, None):
-                    dweller.rows.pop((table, name), None)
+                    member.rows.pop((table, name), None)
                 case Keep(table, name, value):
-                    dweller.rows[table, name] = value or b""
+                    member.rows[table, name] = value or b""
                 case Wake(name, at):
-                    dweller.timers[name] = at
+                    member.timers[name] = at
                 case Notify(fact):
-                    dweller.facts.append(fact)
+                    member.facts.append(fact)
                 case ExecutePayload(call, block, _):
                     valid = payload_matches_header(block)
                     self._queue.appendleft(
                         lambda call=call, valid=valid: self.do(
-                            dweller, participant.on_payload_executed(self.now, call, valid=valid)
+                            member, participant.on_payload_executed(self.now, call, valid=valid)
                         )  # type: ignore[misc]
                     )
-                case BuildPayload() if dweller.node in self.dying:
+                case BuildPayload() if member.node in self.dying:
                     pass
                 case BuildPayload(call, _):
-                    self.do(dweller, participant.on_payload_built(self.now, call, Digest(EMPTY), b""))
+                    self.do(member, participant.on_payload_built(self.now, call, Digest(EMPTY), b""))
                 case Spread(topic, data):
-                    dweller.sent.append(one)
-                    self._queue += [
-                        partial(self.give, other, topic, data, dweller.node) for other in self.side(dweller)
-                    ]
+                    member.sent.append(one)
+                    self._queue += [partial(self.give, other, topic, data, member.node) for other in self.side(member)]
                 case FetchBlocks(peer, question):
-                    self._queue.append(partial(self._ask, dweller, peer, question))
+                    self._queue.append(partial(self._ask, member, peer, question))
                 case Prove():
-                    dweller.proving.append(one)
+                    member.proving.append(one)
 
-    def give(self, dweller: Dweller, topic: Topic, data: bytes, author: NodeId) -> Any:
+    def give(self, member: ClusterNode, topic: Topic, data: bytes, author: NodeId) -> Any:
         """Deliver a record to a node and return its acceptance result."""
-        heard, doing = dweller.participant.on_record(self.now, topic, data, author)
-        self.do(dweller, doing)
+        heard, doing = member.participant.on_record(self.now, topic, data, author)
+        self.do(member, doing)
         return heard
 
-    def _ask(self, dweller: Dweller, peer: NodeId, question: bytes) -> None:
-        other = next((one for one in self.side(dweller) if one.node == peer), None)
+    def _ask(self, member: ClusterNode, peer: NodeId, question: bytes) -> None:
+        other = next((one for one in self.side(member) if one.node == peer), None)
         if other is not None:
             answer = other.participant.serve_blocks(question)
-            self.do(dweller, dweller.participant.on_sync_response(self.now, peer, answer)[1])
+            self.do(member, member.participant.on_sync_response(self.now, peer, answer)[1])
 
     def settle(self) -> None:
         """Process queued messages until none remain."""
@@ -262,17 +258,17 @@ class Town:
             self._fire(self.up[number], name)
             self.settle()
 
-    def _fire(self, dweller: Dweller, name: tuple[str | int, ...]) -> None:
-        del dweller.timers[name]
-        self.do(dweller, dweller.participant.wake(self.now, name))
+    def _fire(self, member: ClusterNode, name: tuple[str | int, ...]) -> None:
+        del member.timers[name]
+        self.do(member, member.participant.wake(self.now, name))
         size = self.params.hour_slots
-        slot = dweller.participant.slot_at(self.now)
+        slot = member.participant.slot_at(self.now)
         if name[0] == "slot" and self.work is not None and slot % size == 1 and slot > size:
-            state = dweller.participant.next()[0]
+            state = member.participant.next()[0]
             at = checkpoint_at_epoch(state, slot // size - 1)
-            if at is not None and dweller.node in at.registry.members:
-                made = self.report(state, slot // size - 1, dweller.node, self.work)
-                self.do(dweller, dweller.participant.submit(made))
+            if at is not None and member.node in at.registry.members:
+                made = self.report(state, slot // size - 1, member.node, self.work)
+                self.do(member, member.participant.submit(made))
 
     # results
 
