@@ -37,11 +37,11 @@ RULES: Final[Mapping[str, str]] = {
 
 def options_of(file: Path) -> dict[str, int]:
     """Return the parameters in which a network file differs from mainnet. Raise UsageError or UnavailableError."""
-    law = asdict(params_of(load(file)[1].genesis))
+    spec = asdict(params_of(load(file)[1].genesis))
     usual = asdict(MAINNET)
     # otherwise they would be shortened
-    of_slots = {"vote_ms", "rank_ms"} if law["slot_ms"] != usual["slot_ms"] else set()
-    return {name: int(law[name]) for name in RULES if law[name] != usual[name] or name in of_slots}
+    of_slots = {"vote_ms", "rank_ms"} if spec["slot_ms"] != usual["slot_ms"] else set()
+    return {name: int(spec[name]) for name in RULES if spec[name] != usual[name] or name in of_slots}
 
 
 def version_options_of(file: Path) -> dict[str, int]:
@@ -65,19 +65,19 @@ def params_from_options(options: Mapping[str, int]) -> Params:
     """Return mainnet's parameters with the options applied. The result is not validated."""
     overrides = {name: options[name] for name in RULES if name in options and name != "leader_rule"}
     rule = options.get("rule", 0) or options.get("leader_rule", 0)
-    law = replace(MAINNET, **overrides, leader_rule=LeaderRule(rule) if rule in {*LeaderRule} else MAINNET.leader_rule)
+    spec = replace(MAINNET, **overrides, leader_rule=LeaderRule(rule) if rule in {*LeaderRule} else MAINNET.leader_rule)
     if "slot_ms" in overrides:
         if "vote_ms" not in overrides:
-            law = replace(law, vote_ms=min(law.vote_ms, 3 * law.slot_ms // 5))
-        if law.rank_ms == MAINNET.rank_ms:
-            law = replace(law, rank_ms=min(law.rank_ms, (law.vote_ms - 1) // RANKS))
-    return law
+            spec = replace(spec, vote_ms=min(spec.vote_ms, 3 * spec.slot_ms // 5))
+        if spec.rank_ms == MAINNET.rank_ms:
+            spec = replace(spec, rank_ms=min(spec.rank_ms, (spec.vote_ms - 1) // RANKS))
+    return spec
 
 
 def epoch_ms(options: Mapping[str, int]) -> int:
     """Return the length of an epoch in milliseconds."""
-    law = params_from_options(options)
-    return law.slot_ms * law.hour_slots
+    spec = params_from_options(options)
+    return spec.slot_ms * spec.hour_slots
 
 
 def validate_options(options: Mapping[str, int]) -> list[str]:
@@ -90,14 +90,14 @@ def validate_options(options: Mapping[str, int]) -> list[str]:
     ]
 
 
-def limits_of(law: Params, *, challenge_hours: int, repair_hours: int) -> ReplicateLimits:
+def limits_of(spec: Params, *, challenge_hours: int, repair_hours: int) -> ReplicateLimits:
     """Return the replication limits that the daemon would use with these consensus parameters."""
-    hour = law.slot_ms * law.hour_slots
+    hour = spec.slot_ms * spec.hour_slots
     return ReplicateLimits(
         hour_ms=hour,
-        hour_slots=law.hour_slots,
-        era_hours=law.era_hours,
-        overlap_hours=min(24, law.era_hours),
+        hour_slots=spec.hour_slots,
+        era_hours=spec.era_hours,
+        overlap_hours=min(24, spec.era_hours),
         challenge_hours=challenge_hours,
         repair_ms=repair_hours * hour,
         answer_ms=min(ReplicateLimits().answer_ms, hour // 2),

@@ -196,8 +196,12 @@ def read(path: Path) -> NetworkDescription:
 
 def _of_file(file: Path) -> dict[str, Any]:
     """Return the description keys that a network file determines."""
-    law = params_from_options(options_of(file))
-    return {"slot_s": law.slot_ms // 1_000, "slot_timeout_ms": law.rank_ms, "leader_rule": law.leader_rule.name.lower()}
+    spec = params_from_options(options_of(file))
+    return {
+        "slot_s": spec.slot_ms // 1_000,
+        "slot_timeout_ms": spec.rank_ms,
+        "leader_rule": spec.leader_rule.name.lower(),
+    }
 
 
 def deviations(network: NetworkDescription) -> list[str]:

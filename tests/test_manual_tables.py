@@ -51,13 +51,13 @@ def parameters(mode: Mode) -> dict[str, int | str]:
         carrier=Carrier.TOR,
     )
     terms = NetworkTerms(genesis, 1, Millis(0), ())
-    law, replicas = law_of(terms), limits_of(calendar_of(terms), 0).replicate
-    return asdict(law.params) | {
-        "leader_rule": law.params.leader_rule.name.lower(),
-        "difficulty": law.difficulty,
-        "newcomers_wanted": law.newcomers_wanted,
-        "settled_hours": settled_hours(law.params),
-        "paid_slots": paid_slots(law.params.hour_slots),
+    spec, replicas = law_of(terms), limits_of(calendar_of(terms), 0).replicate
+    return asdict(spec.params) | {
+        "leader_rule": spec.params.leader_rule.name.lower(),
+        "difficulty": spec.difficulty,
+        "newcomers_wanted": spec.newcomers_wanted,
+        "settled_hours": settled_hours(spec.params),
+        "paid_slots": paid_slots(spec.params.hour_slots),
         "challenge_hours": replicas.challenge_hours,
         "answer_ms": replicas.answer_ms,
         "repair_hours": replicas.repair_ms // replicas.hour_ms,

@@ -184,9 +184,9 @@ class ConsensusConfig:
         return self.founders[0]
 
 
-def genesis_checkpoint(law: ConsensusConfig, registry: Registry) -> Checkpoint:
+def genesis_checkpoint(spec: ConsensusConfig, registry: Registry) -> Checkpoint:
     """Return checkpoint 0, in which the founders are the voters, all weights are equal and the genesis is final."""
-    root = Digest(law.network)
+    root = Digest(spec.network)
     voters = tuple(sorted(Voter(member.node, member.era_key) for member in registry.members.values()))
     return Checkpoint(
         hour=0,
@@ -199,10 +199,10 @@ def genesis_checkpoint(law: ConsensusConfig, registry: Registry) -> Checkpoint:
         named=0,
         justified={0: root},
         final=Point(0, root),
-        difficulty=law.difficulty,
+        difficulty=spec.difficulty,
         points=(root,),
         weights=dict.fromkeys(registry.entities.values(), 1),
-        roster=first_roster(registry.members, 0, RULES_2) if law.rules_2_era == 0 else None,
+        roster=first_roster(registry.members, 0, RULES_2) if spec.rules_2_era == 0 else None,
     )
 
 
@@ -235,30 +235,30 @@ def compute_weights(made: Checkpoint) -> dict[bytes, int]:
     return weights(sum_by_entity(made.tally.sums, {**own, **entity_of}), live)
 
 
-def credits_digest(law: ConsensusConfig, made: EpochCredits) -> Digest:
+def credits_digest(spec: ConsensusConfig, made: EpochCredits) -> Digest:
     """Return the hash by which checkpoints refer to an epoch's credits, the work in MB accepted for each node."""
-    return encoded_credits_digest(law, encode_credits(made))
+    return encoded_credits_digest(spec, encode_credits(made))
 
 
-def encoded_credits_digest(law: ConsensusConfig, encoded: bytes) -> Digest:
+def encoded_credits_digest(spec: ConsensusConfig, encoded: bytes) -> Digest:
     """Return the hash by which checkpoints refer to an epoch's credits, the work in MB accepted for each node.
 
-    `encoded` is the output of `encode_credits`. `law`, the consensus configuration, supplies the network ID.
+    `encoded` is the output of `encode_credits`. `spec`, the consensus configuration, supplies the network ID.
     """
-    return digest("credits", law.network, encoded)
+    return digest("credits", spec.network, encoded)
 
 
-def checkpoint_digest(law: ConsensusConfig, at: Checkpoint) -> Digest:
+def checkpoint_digest(spec: ConsensusConfig, at: Checkpoint) -> Digest:
     """Return the hash of a checkpoint's state. Its ten parts are hashed separately, so each can be proven alone."""
-    return digest_of_parts(law, part_digests(law, at))
+    return digest_of_parts(spec, part_digests(spec, at))
 
 
-def digest_of_parts(law: ConsensusConfig, parts: Iterable[Digest]) -> Digest:
+def digest_of_parts(spec: ConsensusConfig, parts: Iterable[Digest]) -> Digest:
     """Combine the hashes of a checkpoint's parts, as `part_digests` returns them, into the hash of the checkpoint."""
-    return digest("checkpoint", law.network, b"".join(parts))
+    return digest("checkpoint", spec.network, b"".join(parts))
 
 
-def part_digests(law: ConsensusConfig, at: Checkpoint) -> tuple[Digest, ...]:
+def part_digests(spec: ConsensusConfig, at: Checkpoint) -> tuple[Digest, ...]:
     """Return the digests of a checkpoint's ten parts.
 
     In order: position, registry, voters, electors, finality, registrations, credits, reports, duties, everything else.
@@ -296,7 +296,7 @@ def part_digests(law: ConsensusConfig, at: Checkpoint) -> tuple[Digest, ...]:
             *rules_2_value(at),
         ],
     )
-    return tuple(part_digest(law.network, place, part) for place, part in enumerate(parts))
+    return tuple(part_digest(spec.network, place, part) for place, part in enumerate(parts))
 
 
 def rules_2_value(at: Checkpoint) -> list[Value]:

@@ -32,7 +32,7 @@ from consensus.rewards.governed import activate, params_in_force, schedule
 
 
 def next_checkpoint(
-    law: ConsensusConfig,
+    spec: ConsensusConfig,
     recent: Sequence[Checkpoint],
     at_final: Checkpoint,
     happened: EpochChanges,
@@ -45,7 +45,7 @@ def next_checkpoint(
     the last block and seed before the new epoch.
     """
     before = recent[-1]
-    params = law.params
+    params = spec.params
     hour = before.hour + 1
     expelled = dict(before.expelled) | dict.fromkeys(happened.expelled, before.hour)
     reports = {x: dict(kept) for x, kept in before.reports.items()}
@@ -53,7 +53,7 @@ def next_checkpoint(
         reports.setdefault(x, {})[node] = seen
     duties = _duties(before, happened)
     past = hour - settled_hours(params)
-    credits_of = _settle(law, reports.pop(past, {}), duties, before.tally, past)
+    credits_of = _settle(spec, reports.pop(past, {}), duties, before.tally, past)
     governed = activate(schedule(before.governed, happened.parameters, before.hour, params), hour // params.era_hours)
     tally = advance(before.tally, credits_of, params_in_force(params, governed).window_hours)
     first = hour - params.miss_hours
@@ -71,7 +71,7 @@ def next_checkpoint(
         joining_pools=dict(before.joining_pools) | dict(happened.pools),
         newcomers=before.newcomers + sum(node not in before.registry.members for node in happened.registrations),
         tally=tally,
-        credit_digests=(*before.credit_digests, credits_digest(law, credits_of))[-len(tally.hours) :],
+        credit_digests=(*before.credit_digests, credits_digest(spec, credits_of))[-len(tally.hours) :],
         reports=reports,
         duties=duties,
         misses=misses,
@@ -83,11 +83,11 @@ def next_checkpoint(
     )
     if made.final.hour >= made.named:
         made = complete_handover(made)
-    made = replace(made, roster=next_roster(law, before, made, happened))
+    made = replace(made, roster=next_roster(spec, before, made, happened))
     if hour % params.era_hours == 0:
-        made = start_era(law, made, recent, at_final)
+        made = start_era(spec, made, recent, at_final)
     if made.roster is not None:
-        made = _enfranchise_admitted(follow_roster(law, made, made.roster, at_final), made.roster)
+        made = _enfranchise_admitted(follow_roster(spec, made, made.roster, at_final), made.roster)
     return replace(made, weights=compute_weights(made))
 
 
@@ -126,16 +126,16 @@ def _duties(before: Checkpoint, happened: EpochChanges) -> dict[NodeId, Duty]:
 
 
 def _settle(
-    law: ConsensusConfig, seen: Mapping[NodeId, IncludedReport], duties: Mapping[NodeId, Duty], tally: Tally, hour: int
+    spec: ConsensusConfig, seen: Mapping[NodeId, IncludedReport], duties: Mapping[NodeId, Duty], tally: Tally, hour: int
 ) -> EpochCredits:
     """Compute each node's credit (its accepted work in MB) for an epoch whose reports can no longer be included.
 
     The proposer that included a report earns a share of its credit. `tally` holds the credits of the preceding epochs.
     """
     earned: list[tuple[bytes, Credit]] = []
-    used_to = usual_work(tally, usual_hours(law.params)) if seen else {}
+    used_to = usual_work(tally, usual_hours(spec.params)) if seen else {}
     for node, (work, includer) in seen.items():
-        made = credit(work, votes_per_mille(duties, node), law.params.cap_mb, used_to.get(node, 0))
+        made = credit(work, votes_per_mille(duties, node), spec.params.cap_mb, used_to.get(node, 0))
         earned.append((node, made))
         if made.work >= INCLUDER_SHARE:
             earned.append((includer, Credit(made.work // INCLUDER_SHARE, 0)))

@@ -45,7 +45,7 @@ class InvalidBlockError(LucidError):
 class Rules:
     """A network's consensus configuration and verification functions, which a simulation replaces with cached ones."""
 
-    law: ConsensusConfig
+    spec: ConsensusConfig
     verify: Callable[[bytes, bytes, bytes], bool]
     """Verifies a signature, given (public key, signature, message with its domain prefix)."""
     verify_proof: Callable[[bytes, bytes, bytes], bytes | None] = vrf.verify
@@ -60,17 +60,17 @@ def check_header(rules: Rules, state: State, signed: SignedHeader, drawn: tuple[
     Raise InvalidBlockError otherwise.
     """
     header = signed.header
-    law = rules.law
+    spec = rules.spec
     if header.rank < SERVER_RANK and (header.rank >= len(drawn) or drawn[header.rank] != header.entity):
         raise InvalidBlockError(f"rank {header.rank} of slot {header.slot} belongs to another proposer")
-    by = proposer(law, state, header)
+    by = proposer(spec, state, header)
     if by is None:
         raise InvalidBlockError("block proposer is not registered")
-    if header.rank == SERVER_RANK and header.entity not in fallback_proposers(law, state.checkpoint, header.slot):
+    if header.rank == SERVER_RANK and header.entity not in fallback_proposers(spec, state.checkpoint, header.slot):
         raise InvalidBlockError(f"the last rank of slot {header.slot} belongs to other proposers")
-    if not are_signed(signed.signatures, by.keys, by.threshold, header_signable(header, law.network), rules.verify):
+    if not are_signed(signed.signatures, by.keys, by.threshold, header_signable(header, spec.network), rules.verify):
         raise InvalidBlockError("block has an invalid proposer signature")
-    output = rules.verify_proof(by.vrf_key, vrf_input(law.network, seed, header.slot), header.proof)
+    output = rules.verify_proof(by.vrf_key, vrf_input(spec.network, seed, header.slot), header.proof)
     if output is None:
         raise InvalidBlockError("block has an invalid VRF proof")
     return output
@@ -84,14 +84,14 @@ def check_vote(rules: Rules, state: State, signed: SignedVote) -> Reason | None:
         return Reason.OTHER_CHECKPOINT
     if at.justified.get(vote.source_hour) != vote.source:
         return Reason.NOT_JUSTIFIED
-    if vote.successors != at.successors_root(rules.law.network):
+    if vote.successors != at.successors_root(rules.spec.network):
         return Reason.OTHER_SUCCESSORS
     if (vote.target_hour, vote.voter) in state.happened.votes:
         return Reason.SECOND_VOTE
     key = at.key_of.get(vote.voter)
     if key is None or vote.voter in at.expelled:
         return Reason.NO_VOTER
-    if not rules.verify(key, signed.signature, vote_signable(vote, rules.law.network)):
+    if not rules.verify(key, signed.signature, vote_signable(vote, rules.spec.network)):
         return Reason.VOTE_UNSIGNED
     return None
 
@@ -102,9 +102,9 @@ def check_report(rules: Rules, state: State, slot: int, signed: SignedReport) ->
     The result's `includer` field is left empty. Costs at most ten signature checks.
     """
     report = signed.report
-    law = rules.law
-    ended = (report.hour + 1) * law.params.hour_slots
-    if not ended <= slot < ended + law.params.report_slots:
+    spec = rules.spec
+    ended = (report.hour + 1) * spec.params.hour_slots
+    if not ended <= slot < ended + spec.params.report_slots:
         return Reason.OUT_OF_TIME
     at = checkpoint_at_epoch(state, report.hour)
     if at is None:
@@ -115,12 +115,12 @@ def check_report(rules: Rules, state: State, slot: int, signed: SignedReport) ->
     known = state.checkpoint.reports.get(report.hour, {})
     if report.node in known or (report.hour, report.node) in state.happened.reports:
         return Reason.SECOND_REPORT
-    if not rules.verify(member.era_key, signed.signature, report_signable(report, law.network)):
+    if not rules.verify(member.era_key, signed.signature, report_signable(report, spec.network)):
         return Reason.REPORT_UNSIGNED
-    drawn = witnesses(law.network, at.seed, report.hour, report.node, at.registry.entities, at.registry.order)
+    drawn = witnesses(spec.network, at.seed, report.hour, report.node, at.registry.entities, at.registry.order)
     keys = [at.registry.members[node].era_key for node in drawn]
-    combine = statement_rule(at.rules, state.checkpoint.tally, report.node, usual_hours(law.params))
-    work = verify_report(report, law.network, keys, rules.verify, combine)
+    combine = statement_rule(at.rules, state.checkpoint.tally, report.node, usual_hours(spec.params))
+    work = verify_report(report, spec.network, keys, rules.verify, combine)
     return work if isinstance(work, Reason) else IncludedReport(work, b"")
 
 
@@ -137,31 +137,31 @@ def check_registration(rules: Rules, state: State, signed: SignedRegistration) -
         return Reason.SECOND_REGISTRATION
     if one.node in at.expelled:
         return Reason.EXPELLED
-    this_era = at.registry.era * rules.law.params.era_hours
+    this_era = at.registry.era * rules.spec.params.era_hours
     if one.checkpoint_hour < this_era or not at.has(Point(one.checkpoint_hour, one.checkpoint)):
         return Reason.STALE_CHECKPOINT  # a proof of work cannot be reused in the next era
     if not vrf.valid_key(one.vrf_key):
         return Reason.NO_VRF_KEY
-    if not rules.verify(one.node, signed.signature, registration_signable(one, rules.law.network)):
+    if not rules.verify(one.node, signed.signature, registration_signable(one, rules.spec.network)):
         return Reason.REGISTRATION_UNSIGNED
-    return _check_work(rules.law, one, at.difficulty)
+    return _check_work(rules.spec, one, at.difficulty)
 
 
-def _check_work(law: ConsensusConfig, one: Registration, difficulty: int) -> Reason | None:
+def _check_work(spec: ConsensusConfig, one: Registration, difficulty: int) -> Reason | None:
     """Return why a proof of work is insufficient, or None. Work below the minimum is invalid on every branch."""
     if difficulty <= 1:
         return None
-    work = work_of(law.network, one.node, one.checkpoint, one.nonce)
+    work = work_of(spec.network, one.node, one.checkpoint, one.nonce)
     if is_enough(work, difficulty):
         return None
-    return Reason.NO_WORK if is_enough(work, law.difficulty) else Reason.LITTLE_WORK
+    return Reason.NO_WORK if is_enough(work, spec.difficulty) else Reason.LITTLE_WORK
 
 
 def check_pool(rules: Rules, state: State, signed: SignedPool) -> Reason | None:
     """Return why a pool registration cannot be included now, or None if it can. Costs at most 16 signature checks."""
     pool = signed.pool
     at = state.checkpoint
-    network = rules.law.network
+    network = rules.spec.network
     name = pool_id(pool, network)
     if pool.era != at.registry.era + 1:
         return Reason.OTHER_ERA
@@ -196,7 +196,7 @@ def check_endorsement(rules: Rules, state: State, signed: SignedEndorsement) -> 
         return Reason.MANY_ENDORSEMENTS
     if decided is None and len(roster.decisions) >= DECISIONS_MAX:
         return Reason.ROSTER_FULL
-    is_signed = rules.verify(one.voter, signed.signature, endorsement_signable(one, rules.law.network))
+    is_signed = rules.verify(one.voter, signed.signature, endorsement_signable(one, rules.spec.network))
     return None if is_signed else Reason.ENDORSEMENT_UNSIGNED
 
 
@@ -212,7 +212,7 @@ def check_double_vote(rules: Rules, state: State, found: DoubleVote) -> NodeId |
     voter = first.vote.voter
     if _is_expelled(state, voter):
         return Reason.KNOWN_FAULT
-    network = rules.law.network
+    network = rules.spec.network
     for one in (first, second):
         if not any(
             rules.verify(key, one.signature, vote_signable(one.vote, network)) for key in era_keys(state, voter)
@@ -232,9 +232,9 @@ def check_double_proposal(rules: Rules, state: State, found: DoubleProposal) -> 
         return Reason.NO_CONTRADICTION
     if _is_expelled(state, first.header.entity):
         return Reason.KNOWN_FAULT
-    by = proposer(rules.law, state, first.header)
+    by = proposer(rules.spec, state, first.header)
     for one in (first, second):
-        message = header_signable(one.header, rules.law.network)
+        message = header_signable(one.header, rules.spec.network)
         if by is None or not are_signed(one.signatures, by.keys, by.threshold, message, rules.verify):
             return Reason.EVIDENCE_UNSIGNED
     return first.header.entity

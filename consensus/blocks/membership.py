@@ -29,9 +29,9 @@ def complete_handover(made: Checkpoint) -> Checkpoint:
     return replace(made, voters=made.successors, roster=roster)
 
 
-def next_roster(law: ConsensusConfig, before: Checkpoint, made: Checkpoint, happened: EpochChanges) -> Roster | None:
+def next_roster(spec: ConsensusConfig, before: Checkpoint, made: Checkpoint, happened: EpochChanges) -> Roster | None:
     """Apply an epoch's endorsements and signs of life to the roster, or create it when rules 2 take effect."""
-    if made.roster is None and (law.rules_2_era is None or made.hour < law.rules_2_era * law.params.era_hours):
+    if made.roster is None and (spec.rules_2_era is None or made.hour < spec.rules_2_era * spec.params.era_hours):
         return None
     voters = {voter.node for voter in made.voters}
     roster = made.roster or first_roster(voters, made.hour, RULES_1)
@@ -45,20 +45,22 @@ def next_roster(law: ConsensusConfig, before: Checkpoint, made: Checkpoint, happ
     )
 
 
-def start_era(law: ConsensusConfig, made: Checkpoint, recent: Sequence[Checkpoint], at_final: Checkpoint) -> Checkpoint:
+def start_era(
+    spec: ConsensusConfig, made: Checkpoint, recent: Sequence[Checkpoint], at_final: Checkpoint
+) -> Checkpoint:
     """Set the registry and the voters for a new era. If no node registered in time, the previous ones remain."""
     past = recent[-STATE_HOURS]  # still in the era that is ending, since an era has at least three epochs
-    registry = next_registry(made.registry, past.joining, past.joining_pools, made.hour, *_staying(law, made))
+    registry = next_registry(made.registry, past.joining, past.joining_pools, made.hour, *_staying(spec, made))
     keys = {node: member.era_key for node, member in registry.members.items()}
-    settled_to = made.hour - settled_hours(law.params)
+    settled_to = made.hour - settled_hours(spec.params)
     made = replace(
         made,
         registry=registry,
-        electorate=update_voters(made.electorate, registry, made.expelled, settled_to, law.params.month_hours),
+        electorate=update_voters(made.electorate, registry, made.expelled, settled_to, spec.params.month_hours),
         joining={},
         joining_pools={},
         newcomers=0,
-        difficulty=retarget(made.difficulty, made.newcomers, law.newcomers_wanted, law.difficulty),
+        difficulty=retarget(made.difficulty, made.newcomers, spec.newcomers_wanted, spec.difficulty),
     )
     if made.voters != made.successors or made.voters_rules == RULES_2:  # pending, or left to `follow_roster`
         return made
@@ -67,17 +69,17 @@ def start_era(law: ConsensusConfig, made: Checkpoint, recent: Sequence[Checkpoin
         recent_voters = sum(bool(made.duties.get(voter.node, Duty(0, 0)).voted) for voter in made.voters)
         if recent_voters >= quorum_size(len(renewed)):
             return _name(replace(made, roster=replace(made.roster, successors_rules=RULES_2)), renewed, renewed)
-    able = eligible_voters(candidates(at_final, made.hour), law.founders, law.params)
+    able = eligible_voters(candidates(at_final, made.hour), spec.founders, spec.params)
     electors = next_electors(made.electors, able, keys, made.expelled)
-    return _name(made, electors, select_era_voters(electors, law.network, made.seed))
+    return _name(made, electors, select_era_voters(electors, spec.network, made.seed))
 
 
-def _staying(law: ConsensusConfig, made: Checkpoint) -> list[NodeId]:
+def _staying(spec: ConsensusConfig, made: Checkpoint) -> list[NodeId]:
     """Return the nodes that stay registered without registering again, so that some node can always propose."""
     roster = made.roster
     if roster is None:
-        return [law.server]
-    present = [node for node in roster.admitted if roster.presence_of(node).missed < absent_hours(law.params)]
+        return [spec.server]
+    present = [node for node in roster.admitted if roster.presence_of(node).missed < absent_hours(spec.params)]
     return [*(voter.node for voter in (*made.voters, *made.successors)), *present]
 
 
@@ -95,7 +97,7 @@ def _name(made: Checkpoint, electors: tuple[Voter, ...], successors: tuple[Voter
     return replace(made, electors=electors, successors=successors, named=made.hour, duties=duties)
 
 
-def follow_roster(law: ConsensusConfig, made: Checkpoint, roster: Roster, at_final: Checkpoint) -> Checkpoint:
+def follow_roster(spec: ConsensusConfig, made: Checkpoint, roster: Roster, at_final: Checkpoint) -> Checkpoint:
     """Register the admitted nodes that have asked for it, and start a handover if voters or their keys must change."""
     asking = (made.joining[node] for node in roster.admitted if node in made.joining)
     made = replace(made, registry=enrol_early(made.registry, asking, made.hour))
@@ -103,16 +105,16 @@ def follow_roster(law: ConsensusConfig, made: Checkpoint, roster: Roster, at_fin
         return made
     # Without recent finality the branch may be one side of a partition, which cannot judge who is absent.
     is_current = made.final.hour >= made.hour - AWAKE_HOURS
-    successors = _renew_keys(made, _choose_voters(law, made, roster, at_final) if is_current else made.key_of)
+    successors = _renew_keys(made, _choose_voters(spec, made, roster, at_final) if is_current else made.key_of)
     return made if successors == made.voters else _name(made, successors, successors)
 
 
-def _choose_voters(law: ConsensusConfig, made: Checkpoint, roster: Roster, at_final: Checkpoint) -> set[NodeId]:
+def _choose_voters(spec: ConsensusConfig, made: Checkpoint, roster: Roster, at_final: Checkpoint) -> set[NodeId]:
     """Return the next voters. Admitted nodes come and go in any epoch, and those that qualify by work once per era."""
     voters = {*made.key_of}
     admitted = roster.admitted
-    is_new_era = made.hour % law.params.era_hours == 0
-    able = eligible_voters(candidates(at_final, made.hour), (), law.params) if is_new_era else []
+    is_new_era = made.hour % spec.params.era_hours == 0
+    able = eligible_voters(candidates(at_final, made.hour), (), spec.params) if is_new_era else []
 
     def is_barred(node: NodeId) -> bool:
         return node in made.expelled or roster.is_dismissed(node)
@@ -120,7 +122,7 @@ def _choose_voters(law: ConsensusConfig, made: Checkpoint, roster: Roster, at_fi
     def can_join(node: NodeId) -> bool:
         return node in made.registry.members and node not in voters and not is_barred(node)
 
-    lapsed = [node for node in sorted(voters) if roster.presence_of(node).missed >= absent_hours(law.params)]
+    lapsed = [node for node in sorted(voters) if roster.presence_of(node).missed >= absent_hours(spec.params)]
     if is_new_era:
         lapsed += sorted(voters - {*admitted, *able}) + sorted(voters)[VOTERS_MAX:]
     invited = [node for node in admitted if can_join(node) and roster.is_awake(node, made.hour)]

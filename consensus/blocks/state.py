@@ -103,11 +103,11 @@ class State:
         return Point(hour := max(self.happened.justified), self.happened.justified[hour])
 
 
-def genesis_state(law: ConsensusConfig, registry: Registry) -> State:
+def genesis_state(spec: ConsensusConfig, registry: Registry) -> State:
     """Return the state before slot 1. Slot 0 is the genesis itself."""
-    first = genesis_checkpoint(law, registry)
+    first = genesis_checkpoint(spec, registry)
     happened = EpochChanges(first.justified, first.final)
-    parts = part_digests(law, first)
+    parts = part_digests(spec, first)
     made = State(
         id=first.block,
         state=first.block,
@@ -116,32 +116,32 @@ def genesis_state(law: ConsensusConfig, registry: Registry) -> State:
         rank=0,
         seed=first.seed,
         recent=(first,),
-        names=(digest_of_parts(law, parts),),
+        names=(digest_of_parts(spec, parts),),
         at_final=first,
         happened=happened,
     )
-    return replace(made, state=_digest(law, made, parts))
+    return replace(made, state=_digest(spec, made, parts))
 
 
-def state_digest(law: ConsensusConfig, state: State) -> Digest:
+def state_digest(spec: ConsensusConfig, state: State) -> Digest:
     """Return the digest of a whole state at the start of its epoch.
 
     A node can start from a state whose digest matches a header of that epoch.
     """
-    return _digest(law, state, part_digests(law, state.checkpoint))
+    return _digest(spec, state, part_digests(spec, state.checkpoint))
 
 
-def _digest(law: ConsensusConfig, state: State, parts: tuple[Digest, ...]) -> Digest:
-    return digest("state", law.network, b"".join(state_parts(law, state, parts)))
+def _digest(spec: ConsensusConfig, state: State, parts: tuple[Digest, ...]) -> Digest:
+    return digest("state", spec.network, b"".join(state_parts(spec, state, parts)))
 
 
-def state_parts(law: ConsensusConfig, state: State, parts: tuple[Digest, ...]) -> tuple[Digest, ...]:
+def state_parts(spec: ConsensusConfig, state: State, parts: tuple[Digest, ...]) -> tuple[Digest, ...]:
     """Return the digests of a state's parts at the start of its epoch, so that one part can be proven on its own.
 
     The checkpoint's `parts` come first, then the earlier checkpoints, then the pending data of their blocks.
     """
-    before = digest("recent", law.network, b"".join(state.names[:-1]))
-    return (*parts, before, part_digest(law.network, len(parts), pending_state_value(state)))
+    before = digest("recent", spec.network, b"".join(state.names[:-1]))
+    return (*parts, before, part_digest(spec.network, len(parts), pending_state_value(state)))
 
 
 def pending_state_value(state: State) -> Value:
@@ -166,36 +166,36 @@ def pending_state_value(state: State) -> Value:
     ]
 
 
-def at_slot(law: ConsensusConfig, state: State, slot: int) -> State:
+def at_slot(spec: ConsensusConfig, state: State, slot: int) -> State:
     """Return the state at the start of a later slot, advancing seeds and epochs as if the slots between were empty."""
-    size = law.params.hour_slots
+    size = spec.params.hour_slots
     while state.slot < slot and (state.slot + 1 < slot or (state.slot + 1) // size > state.checkpoint.hour):
         if (state.slot + 1) // size > state.checkpoint.hour:
-            state = _start_epoch(law, state)
-        state = _skip_slots(law, state, min(slot, (state.checkpoint.hour + 1) * size) - 1)
+            state = _start_epoch(spec, state)
+        state = _skip_slots(spec, state, min(slot, (state.checkpoint.hour + 1) * size) - 1)
     return state
 
 
-def _skip_slots(law: ConsensusConfig, state: State, last: int) -> State:
+def _skip_slots(spec: ConsensusConfig, state: State, last: int) -> State:
     """Return the state after the empty slots up to and including `last`, all within one epoch."""
     seed = state.seed
     storage = state.storage
     for slot in range(state.slot + 1, last + 1):
-        seed = skipped_seed(law.network, seed, slot)
+        seed = skipped_seed(spec.network, seed, slot)
         storage = apply_seed(storage, slot, seed)
     return replace(state, slot=max(state.slot, last), seed=seed, storage=storage)
 
 
-def _start_epoch(law: ConsensusConfig, state: State) -> State:
+def _start_epoch(spec: ConsensusConfig, state: State) -> State:
     happened = state.happened
-    made = next_checkpoint(law, state.recent, state.at_final, happened, state.id, state.seed)
-    kept = settled_hours(law.params) + RECENT
-    parts = part_digests(law, made)
+    made = next_checkpoint(spec, state.recent, state.at_final, happened, state.id, state.seed)
+    kept = settled_hours(spec.params) + RECENT
+    parts = part_digests(spec, made)
     late = {link: who for link, who in state.links.items() if link[1].hour >= made.hour - 1}
     begun = replace(
         state,
         recent=(*state.recent, made)[-kept:],
-        names=(*state.names, digest_of_parts(law, parts))[-kept:],
+        names=(*state.names, digest_of_parts(spec, parts))[-kept:],
         happened=EpochChanges(
             made.justified,
             made.final,
@@ -203,10 +203,10 @@ def _start_epoch(law: ConsensusConfig, state: State) -> State:
         ),
         links=late,
     )
-    return replace(begun, state=_digest(law, begun, parts))
+    return replace(begun, state=_digest(spec, begun, parts))
 
 
-def leaders(law: ConsensusConfig, state: State, slot: int) -> tuple[bytes, ...]:
+def leaders(spec: ConsensusConfig, state: State, slot: int) -> tuple[bytes, ...]:
     """Return the leaders of a slot (at most six, rank 0 first), given the state at the start of that slot."""
     past = weights_checkpoint(state)
     registry = state.checkpoint.registry
@@ -214,24 +214,24 @@ def leaders(law: ConsensusConfig, state: State, slot: int) -> tuple[bytes, ...]:
     if past.registry is not registry:
         entities = {*registry.entities.values()}
         weights = {entity: weight for entity, weight in weights.items() if entity in entities}
-    rest = cooldown(weights, params_in_force(law.params, state.checkpoint.governed).cooldown_slots)
+    rest = cooldown(weights, params_in_force(spec.params, state.checkpoint.governed).cooldown_slots)
     resting = {entity for at, entity in state.publishers if at >= slot - rest}
-    return ranks(law.params.leader_rule, law.network, state.seed, slot, weights, resting)
+    return ranks(spec.params.leader_rule, spec.network, state.seed, slot, weights, resting)
 
 
-def fallback_proposers(law: ConsensusConfig, at: Checkpoint, slot: int) -> tuple[bytes, ...]:
+def fallback_proposers(spec: ConsensusConfig, at: Checkpoint, slot: int) -> tuple[bytes, ...]:
     """Return the nodes that publish in turn at the last rank, given the epoch's checkpoint.
 
     Under rules 2 the turns rotate among the voters and the admitted nodes, so any one of them keeps the chain going.
     """
     if at.roster is None:
-        return (law.server,)
+        return (spec.server,)
     nodes = at.rotation
     first = int.from_bytes(at.seed[:8], "big") + slot
     return tuple(nodes[(first + turn) % len(nodes)] for turn in range(min(FALLBACKS, len(nodes))))
 
 
-def must_publish(law: ConsensusConfig, state: State, slot: int) -> bool:
+def must_publish(spec: ConsensusConfig, state: State, slot: int) -> bool:
     """Return whether a slot's leaders publish even without content, given the state at the start of that slot.
 
     Under rules 2 they do, because a later rank could take any slot that they leave. The exception is an epoch's first
@@ -241,9 +241,9 @@ def must_publish(law: ConsensusConfig, state: State, slot: int) -> bool:
     at = state.checkpoint
     if at.roster is None:
         return False
-    if slot % law.params.hour_slots:
+    if slot % spec.params.hour_slots:
         return True
-    return all((at.hour - 1, node) in state.happened.votes for node in fallback_proposers(law, at, slot)[:1])
+    return all((at.hour - 1, node) in state.happened.votes for node in fallback_proposers(spec, at, slot)[:1])
 
 
 def weights_checkpoint(state: State) -> Checkpoint:
@@ -268,12 +268,12 @@ class Proposer(NamedTuple):
     vrf_key: bytes
 
 
-def proposer(law: ConsensusConfig, state: State, header: BlockHeader) -> Proposer | None:
+def proposer(spec: ConsensusConfig, state: State, header: BlockHeader) -> Proposer | None:
     """Return the keys that must sign a header, or None if its proposer (a node or pool) is unregistered or expelled."""
-    at = checkpoint_at_epoch(state, header.slot // law.params.hour_slots)
+    at = checkpoint_at_epoch(state, header.slot // spec.params.hour_slots)
     if at is None or header.entity in state.checkpoint.expelled:
         return None
-    if header.rank == SERVER_RANK and at.roster is None and header.entity != law.server:
+    if header.rank == SERVER_RANK and at.roster is None and header.entity != spec.server:
         return None
     pool = at.registry.pools.get(header.entity)
     if pool is not None:

@@ -40,12 +40,12 @@ def extend(rules: Rules, parent: State, block: Block) -> State:
 
     The body must already match the header (`read_block`). Costs one signature check per vote and ten per report.
     """
-    law = rules.law
+    spec = rules.spec
     header = block.header
     if header.slot <= parent.slot:
         raise InvalidBlockError("block's slot is not after its parent's slot")
-    state = at_slot(law, parent, header.slot)
-    drawn = leaders(law, state, header.slot)
+    state = at_slot(spec, parent, header.slot)
+    drawn = leaders(spec, state, header.slot)
     output = check_header(rules, state, block.signed, drawn, state.seed)
     if header.state != state.state:
         raise InvalidBlockError("block has the wrong state digest")
@@ -58,22 +58,22 @@ def extend(rules: Rules, parent: State, block: Block) -> State:
         happened = replace(happened, proposers=happened.proposers | {header.entity})
     published = _apply_uncles(rules, state, block.body)
     happened, published = _charge(happened, published, header.slot)
-    busy = must_publish(law, state, header.slot) or block.body.is_busy
+    busy = must_publish(spec, state, header.slot) or block.body.is_busy
     at_final = next((checkpoint for checkpoint in state.recent if checkpoint.point == happened.final), state.at_final)
-    sessions = payable_sessions(state.storage, header.slot, law.params.hour_slots)
-    server = law.server if state.checkpoint.rules == RULES_1 else None
+    sessions = payable_sessions(state.storage, header.slot, spec.params.hour_slots)
+    server = spec.server if state.checkpoint.rules == RULES_1 else None
     payout = payout_of(state, header.slot, header.entity, server, sessions)
     if payout is not None:
         happened = replace(happened, paid=happened.paid | {payout.payee})
-    seed = next_seed(law.network, state.seed, output)
-    storage = settle_sessions(state.storage, header.slot, law.params.hour_slots, sessions)
+    seed = next_seed(spec.network, state.seed, output)
+    storage = settle_sessions(state.storage, header.slot, spec.params.hour_slots, sessions)
     events = split(block.body.payload)[0]
     if changes := [event for event in events if isinstance(event, ParameterSet)]:
-        happened = _apply_parameters(law, state, changes, happened)
+        happened = _apply_parameters(spec, state, changes, happened)
     if of_sessions := [event for event in events if not isinstance(event, ParameterSet)]:
-        storage = apply_events(storage, of_sessions, header.slot, state.checkpoint.registry, law.network)
+        storage = apply_events(storage, of_sessions, header.slot, state.checkpoint.registry, spec.network)
     return State(
-        id=block_id(header, law.network),
+        id=block_id(header, spec.network),
         state=state.state,
         slot=header.slot,
         height=parent.height + 1,
@@ -84,7 +84,7 @@ def extend(rules: Rules, parent: State, block: Block) -> State:
         at_final=at_final,
         happened=happened,
         published=(*published, PublishedSlot(header.slot, drawn, header.rank, busy, state.seed, ())),
-        publishers=_publishers(law, state, header),
+        publishers=_publishers(spec, state, header),
         payload=header.payload,
         payout=payout,
         minted=state.minted + (payout.amount if payout else 0),
@@ -94,19 +94,19 @@ def extend(rules: Rules, parent: State, block: Block) -> State:
     )
 
 
-def _publishers(law: ConsensusConfig, state: State, header: BlockHeader) -> tuple[tuple[int, bytes], ...]:
-    longest = params_in_force(law.params, state.checkpoint.governed).cooldown_slots
+def _publishers(spec: ConsensusConfig, state: State, header: BlockHeader) -> tuple[tuple[int, bytes], ...]:
+    longest = params_in_force(spec.params, state.checkpoint.governed).cooldown_slots
     kept = tuple(publisher for publisher in state.publishers if publisher[0] > header.slot - longest)
     return (*kept, (header.slot, header.entity))
 
 
 def _apply_parameters(
-    law: ConsensusConfig, state: State, changes: Sequence[ParameterSet], happened: EpochChanges
+    spec: ConsensusConfig, state: State, changes: Sequence[ParameterSet], happened: EpochChanges
 ) -> EpochChanges:
     """Record the values of executed proposals. One that does not suit the network is ignored: the block stays valid."""
     if state.checkpoint.rules == RULES_1:
         raise InvalidBlockError("block sets a parameter, which requires rules 2")
-    effective = {key: value for key, value in changes if is_effective(key, value, law.params)}
+    effective = {key: value for key, value in changes if is_effective(key, value, spec.params)}
     return replace(happened, parameters={**happened.parameters, **effective})
 
 
@@ -126,7 +126,7 @@ def _apply_votes(rules: Rules, state: State, body: BlockBody) -> tuple[EpochChan
         happened = replace(happened, votes={**happened.votes, (target.hour, vote.voter): source})
     for (source, target), who in links.items():
         at = next(checkpoint for checkpoint in state.recent[-2:] if checkpoint.hour == target.hour)
-        if finality.is_quorum(at.voters, rules.law.server, who, active_voters(at.duties, at.voters), at.voters_rules):
+        if finality.is_quorum(at.voters, rules.spec.server, who, active_voters(at.duties, at.voters), at.voters_rules):
             happened = _apply_quorum(happened, source, target)
     return happened, links
 
@@ -163,7 +163,7 @@ def _apply_registrations(rules: Rules, state: State, body: BlockBody, happened: 
     for signed_pool in body.pools:
         if reason := check_pool(rules, replace(state, happened=happened), signed_pool):
             raise InvalidBlockError(reason)
-        name = pool_id(signed_pool.pool, rules.law.network)
+        name = pool_id(signed_pool.pool, rules.spec.network)
         happened = replace(happened, pools={**happened.pools, name: signed_pool.pool})
     return happened
 

@@ -120,7 +120,7 @@ def split(data: bytes) -> list[bytes]:
     return found
 
 
-def accept(law: ConsensusConfig, parts: Iterable[bytes], verify: Verify) -> VerifiedCheckpoint:
+def accept(spec: ConsensusConfig, parts: Iterable[bytes], verify: Verify) -> VerifiedCheckpoint:
     """Verify that a checkpoint file's sections hold a final state of this network, and return that state.
 
     Raise MalformedError or InvalidProofError for the first fault. Costs the proof's signature checks and one hash over
@@ -128,11 +128,11 @@ def accept(law: ConsensusConfig, parts: Iterable[bytes], verify: Verify) -> Veri
     """
     encoded, snapshot, *more = parts
     proof = read_proof(encoded)
-    trust = genesis_trust(law)
+    trust = genesis_trust(spec)
     verdict = check(proof, trust, verify)
     count = len(referenced_credits(snapshot))
-    rows = {encoded_credits_digest(law, unwrap_row(row)): row for row in more[:count]}
-    state, point = read(law, snapshot, rows.get)
+    rows = {encoded_credits_digest(spec, unwrap_row(row)): row for row in more[:count]}
+    state, point = read(spec, snapshot, rows.get)
     header = proof.headers[0]
     if header.state != state.state or header.parent != state.id or header.slot <= state.slot:
         raise InvalidProofError(

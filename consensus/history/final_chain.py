@@ -26,12 +26,12 @@ SEED_HOURS: Final = PLACING_HOURS + 2 * SKEW_HOURS
 class FinalChain:
     """One node's final chain. `root` is the state from which the node starts."""
 
-    def __init__(self, law: ConsensusConfig, genesis: State, stored: RowReader) -> None:
-        self.snapshots = Snapshots(law, stored)
+    def __init__(self, spec: ConsensusConfig, genesis: State, stored: RowReader) -> None:
+        self.snapshots = Snapshots(spec, stored)
         self.root, self.final = self.snapshots.load() or (genesis, genesis.final)
         self.past = Ancestry(genesis.id, self.root.id, self.root.height, stored)
-        self._succession = Succession(law, self.root, stored)
-        self._law = law
+        self._succession = Succession(spec, self.root, stored)
+        self._spec = spec
         self._seeds: list[tuple[int, Digest]] = []
         """The (slot, seed) of final blocks before the tree's root. Blocks from before the last start are omitted."""
 
@@ -49,7 +49,7 @@ class FinalChain:
         rows = [*self._succession.follow([*tree.ancestors(head.id)][::-1], self.snapshots.point, tree.block)]
         states = [*tree.ancestors(final.block)]
         path = [state.id for state in states]
-        first = states[0].slot - SEED_HOURS * self._law.params.hour_slots
+        first = states[0].slot - SEED_HOURS * self._spec.params.hour_slots
         past = [*self._seeds, *((state.slot, state.seed) for state in reversed(states[1:]))]
         self._seeds = past[bisect_right(past, first, key=lambda one: one[0]) :]
         rows += self.past.extend(reversed(path[:-1]))
@@ -69,8 +69,8 @@ class FinalChain:
             start, seed = self._seeds[at - 1]
         else:
             return None
-        if slot - start > SEED_HOURS * self._law.params.hour_slots:  # no block for days: skip in one step
-            return skipped_seed(self._law.network, seed, slot)
+        if slot - start > SEED_HOURS * self._spec.params.hour_slots:  # no block for days: skip in one step
+            return skipped_seed(self._spec.network, seed, slot)
         for following in range(start + 1, slot + 1):
-            seed = skipped_seed(self._law.network, seed, following)
+            seed = skipped_seed(self._spec.network, seed, following)
         return seed

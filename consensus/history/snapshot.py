@@ -92,13 +92,13 @@ def rows_of(state: State) -> Rows:
     return Rows(_wrap_row(encode(body)), hours)
 
 
-def read(law: ConsensusConfig, snapshot: bytes, credits_of: Callable[[Digest], bytes | None]) -> tuple[State, Point]:
+def read(spec: ConsensusConfig, snapshot: bytes, credits_of: Callable[[Digest], bytes | None]) -> tuple[State, Point]:
     """Decode a snapshot into its state and checkpoint. Raise MalformedError if it is damaged or incomplete.
 
     `credits_of` looks up the separately stored row with one epoch's credits (each node's accepted work) by its digest.
     """
     with _well_formed():
-        return _read(law, snapshot, credits_of)
+        return _read(spec, snapshot, credits_of)
 
 
 @contextmanager
@@ -110,7 +110,7 @@ def _well_formed() -> Iterator[None]:
         raise MalformedError(f"the snapshot data does not encode a consensus state: {type(error).__name__}") from error
 
 
-def _read(law: ConsensusConfig, snapshot: bytes, credits_of: Callable[[Digest], bytes | None]) -> tuple[State, Point]:
+def _read(spec: ConsensusConfig, snapshot: bytes, credits_of: Callable[[Digest], bytes | None]) -> tuple[State, Point]:
     body: Any = decode(unwrap_row(snapshot))
     name, registries, checkpoints, (recent, at_final), rest, months = body
     (height, rank, payload, granted, payout, minted), published, publishers, links, votes, stored = rest
@@ -118,7 +118,7 @@ def _read(law: ConsensusConfig, snapshot: bytes, credits_of: Callable[[Digest], 
     sums = [decode_uptimes(month) for month in months]
     made: list[Checkpoint] = []
     for *one, (numbers, others, *rules_2) in checkpoints:
-        read_before = _checkpoint(law, one, kept, made, credits_of)
+        read_before = _checkpoint(spec, one, kept, made, credits_of)
         electorate = read_electorate([sums[number] for number in numbers], others)
         roster = read_roster(rules_2[0]["roster"]) if rules_2 else None
         if rules_2 and "governed" in rules_2[0]:
@@ -128,12 +128,12 @@ def _read(law: ConsensusConfig, snapshot: bytes, credits_of: Callable[[Digest], 
     found = State(
         id=at.block,
         state=name,
-        slot=at.hour * law.params.hour_slots - 1,
+        slot=at.hour * spec.params.hour_slots - 1,
         height=height,
         rank=rank,
         seed=at.seed,
         recent=tuple(made[:recent]),
-        names=tuple(checkpoint_digest(law, one) for one in made[:recent]),
+        names=tuple(checkpoint_digest(spec, one) for one in made[:recent]),
         at_final=made[at_final],
         happened=EpochChanges(
             at.justified, at.final, votes={(hour, node): Point(*source) for hour, node, source in votes}
@@ -150,7 +150,7 @@ def _read(law: ConsensusConfig, snapshot: bytes, credits_of: Callable[[Digest], 
         storage=read_storage(stored),
         links={(Point(*source), Point(*target)): frozenset(who) for source, target, who in links},
     )
-    if state_digest(law, found) != name:
+    if state_digest(spec, found) != name:
         raise MalformedError("snapshot does not match its state digest")
     return found, at.point
 
@@ -158,8 +158,8 @@ def _read(law: ConsensusConfig, snapshot: bytes, credits_of: Callable[[Digest], 
 class Snapshots:
     """A node's stored snapshot: loads it at startup and replaces it periodically."""
 
-    def __init__(self, law: ConsensusConfig, stored: RowReader) -> None:
-        self._law = law
+    def __init__(self, spec: ConsensusConfig, stored: RowReader) -> None:
+        self._spec = spec
         self._stored = stored
         self.point: Point | None = None
         """The final checkpoint of the current snapshot."""
@@ -171,7 +171,7 @@ class Snapshots:
         if row is None:
             return None
         try:
-            found, final = read(self._law, row, partial(self._stored, "credits"))
+            found, final = read(self._spec, row, partial(self._stored, "credits"))
         except MalformedError:
             return None
         self.point = final
@@ -185,7 +185,7 @@ class Snapshots:
         """
         if final.hour < (0 if self.point is None else self.point.hour) + SNAPSHOT_HOURS:
             return []
-        rows = rows_of(at(state, final.hour * self._law.params.hour_slots))
+        rows = rows_of(at(state, final.hour * self._spec.params.hour_slots))
         new = [
             Keep("credits", (name,), credits_row(hour))
             for name, hour in rows.hours.items()
@@ -241,13 +241,13 @@ def referenced_credits(snapshot: bytes) -> list[Digest]:
 
 
 def _tally(
-    law: ConsensusConfig,
+    spec: ConsensusConfig,
     names: tuple[Digest, ...],
     before: Checkpoint | None,
     credits_of: Callable[[Digest], bytes | None],
 ) -> Tally:
     """Sum the stored per-epoch work credits with these digests, reusing the previous checkpoint's sums if possible."""
-    if len(names) > law.params.window_hours or len({*names}) < len(names):
+    if len(names) > spec.params.window_hours or len({*names}) < len(names):
         raise MalformedError("snapshot lists credits twice, or more credits than fit in the window")
     if before is not None and names and names == (*before.credit_digests, names[-1])[-len(names) :]:
         return advance(before.tally, _credits(credits_of(names[-1])), len(names))  # a vote can shorten the window
@@ -288,7 +288,7 @@ def _of_checkpoint(at: Checkpoint, registry: int, months: Sequence[bytes]) -> Va
 
 
 def _checkpoint(
-    law: ConsensusConfig,
+    spec: ConsensusConfig,
     value: Any,
     registries: list[Registry],
     before: list[Checkpoint],
@@ -313,7 +313,7 @@ def _checkpoint(
         joining_pools=_records(PoolRegistration, pools),
         difficulty=difficulty,
         newcomers=newcomers,
-        tally=_tally(law, tuple(names), before[-1] if before else None, credits_of),
+        tally=_tally(spec, tuple(names), before[-1] if before else None, credits_of),
         credit_digests=tuple(names),
         reports={at: _included(of) for at, of in reports},
         duties={node: Duty(voted, due) for node, voted, due in duties},

@@ -40,8 +40,8 @@ UNPROVEN_MAX: Final = 256
 class Succession:
     """Records each change of the voter set (handover) on one node's final chain, for use in finality proofs."""
 
-    def __init__(self, law: ConsensusConfig, root: State, stored: RowReader) -> None:
-        self._trust = genesis_trust(law)
+    def __init__(self, spec: ConsensusConfig, root: State, stored: RowReader) -> None:
+        self._trust = genesis_trust(spec)
         self._count, self._known = _load_hand_overs(self._trust.voters, root.checkpoint, HandOverLog(stored))
         """The number of handovers, and the last one if any. It is None if a row is missing, which ends all proofs."""
         self._wanted: Digest | None = None

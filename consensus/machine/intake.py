@@ -41,7 +41,7 @@ def validate_record(
             pools.add_report(report, slot)
         case Topic.POOLS:
             pool = read_pool(data)
-            name = pool_id(pool.pool, rules.law.network)
+            name = pool_id(pool.pool, rules.spec.network)
             if (pool.pool.era, name) in pools.pools or len(pools.pools) >= WAITING_MAX // 8:
                 return Acceptance.IGNORE
             if wrong := check_pool(rules, coming()[0], pool):

@@ -80,8 +80,8 @@ class ConsensusParticipant:
         stored: RowReader | None = None,
     ) -> None:
         self.rules = rules
-        self.law = rules.law
-        self.params = rules.law.params
+        self.spec = rules.spec
+        self.params = rules.spec.params
         self.began = began
         self.own = own
         self.is_on_time = True
@@ -89,7 +89,7 @@ class ConsensusParticipant:
         self.pool_signer: PoolSigner | None = None
         self._rows = rows
         self._stored = stored or (lambda table, name: rows.get((table, (name,))))
-        self.finalised = FinalChain(self.law, genesis, self._stored)
+        self.finalised = FinalChain(self.spec, genesis, self._stored)
         self.tree = BlockTree(self.finalised.root, self.final)
         self.pools = RecordPools()
         self.latest: dict[NodeId, tuple[int, Digest]] = {}
@@ -133,14 +133,14 @@ class ConsensusParticipant:
         self._slot = self.slot_at(now)
         if self.own is not None:
             signed = {key: row for key, row in self._rows.items() if key[0] == "journal"}
-            self.signatory = Signatory(self.law, self.own, signed, self._slot)
-            membership = self._stored(POOL_TABLE, self.law.network)
+            self.signatory = Signatory(self.spec, self.own, signed, self._slot)
+            membership = self._stored(POOL_TABLE, self.spec.network)
             self.pool_signer = PoolSigner(self.rules, self.signatory, self.pools, membership)
         kept: list[ConsensusAction] = [] if self.signatory is None else self.signatory.start()
         for block, data in sorted(self.finalised.past.stored_blocks(self._rows), key=lambda one: one[0].header.slot):
             kept += self._follow(block.header.slot)
             parent = self.tree.state(block.header.parent)
-            if parent is not None and block_id(block.header, self.law.network) not in self.tree:
+            if parent is not None and block_id(block.header, self.spec.network) not in self.tree:
                 with suppress(InvalidBlockError):  # a later release may reject a stored block: resync from peers
                     self._join(block, data, extend(self.rules, parent, block), is_late=False)
         kept = [one for one in kept + self._follow(self._slot) if isinstance(one, Keep)]
@@ -184,7 +184,7 @@ class ConsensusParticipant:
             drawn = tuple(me if self._builds(state, slot, one) else one for one in self.leaders(state, slot))
             waits = me in drawn[1:]
             self._was_pending = waits and (
-                must_publish(self.law, state, slot) or self.pools.is_pending(self.rules, state, slot)
+                must_publish(self.spec, state, slot) or self.pools.is_pending(self.rules, state, slot)
             )
             out += self.signatory.schedule_duties(state, slot, drawn, self.start_of(slot))
         return out + self._register(state)
@@ -227,7 +227,7 @@ class ConsensusParticipant:
     def _entitled(self, state: State, slot: int, rank: int) -> tuple[bytes, ...]:
         """Return the entities that may publish at a rank, in the order of their turns."""
         if rank == SERVER_RANK:
-            return fallback_proposers(self.law, state.checkpoint, slot)
+            return fallback_proposers(self.spec, state.checkpoint, slot)
         return self.leaders(state, slot)[rank : rank + 1]
 
     def _builds(self, state: State, slot: int, entity: bytes) -> bool:
@@ -346,7 +346,7 @@ class ConsensusParticipant:
             return Reason.ENDORSER_NO_VOTER
         state = self.next()[0]
         one = Endorsement(self.own.node, node, admit, state.checkpoint.hour)
-        signed = sign_endorsement(one, self.own.identity, self.law.network)
+        signed = sign_endorsement(one, self.own.identity, self.spec.network)
         if reason := check_endorsement(self.rules, state, signed):
             return reason
         self.pools.add_endorsement(signed)
@@ -412,7 +412,7 @@ class ConsensusParticipant:
             return Acceptance.IGNORE, []
         if self.pools.votes.get(key) == signed and (key not in self._unplaced or vote.target not in self.tree):
             return Acceptance.IGNORE, []
-        message = vote_signable(vote, self.law.network)
+        message = vote_signable(vote, self.spec.network)
         known = era_keys(self.next()[0], vote.voter)
         public = next((one for one in known if self.rules.verify(one, signed.signature, message)), None)
         view = self._view(vote, is_signed=public is not None)
@@ -448,7 +448,7 @@ class ConsensusParticipant:
     ) -> tuple[Acceptance, list[ConsensusAction]]:
         """Process a block from a peer or from this node."""
         header = block.header
-        name = block_id(header, self.law.network)
+        name = block_id(header, self.spec.network)
         if (
             name in self.tree
             or data in self._orphans
@@ -603,7 +603,7 @@ class ConsensusParticipant:
         before = self.tree.state(self._catching.pop(peer, Digest(b"")))
         if not read:
             return Acceptance.ACCEPT, out
-        last = block_id(read[-1][0].header, self.law.network)
+        last = block_id(read[-1][0].header, self.spec.network)
         known = self.tree.state(last)
         if known is not None:  # nothing new: continue after it, as long as that makes progress
             if before is not None and before.slot >= known.slot:

@@ -71,7 +71,7 @@ class PoolSigner:
         self._waiting = waiting
         self._identity = signatory.own.identity
         self._me = signatory.own.node
-        self._network = rules.law.network
+        self._network = rules.spec.network
         self.membership = PoolMembership() if row is None else unpack(PoolMembership, row)
         self.standby: dict[tuple[bytes, bytes], Standby] = {}
         """The latest standby by pool and signer, including this node's."""
@@ -109,7 +109,7 @@ class PoolSigner:
             if latest.address != terms.address and at.registry.era + (name in at.joining_pools) > terms.era + 1:
                 out += [*self.set_terms(None, 0), Notify(PoolLeft(name, latest.address))]
         if self._duties(state) or self.membership.secrets:
-            out.append(Wake(("pool", slot), Millis(start + self._rules.law.params.vote_ms)))
+            out.append(Wake(("pool", slot), Millis(start + self._rules.spec.params.vote_ms)))
         return out
 
     def _duties(self, state: State) -> list[tuple[bytes, Pool]]:
@@ -200,7 +200,7 @@ class PoolSigner:
         """
         terms = self.membership.terms
         at = state.checkpoint
-        era_hours = self._rules.law.params.era_hours
+        era_hours = self._rules.spec.params.era_hours
         if terms is None or self._me not in terms.keys or at.hour % era_hours >= era_hours - STATE_HOURS:
             return []
         name = pool_id(terms, self._network)
@@ -262,7 +262,7 @@ class PoolSigner:
         pool = state.checkpoint.registry.pools[entity]
         secret = self._secret(entity, pool.vrf_key)
         body = self._waiting.body(self._rules, state, slot, payload)
-        if secret is None or (rank < SERVER_RANK and not (body.is_busy or must_publish(self._rules.law, state, slot))):
+        if secret is None or (rank < SERVER_RANK and not (body.is_busy or must_publish(self._rules.spec, state, slot))):
             return None, []
         proof = vrf.prove(secret, vrf_input(self._network, state.seed, slot))
         header = BlockHeader(slot, rank, state.id, entity, proof, body_digest(body), name, state.state)

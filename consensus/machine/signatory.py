@@ -73,8 +73,8 @@ class Signatory:
     process started.
     """
 
-    def __init__(self, law: ConsensusConfig, own: LocalKeys, rows: Mapping[Any, bytes], since: int) -> None:
-        self.law = law
+    def __init__(self, spec: ConsensusConfig, own: LocalKeys, rows: Mapping[Any, bytes], since: int) -> None:
+        self.spec = spec
         self.own = own
         self.pool = own.pool
         """The pool that the next registration names."""
@@ -94,7 +94,7 @@ class Signatory:
     def start(self) -> list[ConsensusAction]:
         """Return the rows to persist at startup. They suspend signing if the keys have signed but have no journal."""
         is_restored = self.own.has_signed and not self._journals
-        return [self._abstain(self._since // self.law.params.hour_slots + 1)] if is_restored else []
+        return [self._abstain(self._since // self.spec.params.hour_slots + 1)] if is_restored else []
 
     def stop(self) -> None:
         """Stop signing, because another process has this node's keys and the two could sign conflicting messages."""
@@ -132,7 +132,7 @@ class Signatory:
     def _abstain(self, hour: int) -> Keep:
         """Suspend votes and proposals until an epoch ends, even across restarts, to detect a duplicate process."""
         kept = self._journals.get(("journal", SILENCE), FRESH)
-        last = (hour + 1) * self.law.params.hour_slots - 1
+        last = (hour + 1) * self.spec.params.hour_slots - 1
         made = replace(kept, target_hour=max(kept.target_hour, hour), slot=max(kept.slot, last))
         self._journals["journal", SILENCE] = made
         return Keep("journal", SILENCE, pack(made))
@@ -147,11 +147,11 @@ class Signatory:
             was_reported = self._is_silence_reported
             self._is_silence_reported = True
             return [] if was_reported else [Notify(silence)]
-        params = params_in_force(self.law.params, state.checkpoint.governed)
+        params = params_in_force(self.spec.params, state.checkpoint.governed)
         me = self.own.node
         at = state.checkpoint
         turns = [(rank, 0) for rank, entity in enumerate(drawn) if entity == me]
-        if me in (fallbacks := fallback_proposers(self.law, at, slot)):
+        if me in (fallbacks := fallback_proposers(self.spec, at, slot)):
             turns.append((SERVER_RANK, fallbacks.index(me)))
         out: list[ConsensusAction] = [
             Wake(("propose", slot, rank), Millis(start + turn_ms(params, rank, turn))) for rank, turn in turns
@@ -171,7 +171,7 @@ class Signatory:
             if keys is None:
                 return None
             self._signers[public] = Signer(
-                keys.signing, self.law.network, self._rows.get(("journal", journal_key(public)))
+                keys.signing, self.spec.network, self._rows.get(("journal", journal_key(public)))
             )
         return self._signers[public]
 
@@ -185,9 +185,9 @@ class Signatory:
         if signer is None or keys is None:
             return None, []
         body = pools.body(rules, state, slot, payload)
-        if rank < SERVER_RANK and not (body.is_busy or must_publish(self.law, state, slot)):
+        if rank < SERVER_RANK and not (body.is_busy or must_publish(self.spec, state, slot)):
             return None, []
-        proof = vrf.prove(keys.vrf_secret, vrf_input(self.law.network, state.seed, slot))
+        proof = vrf.prove(keys.vrf_secret, vrf_input(self.spec.network, state.seed, slot))
         header = BlockHeader(slot, rank, state.id, self.own.node, proof, body_digest(body), name, state.state)
         signed = None if any(kept.slot >= slot for kept in self._journals.values()) else signer.propose(header)
         if signed is None:
@@ -206,7 +206,7 @@ class Signatory:
         hour = max(at.justified)
         if any(kept.target_hour >= at.hour or kept.source_hour > hour for kept in self._journals.values()):
             return None, []
-        successors = at.successors_root(self.law.network)
+        successors = at.successors_root(self.spec.network)
         vote = signer.vote(Vote(self.own.node, hour, at.justified[hour], at.hour, at.block, successors, head))
         return vote, [] if vote is None else [self._journal(signer), Notify(DutyDone("vote", at.hour))]
 
@@ -219,7 +219,7 @@ class Signatory:
         at = state.checkpoint
         if self._tried == at.hour or self.is_listening(slot):
             return []
-        if at.hour % self.law.params.era_hours >= self.law.params.era_hours - STATE_HOURS:
+        if at.hour % self.spec.params.era_hours >= self.spec.params.era_hours - STATE_HOURS:
             return []  # too late for the next era's registry, and it would count for no other era
         if self.own.node in at.joining or self.own.node in state.happened.registrations:
             return []
@@ -271,7 +271,7 @@ class Signatory:
         if one is None:
             return None
         one = replace(one, nonce=nonce)
-        return SignedRegistration(one, self.own.identity.sign_as_is(registration_signable(one, self.law.network)))
+        return SignedRegistration(one, self.own.identity.sign_as_is(registration_signable(one, self.spec.network)))
 
     def observe_vote(self, public: bytes, signed: SignedVote) -> list[ConsensusAction]:
         """Check a received vote. If signed with this node's key, update the journal or detect a duplicate process."""
@@ -279,7 +279,7 @@ class Signatory:
         if signer is None:
             return []
         row = signer.row
-        hour = self._since // self.law.params.hour_slots
+        hour = self._since // self.spec.params.hour_slots
         doubled = signer.observe_vote(signed, hour)
         return self._on_own_signature(signer, row, "vote", signed.vote.target_hour if doubled else None)
 
@@ -299,7 +299,7 @@ class Signatory:
         if signer is None:
             return []
         row = signer.row
-        hour = signed.header.slot // self.law.params.hour_slots
+        hour = signed.header.slot // self.spec.params.hour_slots
         doubled = signer.observe_proposal(signed, self._since)
         return self._on_own_signature(signer, row, "block", hour if doubled else None)
 
@@ -313,7 +313,7 @@ class Signatory:
             return [self._abstain(doubled + 1), Notify(DoubleHeard(what))]
         if signer.row == row:
             return []
-        return [self._journal(signer), self._abstain(self._since // self.law.params.hour_slots + 1)]
+        return [self._journal(signer), self._abstain(self._since // self.spec.params.hour_slots + 1)]
 
     def _journal(self, signer: Signer) -> Keep:
         self._journals["journal", journal_key(signer.public)] = signer.journal

@@ -42,11 +42,11 @@ class StateCache:
 
     def at(self, state: State, slot: int) -> State:
         """Return the state at the start of a slot. The slots of an epoch share the computation up to its start."""
-        law = self._rules.law
-        first = slot - slot % law.params.hour_slots
+        spec = self._rules.spec
+        first = slot - slot % spec.params.hour_slots
         if state.slot + 1 < first:
             state = self._memoize(("at", state.id, first), partial(self._hour_after, state, first))
-        return self._memoize(("at", state.id, slot), partial(at_slot, law, state, slot))
+        return self._memoize(("at", state.id, slot), partial(at_slot, spec, state, slot))
 
     def latest_state(self, state: State) -> State:
         """Return the latest state computed so far while advancing from a block through epochs without blocks."""
@@ -54,18 +54,18 @@ class StateCache:
 
     def is_near(self, state: State, slot: int) -> bool:
         """Return whether the state at `slot` is cheap to compute: at most EMPTY_HOURS blockless epochs remain."""
-        size = self._rules.law.params.hour_slots
+        size = self._rules.spec.params.hour_slots
         return slot // size <= self.latest_state(state).slot // size + EMPTY_HOURS
 
     def approach(self, state: State, slot: int) -> None:
         """Advance a block's state towards `slot` by up to EMPTY_HOURS empty epochs, and cache the progress."""
-        size = self._rules.law.params.hour_slots
+        size = self._rules.spec.params.hour_slots
         self._hour_after(state, min(slot // size, self.latest_state(state).slot // size + EMPTY_HOURS) * size)
 
     def _hour_after(self, state: State, first: int) -> State:
         """Return the state at the first slot of an epoch, resuming from the last state reached."""
         known = self.latest_state(state)
-        made = at_slot(self._rules.law, known if known.slot < first else state, first)
+        made = at_slot(self._rules.spec, known if known.slot < first else state, first)
         self._followed.pop(state.id, None)
         self._followed[state.id] = max(known, made, key=lambda one: one.slot)
         if len(self._followed) > FOLLOWED_MAX:
@@ -74,7 +74,7 @@ class StateCache:
 
     def leaders(self, state: State, slot: int) -> tuple[bytes, ...]:
         """Return the leaders of a slot, given the state at its start."""
-        return self._memoize(("leaders", state.id, slot), partial(leaders, self._rules.law, state, slot))
+        return self._memoize(("leaders", state.id, slot), partial(leaders, self._rules.spec, state, slot))
 
     def after(self, parent: State, block: Block, name: Digest) -> State | InvalidBlockError:
         """Return the state after the block with ID `name`, or the validation error."""

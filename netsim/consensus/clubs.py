@@ -90,7 +90,7 @@ def split_around_liar(nodes: int, ms: int, _options: Options) -> tuple[Fault, ..
 
 def plan_growth(society: SharedConsensusSetup, ms: int, options: Options) -> None:
     """Let the newcomers arrive within half of the run, each doubling of the network taking the same time."""
-    founders = len(society.law.founders)
+    founders = len(society.spec.founders)
     doublings = (len(society.ids) // founders).bit_length()
     for number, node in enumerate(society.ids[founders:], founders):
         done = (number // founders).bit_length() - 1
@@ -104,7 +104,7 @@ def plan_growth(society: SharedConsensusSetup, ms: int, options: Options) -> Non
 def plan_changes(society: SharedConsensusSetup, ms: int, options: Options) -> None:
     """Let the voters admit each guest and dismiss some founders, at random epochs in the first half of the run."""
     rng = derive(society.seed, "requests")
-    founders = len(society.law.founders)
+    founders = len(society.spec.founders)
     hours = ms // 2 // epoch_ms(options)
     dismissed = society.ids[: _within(options, "dismissed", 0, founders - 1)]
     society.requests += [RosterRequest(rng.randrange(hours), node, admit=True) for node in society.ids[founders:]]

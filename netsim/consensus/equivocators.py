@@ -54,7 +54,7 @@ class Equivocator(ConsensusOnlyNode):
 
     def _other(self, one: Announce) -> bytes | None:
         """Return a record that conflicts with this node's own announcement, or None if there is no such record."""
-        network = self.society.law.network
+        network = self.society.spec.network
         if one.topic == Topic.VOTES:
             vote = read_vote(one.data).vote
             keys = self.society.keys.get(self.participant.next()[0].checkpoint.key_of.get(vote.voter, b""))

@@ -77,11 +77,11 @@ class SharedConsensusSetup:
         self.identities = [KeyPair.from_seed(derive(seed, "identity", number).randbytes(32)) for number in range(nodes)]
         self.ids = [NodeId(identity.public) for identity in self.identities]
         network = Network(derive(seed, "network").randbytes(32))
-        self.law = ConsensusConfig(network, params, tuple(self.ids[:founders]), rules_2_era=rules_2_era)
+        self.spec = ConsensusConfig(network, params, tuple(self.ids[:founders]), rules_2_era=rules_2_era)
         self.requests: list[RosterRequest] = []
         self.arrivals: dict[NodeId, int] = {}
         """The time at which each newcomer first starts. Nobody dials it earlier."""
-        self.genesis = genesis_state(self.law, genesis_registry(self.ids[:founders], {}))
+        self.genesis = genesis_state(self.spec, genesis_registry(self.ids[:founders], {}))
         self.keys: dict[bytes, EraKeys] = {
             identity.public: EraKeys(identity, identity.secret[:32]) for identity in self.identities
         }
@@ -89,7 +89,7 @@ class SharedConsensusSetup:
         """Each node's keys, which survive restarts and restores."""
         self._have_signed = set[int]()
         self._proofs: dict[tuple[bytes, bytes, bytes], bytes | None] = {}
-        self.rules = Rules(self.law, CachedVerify(), self._verify_proof, {})
+        self.rules = Rules(self.spec, CachedVerify(), self._verify_proof, {})
 
     def _verify_proof(self, key: bytes, alpha: bytes, proof: bytes) -> bytes | None:
         asked = key, alpha, proof
@@ -128,7 +128,7 @@ class SharedConsensusSetup:
         at = checkpoint_at_epoch(state, hour)
         if at is None or node not in at.registry.members:
             return None
-        network = self.law.network
+        network = self.spec.network
         members = at.registry.members
         drawn = witnesses(network, at.seed, hour, node, at.registry.entities, at.registry.order)
         root = Digest(bytes(32))
@@ -231,7 +231,7 @@ class ConsensusOnlyNode:
 
     def _timer(self, now: Millis, key: TimerKey) -> Sequence[Action]:
         out = self.agreement.on_timer(now, key)
-        size = self.society.law.params.hour_slots
+        size = self.society.spec.params.hour_slots
         hour, slot = divmod(self.participant.slot_at(now), size)
         if key[1] == "slot" and slot == 1:
             out += self._report(now, hour - 1) + self._endorse(hour)
@@ -239,7 +239,7 @@ class ConsensusOnlyNode:
 
     def _report(self, now: Millis, hour: int) -> list[Out]:
         """Submit this node's report for the epoch that just ended, if it ran then and reaches enough witnesses."""
-        params = self.society.law.params
+        params = self.society.spec.params
         ran_ms = self.participant.start_of((hour + 1) * params.hour_slots) - self._started
         if self.work is None or ran_ms <= 0:
             return []

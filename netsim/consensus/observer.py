@@ -43,8 +43,8 @@ class ConsensusObserver:
         self.society = society
         self.crooked = crooked
         self.begun = world.now
-        self.slot_ms = society.law.params.slot_ms
-        self.hour_ms = self.slot_ms * society.law.params.hour_slots
+        self.slot_ms = society.spec.params.slot_ms
+        self.hour_ms = self.slot_ms * society.spec.params.hour_slots
         self.blocks: dict[Digest, NewBlock] = {}
         self.seen_ms: dict[Digest, int] = {}
         self._awaiting: dict[Digest, set[int]] = {}
@@ -81,7 +81,7 @@ class ConsensusObserver:
         ended = self.hour - 1
         running = sorted((node.participant for node in self.honest), key=lambda participant: participant.final.hour)
         lag = ended - self.final_hour
-        voters = self.samples[-1].voters if self.samples else len(self.society.law.founders)
+        voters = self.samples[-1].voters if self.samples else len(self.society.spec.founders)
         self.samples.append(
             EpochSample(
                 ended,
@@ -116,7 +116,7 @@ class ConsensusObserver:
             return
         older, newer = sorted((point, self.last.point))
         block = newer.block
-        while block in self.blocks and self.blocks[block].slot >= older.hour * self.society.law.params.hour_slots:
+        while block in self.blocks and self.blocks[block].slot >= older.hour * self.society.spec.params.hour_slots:
             block = self.blocks[block].parent
         if block != older.block:
             self.conflict = (
@@ -185,12 +185,12 @@ class ConsensusObserver:
         chain = [block for block in self.canonical() if block.slot <= begins]
         slots = max(1, begins - 1)  # nodes do not sign in slot 1, the first after they start
         filled = [begins + 1, *(block.slot for block in chain), 1]
-        server = self.society.law.server
+        server = self.society.spec.server
         spread = sorted(self.spread_ms)
         lags = sorted(self.lags)
         half = len(self.weights) // 2
         grown = (self.weights[-1] - self.weights[half]) / max(1, len(self.weights) - 1 - half) if self.weights else 0.0
-        voters = [len(self.society.law.founders), *(sample.voters for sample in self.samples)]
+        voters = [len(self.society.spec.founders), *(sample.voters for sample in self.samples)]
         return {
             "slots": slots,
             "blocks": len(chain),

@@ -164,7 +164,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
     options = {key: int(value) for key, value in recipe.options}
     sitting = CONSENSUS_SCENARIOS[recipe.scenario]
     nodes = recipe.nodes
-    law = replace(params_from_options(options), voter_hours=0)  # all nodes may vote immediately
+    spec = replace(params_from_options(options), voter_hours=0)  # all nodes may vote immediately
     least = -(-(2 + LAG_HOURS) * epoch_ms(options) // MINUTE)
     if recipe.duration_ms < least * MINUTE:
         raise UnknownScenarioError(
@@ -174,7 +174,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
         if not 0 <= options.get(name, 0) < (101 if sitting.is_of_links else 100):
             raise UnknownScenarioError(f"the option {name} is {options[name]}: must be a percentage below 100")
     founders = clubs.count_founders(nodes, options)
-    society = SharedConsensusSetup(recipe.seed, nodes, founders, law, rules_2_era_of(options))
+    society = SharedConsensusSetup(recipe.seed, nodes, founders, spec, rules_2_era_of(options))
     sitting.membership(society, recipe.duration_ms, options)
     plan = Plan((*own_faults(recipe), *recipe.plan.faults))
     crooked = frozenset(range(nodes - nodes * options.get("crooked", 0) // 100, nodes))
@@ -203,7 +203,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
     if sitting.kills_leaders:
         _kill_leaders(world, chronicle, recipe.duration_ms)
     # Under rules 2 no node is always online, so a slot stays empty if all its proposers are down.
-    offline = 10 * options.get("down", 0) if society.law.rules_2_era is not None else 0
+    offline = 10 * options.get("down", 0) if society.spec.rules_2_era is not None else 0
     checks: list[Check] = [
         TimeForward(chronicle.hour_ms),
         NoConflict(chronicle),
@@ -252,7 +252,7 @@ def _kill_leaders(world: World, chronicle: ConsensusObserver, duration_ms: int) 
             return
         state, slot = citizens[0].participant.next()
         drawn = citizens[0].participant.leaders(state, slot)
-        if drawn and drawn[0] != chronicle.society.law.server:
+        if drawn and drawn[0] != chronicle.society.spec.server:
             victim = world.by_id[NodeId(drawn[0])]
             world.stop_node(victim.index, "it would have led")
             world.counts["leaders killed"] += 1

@@ -148,10 +148,10 @@ class EconomyStage:
         self.recipe = recipe
         self.cases = cases
         options = {key: int(value) for key, value in recipe.options}
-        self.law = params_from_options(options)
+        self.spec = params_from_options(options)
         self.rules_2_era = rules_2_era_of(options)
-        self.slots = recipe.duration_ms // self.law.slot_ms
-        self.begins = Economy(recipe.seed, cases[0].operators, self.law, 1, 1).begins
+        self.slots = recipe.duration_ms // self.spec.slot_ms
+        self.begins = Economy(recipe.seed, cases[0].operators, self.spec, 1, 1).begins
         """The first slot whose leaders are selected by work. Counting starts here."""
         self.rows: list[Share] = []
         self.played = 0
@@ -165,10 +165,10 @@ class EconomyStage:
         """
         load = int(dict(self.recipe.options)["sessions"]) * self.recipe.nodes // 100
         for case in self.cases[self.played :]:
-            law = replace(self.law, leader_rule=case.rule)
-            economy = Economy(self.recipe.seed, case.operators, law, self.slots, load, rules_2_era=self.rules_2_era)
+            spec = replace(self.spec, leader_rule=case.rule)
+            economy = Economy(self.recipe.seed, case.operators, spec, self.slots, load, rules_2_era=self.rules_2_era)
             try:
-                for until in range(0, self.slots + law.hour_slots, law.hour_slots):
+                for until in range(0, self.slots + spec.hour_slots, spec.hour_slots):
                     economy.run(min(until, self.slots))
                     gc.freeze()  # retained objects have no cycles, and scanning them took a quarter of the time
                     show(self.played * self.slots + economy.slot, len(self.cases) * self.slots)
@@ -403,6 +403,6 @@ def stage(recipe: Recipe) -> EconomyStage:
     if made.slots <= made.begins:
         raise UnknownScenarioError(
             f"work determines the leaders only from slot {made.begins}: "
-            f"run at least {-(-(made.begins + 1) * made.law.slot_ms // MINUTE)} minutes"
+            f"run at least {-(-(made.begins + 1) * made.spec.slot_ms // MINUTE)} minutes"
         )
     return made

@@ -107,8 +107,8 @@ class Economy:
         nodes = [identity.node for identity in self.identities]
         everything = [rig for operator in operators for rig in operator.rigs]
         self.up = [attendance(seed, number, one.up, slots + 1) for number, one in enumerate(everything)]
-        self.law = ConsensusConfig(NETWORK, params, tuple(nodes), rules_2_era=rules_2_era)
-        self.state: State = genesis_state(self.law, genesis_registry(nodes, {}))
+        self.spec = ConsensusConfig(NETWORK, params, tuple(nodes), rules_2_era=rules_2_era)
+        self.state: State = genesis_state(self.spec, genesis_registry(nodes, {}))
         self.server = nodes[0]
         self.begins = params.hour_slots * (usual_hours(params) // 2 + 1 + settled_hours(params) + STATE_HOURS)
         """The first slot whose leaders are selected by work. Counting starts here."""
@@ -166,7 +166,7 @@ class Economy:
         self._witness(hour - 1)
         state = self.state
         happened = replace(state.happened, reports=self.included, misses=self.missed, led=self.counted, votes={})
-        made = next_checkpoint(self.law, state.recent, state.at_final, happened, state.seed, state.seed)
+        made = next_checkpoint(self.spec, state.recent, state.at_final, happened, state.seed, state.seed)
         kept = settled_hours(self.params) + RECENT
         self.included, self.missed, self.counted = {}, Counter(), Counter()
         votes = {(hour - 1, voter): made.final for voter in self.voted}
@@ -238,8 +238,8 @@ class Economy:
         for hour, node, work in self.arriving.pop(slot, ()):
             self.pending[hour, node] = slot, work
         self._close(slot)
-        busy = bool(self.pending or self.voting[slot] or self.closed[slot]) or must_publish(self.law, self.state, slot)
-        drawn = leaders(self.law, self.state, slot)
+        busy = bool(self.pending or self.voting[slot] or self.closed[slot]) or must_publish(self.spec, self.state, slot)
+        drawn = leaders(self.spec, self.state, slot)
         rank = self._rank(drawn) if busy else self._preempting_rank(drawn)
         publisher = drawn[rank] if rank < SERVER_RANK else self._fallback(slot)
         if publisher is None:
@@ -270,7 +270,7 @@ class Economy:
         """Return the fallback proposer that publishes, or None if the slot stays empty."""
         if self.state.checkpoint.rules == RULES_1:
             return self.server
-        turns = fallback_proposers(self.law, self.state.checkpoint, slot)
+        turns = fallback_proposers(self.spec, self.state.checkpoint, slot)
         turn = self._rank(turns)
         return turns[turn] if turn < len(turns) else None
 
@@ -408,7 +408,7 @@ class Foresight:
         publisher = entity or next(others, economy.server)
         after = economy.after(economy.state, economy.slot, publisher)
         run = 0
-        for one in leaders(economy.law, after, economy.slot + 1):
+        for one in leaders(economy.spec, after, economy.slot + 1):
             if not self.own(one):
                 break
             run += 1

@@ -26,7 +26,7 @@ def result(stage: EconomyStage, run: Run) -> dict[str, Any]:
         "slots": stage.slots,
         "counted_slots": stage.slots - stage.begins + 1,
         "options": dict(run.recipe.options),
-        "virtual_s": stage.slots * stage.law.slot_ms / 1000,
+        "virtual_s": stage.slots * stage.spec.slot_ms / 1000,
         "partial": run.partial,
         "ok": not broken and not run.partial,
         "broken": {"check": "Target", "sentence": "; ".join(broken)} if broken else None,

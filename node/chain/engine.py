@@ -38,7 +38,7 @@ from node.chain.contract_calls import (
 )
 from node.chain.execution import index
 from node.chain.execution.evm import Attributes, Evm, Executed, Grant, InvalidPayloadError
-from node.chain.execution.genesis import PLACES, ChainLaw
+from node.chain.execution.genesis import PLACES, ChainSpec
 from node.chain.execution.index import read_receipts, receipts_key
 from node.chain.execution.rlp_limits import decode_rlp
 from node.chain.execution.worker_protocol import decode_terms, encode_uint256, number_of
@@ -102,10 +102,10 @@ def _calls_in(evm: Evm, name: Digest, session: bytes) -> Iterator[list[Any]]:
                 pass
 
 
-def attributes_of(terms: PayloadAttributes, law: ChainLaw) -> Attributes:
-    """Convert a payload's consensus requirements (`terms`) to Ethereum block fields, using chain parameters `law`."""
+def attributes_of(terms: PayloadAttributes, spec: ChainSpec) -> Attributes:
+    """Convert a payload's consensus requirements (`terms`) to Ethereum block fields, using chain parameters `spec`."""
     return Attributes(
-        law.time_of(terms.slot),
+        spec.time_of(terms.slot),
         terms.seed,
         terms.recipient,
         terms.root,
@@ -143,10 +143,10 @@ def _starts_with_call(calls: Sequence[tuple[bytes, bytes]], wanted: Order | None
 class Engine:
     """The execution worker's request handlers (`verbs`), which operate on one chain database."""
 
-    def __init__(self, evm: Evm, law: ChainLaw) -> None:
+    def __init__(self, evm: Evm, spec: ChainSpec) -> None:
         self._evm = evm
-        self._law = law
-        self._ethereum = EthereumMethods(evm, law.chain_id, f"lucid-node/{version('lucid-node')}")
+        self._spec = spec
+        self._ethereum = EthereumMethods(evm, spec.chain_id, f"lucid-node/{version('lucid-node')}")
         self.verbs: dict[str, Callable[..., Any]] = {
             "build": self._build,
             "judge": self._validate,
@@ -178,7 +178,7 @@ class Engine:
         asked = decode_terms(terms)
         parent = self._name(terms[0])
         while True:
-            name, block = self._evm.build(parent, attributes_of(asked, self._law), transactions)
+            name, block = self._evm.build(parent, attributes_of(asked, self._spec), transactions)
             events = events_of(self._evm.get_built(name), asked.rules)
             payload = (
                 encode_payload(events, block)
@@ -196,7 +196,7 @@ class Engine:
 
     def _mint(self, terms: PayloadAttributes) -> Order | None:
         """Return the block reward call that the payload must start with, or None if there is no reward to mint."""
-        return None if terms.payout is None else mint(terms.payout, self._law.time_of(terms.slot), terms.siblings)
+        return None if terms.payout is None else mint(terms.payout, self._spec.time_of(terms.slot), terms.siblings)
 
     def _can_pay(self, terms: PayloadAttributes, wanted: Order) -> bool:
         """Return whether the proposer can pay the gas for minting. If not, the payload may omit the mint."""
@@ -221,7 +221,7 @@ class Engine:
             if events_of(executed, asked.rules) != events:
                 raise InvalidPayloadError("the payload's session events differ from those that its contracts emit")
 
-        attributes = attributes_of(asked, self._law)
+        attributes = attributes_of(asked, self._spec)
         self._evm.execute(self._name(asked.parent), attributes, block, Digest(name), judge)
 
     def _replay(self, payload: bytes) -> None:

@@ -20,7 +20,7 @@ from consensus.history.proof import HEADER_ALONE, ChainProof, ChainVerdict, Inva
 from consensus.ids import Digest
 from consensus.records import Most, Size, unpack
 from node.chain.contract_calls import HeadAnchoredLog, SessionClosedLog, SessionOpenedLog, decode_anchor_event
-from node.chain.execution.genesis import ChainLaw
+from node.chain.execution.genesis import ChainSpec
 from node.chain.execution.receipts import (
     HEADER_BYTES_MAX,
     RECEIPTS_ROOT,
@@ -113,7 +113,7 @@ def judge(
     evidence: AnchorEvidence,
     session: tuple[Opening, Sequence[Signed], Manifest | None],
     trust: TrustPoint,
-    law: ChainLaw,
+    law: ChainSpec,
     verify: Verify,
 ) -> AnchorVerdict:
     """Verify a session's anchors against its records, which must already have been checked for consistency.
@@ -148,7 +148,7 @@ def judge(
 
 
 def _verify_anchor(
-    anchor: Anchor, headers: Mapping[Digest, BlockHeader], law: ChainLaw
+    anchor: Anchor, headers: Mapping[Digest, BlockHeader], spec: ChainSpec
 ) -> tuple[AnchoredAt, list[SessionOpenedLog | HeadAnchoredLog | SessionClosedLog]]:
     """Verify an anchor's inclusion, and return its block and its events."""
     header = headers.get(anchor.block)
@@ -156,7 +156,7 @@ def _verify_anchor(
         raise MalformedError("an anchor is in a block that the proof does not cover")
     fields = header_fields(anchor.header, header.payload)
     time_s = int.from_bytes(fields[TIMESTAMP], "big")
-    if time_s != law.time_of(header.slot):
+    if time_s != spec.time_of(header.slot):
         raise MalformedError("an anchor's payload timestamp does not match its slot")
     receipt = verify_receipt_proof(fields[RECEIPTS_ROOT], anchor.at, anchor.nodes)
     events = [found for log in receipt.logs if receipt.ok and (found := decode_anchor_event(log)) is not None]

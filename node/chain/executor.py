@@ -15,7 +15,7 @@ from consensus.blocks.payload import PayloadAttributes
 from consensus.errors import LucidError
 from consensus.ids import Address, Digest, SessionId
 from node.chain.contract_calls import calldata
-from node.chain.execution.genesis import PLACES, ChainLaw
+from node.chain.execution.genesis import PLACES, ChainSpec
 from node.chain.execution.index import TransactionReceipt, read_receipts
 from node.chain.execution.transactions import Transaction, read
 from node.chain.execution.view import ContractCallResult
@@ -80,11 +80,11 @@ class SessionCall(NamedTuple):
 class Executor(WorkerClient):
     """Runs one execution worker at a time on the chain database in `folder`."""
 
-    def __init__(self, folder: Path, law: ChainLaw) -> None:
-        words = [folder, law.chain_id, law.began_s, law.slot_s, law.contracts]
+    def __init__(self, folder: Path, spec: ChainSpec) -> None:
+        words = [folder, spec.chain_id, spec.began_s, spec.slot_s, spec.contracts]
         hint = f"see the log; if {folder} is damaged, remove it and the node will re-execute its blocks"
         super().__init__("node.chain.worker", [*map(str, words)], "executes blocks", hint)
-        self.law = law
+        self.spec = spec
         self.on_full: Callable[[str], None] | None = None
         """Called when the disk is full."""
 
@@ -196,7 +196,7 @@ class Executor(WorkerClient):
         while first is not None and not (has_end and chunks == 0):
             calls, first = await self.ask("session_calls", session, first)
             for kind, number, sent, files in calls:
-                found.append(SessionCall(kind, number, read(sent, self.law.chain_id), files))
+                found.append(SessionCall(kind, number, read(sent, self.spec.chain_id), files))
                 has_end = has_end or kind == CLOSE
                 chunks = chunks - len(files)
             if is_closed and not found:  # its opening is not stored here, and nothing can be proven without it

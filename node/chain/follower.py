@@ -152,7 +152,7 @@ class Chain:
     async def _build(self, asked: BuildPayload) -> None:
         terms = asked.terms
         own = (
-            [] if terms.payout is None else [mint(terms.payout, self.executor.law.time_of(terms.slot), terms.siblings)]
+            [] if terms.payout is None else [mint(terms.payout, self.executor.spec.time_of(terms.slot), terms.siblings)]
         )
         own += await oracle_updates.orders(self.executor, terms, asked.state)
         account = terms.recipient if terms.recipient in self._keys else self._account
@@ -172,10 +172,10 @@ class Chain:
 
     async def _sign_calls(self, parent: Digest, own: Sequence[Order], payer: Address) -> list[bytes]:
         """Sign the calls that start this node's payload. The first one mints the previous block's reward."""
-        law, account = self.executor.law, await self.executor.account(parent, payer)
+        spec, account = self.executor.spec, await self.executor.account(parent, payer)
         fee = min(MINT_FEE_WEI, account.wei // max(1, sum(call.gas for call in own)))
         return [
-            sign(self._keys[payer], law.chain_id, account.nonce + at, call.to, call.data, call.gas, tip=0, fee=fee)
+            sign(self._keys[payer], spec.chain_id, account.nonce + at, call.to, call.data, call.gas, tip=0, fee=fee)
             for at, call in enumerate(own)
         ]
 
@@ -246,7 +246,7 @@ class Chain:
         """Validate a gossiped transaction."""
         del topic, author
         try:
-            read(data, self.executor.law.chain_id)
+            read(data, self.executor.spec.chain_id)
         except MalformedError:
             return Acceptance.REJECT
         return Acceptance.ACCEPT
@@ -255,7 +255,7 @@ class Chain:
         if fact.topic != TOPIC:
             return
         try:
-            self.mempool.add(read(fact.data, self.executor.law.chain_id), fact.data)
+            self.mempool.add(read(fact.data, self.executor.spec.chain_id), fact.data)
         except (DuplicateTransactionError, MalformedError) as error:
             self._log.debug("transaction.left", reason=str(error) or "known")
         self._arrived.set()
@@ -284,7 +284,7 @@ class Chain:
         orphaned.
         """
         while True:
-            await trio.sleep(self.executor.law.slot_s)
+            await trio.sleep(self.executor.spec.slot_s)
             self._submitted = {
                 submission: slots + 1 for submission, slots in self._submitted.items() if submission in self.mempool
             }
@@ -328,7 +328,7 @@ class Chain:
 
     async def has_since(self, time: Millis) -> bool:
         """Return whether all payloads since `time` are stored. A node started from a checkpoint has none before it."""
-        slot_began = time // 1000 - self.executor.law.slot_s
+        slot_began = time // 1000 - self.executor.spec.slot_s
         first, _, _, whole = await self.executor.ask("between", slot_began, slot_began)
         return bool(whole <= 1 or whole < first)
 
@@ -346,7 +346,7 @@ class Chain:
 
     async def submit(self, data: bytes) -> Transaction:
         """Add a transaction to the mempool and gossip it. Raises MalformedError or DuplicateTransactionError."""
-        transaction = read(data, self.executor.law.chain_id)
+        transaction = read(data, self.executor.spec.chain_id)
         if not self.mempool.knows(transaction.sender):
             self.mempool.learn(transaction.sender, *await self.account_of(transaction.sender))
         self.mempool.add(transaction, data)

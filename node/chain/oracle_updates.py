@@ -17,7 +17,7 @@ from consensus.blocks.state import State
 from consensus.ids import Address, Digest
 from consensus.rewards.facts import CREDITS, VOTERS, Facts, facts_proof, list_proofs, voters_entries
 from node.chain.contract_calls import Order, VoterEntry, calldata, commit_credits, enrol_voters
-from node.chain.execution.genesis import PLACES, ChainLaw
+from node.chain.execution.genesis import PLACES, ChainSpec
 from node.chain.execution.worker_protocol import number_of
 
 VOTERS_PER_SLOT_MAX: Final = 64
@@ -30,7 +30,7 @@ class Views(Protocol):
     """The part of the executor that this module uses."""
 
     @property
-    def law(self) -> ChainLaw:
+    def spec(self) -> ChainSpec:
         """The chain's parameters."""
 
     async def calls(self, name: Digest, to: Address, datas: Sequence[bytes]) -> list[bytes | None]:
@@ -42,7 +42,7 @@ async def orders(executor: Views, terms: PayloadAttributes, state: State) -> lis
     `state`, as of the slot's start.
     """
     facts = facts_of(state)
-    time_s = executor.law.time_of(terms.slot)
+    time_s = executor.spec.time_of(terms.slot)
     made = []
     if facts.credits.size:
         (known,) = await _call_each(executor, terms, "WorkCreditsOracle", "creditsRoot", [facts.credits.number])

@@ -63,7 +63,7 @@ class PoolApi:
     def __init__(self, host: Host, participant: ConsensusParticipant) -> None:
         self._host = host
         self._participant = participant
-        self._network = participant.law.network
+        self._network = participant.spec.network
 
     def register(self, control: ControlServer) -> None:
         """Register the handlers."""

@@ -18,7 +18,7 @@ from node.runtime.startup import permanent_imports
 with permanent_imports():
     from node.chain.engine import Engine
     from node.chain.execution.evm import Evm, InvalidPayloadError
-    from node.chain.execution.genesis import ChainLaw, ContractSet
+    from node.chain.execution.genesis import ChainSpec, ContractSet
     from node.chain.pruning import ChainPruner
     from node.runtime.worker_frames import LENGTH_BYTES, READY, VerbFault, frame, length_of, read
     from node.store.chainrows import open_rows
@@ -61,11 +61,11 @@ def _receive_exactly(connection: socket.socket, size: int) -> bytes:
 def main(fd: str, folder: str, chain_id: str, began_s: str, slot_s: str, contracts: str) -> None:
     """Serve requests on the socket with descriptor `fd`."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the daemon handles Ctrl-C
-    law = ChainLaw(int(chain_id), int(began_s), (), int(slot_s), ContractSet(contracts))
+    spec = ChainSpec(int(chain_id), int(began_s), (), int(slot_s), ContractSet(contracts))
     with socket.socket(fileno=int(fd)) as connection, open_rows(Path(folder)) as rows:
-        evm = Evm(rows, law)
+        evm = Evm(rows, spec)
         pruning = ChainPruner(evm, rows)
-        engine = Engine(evm, law)
+        engine = Engine(evm, spec)
         engine.verbs["prune"] = pruning.request
         serve(connection, engine, pruning)
 

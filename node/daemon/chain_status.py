@@ -45,7 +45,7 @@ def chain_status(
         "voters": len(at.voters),
         "finality": finality_status(participant, calendar),
         "next_slot": following,
-        "leader": next(iter(drawn or fallback_proposers(participant.law, at, following)), b"").hex(),
+        "leader": next(iter(drawn or fallback_proposers(participant.spec, at, following)), b"").hex(),
         "why": _explain_leader(participant, calendar, state, drawn),
         "doubled": participant.is_doubled,
         "silent_until_hour": None if silence is None else silence.until,

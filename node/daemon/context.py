@@ -167,9 +167,9 @@ class DaemonContext:
 
     def _consensus(self) -> Callable[[Rows], ConsensusParticipant]:
         """Return the factory that restores this node's consensus participant from its stored rows."""
-        law = law_of(self.terms)
+        spec = law_of(self.terms)
         secrets = self.opened.secrets
-        rules, genesis = rules_of(law)
+        rules, genesis = rules_of(spec)
         home = self.opened.home
         now = wall_ms()
         eras = EraKeyFiles(home.eras, secrets.identity, self.network, self.calendar.era(now))
@@ -220,7 +220,7 @@ class DaemonContext:
             return None
         opened = self.opened
         chain = self.chain
-        chain_id = self.chain.executor.law.chain_id
+        chain_id = self.chain.executor.spec.chain_id
         secrets = (*opened.secrets.former, opened.secrets.account_key)
         outboxes = [Outbox(opened.store, chain, secret, chain_id, self.log) for secret in secrets]
         return SessionAnchorer(

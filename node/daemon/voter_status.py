@@ -25,7 +25,7 @@ def finality_status(participant: ConsensusParticipant, calendar: Timeline) -> Fi
     """Return the voters, their quorum and the missing ones, as of this node's head block."""
     state, _ = participant.next()
     at = state.checkpoint
-    law = participant.law
+    spec = participant.spec
     signatory = participant.signatory
     is_voter = signatory is not None and signatory.own.node in at.key_of
     is_old = at.voters_rules == RULES_1
@@ -35,10 +35,10 @@ def finality_status(participant: ConsensusParticipant, calendar: Timeline) -> Fi
     admitted = [] if at.roster is None else at.roster.admitted
     return {
         "rules": at.voters_rules,
-        "adoption": calendar.starts(law.rules_2_era * calendar.era_hours) if law.rules_2_era else None,
+        "adoption": calendar.starts(spec.rules_2_era * calendar.era_hours) if spec.rules_2_era else None,
         "voters": len(at.voters),
         "quorum": votes_needed(len(at.voters), len(active_voters(at.duties, at.voters)), at.voters_rules),
-        "indispensable": law.server.hex() if is_old and len(at.voters) < SMALL else None,
+        "indispensable": spec.server.hex() if is_old and len(at.voters) < SMALL else None,
         "missing": [node.hex() for node, _ in at.voters if node in silent],
         "joining": sum(role_of(at, node) == "admitted" for node in admitted),
         "is_voter": is_voter,

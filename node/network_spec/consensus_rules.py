@@ -12,7 +12,7 @@ from consensus.blocks.state import State, genesis_state
 from consensus.members.registry import genesis_registry
 from consensus.params import DEVNET, EPOCHS_PER_DAY, MAINNET, RULES_1, Params, validate_params
 from consensus.signing import verify_as_is
-from node.chain.execution.genesis import ChainLaw, ContractSet
+from node.chain.execution.genesis import ChainSpec, ContractSet
 from node.network_spec.network_file import Genesis, Mode, NetworkTerms
 
 
@@ -47,14 +47,14 @@ def law_of(terms: NetworkTerms) -> ConsensusConfig:
     )
 
 
-def chain_law_of(terms: NetworkTerms) -> ChainLaw:
+def chain_law_of(terms: NetworkTerms) -> ChainSpec:
     """Return the execution layer's parameters.
 
     The chain ID is derived from the network ID, and is below 2³¹ so that all clients accept it.
     """
     genesis = terms.genesis
     chain_id = int.from_bytes(terms.network[:4], "big") >> 1 | 1 << 30
-    return ChainLaw(chain_id, genesis.created // 1_000, (), genesis.timing.slot_s, _contracts_of(genesis))
+    return ChainSpec(chain_id, genesis.created // 1_000, (), genesis.timing.slot_s, _contracts_of(genesis))
 
 
 def _contracts_of(genesis: Genesis) -> ContractSet:
@@ -64,9 +64,9 @@ def _contracts_of(genesis: Genesis) -> ContractSet:
     return ContractSet.DEVNET if genesis.mode is Mode.DEVNET else ContractSet.RULES_2
 
 
-def rules_of(law: ConsensusConfig) -> tuple[Rules, State]:
-    """Return the block validation rules and the genesis state for a consensus configuration (`law`).
+def rules_of(spec: ConsensusConfig) -> tuple[Rules, State]:
+    """Return the block validation rules and the genesis state for a consensus configuration (`spec`).
 
     Signatures are verified with libsodium.
     """
-    return Rules(law, verify_as_is), genesis_state(law, genesis_registry(law.founders, {}))
+    return Rules(spec, verify_as_is), genesis_state(spec, genesis_registry(spec.founders, {}))

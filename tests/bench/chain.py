@@ -27,7 +27,7 @@ from consensus.signing import KeyPair
 from node.chain import pruning
 from node.chain.contract_calls import open_session
 from node.chain.execution.evm import Evm, Grant
-from node.chain.execution.genesis import ChainLaw
+from node.chain.execution.genesis import ChainSpec
 from node.chain.execution.transactions import sign
 from node.chain.executor import Executor
 from node.control.client import NoDaemonError, ask
@@ -48,7 +48,7 @@ from tests.system.homes import connected
 ANCHORS: Final = 100
 BLOCKS_A_YEAR: Final = 262_800
 YEAR_BLOCKS: Final = 150
-LAW: Final = ChainLaw(1_280, 1_800_000_000, (), 120)
+SPEC: Final = ChainSpec(1_280, 1_800_000_000, (), 120)
 SECRETS: Final = [bytes([number]) * 32 for number in range(1, 9)]
 
 
@@ -142,14 +142,14 @@ def _openings(first: int, count: int, nonces: dict[bytes, int]) -> list[bytes]:
     for number in range(first, first + count):
         secret = SECRETS[number % len(SECRETS)]
         call = open_session(number.to_bytes(16, "big"), bytes(32), bytes(32))
-        made.append(sign(secret, LAW.chain_id, nonces.setdefault(secret, 0), call.to, call.data, call.gas))
+        made.append(sign(secret, SPEC.chain_id, nonces.setdefault(secret, 0), call.to, call.data, call.gas))
         nonces[secret] += 1
     return made
 
 
 async def _lateness(folder: Path) -> list[float]:
     late: list[float] = []
-    executor, builder = Executor(folder / "one", LAW), Executor(folder / "two", LAW)
+    executor, builder = Executor(folder / "one", SPEC), Executor(folder / "two", SPEC)
 
     async def watch() -> None:
         while True:
@@ -194,7 +194,7 @@ def _year(folder: Path, count: int) -> tuple[float, float, float, float]:
     Return the CPU hours, and the GB of rows before pruning, of rows after pruning, and of payloads.
     """
     with open_rows(folder) as rows:
-        evm, nonces = Evm(rows, LAW), dict[bytes, int]()
+        evm, nonces = Evm(rows, SPEC), dict[bytes, int]()
         first = attributes(1, *(Grant(address_of(secret), 10**9) for secret in SECRETS))
         parent, payload = evm.build(evm.genesis, first, [])
         evm.execute(evm.genesis, first, payload)

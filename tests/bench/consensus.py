@@ -72,14 +72,14 @@ def main(_folder: Path, rounds: int) -> dict[str, object]:
         "VRF verify": (5, _times(max(rounds, 50), lambda: vrf.verify(public, b"alpha", proof))),
         "VRF prove": (None, _times(max(rounds, 50), lambda: vrf.prove(secret, b"alpha"))),
     }
-    law, state = _settled_state(hours)
+    spec, state = _settled_state(hours)
     snapshot = rows_of(state)
     rows_kept = {name: credits_row(hour) for name, hour in snapshot.hours.items()}
     measured["usual work of 10,000 nodes"] = None, _times(rounds, lambda: usual_work(whole, USUAL_HOURS))
     measured["a snapshot of 10,000 nodes"] = None, _times(rounds, lambda: rows_of(state))
     measured["loading that snapshot"] = (
         None,
-        _times(min(rounds, 3), lambda: read(law, snapshot.snapshot, rows_kept.get)),
+        _times(min(rounds, 3), lambda: read(spec, snapshot.snapshot, rows_kept.get)),
     )
     rows: list[tuple[str, ...]] = [("", "ms", "limit")]
     rows += [(name, spread(spent), "" if most is None else f"{most:,}") for name, (most, spent) in measured.items()]
@@ -103,11 +103,11 @@ def _times(rounds: int, what: Callable[[], object]) -> list[float]:
 def _full_block() -> tuple[Rules, State, bytes]:
     """Build a block in epoch 1 with the maximum number of votes and reports."""
     society = SharedConsensusSetup(1, 400, 400, replace(MAINNET, voter_hours=0))
-    law, network = society.law, society.law.network
-    rules = Rules(law, verify_as_is)
-    slot = law.params.hour_slots + 5
-    parent = at_slot(law, society.genesis, slot - 1)
-    state = at_slot(law, parent, slot)
+    spec, network = society.spec, society.spec.network
+    rules = Rules(spec, verify_as_is)
+    slot = spec.params.hour_slots + 5
+    parent = at_slot(spec, society.genesis, slot - 1)
+    state = at_slot(spec, parent, slot)
     at = state.checkpoint
     votes = []
     for node, key in at.voters[:VOTES_MAX]:
@@ -119,7 +119,7 @@ def _full_block() -> tuple[Rules, State, bytes]:
         if (made := society.report(state, 0, node, Work(1_000, 10, 1_000))) is not None
     ]
     body = BlockBody(votes=tuple(votes), reports=tuple(reports))
-    leader = leaders(law, state, slot)[0]
+    leader = leaders(spec, state, slot)[0]
     keys = society.keys[leader]
     proof = vrf.prove(keys.vrf_secret, vrf_input(network, state.seed, slot))
     header = BlockHeader(slot, 0, state.id, leader, proof, body_digest(body), Digest(bytes(32)), state.state)
@@ -138,10 +138,10 @@ def _settled_state(hours: list[EpochCredits]) -> tuple[ConsensusConfig, State]:
         latest = replace(hours[at], hour=HOURS + at)
         whole = advance(whole, latest, HOURS)
         names = (*names[1:], Digest(latest.hour.to_bytes(32, "big")))
-    digests = tuple(checkpoint_digest(society.law, one) for one in checkpoints)
+    digests = tuple(checkpoint_digest(society.spec, one) for one in checkpoints)
     state = replace(society.genesis, recent=tuple(checkpoints), at_final=checkpoints[-2], names=digests)
     state = replace(state, slot=checkpoints[-1].hour * MAINNET.hour_slots - 1)
-    return society.law, replace(state, state=state_digest(society.law, state))
+    return society.spec, replace(state, state=state_digest(society.spec, state))
 
 
 def _validate(rules: Rules, parent: State, data: bytes) -> None:

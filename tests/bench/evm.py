@@ -12,7 +12,7 @@ from node.chain.execution.evm import Evm
 from node.chain.execution.genesis import PLACES
 from node.chain.execution.rows import MemoryRows
 from tests.bench.measure import spread, table
-from tests.contracts.world import ACCOUNTS, LAW, encoded
+from tests.contracts.world import ACCOUNTS, SPEC, encoded
 from tests.node.chain.test_evm import attributes, signed
 
 COUNT: Final = 300
@@ -27,7 +27,7 @@ def main(_folder: Path, rounds: int) -> dict[str, object]:
     measured: dict[str, list[float]] = {"open, built": [], "open": [], "head": [], "empty block, ms": []}
     gas = {}
     for _ in range(rounds):
-        builder, node = Evm(MemoryRows(), LAW), Evm(MemoryRows(), LAW)
+        builder, node = Evm(MemoryRows(), SPEC), Evm(MemoryRows(), SPEC)
         parent = builder.genesis
         for slot, (name, transactions) in enumerate((("open", openings), ("head", heads), ("", [])), start=1):
             began = time.process_time()

@@ -25,7 +25,7 @@ from node.payouts.payrolls.payroll import read_payroll
 from node.payouts.payrolls.period_close import PayrollCalculator
 from tests.bench.measure import spread, table
 from tests.node.chain.test_governance_api import Hall
-from tests.node.chain.test_outbox import LAW, ME
+from tests.node.chain.test_outbox import ME, SPEC
 from tests.node.payouts.test_month_close import CALENDAR, GENESIS, TERMS, Paid
 
 HOLDERS: Final = 10_000
@@ -55,10 +55,10 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
 
 
 def _node(hall: Any, folder: Path) -> PayrollCalculator:
-    genesis = replace(GENESIS, timing=Timing(LAW.slot_s, 30, 168, 720, 300, 3_000, 30))
+    genesis = replace(GENESIS, timing=Timing(SPEC.slot_s, 30, 168, 720, 300, 3_000, 30))
     terms = replace(TERMS, genesis=genesis, payouts=replace(TERMS.payouts, first_month=0))
     hall.participant = SimpleNamespace(final=SimpleNamespace(hour=720), head=lambda: SimpleNamespace(payload=hall.head))
-    paid = Paid((GENESIS.created, b"\x55" * 20, 10**12), now=GENESIS.created + 720 * 30 * LAW.slot_s * 1_000)
+    paid = Paid((GENESIS.created, b"\x55" * 20, 10**12), now=GENESIS.created + 720 * 30 * SPEC.slot_s * 1_000)
     return PayrollCalculator(hall, terms, replace(CALENDAR, hour_slots=30), folder, paid)
 
 
@@ -71,7 +71,7 @@ def _month() -> Hall:
     usual = hall.head
     layer = UncommittedRows(hall.evm._rows)
     vm: Any = hall.evm._child_vm(
-        layer, usual, timestamp=LAW.began_s + LAW.slot_s * (SLOTS - 1), parent_beacon_block_root=bytes(32)
+        layer, usual, timestamp=SPEC.began_s + SPEC.slot_s * (SLOTS - 1), parent_beacon_block_root=bytes(32)
     )
     holders = [Address(keccak256(b"holder %d" % number)[:20]) for number in range(HOLDERS)]
     for number, holder in enumerate(holders):

@@ -112,9 +112,9 @@ class Cluster:
         guests: int = 0,
     ) -> None:
         self.builder = ChainBuilder(founders, params, difficulty, rules_2_era, guests)
-        self.law, self.params, self.work = self.builder.law, params, work
+        self.spec, self.params, self.work = self.builder.spec, params, work
         self.keys = {one: EraKeys(pair, pair.secret[:32]) for one, pair in self.builder.keys.items()}
-        self.rules = Rules(self.law, verify, verify_proof, {})
+        self.rules = Rules(self.spec, verify, verify_proof, {})
         self.now = BEGAN
         self.sides = dict.fromkeys(range(founders + guests), 0)
         self.up: dict[int, ClusterNode] = {}

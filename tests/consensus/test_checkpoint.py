@@ -48,13 +48,13 @@ def epoch_changes(before: Checkpoint, **what: Any) -> EpochChanges:
 
 
 def advance_epoch(
-    law: ConsensusConfig, recent: Sequence[Checkpoint], at_final: Checkpoint | None = None, **what: Any
+    spec: ConsensusConfig, recent: Sequence[Checkpoint], at_final: Checkpoint | None = None, **what: Any
 ) -> Checkpoint:
     """Return the checkpoint after an epoch with the given changes."""
     before = recent[-1]
     block, seed = named(1_000 + before.hour), named(2_000 + before.hour)
     return next_checkpoint(
-        law, recent, GENESIS if at_final is None else at_final, epoch_changes(before, **what), block, seed
+        spec, recent, GENESIS if at_final is None else at_final, epoch_changes(before, **what), block, seed
     )
 
 
@@ -75,12 +75,12 @@ def genesis_with_baseline(*nodes: NodeId, hours: int = 24) -> Checkpoint:
 
 
 def checkpoints_until(
-    law: ConsensusConfig, hours: Mapping[int, dict[str, Any]], until: int, first: Checkpoint = GENESIS
+    spec: ConsensusConfig, hours: Mapping[int, dict[str, Any]], until: int, first: Checkpoint = GENESIS
 ) -> list[Checkpoint]:
     """Return the checkpoints up to epoch `until`; `hours` maps each epoch to its changes."""
     made = [first]
     while made[-1].hour < until:
-        made.append(advance_epoch(law, made, **hours.get(made[-1].hour, {})))
+        made.append(advance_epoch(spec, made, **hours.get(made[-1].hour, {})))
     return made
 
 
@@ -241,8 +241,8 @@ def test_credit_is_scaled_by_vote_participation() -> None:
 
 
 def test_work_expires_after_the_window() -> None:
-    law = replace(LONG_ERA_CONFIG, params=replace(LONG_ERA_CONFIG.params, window_hours=24))
-    made = checkpoints_until(law, {2: {"reports": {(1, B): WORKED}}}, 1 + SETTLED + 24, genesis_with_baseline(B))
+    spec = replace(LONG_ERA_CONFIG, params=replace(LONG_ERA_CONFIG.params, window_hours=24))
+    made = checkpoints_until(spec, {2: {"reports": {(1, B): WORKED}}}, 1 + SETTLED + 24, genesis_with_baseline(B))
     assert B in made[-2].tally.sums
     assert made[-1].tally.sums == {}
     assert len(made[-1].credit_digests) == len(made[-1].tally.hours) == 24
@@ -362,14 +362,14 @@ def test_duties_of_former_voters_are_dropped() -> None:
 
 
 def test_difficulty_is_retargeted_by_new_registrations_in_era() -> None:
-    law = replace(CONFIG, difficulty=8, newcomers_wanted=2)
-    first = genesis_checkpoint(law, genesis_registry(law.founders, {}))
+    spec = replace(CONFIG, difficulty=8, newcomers_wanted=2)
+    first = genesis_checkpoint(spec, genesis_registry(spec.founders, {}))
     assert first.difficulty == 8
     came = {node: registration_of(node) for node in (A, B, D, E, NodeId(named(6)), NodeId(named(7)))}
-    made = [first, advance_epoch(law, [first], registrations=came)]
-    made.append(advance_epoch(law, made))
+    made = [first, advance_epoch(spec, [first], registrations=came)]
+    made.append(advance_epoch(spec, made))
     assert made[-1].newcomers == 4
-    assert advance_epoch(law, made).difficulty == 16
+    assert advance_epoch(spec, made).difficulty == 16
 
 
 def test_candidate_is_rated_on_settled_epochs_since_registration() -> None:

@@ -68,8 +68,8 @@ class SyncSource:
         return self.cluster.up[0]
 
     @property
-    def law(self) -> ConsensusConfig:
-        return self.cluster.law
+    def spec(self) -> ConsensusConfig:
+        return self.cluster.spec
 
 
 @pytest.fixture(scope="module")
@@ -99,7 +99,7 @@ def caught_up(source: SyncSource, rows: dict[Any, bytes]) -> ConsensusParticipan
 
 
 def test_node_started_from_checkpoint_reaches_canonical_chain(source: SyncSource) -> None:
-    offered = accept(source.law, source.last, verify)
+    offered = accept(source.spec, source.last, verify)
     assert offered.verdict.trust == "genesis"
     assert offered.point.hour > 2 * ERAS.era_hours
     begun = restart_from(source.cluster, rows_of(offered))
@@ -120,7 +120,7 @@ def test_node_started_from_checkpoint_votes_and_offers_checkpoints() -> None:
     cluster.run(10 * ERAS.hour_slots + 2)
     found = sections(cluster.up[1].stored)
     assert found is not None
-    rows = rows_of(accept(cluster.law, found, verify))
+    rows = rows_of(accept(cluster.spec, found, verify))
     cluster.stop(0)
     journal = {key: row for key, row in cluster.down.pop(0).items() if key[0] == "journal"}
     cluster.start(0, rows | journal)
@@ -129,14 +129,14 @@ def test_node_started_from_checkpoint_votes_and_offers_checkpoints() -> None:
     assert min(cluster.finals()) >= 16
     offers = [sections(cluster.up[number].stored) for number in (0, 1)]
     assert [None if one is None else [*one] for one in offers] == [[*(sections(cluster.up[0].stored) or ())]] * 2
-    assert accept(cluster.law, sections(cluster.up[0].stored) or (), verify).point.hour >= 12
+    assert accept(cluster.spec, sections(cluster.up[0].stored) or (), verify).point.hour >= 12
 
 
 def test_recent_checkpoint_is_available_in_most_epochs(source: SyncSource) -> None:
     late = range(3 + SNAPSHOT_HOURS, HOURS)
     assert sum(hour in source.offers for hour in late) >= len(late) * 4 // 6
     for hour, parts in source.offers.items():
-        assert hour - accept(source.law, parts, verify).point.hour <= SNAPSHOT_HOURS + 3
+        assert hour - accept(source.spec, parts, verify).point.hour <= SNAPSHOT_HOURS + 3
 
 
 def test_each_era_has_one_handover_across_restarts(source: SyncSource) -> None:
@@ -184,7 +184,7 @@ def test_node_without_handovers_follows_chain_but_offers_no_checkpoint() -> None
 @pytest.mark.parametrize("table", ["snapshot", "credits", "handovers", "proof"])
 def test_corrupt_rows_yield_no_valid_checkpoint(source: SyncSource, table: str) -> None:
     names = [name for name in source.me.rows if name[0] == table]
-    state = accept(source.law, source.last, verify).state
+    state = accept(source.spec, source.last, verify).state
     for name in names[-1:]:
         for damaged in (None, b"\0" + source.me.rows[name][1:]):
             rows = dict(source.me.rows)
@@ -197,17 +197,17 @@ def test_corrupt_rows_yield_no_valid_checkpoint(source: SyncSource, table: str) 
             if table == "handovers":
                 path = [*source.me.participant.tree.ancestors(source.me.participant.head().id)][::-1]
                 assert [
-                    *Succession(source.law, state, stored).follow(
+                    *Succession(source.spec, state, stored).follow(
                         path, state.checkpoint.point, source.me.participant.tree.block
                     )
                 ] == []
             elif (found := sections(stored)) is not None:
                 with pytest.raises((MalformedError, InvalidProofError)):
-                    accept(source.law, found, verify)
+                    accept(source.spec, found, verify)
 
 
 def test_startup_reads_few_of_many_handovers(source: SyncSource) -> None:
-    state = accept(source.law, source.last, verify).state
+    state = accept(source.spec, source.last, verify).state
     row = pack(read_proof(source.last[0]).hand_overs[-1])
     asked = list[bytes]()
 
@@ -216,7 +216,7 @@ def test_startup_reads_few_of_many_handovers(source: SyncSource) -> None:
         return row if key < key_of(1_000) else None
 
     late = replace(state, recent=(replace(state.checkpoint, hour=100_000),))
-    assert Succession(source.law, late, stored)._count == 1_000
+    assert Succession(source.spec, late, stored)._count == 1_000
     assert len(asked) < 25
 
 
@@ -226,7 +226,7 @@ def test_snapshot_of_empty_epoch_gets_no_proof_of_another_epoch(source: SyncSour
     root = path[0]
     first = path[1].checkpoint.point
     assert first.block == root.id
-    made = Succession(source.law, path[-1], source.me.stored)
+    made = Succession(source.spec, path[-1], source.me.stored)
     [*_] = made.follow(path, first, source.me.participant.tree.block)
     made._wanted = path[1].id
     empty = first._replace(hour=first.hour - 1)
@@ -259,23 +259,23 @@ def test_snapshot_of_other_epoch_or_network_is_rejected(source: SyncSource) -> N
     hours = sorted(source.offers)
     early, late = source.offers[hours[0]], source.last
     with pytest.raises(InvalidProofError, match="does not match the state digest in the header"):
-        accept(source.law, [late[0], *early[1:]], verify)
+        accept(source.spec, [late[0], *early[1:]], verify)
     with pytest.raises(InvalidProofError, match="does not match the state digest in the header"):
-        accept(source.law, [early[0], *late[1:]], verify)
+        accept(source.spec, [early[0], *late[1:]], verify)
     with pytest.raises(InvalidProofError, match="does not start at the trust point"):
-        accept(replace(source.law, network=Network(bytes(32))), late, verify)
+        accept(replace(source.spec, network=Network(bytes(32))), late, verify)
     with pytest.raises(MalformedError, match=r"credits .* are missing"):
-        accept(source.law, late[:-1], verify)
+        accept(source.spec, late[:-1], verify)
     with pytest.raises(MalformedError, match=r"credits .* are missing"):
-        accept(source.law, [*late[:-1], credits_row(EpochCredits(9_999))], verify)
+        accept(source.spec, [*late[:-1], credits_row(EpochCredits(9_999))], verify)
     body: Any = decode(late[1][33:])
     wordy = rehashed(encode([body[0], [*body[1], body[1][0]], *body[2:]]))  # the same state with a redundant registry
     with pytest.raises(MalformedError, match="not canonically encoded"):
-        accept(source.law, [late[0], wordy, *late[2:]], verify)
-    assert accept(source.law, [*late, b"the execution layer's"], verify).rest == (b"the execution layer's",)
+        accept(source.spec, [late[0], wordy, *late[2:]], verify)
+    assert accept(source.spec, [*late, b"the execution layer's"], verify).rest == (b"the execution layer's",)
     proof = read_proof(late[0])
     with pytest.raises(InvalidProofError):
-        accept(source.law, [pack(replace(proof, headers=proof.headers[1:])), *late[1:]], verify)
+        accept(source.spec, [pack(replace(proof, headers=proof.headers[1:])), *late[1:]], verify)
 
 
 def rehashed(data: bytes) -> bytes:
@@ -295,7 +295,7 @@ def test_mutated_file_is_rejected(source: SyncSource, data: st.DataObject) -> No
     if parts == source.last:
         return
     with pytest.raises((MalformedError, InvalidProofError)):
-        accept(source.law, parts, verify)
+        accept(source.spec, parts, verify)
 
 
 @given(st.data())
@@ -313,18 +313,18 @@ def test_snapshot_with_substituted_value_is_rejected(source: SyncSource, data: s
     if encode(body) == before:
         return
     with pytest.raises((MalformedError, InvalidProofError)):
-        accept(source.law, [source.last[0], rehashed(encode(body)), *source.last[2:]], verify)
+        accept(source.spec, [source.last[0], rehashed(encode(body)), *source.last[2:]], verify)
 
 
 def test_snapshot_too_far_behind_header_is_rejected(source: SyncSource) -> None:
     body: Any = decode(source.last[1][33:])
     body[3][1] = 0  # claim that the oldest checkpoint is the final one
     with pytest.raises(InvalidProofError, match="older than the header's state covers"):
-        accept(source.law, [source.last[0], rehashed(encode(body)), *source.last[2:]], verify)
+        accept(source.spec, [source.last[0], rehashed(encode(body)), *source.last[2:]], verify)
 
 
 def test_first_header_belongs_to_child_of_checkpoint_block(source: SyncSource) -> None:
-    offered = accept(source.law, source.last, verify)
+    offered = accept(source.spec, source.last, verify)
     header = read_proof(source.last[0]).headers[0]
     block = source.me.rows["blocks", (offered.verdict.block,)]
     assert read_block(block).header == header
@@ -355,8 +355,8 @@ def test_proof_is_stored_without_handovers_and_served_complete(source: SyncSourc
     newest = read_proof(source.me.stored("proof", NEWEST) or b"")
     assert newest.hand_overs == ()
     whole = with_hand_overs(newest, HandOverLog(source.me.stored))
-    assert check(whole, genesis_trust(source.law), verify).final == source.me.participant.final
+    assert check(whole, genesis_trust(source.spec), verify).final == source.me.participant.final
     assert with_hand_overs(whole, HandOverLog(lambda _table, _key: None)) == whole  # as earlier releases stored it
-    rows = rows_of(accept(source.law, source.last, verify))
+    rows = rows_of(accept(source.spec, source.last, verify))
     assert read_proof(rows["proof", (b"last",)]).hand_overs == ()
     assert sections(lambda table, key: rows.get((table, (key,)))) == source.last

@@ -68,7 +68,7 @@ def test_founder_admits_two_friends_who_outlast_it_and_admit_a_fourth(params):
     club.epochs(12)
     assert club.voters() >= {1, 2, 3}
     assert club.is_finalising(1, 2, 3)
-    assert check(club.proof(3), genesis_trust(club.law), verify).trust == "genesis"
+    assert check(club.proof(3), genesis_trust(club.spec), verify).trust == "genesis"
 
 
 @pytest.mark.parametrize("voters", [3, 4, 5, 6])
@@ -191,7 +191,7 @@ def test_network_adopts_rules_2_with_a_handover_that_proofs_show():
     assert club.checkpoint().voters_rules == RULES_2
     club.stop(0)
     assert club.is_finalising(1, 2)
-    trust, new = genesis_trust(club.law), club.proof(1)
+    trust, new = genesis_trust(club.spec), club.proof(1)
     assert [one.rules for one in new.hand_overs[:3]] == [RULES_1, RULES_2, RULES_2]
     assert check(old, trust, verify).final.hour < 6 < check(new, trust, verify).final.hour
     early = (replace(new.hand_overs[0], rules=RULES_2), *new.hand_overs[1:])

@@ -11,7 +11,7 @@ def test_slot_seed_matches_branch_within_retention_and_is_none_before() -> None:
     cluster.run(6)
     participant = cluster.up[0].participant
     tree, head = participant.tree, participant.head()
-    known = {0: participant.law.network} | {one.slot: one.seed for one in tree.ancestors(head.id)}
+    known = {0: participant.spec.network} | {one.slot: one.seed for one in tree.ancestors(head.id)}
     finalised = participant.finalised
     assert {slot: finalised.seed_of(tree, head, slot) for slot in known} == known
     later = skipped_seed(NETWORK, skipped_seed(NETWORK, head.seed, head.slot + 1), head.slot + 2)

@@ -116,11 +116,11 @@ def test_longer_cooldown_keeps_a_proposer_out_of_the_election() -> None:
     builder = ChainBuilder(200, rules_2_era=0)  # with equal weights, up to 25 slots of cooldown apply
     slot = 21
     state = replace(builder.genesis, slot=slot - 1)
-    (first, *_) = leaders(builder.law, state, slot)
+    (first, *_) = leaders(builder.spec, state, slot)
     state = replace(state, publishers=((1, first),))
-    assert leaders(builder.law, state, slot)[0] == first
+    assert leaders(builder.spec, state, slot)[0] == first
     longer = replace(state, recent=(replace(state.checkpoint, governed=GovernedValues({COOLDOWN: 24})),))
-    assert first not in leaders(builder.law, longer, slot)
+    assert first not in leaders(builder.spec, longer, slot)
 
 
 def test_slot_timeout_moves_the_turns_of_the_proposers() -> None:
@@ -141,7 +141,7 @@ def test_snapshots_restore_every_epoch_while_the_window_shrinks_and_grows() -> N
         state = builder.at(state, hour * EPOCH)
         rows = rows_of(state)
         stored = {name: credits_row(credit) for name, credit in rows.hours.items()}
-        restored, _ = read(builder.law, rows.snapshot, stored.get)
+        restored, _ = read(builder.spec, rows.snapshot, stored.get)
         assert restored.recent == state.recent
         lengths.append(len(state.checkpoint.tally.hours))
         if hour == 105:

@@ -48,13 +48,13 @@ def test_only_a_node_that_did_not_vote_is_left_the_first_slot_of_an_epoch():
     state = three.at(three.genesis, SIZE + 1)
     voted = three.after(three.genesis, SIZE + 1, BlockBody(votes=three.votes(state)[:2]))
     state = three.at(voted, 2 * SIZE)
-    first_slots = {fallback_proposers(three.law, state.checkpoint, slot)[0]: slot for slot in range(0, 3 * SIZE, SIZE)}
-    assert [must_publish(three.law, state, first_slots[node]) for node in three.nodes] == [True, True, False]
+    first_slots = {fallback_proposers(three.spec, state.checkpoint, slot)[0]: slot for slot in range(0, 3 * SIZE, SIZE)}
+    assert [must_publish(three.spec, state, first_slots[node]) for node in three.nodes] == [True, True, False]
 
 
 def test_leader_that_skips_an_idle_slot_is_charged_only_under_rules_2():
     for era in (None, 0):
         three = ChainBuilder(3, LASTING, rules_2_era=era)
-        skipped = leaders(three.law, three.genesis, 1)[0]
+        skipped = leaders(three.spec, three.genesis, 1)[0]
         state = three.after(three.after(three.genesis, 1, rank=1), 2 + UNCLE_SLOTS)
         assert state.happened.misses == ({} if era is None else {skipped: 1})

@@ -28,7 +28,7 @@ from tests.consensus.worlds import FULL, NETWORK, ChainBuilder, key, named, sign
 
 def builder(founders: int = 7) -> ChainBuilder:
     made = ChainBuilder(founders, LASTING)
-    made.rules = Rules(made.law, verify, verify_proof)
+    made.rules = Rules(made.spec, verify, verify_proof)
     return made
 
 
@@ -97,14 +97,14 @@ def test_era_keys_cover_all_retained_epochs() -> None:
 
 def test_header_check_verifies_vrf_proof_last() -> None:
     signed = V.block(FIRST, 5).signed
-    drawn = leaders(V.law, NOW, 5)
+    drawn = leaders(V.spec, NOW, 5)
     asked: list[bytes] = []
 
     def proven(public: bytes, alpha: bytes, proof: bytes) -> bytes | None:
         asked.append(proof)
         return verify_proof(public, alpha, proof)
 
-    rules = Rules(V.law, verify, proven)
+    rules = Rules(V.spec, verify, proven)
     assert check_header(rules, NOW, signed, drawn, NOW.seed) is not None
     with pytest.raises(InvalidBlockError, match="invalid proposer signature"):
         check_header(rules, NOW, replace(signed, signatures=V.block(FIRST, 6).signed.signatures), drawn, NOW.seed)

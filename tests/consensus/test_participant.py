@@ -354,7 +354,7 @@ def test_one_block_per_slot_and_only_fallback_proposes_when_idle() -> None:
     assert len({fact.slot for fact in blocks}) == len(blocks) == 40  # exactly one per slot
     idle = [fact for fact in blocks if fact.rank == SERVER_RANK]
     busy = [fact for fact in blocks if fact.rank < SERVER_RANK]
-    assert {fact.entity for fact in idle} == {cluster.law.server}
+    assert {fact.entity for fact in idle} == {cluster.spec.server}
     assert busy
     assert {fact.rank for fact in busy} == {0}  # all nodes are up and delivery is instant
 
@@ -491,9 +491,9 @@ def test_duties_missed_during_suspend_are_skipped() -> None:
 def test_long_halt_is_processed_in_steps_and_chain_resumes(monkeypatch: pytest.MonkeyPatch) -> None:
     rolled: list[int] = []
 
-    def counted(law: ConsensusConfig, recent: Sequence[Checkpoint], *rest: Any) -> Checkpoint:
+    def counted(spec: ConsensusConfig, recent: Sequence[Checkpoint], *rest: Any) -> Checkpoint:
         rolled.append(recent[-1].hour)
-        return next_checkpoint(law, recent, *rest)
+        return next_checkpoint(spec, recent, *rest)
 
     monkeypatch.setattr("consensus.blocks.state.next_checkpoint", counted)
     cluster = Cluster(3)
@@ -777,7 +777,7 @@ def records(cluster: Cluster) -> list[tuple[Topic, bytes]]:
 
 @pytest.fixture(scope="module")
 def watched(seven: Cluster) -> tuple[Cluster, ConsensusParticipant, list[tuple[Topic, bytes]]]:
-    return seven, observer(seven, Rules(seven.law, verify, verify_proof)), records(seven)
+    return seven, observer(seven, Rules(seven.spec, verify, verify_proof)), records(seven)
 
 
 @settings(max_examples=examples(400))
@@ -889,7 +889,7 @@ def test_blocks_excluded_by_finality_are_neither_stored_nor_fetched(seven: Clust
 def test_invalid_block_flood_uses_bounded_memory() -> None:
     cluster = Cluster(3)
     cluster.run(5, into=100)
-    me = observer(cluster, Rules(cluster.law, verify, verify_proof))
+    me = observer(cluster, Rules(cluster.spec, verify, verify_proof))
     block = make_block(cluster, me, 5)
     before = state_snapshot(me)
     for number in range(2 * REMEMBERED_MAX):
@@ -1185,8 +1185,8 @@ def test_chain_continues_after_fallback_proposer_is_expelled() -> None:
     cluster.run(33)
     after = [fact for fact in cluster.up[1].told(NewBlock) if fact.slot >= 12]
     assert after
-    assert all(fact.entity != cluster.law.server for fact in after)
-    assert cluster.law.server in cluster.up[1].participant.head().checkpoint.expelled
+    assert all(fact.entity != cluster.spec.server for fact in after)
+    assert cluster.spec.server in cluster.up[1].participant.head().checkpoint.expelled
     assert cluster.finals() == {6} or cluster.finals() == {7}
     assert len(cluster.heads()) == 1
 
@@ -1269,7 +1269,7 @@ def test_state_cache_is_shared_in_simulation_and_pruned_otherwise() -> None:
     cluster.run(6)
     shared = cluster.rules.shared
     assert shared
-    alone = observer(cluster, Rules(cluster.law, verify, verify_proof))
+    alone = observer(cluster, Rules(cluster.spec, verify, verify_proof))
     cluster.now = Millis(BEGAN + 6 * SLOT)
     alone.wake(cluster.now, ("slot", 6))
     assert len(alone._known) <= 3

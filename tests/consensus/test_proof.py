@@ -81,8 +81,8 @@ class SyntheticChain:
     ) -> None:
         self.size, self.network = size, network
         founders = tuple(NodeId(key(number).public) for number in range(size))
-        self.law = ConsensusConfig(network, DEVNET, founders)
-        self.genesis = genesis_state(self.law, genesis_registry(founders, {}))
+        self.spec = ConsensusConfig(network, DEVNET, founders)
+        self.genesis = genesis_state(self.spec, genesis_registry(founders, {}))
         self.points = [self.genesis.checkpoint.point]
         self.chain: Chain = []
         self.checkpoints: list[Checkpoint] = []
@@ -147,7 +147,7 @@ class SyntheticChain:
     def _add(self, at: Checkpoint, place: int, votes: tuple[SignedVote, ...]) -> None:
         parent = self.chain[-1][1].id if self.chain else self.genesis.id
         nothing = Digest(bytes(32))
-        header = BlockHeader(4 * at.hour + place, 0, parent, self.law.server, bytes(80), nothing, nothing, nothing)
+        header = BlockHeader(4 * at.hour + place, 0, parent, self.spec.server, bytes(80), nothing, nothing, nothing)
         block = Block(SignedHeader(header, SignatureList(1, (bytes(64),))), BlockBody(votes))
         self.chain.append(
             (
@@ -165,7 +165,7 @@ class SyntheticChain:
     @property
     def trust(self) -> TrustPoint:
         """The trust point at the chain's genesis."""
-        return genesis_trust(self.law)
+        return genesis_trust(self.spec)
 
     def proof(self, place: int, trust: TrustPoint | None = None) -> ChainProof:
         """Return the proof of the block at index `place`."""
@@ -204,10 +204,10 @@ def simulated_chain() -> tuple[SharedConsensusSetup, Chain]:
 
 def parts_at(society: SharedConsensusSetup, chain: Chain, block: Block) -> tuple[Digest, ...]:
     """Return the state's part digests at the start of the block's epoch."""
-    first = block.header.slot - block.header.slot % society.law.params.hour_slots
+    first = block.header.slot - block.header.slot % society.spec.params.hour_slots
     before = [state for one, state in chain if one.header.slot < first]
-    state = at_slot(society.law, before[-1], first)
-    return state_parts(society.law, state, part_digests(society.law, state.checkpoint))
+    state = at_slot(society.spec, before[-1], first)
+    return state_parts(society.spec, state, part_digests(society.spec, state.checkpoint))
 
 
 def rejection_message(proof: ChainProof, trust: TrustPoint) -> str:
@@ -222,7 +222,7 @@ def rejection_message(proof: ChainProof, trust: TrustPoint) -> str:
 
 def test_block_of_each_simulated_era_is_proved_from_genesis() -> None:
     society, chain = simulated_chain()
-    trust = genesis_trust(society.law)
+    trust = genesis_trust(society.spec)
     keys = set()
     for era in range(3):
         block, state = next(one for one in chain if one[1].checkpoint.registry.era == era)
@@ -249,9 +249,9 @@ def test_trusted_checkpoint_skips_earlier_handovers() -> None:
     at = next(
         state.at_final
         for _, state in chain
-        if state.at_final.hour > 3 and checkpoint_trust(society.law, state.at_final)
+        if state.at_final.hour > 3 and checkpoint_trust(society.spec, state.at_final)
     )
-    trust = checkpoint_trust(society.law, at)
+    trust = checkpoint_trust(society.spec, at)
     assert trust is not None
     assert unpack(TrustPoint, pack(trust)) == trust
     wanted = next(state for _, state in chain if state.checkpoint.hour == 7)
@@ -264,19 +264,19 @@ def test_trusted_checkpoint_skips_earlier_handovers() -> None:
         f"a history in which the voters of the checkpoint of HOUR {at.hour} and their successors were honest"
         " contains this anchor"
     )
-    assert rejection_message(proof, genesis_trust(society.law)) == "the proof does not start at the trust point"
+    assert rejection_message(proof, genesis_trust(society.spec)) == "the proof does not start at the trust point"
 
 
 def test_checkpoint_during_handover_is_not_a_trust_point() -> None:
     synthetic = synthetic_chain()
-    trusted = [checkpoint_trust(synthetic.law, at) is not None for at in synthetic.checkpoints]
+    trusted = [checkpoint_trust(synthetic.spec, at) is not None for at in synthetic.checkpoints]
     assert trusted == [True, True, True, False, False, True, False, False, True, False]
-    assert checkpoint_trust(synthetic.law, synthetic.checkpoints[0]) == synthetic.trust
+    assert checkpoint_trust(synthetic.spec, synthetic.checkpoints[0]) == synthetic.trust
 
 
 def test_block_before_trust_point_is_proved_by_headers_only() -> None:
     synthetic = synthetic_chain()
-    trust = checkpoint_trust(synthetic.law, synthetic.checkpoints[5])
+    trust = checkpoint_trust(synthetic.spec, synthetic.checkpoints[5])
     assert trust is not None
     proof = synthetic.proof(4, trust)
     assert (proof.finality, proof.hand_overs, len(proof.headers)) == (None, (), 6)
@@ -390,7 +390,7 @@ def test_known_handovers_replace_the_blocks_that_proved_them() -> None:
 @pytest.mark.parametrize("quiet", [(), (4, 5)])
 def test_old_blocks_are_proved_without_their_states(quiet: tuple[int, ...]) -> None:
     synthetic = SyntheticChain(7, quiet=quiet)
-    trust, names = genesis_trust(synthetic.law), [state.id for _, state in synthetic.chain]
+    trust, names = genesis_trust(synthetic.spec), [state.id for _, state in synthetic.chain]
     blocks = [block for block, _ in synthetic.chain]
     shown = [prove(trust, synthetic.chain, name) for name in names]
     known = next(one.hand_overs for one in reversed(shown) if one is not None)
@@ -781,7 +781,7 @@ def test_oversized_proof_is_malformed() -> None:
 def test_state_part_is_proved_against_header() -> None:
     society, chain = simulated_chain()
     block, state = chain[20]
-    at, network = state.checkpoint, society.law.network
+    at, network = state.checkpoint, society.spec.network
     parts = parts_at(society, chain, block)
     voters = [at.named, [list(one) for one in at.voters], [list(one) for one in at.successors]]
     assert part_of(block.header.state, network, parts, 2, encode(voters)) == voters  # type: ignore[arg-type]
@@ -792,7 +792,7 @@ def test_state_part_is_proved_against_header() -> None:
 def test_part_of_other_state_or_index_is_rejected() -> None:
     society, chain = simulated_chain()
     block, state = chain[20]
-    header, network = block.header, society.law.network
+    header, network = block.header, society.spec.network
     parts = parts_at(society, chain, block)
     part = encode([bytes(one) for one in state.checkpoint.credit_digests])
     joined = Digest(parts[0] + parts[1])

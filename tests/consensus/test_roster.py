@@ -146,12 +146,12 @@ def test_a_body_without_endorsements_has_one_encoding_which_earlier_releases_rea
 
 def test_only_the_slots_fallback_proposers_may_use_the_last_rank():
     five = ChainBuilder(5, LASTING, rules_2_era=0)
-    turns = [fallback_proposers(five.law, five.genesis.checkpoint, slot) for slot in range(1, 6)]
+    turns = [fallback_proposers(five.spec, five.genesis.checkpoint, slot) for slot in range(1, 6)]
     assert {turn[0] for turn in turns} == {*five.nodes}
     for slot, entitled in enumerate(turns[:3], 1):  # the builder signs the last rank as the first founder
-        if five.law.server in entitled:
+        if five.spec.server in entitled:
             assert five.after(five.genesis, slot, rank=SERVER_RANK).rank == SERVER_RANK
         else:
             with pytest.raises(InvalidBlockError):
                 five.after(five.genesis, slot, rank=SERVER_RANK)
-    assert not all(five.law.server in entitled for entitled in turns[:3])
+    assert not all(five.spec.server in entitled for entitled in turns[:3])

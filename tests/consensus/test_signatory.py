@@ -32,7 +32,7 @@ STATE = V.at(FIRST, 6)
 def signatory(
     number: int = 0, since: int = 0, rows: dict[tuple[str, tuple[str, Digest]], bytes] | None = None
 ) -> Signatory:
-    return Signatory(CLUSTER.law, CLUSTER.own(number), rows or {}, since)
+    return Signatory(CLUSTER.spec, CLUSTER.own(number), rows or {}, since)
 
 
 def silent_until(keep: ConsensusAction) -> int:
@@ -70,7 +70,7 @@ def test_proposals_are_scheduled_by_rank_and_vote_from_assigned_slot() -> None:
         made = []
         for slot in range(4, 8):
             state = V.at(FIRST, slot)
-            drawn = leaders(CLUSTER.law, state, slot)
+            drawn = leaders(CLUSTER.spec, state, slot)
             due = [one for one in signatory(number).schedule_duties(state, slot, drawn, start) if isinstance(one, Wake)]
             ranks = [drawn.index(V.nodes[number]), *([SERVER_RANK] if number == 0 else [])]
             proposals = [Wake(("propose", slot, rank), Millis(start + rank * LASTING.rank_ms)) for rank in ranks]
@@ -85,7 +85,7 @@ def test_proposals_are_scheduled_by_rank_and_vote_from_assigned_slot() -> None:
 
 
 def test_freshly_started_or_duplicated_node_signs_nothing() -> None:
-    drawn = leaders(CLUSTER.law, STATE, 6)
+    drawn = leaders(CLUSTER.spec, STATE, 6)
     for since in (5, 6, 9):
         assert signatory(since=since).schedule_duties(STATE, 6, drawn, Millis(0)) == []
         assert signatory(since=since).register(STATE, 6, 1) == []
@@ -135,7 +135,7 @@ def test_no_conflict_with_messages_signed_by_another_key_of_the_node() -> None:
 
 def test_only_fallback_proposer_publishes_empty_block() -> None:
     for number in range(3):
-        rank = leaders(CLUSTER.law, STATE, 6).index(V.nodes[number])
+        rank = leaders(CLUSTER.spec, STATE, 6).index(V.nodes[number])
         assert signatory(number).propose(CLUSTER.rules, RecordPools(), STATE, 6, rank, Digest(EMPTY), b"") == (None, [])
         block, (keep, reported) = signatory(number).propose(
             CLUSTER.rules, pools_with_votes(), STATE, 6, rank, Digest(EMPTY), b""
@@ -161,7 +161,7 @@ def test_node_without_keys_or_registration_signs_nothing() -> None:
     stranger = signatory(7)
     assert stranger.vote(STATE, FIRST.id) == (None, [])
     assert stranger.propose(CLUSTER.rules, RecordPools(), STATE, 6, 0, named(0), b"") == (None, [])
-    lost = Signatory(CLUSTER.law, replace(CLUSTER.own(1), keys_of=lambda _: None), {}, 0)
+    lost = Signatory(CLUSTER.spec, replace(CLUSTER.own(1), keys_of=lambda _: None), {}, 0)
     assert lost.vote(STATE, FIRST.id) == (None, [])
     assert lost.propose(CLUSTER.rules, RecordPools(), STATE, 6, 0, named(0), b"") == (None, [])
 
@@ -184,10 +184,10 @@ def test_registration_is_retried_each_epoch_until_included() -> None:
 
 
 def test_no_registration_in_last_two_epochs_of_era() -> None:
-    law = replace(CLUSTER.law, params=replace(CLUSTER.law.params, era_hours=5, month_hours=5))
+    spec = replace(CLUSTER.spec, params=replace(CLUSTER.spec.params, era_hours=5, month_hours=5))
     tried = []
     for hour in range(12):
-        me = Signatory(law, CLUSTER.own(1), {}, 0)
+        me = Signatory(spec, CLUSTER.own(1), {}, 0)
         at = replace(STATE.checkpoint, hour=hour)
         if me.register(replace(STATE, recent=(*STATE.recent[:-1], at)), hour * 4 + 9, 1):
             tried.append(hour)
@@ -203,7 +203,7 @@ def test_restored_keys_wait_a_full_epoch_before_signing_across_restarts() -> Non
         return vote is not None, block is not None
 
     def restored(since: int, rows: dict[tuple[str, tuple[str, Digest]], bytes]) -> Signatory:
-        return Signatory(CLUSTER.law, replace(CLUSTER.own(0), has_signed=True), rows, since)
+        return Signatory(CLUSTER.spec, replace(CLUSTER.own(0), has_signed=True), rows, since)
 
     for since in (4, 7):
         (silence,) = restored(since, {}).start()
@@ -213,24 +213,24 @@ def test_restored_keys_wait_a_full_epoch_before_signing_across_restarts() -> Non
         rows = {("journal", SILENCE): silence.value}
         assert restored(since + 3, rows).start() == []
         assert [after(slot, rows) for slot in (7, 8, 11, 12)] == [(False, False)] * 3 + [(True, True)]
-    assert Signatory(CLUSTER.law, CLUSTER.own(0), {}, 4).start() == []
+    assert Signatory(CLUSTER.spec, CLUSTER.own(0), {}, 4).start() == []
 
 
 def test_restored_node_reports_suspension_once_and_waits_for_a_block() -> None:
-    me = Signatory(CLUSTER.law, replace(CLUSTER.own(0), has_signed=True), {}, 4)
+    me = Signatory(CLUSTER.spec, replace(CLUSTER.own(0), has_signed=True), {}, 4)
     me.start()
     alone = V.at(V.genesis, 40)
     assert me.schedule_duties(alone, 40, (), Millis(0)) == [Notify(Silent(0))]
     assert me.schedule_duties(alone, 41, (), Millis(0)) == []
     assert me.schedule_duties(V.at(FIRST, 40), 40, (), Millis(0)) != []
-    again = Signatory(CLUSTER.law, replace(CLUSTER.own(0), has_signed=True), {}, 4)
+    again = Signatory(CLUSTER.spec, replace(CLUSTER.own(0), has_signed=True), {}, 4)
     again.start()
     assert again.schedule_duties(V.at(FIRST, 8), 8, (), Millis(0)) == [Notify(Silent(3))]
 
 
 def test_unreferenced_era_keys_are_retired() -> None:
     reported: list[Collection[bytes]] = []
-    me = Signatory(CLUSTER.law, replace(CLUSTER.own(1), retire=reported.append), {}, 0)
+    me = Signatory(CLUSTER.spec, replace(CLUSTER.own(1), retire=reported.append), {}, 0)
     at = STATE.checkpoint
     other = replace(
         at,
@@ -263,7 +263,7 @@ def test_own_old_vote_is_journalled_and_new_one_reveals_duplicate(since: int) ->
 
 
 def test_node_recognises_own_header_and_votes_in_blocks() -> None:
-    rank = leaders(CLUSTER.law, STATE, 6).index(V.nodes[1])
+    rank = leaders(CLUSTER.spec, STATE, 6).index(V.nodes[1])
     block = V.block(FIRST, 6, BlockBody(votes=V.votes(STATE)), rank)
     after = extend(CLUSTER.rules, FIRST, block)
     old = signatory(1, since=8)
@@ -285,5 +285,5 @@ def test_node_recognises_own_header_and_votes_in_blocks() -> None:
 
 def test_new_journal_is_empty() -> None:
     assert SigningJournal(0, 0, None, 0, 0, None) == FRESH
-    assert Rules(CLUSTER.law, CLUSTER.rules.verify).shared is None
+    assert Rules(CLUSTER.spec, CLUSTER.rules.verify).shared is None
     assert sign_vote(V.vote(STATE, 1).vote, key(1), NETWORK) == V.vote(STATE, 1)

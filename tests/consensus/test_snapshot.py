@@ -23,9 +23,9 @@ def row_of(rows: Rows) -> dict[bytes, bytes]:
 
 def states(cluster: Cluster) -> list[State]:
     """Return the state at the start of the next epoch for each block up to the first node's head."""
-    participant, size = cluster.up[0].participant, cluster.law.params.hour_slots
+    participant, size = cluster.up[0].participant, cluster.spec.params.hour_slots
     found = participant.tree.ancestors(participant.head().id)
-    return [at_slot(cluster.law, one, (one.checkpoint.hour + 1) * size) for one in found]
+    return [at_slot(cluster.spec, one, (one.checkpoint.hour + 1) * size) for one in found]
 
 
 @pytest.fixture(scope="module")
@@ -47,10 +47,10 @@ def test_state_round_trips(cluster: Cluster) -> None:
     for of in ("published", "publishers", "links"):
         assert any(getattr(state, of) for state in found)
     assert any(state.happened.votes for state in found)
-    first = at_slot(cluster.law, cluster.builder.genesis, cluster.law.params.hour_slots)
+    first = at_slot(cluster.spec, cluster.builder.genesis, cluster.spec.params.hour_slots)
     for state in [*found, first]:
         rows = rows_of(state)
-        back, point = read(cluster.law, rows.snapshot, row_of(rows).get)
+        back, point = read(cluster.spec, rows.snapshot, row_of(rows).get)
         assert (back, point) == (state, state.checkpoint.point)
         assert rows_of(back) == rows
 
@@ -58,7 +58,7 @@ def test_state_round_trips(cluster: Cluster) -> None:
 def test_shared_registry_stays_shared_after_restore(cluster: Cluster) -> None:
     state = states(cluster)[0]
     rows = rows_of(state)
-    back, _ = read(cluster.law, rows.snapshot, row_of(rows).get)
+    back, _ = read(cluster.spec, rows.snapshot, row_of(rows).get)
     assert len({id(one.registry) for one in back.recent}) == len({id(one.registry) for one in state.recent}) == 2
 
 
@@ -71,20 +71,20 @@ def test_corrupt_or_missing_rows_are_reported(cluster: Cluster) -> None:
         with pytest.raises(
             MalformedError, match="damaged" if at else "format version 05; this program reads version 4"
         ):
-            read(cluster.law, bytes(damaged), row_of(rows).get)
+            read(cluster.spec, bytes(damaged), row_of(rows).get)
     with pytest.raises(MalformedError, match="damaged"):
-        read(cluster.law, rows.snapshot[:-1], row_of(rows).get)
+        read(cluster.spec, rows.snapshot[:-1], row_of(rows).get)
     with pytest.raises(MalformedError, match=r"credits .* are missing"):
-        read(cluster.law, rows.snapshot, lambda _: None)
+        read(cluster.spec, rows.snapshot, lambda _: None)
     for change, sentence in ((b"\1", "format version 01; this program reads version 4"), (b"\4\1", "damaged")):
         others = {name: change + row[len(change) :] for name, row in row_of(rows).items()}
         with pytest.raises(MalformedError, match=sentence):
-            read(cluster.law, rows.snapshot, others.get)
+            read(cluster.spec, rows.snapshot, others.get)
 
 
 def test_duplicate_or_excess_credit_digests_are_rejected_before_reading(cluster: Cluster) -> None:
     state = states(cluster)[-1]
-    most = cluster.law.params.window_hours
+    most = cluster.spec.params.window_hours
 
     def unread(_name: Digest) -> bytes | None:
         raise AssertionError("credits were read")
@@ -97,13 +97,13 @@ def test_duplicate_or_excess_credit_digests_are_rejected_before_reading(cluster:
         )
         rows = rows_of(replace(state, recent=doubled, at_final=doubled[0]))
         with pytest.raises(MalformedError, match="lists credits twice"):
-            read(cluster.law, rows.snapshot, unread)
+            read(cluster.spec, rows.snapshot, unread)
 
 
 def test_snapshot_of_another_network_is_rejected(cluster: Cluster) -> None:
     state = states(cluster)[0]
     rows = rows_of(state)
-    other = replace(cluster.law, network=Network(bytes(32)))
+    other = replace(cluster.spec, network=Network(bytes(32)))
     with pytest.raises(MalformedError, match="does not match its state digest"):
         read(other, rows.snapshot, row_of(rows).get)
 
@@ -111,4 +111,4 @@ def test_snapshot_of_another_network_is_rejected(cluster: Cluster) -> None:
 @pytest.mark.parametrize("body", [7, [], [0] * 6])
 def test_intact_row_of_wrong_shape_is_malformed(cluster: Cluster, body: int | list[int]) -> None:
     with pytest.raises(MalformedError, match="does not encode a consensus state"):
-        read(cluster.law, _wrap_row(encode(body)), lambda _name: None)
+        read(cluster.spec, _wrap_row(encode(body)), lambda _name: None)

@@ -29,7 +29,7 @@ from tests.consensus.clusters import LASTING, verify, verify_proof
 from tests.consensus.worlds import NETWORK, ChainBuilder, key, named
 
 V = ChainBuilder(7, LASTING)
-V.rules = Rules(V.law, verify, verify_proof)
+V.rules = Rules(V.spec, verify, verify_proof)
 
 
 @cache
@@ -50,17 +50,17 @@ states = st.sampled_from(range(7)).map(lambda place: chain()[place])
 @given(states, st.integers(0, 30), st.integers(0, 30))
 def test_slot_state_is_independent_of_intermediate_steps(state: State, one: int, more: int) -> None:
     first, last = state.slot + one, state.slot + one + more
-    assert at_slot(V.law, at_slot(V.law, state, first), last) == at_slot(V.law, state, last)
-    made = at_slot(V.law, state, last)
+    assert at_slot(V.spec, at_slot(V.spec, state, first), last) == at_slot(V.spec, state, last)
+    made = at_slot(V.spec, state, last)
     assert made.slot == (state.slot if last <= state.slot else last - 1)
     assert made.checkpoint.hour == max(state.checkpoint.hour, last // LASTING.hour_slots)
     assert made.id == state.id
-    assert made.names[-1] == checkpoint_digest(V.law, made.checkpoint)
+    assert made.names[-1] == checkpoint_digest(V.spec, made.checkpoint)
 
 
 def test_state_digest_covers_all_fields() -> None:
-    made = at_slot(V.law, chain()[4], 12)
-    assert made.state == state_digest(V.law, made)
+    made = at_slot(V.spec, chain()[4], 12)
+    assert made.state == state_digest(V.spec, made)
     assert made.published
     assert made.publishers
     assert made.links
@@ -75,20 +75,20 @@ def test_state_digest_covers_all_fields() -> None:
         replace(made, names=(Digest(bytes(32)), *made.names[1:])),
         replace(made, recent=(*made.recent[:-1], replace(made.checkpoint, seed=Digest(bytes(32))))),
     )
-    assert len({made.state, *(state_digest(V.law, one) for one in others)}) == 1 + len(others)
+    assert len({made.state, *(state_digest(V.spec, one) for one in others)}) == 1 + len(others)
 
 
 @given(states, st.integers(0, 20))
 def test_advancing_to_past_slot_changes_nothing(state: State, before: int) -> None:
-    assert at_slot(V.law, state, max(0, state.slot - before)) is state
+    assert at_slot(V.spec, state, max(0, state.slot - before)) is state
 
 
 @given(states, st.integers(1, 20))
 def test_leaders_are_deterministic_and_match_election(state: State, ahead: int) -> None:
     slot = state.slot + ahead
     now = V.at(state, slot)
-    drawn = leaders(V.law, now, slot)
-    assert drawn == leaders(V.law, V.at(V.at(state, slot - 1), slot), slot)
+    drawn = leaders(V.spec, now, slot)
+    assert drawn == leaders(V.spec, V.at(V.at(state, slot - 1), slot), slot)
     assert len({*drawn}) == len(drawn) <= RANKS
     past = checkpoint_at_epoch(now, max(0, now.checkpoint.hour - STATE_HOURS))
     assert past is not None
@@ -135,35 +135,35 @@ def test_votes_of_previous_epoch_are_kept_and_older_ones_dropped() -> None:
 def test_recent_proposer_is_excluded_during_cooldown() -> None:
     many = ChainBuilder(33, LASTING)
     first = many.after(many.genesis, 1)
-    drawn = leaders(many.law, many.at(first, 2), 2)
+    drawn = leaders(many.spec, many.at(first, 2), 2)
     assert first.publishers[-1][1] not in drawn
     published = {entity for _, entity in first.publishers}
     rest = 33 // 8
     for slot in range(2, 2 + rest):
-        assert not published & {*leaders(many.law, many.at(first, slot), slot)}
+        assert not published & {*leaders(many.spec, many.at(first, slot), slot)}
     free = replace(many.at(first, 2 + rest), seed=many.at(first, 2 + rest).seed)
     assert any(
-        published & {*leaders(many.law, replace(free, seed=named(turn)), 2 + rest)} for turn in range(40)
+        published & {*leaders(many.spec, replace(free, seed=named(turn)), 2 + rest)} for turn in range(40)
     )  # eligible again as soon as the cooldown ends
 
 
 @pytest.mark.parametrize("founders", [1, 2])
 def test_all_founders_of_tiny_network_are_leaders(founders: int) -> None:
     builder = ChainBuilder(founders, LASTING)
-    assert {*leaders(builder.law, builder.at(builder.genesis, 1), 1)} == {*builder.nodes}
+    assert {*leaders(builder.spec, builder.at(builder.genesis, 1), 1)} == {*builder.nodes}
 
 
 def test_proposer_keys_are_found_only_for_valid_proposer() -> None:
     state = V.at(chain()[-1], 15)
     header = V.header(chain()[-1], 15, BlockBody())
-    found = proposer(V.law, state, header)
+    found = proposer(V.spec, state, header)
     assert found == ((header.entity,), 1, header.entity)
-    assert proposer(V.law, state, replace(header, slot=1 << 40)) is None
-    assert proposer(V.law, state, replace(header, entity=bytes(32))) is None
-    assert proposer(V.law, state, replace(header, rank=SERVER_RANK, entity=V.nodes[1])) is None
-    assert proposer(V.law, state, replace(header, rank=SERVER_RANK, entity=V.law.server)) is not None
+    assert proposer(V.spec, state, replace(header, slot=1 << 40)) is None
+    assert proposer(V.spec, state, replace(header, entity=bytes(32))) is None
+    assert proposer(V.spec, state, replace(header, rank=SERVER_RANK, entity=V.nodes[1])) is None
+    assert proposer(V.spec, state, replace(header, rank=SERVER_RANK, entity=V.spec.server)) is not None
     shown = replace(state.checkpoint, expelled={header.entity: 3})
-    assert proposer(V.law, replace(state, recent=(*state.recent[:-1], shown)), header) is None
+    assert proposer(V.spec, replace(state, recent=(*state.recent[:-1], shown)), header) is None
 
 
 def test_era_admits_timely_registrations_and_leaders_use_earlier_weights() -> None:
@@ -175,9 +175,9 @@ def test_era_admits_timely_registrations_and_leaders_use_earlier_weights() -> No
     assert era.checkpoint.registry.era == 1
     newcomer = NodeId(key(9).public)
     assert {*era.checkpoint.registry.members} == {builder.nodes[0], builder.nodes[1], newcomer}
-    assert {*leaders(builder.law, era, 12)} == {builder.nodes[0], builder.nodes[1]}  # weights lag by two epochs
+    assert {*leaders(builder.spec, era, 12)} == {builder.nodes[0], builder.nodes[1]}  # weights lag by two epochs
     later = builder.at(state, 20)
-    assert newcomer in leaders(builder.law, later, 20)
+    assert newcomer in leaders(builder.spec, later, 20)
     too_late = builder.after(
         builder.genesis, 4, BlockBody(registrations=(builder.registration(builder.at(builder.genesis, 4), 9),))
     )
@@ -185,7 +185,7 @@ def test_era_admits_timely_registrations_and_leaders_use_earlier_weights() -> No
 
 
 def test_genesis_is_final_and_its_id_is_the_network_id() -> None:
-    made = genesis_state(V.law, V.genesis.checkpoint.registry)
+    made = genesis_state(V.spec, V.genesis.checkpoint.registry)
     assert made == V.genesis
     assert made.id == Digest(NETWORK) == made.final.block == made.justified.block
-    assert made.names[-1] == checkpoint_digest(V.law, made.checkpoint)
+    assert made.names[-1] == checkpoint_digest(V.spec, made.checkpoint)

@@ -265,7 +265,7 @@ def registered_founders() -> tuple[ChainBuilder, State]:
 
 def test_session_events_in_blocks_determine_reward_of_paying_slot() -> None:
     builder, first = registered_founders()
-    law, others = builder.law, [SessionId(named(number)) for number in (60, 61)]
+    spec, others = builder.spec, [SessionId(named(number)) for number in (60, 61)]
 
     def events(kind: int) -> list[SessionEvent]:
         made: list[SessionEvent] = []
@@ -284,22 +284,22 @@ def test_session_events_in_blocks_determine_reward_of_paying_slot() -> None:
 
     state = after(first, 2, *events(0))
     assert {one.closed for one in state.storage.sessions.values()} == {2}
-    skipped = at_slot(law, state, 6)
-    seed = at_slot(law, state, 5).seed  # the seed of slot 4, which is empty
+    skipped = at_slot(spec, state, 6)
+    seed = at_slot(spec, state, 5).seed  # the seed of slot 4, which is empty
     assert {chunk.seed for one in skipped.storage.sessions.values() for chunk in one.chunks} == {seed}
     state = after(state, 6, *events(1))
     assert {one.passed for one in state.storage.sessions.values()} == {1}
-    pays = 2 + paid_slots(law.params.hour_slots)
-    at = at_slot(law, state, pays)
-    sessions = payable_sessions(at.storage, pays, law.params.hour_slots)
+    pays = 2 + paid_slots(spec.params.hour_slots)
+    at = at_slot(spec, state, pays)
+    sessions = payable_sessions(at.storage, pays, spec.params.hour_slots)
     assert [one.session for one in sessions] == others
     credited = EpochCredits.of(11, sorted((one, Credit(9 * (one != builder.nodes[5]), 0)) for one in builder.nodes))
     at = replace(at, recent=(replace(at.checkpoint, tally=Tally((credited,), {})),))
-    payout = payout_of(at, pays, builder.nodes[1], law.server, sessions)
+    payout = payout_of(at, pays, builder.nodes[1], spec.server, sessions)
     assert payout is not None
     # S = 2, B = 16 MB, so W = 4; N = 5 (the sixth had no credit): 1 + 49 · 1 · min(20 − 5, 20) ÷ (36 · 5)
     assert payout.amount == 1 + 49 * 15 // 180 == 5
-    empty = payout_of(at, pays, builder.nodes[1], law.server, ())
+    empty = payout_of(at, pays, builder.nodes[1], spec.server, ())
     assert empty is not None
     assert empty.amount == 1
 

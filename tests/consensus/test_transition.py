@@ -62,7 +62,7 @@ def resigned(header: BlockHeader, by: bytes, body: BlockBody) -> Block:
 
 def make_context(founders: int = 7, difficulty: int = 1) -> BlockContext:
     builder = ChainBuilder(founders, LASTING, difficulty)
-    builder.rules = rules = Rules(builder.law, verify, verify_proof)
+    builder.rules = rules = Rules(builder.spec, verify, verify_proof)
     fork = builder.after(builder.after(builder.genesis, 1), 2, rank=3)
     reports = (builder.report(builder.at(fork, 5), 0, 0), builder.report(builder.at(fork, 5), 0, 1))
     fifth = builder.after(fork, 5, BlockBody(votes=builder.votes(builder.at(fork, 5)), reports=reports), rank=2)
@@ -97,7 +97,7 @@ def double_proposal(place: BlockContext, entity: bytes | None = None, slot: int 
 
 def other(place: BlockContext) -> bytes:
     """Return a leader other than the slot's first rank."""
-    return leaders(place.builder.law, place.now, SLOT)[1]
+    return leaders(place.builder.spec, place.now, SLOT)[1]
 
 
 def pool(era: int = 1, **changes: Any) -> PoolRegistration:
@@ -407,7 +407,7 @@ def test_records_of_expelled_node_are_rejected(after_expulsion: BlockContext, wh
 def test_expelled_node_cannot_propose_even_if_elected(after_expulsion: BlockContext) -> None:
     outcast = after_expulsion.builder.nodes[6]
     drawn = {
-        slot: leaders(after_expulsion.builder.law, after_expulsion.builder.at(after_expulsion.parent, slot), slot)
+        slot: leaders(after_expulsion.builder.spec, after_expulsion.builder.at(after_expulsion.parent, slot), slot)
         for slot in range(13, 20)
     }
     slot = next(slot for slot, who in drawn.items() if outcast in who)
@@ -415,7 +415,7 @@ def test_expelled_node_cannot_propose_even_if_elected(after_expulsion: BlockCont
         after_expulsion.builder.after(after_expulsion.parent, slot, rank=drawn[slot].index(outcast))
     after = after_expulsion.builder.at(after_expulsion.parent, 24)
     assert outcast not in after.checkpoint.weights
-    assert all(outcast not in leaders(after_expulsion.builder.law, after, slot) for slot in range(24, 28))
+    assert all(outcast not in leaders(after_expulsion.builder.spec, after, slot) for slot in range(24, 28))
 
 
 def test_expelled_pool_cannot_register_again(place: BlockContext) -> None:
@@ -461,7 +461,7 @@ def test_signature_checks_are_bounded_by_block_content(place: BlockContext) -> N
         asked.append(signature)
         return verify(public, signature, message)
 
-    rules = Rules(place.rules.law, counted, verify_proof)
+    rules = Rules(place.rules.spec, counted, verify_proof)
     costs: dict[str, tuple[Any, int]] = {
         "votes": ((vote(place),), 1),
         "reports": ((report(place),), 1 + 6),
@@ -501,7 +501,7 @@ def test_miss_is_charged_after_busy_block_without_uncle_in_eight_slots(place: Bl
 def finalised(founders: int, *sides: tuple[int, ...]) -> tuple[ChainBuilder, list[State]]:
     """Return one branch per side, each with that side's votes in the first two epochs."""
     builder = ChainBuilder(founders, LASTING)
-    builder.rules = Rules(builder.law, verify, verify_proof)
+    builder.rules = Rules(builder.spec, verify, verify_proof)
     made = []
     for rank, side in enumerate(sides):
         state = builder.after(builder.genesis, 1, rank=rank)
@@ -541,12 +541,12 @@ def test_below_seven_voters_fallback_proposer_can_finalise_two_branches() -> Non
     assert one.final.block != other.final.block
     _, (with_server, without) = finalised(5, (0, 1, 2), (1, 2, 3, 4))
     assert (with_server.final.hour, without.final.hour) == (1, 0)
-    assert builder.law.server == builder.nodes[0]
+    assert builder.spec.server == builder.nodes[0]
 
 
 def test_source_is_finalised_only_by_justifying_the_next_epoch() -> None:
     builder = ChainBuilder(7, LASTING)
-    builder.rules = Rules(builder.law, verify, verify_proof)
+    builder.rules = Rules(builder.spec, verify, verify_proof)
     first = builder.after(builder.genesis, 1)
     state = builder.after(first, 5, BlockBody(votes=builder.votes(builder.at(first, 5))))
     assert (state.justified.hour, state.final.hour) == (1, 0)
@@ -561,7 +561,7 @@ def test_source_is_finalised_only_by_justifying_the_next_epoch() -> None:
 
 def test_votes_of_previous_epoch_count_and_older_ones_are_rejected() -> None:
     builder = ChainBuilder(3, LASTING)
-    builder.rules = Rules(builder.law, verify, verify_proof)
+    builder.rules = Rules(builder.spec, verify, verify_proof)
     first = builder.after(builder.genesis, 1)
     votes = builder.votes(builder.at(first, 5))
     part = builder.after(first, 5, BlockBody(votes=votes[1:]))
@@ -575,7 +575,7 @@ def test_votes_of_previous_epoch_count_and_older_ones_are_rejected() -> None:
 
 def test_pool_proposes_with_multisig_and_is_expelled_as_a_whole() -> None:
     builder = ChainBuilder(3, DEVNET)
-    builder.rules = Rules(builder.law, verify, verify_proof)
+    builder.rules = Rules(builder.spec, verify, verify_proof)
     name = pool_id(pool(), NETWORK)
     start = builder.at(builder.genesis, 1)
     registrations = (
@@ -586,12 +586,12 @@ def test_pool_proposes_with_multisig_and_is_expelled_as_a_whole() -> None:
     state = builder.after(builder.genesis, 1, BlockBody(registrations=registrations, pools=(sign_pool(pool()),)))
     builder.keys = {**builder.keys, name: key(30)}
     slot, rank = next(
-        (slot, leaders(builder.law, builder.at(state, slot), slot).index(name))
+        (slot, leaders(builder.spec, builder.at(state, slot), slot).index(name))
         for slot in range(20, 24)
-        if name in leaders(builder.law, builder.at(state, slot), slot)
+        if name in leaders(builder.spec, builder.at(state, slot), slot)
     )
     assert builder.at(state, 20).checkpoint.registry.era == 1
-    assert set(leaders(builder.law, builder.at(state, slot), slot)) == {builder.nodes[0], name}
+    assert set(leaders(builder.spec, builder.at(state, slot), slot)) == {builder.nodes[0], name}
     header = builder.header(state, slot, BlockBody(), rank)
 
     def sign(one: BlockHeader, *numbers: int) -> SignedHeader:

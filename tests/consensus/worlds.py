@@ -52,18 +52,18 @@ class ChainBuilder:
     ) -> None:
         self.nodes = tuple(NodeId(key(number).public) for number in range(founders + guests))
         self.keys: Mapping[bytes, KeyPair] = {node: key(number) for number, node in enumerate(self.nodes)}
-        self.law = ConsensusConfig(NETWORK, params, self.nodes[:founders], difficulty, rules_2_era=rules_2_era)
-        self.rules = Rules(self.law, verify_as_is)
-        self.genesis = genesis_state(self.law, genesis_registry(self.law.founders, {}))
+        self.spec = ConsensusConfig(NETWORK, params, self.nodes[:founders], difficulty, rules_2_era=rules_2_era)
+        self.rules = Rules(self.spec, verify_as_is)
+        self.genesis = genesis_state(self.spec, genesis_registry(self.spec.founders, {}))
 
     def at(self, state: State, slot: int) -> State:
         """Return the state at the start of a slot."""
-        return at_slot(self.law, state, slot)
+        return at_slot(self.spec, state, slot)
 
     def header(self, parent: State, slot: int, body: BlockBody, rank: int = 0) -> BlockHeader:
         """Return the header of the given rank's block on top of `parent`."""
         state = self.at(parent, slot)
-        entity = (*leaders(self.law, state, slot), *([self.law.server] * 7))[rank]
+        entity = (*leaders(self.spec, state, slot), *([self.spec.server] * 7))[rank]
         proof = vrf.prove(self.keys[entity].secret[:32], vrf_input(NETWORK, state.seed, slot))
         return BlockHeader(slot, rank, parent.id, entity, proof, body_digest(body), named(0), state.state)
 

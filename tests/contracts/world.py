@@ -14,7 +14,7 @@ from eth_keys.datatypes import PrivateKey
 
 from consensus.ids import Address, keccak256
 from consensus.rewards.facts import Facts, facts_root
-from node.chain.execution.genesis import GAS_LIMIT, PLACES, ChainLaw, allocation, artefact
+from node.chain.execution.genesis import GAS_LIMIT, PLACES, ChainSpec, allocation, artefact
 
 SLOT_S: Final = 120
 CALL_GAS: Final = 10_000_000
@@ -73,13 +73,13 @@ class Account:
 ACCOUNTS: Final = [Account(number) for number in range(8)]
 
 
-LAW: Final = ChainLaw(1_280, BEGAN, tuple(Address(one.address) for one in ACCOUNTS))
+SPEC: Final = ChainSpec(1_280, BEGAN, tuple(Address(one.address) for one in ACCOUNTS))
 
 
 def signed(who: Account, nonce: int, to: bytes, data: bytes = b"", gas: int = CALL_GAS) -> Any:
     """Return a signed py-evm transaction from an account."""
     unsigned = PragueTransactionBuilder.new_unsigned_dynamic_fee_transaction(
-        chain_id=LAW.chain_id,
+        chain_id=SPEC.chain_id,
         nonce=nonce,
         max_priority_fee_per_gas=0,
         max_fee_per_gas=1_000,
@@ -94,9 +94,9 @@ def signed(who: Account, nonce: int, to: bytes, data: bytes = b"", gas: int = CA
 
 @cache
 def _genesis() -> Any:  # py-evm's annotations are narrower than what it accepts
-    kind: Any = MiningChain.configure("Lucid", vm_configuration=((0, PragueVM),), chain_id=LAW.chain_id)
+    kind: Any = MiningChain.configure("Lucid", vm_configuration=((0, PragueVM),), chain_id=SPEC.chain_id)
     system = {Address(BEACON_ROOTS_ADDRESS): BEACON_ROOTS_CONTRACT_CODE}
-    accounts: Any = {place: one._asdict() | {"storage": {}} for place, one in allocation(LAW, system).items()}
+    accounts: Any = {place: one._asdict() | {"storage": {}} for place, one in allocation(SPEC, system).items()}
     params = {"difficulty": 0, "gas_limit": GAS_LIMIT, "timestamp": BEGAN, "base_fee_per_gas": 7}
     return kind.from_genesis(AtomicDB(), params, accounts)
 

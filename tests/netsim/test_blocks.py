@@ -19,12 +19,12 @@ from node.chain.contract_calls import (
 )
 from node.chain.engine import Engine
 from node.chain.execution.evm import Evm
-from node.chain.execution.genesis import ChainLaw
+from node.chain.execution.genesis import ChainSpec
 from node.chain.execution.worker_protocol import encode_terms
 from node.secp256k1 import address_of
 from node.store.chainrows import open_rows
 from tests.consensus.worlds import named
-from tests.node.chain.test_paid import ACCOUNTS, KEY, LAW, ROOTS, SIZE, RewardChain
+from tests.node.chain.test_paid import ACCOUNTS, KEY, ROOTS, SIZE, SPEC, RewardChain
 
 pytestmark = pytest.mark.component
 
@@ -56,10 +56,10 @@ def calls_by_slot(sessions: int) -> dict[int, list[tuple[int, Order]]]:
 def measure_blocks(folder: Path, sessions: int) -> tuple[int, int, int]:
     """Return the row bytes, payload bytes and number of calls of the built blocks."""
     calls, payloads, before = calls_by_slot(sessions), 0, 0
-    law = ChainLaw(LAW.chain_id, LAW.began_s, [*ACCOUNTS, *STRANGERS], LAW.slot_s)
+    spec = ChainSpec(SPEC.chain_id, SPEC.began_s, [*ACCOUNTS, *STRANGERS], SPEC.slot_s)
     with open_rows(folder) as rows:
         cluster = RewardChain()
-        cluster.engine = Engine(Evm(rows, law), law)
+        cluster.engine = Engine(Evm(rows, spec), spec)
         for slot in range(1, FIRST + BLOCKS):
             if slot == FIRST:
                 before, payloads = rows.size(), 0

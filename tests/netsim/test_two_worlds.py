@@ -20,7 +20,7 @@ pytestmark = pytest.mark.component
 
 SHORT = {"hour_slots": 10, "report_slots": 24}
 """Epochs and report intervals at a third of mainnet's length."""
-LAW = replace(params_from_options(SHORT), voter_hours=0)
+PARAMS = replace(params_from_options(SHORT), voter_hours=0)
 NODES, HOURS, HOUR_MS = 12, 60, epoch_ms(SHORT)
 DEVIATIONS = 4
 """Elections in successive slots are nearly independent, so one share in 15,000 exceeds four standard deviations."""
@@ -42,8 +42,8 @@ def test_slot_shares_match_between_state_machines_and_economy_model() -> None:
         if isinstance(one, ConsensusOnlyNode) and one.work is not None
     ]
     assert len(operators) == NODES
-    slots = HOURS * LAW.hour_slots
-    economy = Economy(5, operators, LAW, 4 * slots, 20)
+    slots = HOURS * PARAMS.hour_slots
+    economy = Economy(5, operators, PARAMS, 4 * slots, 20)
     economy.run(4 * slots)
     assert economy.begins < slots // 3
 

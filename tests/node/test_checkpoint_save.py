@@ -14,7 +14,7 @@ pytestmark = pytest.mark.component
 
 def test_save_after_a_stall_names_the_time_from_which_it_works(monkeypatch: pytest.MonkeyPatch) -> None:
     club = Club(2, LASTING, rules_2_era=0)
-    monkeypatch.setattr(checkpoint, "law_of", lambda _terms: club.law)
+    monkeypatch.setattr(checkpoint, "law_of", lambda _terms: club.spec)
     monkeypatch.setattr(checkpoint, "verify_as_is", verify)
     monkeypatch.setattr(checkpoint, "_start_time", lambda _terms, epoch: f"<{epoch}>")
     club.epochs(3)

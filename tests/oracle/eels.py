@@ -21,7 +21,7 @@ from rlp.exceptions import RLPException
 
 from consensus.ids import Address, Digest
 from node.chain.execution.evm import Attributes, Evm, Executed, InvalidPayloadError
-from node.chain.execution.genesis import BASE_FEE, GAS_LIMIT, ChainLaw, GenesisAccount
+from node.chain.execution.genesis import BASE_FEE, GAS_LIMIT, ChainSpec, GenesisAccount
 from tests.vectors.payloads import Recorded
 
 ROOT: Final = Path(__file__).parent.parent.parent
@@ -50,11 +50,11 @@ class Oracle:
         assert process.stdout is not None
         self._input, self._output = process.stdin, process.stdout
 
-    def begin(self, law: ChainLaw, accounts: Mapping[Address, GenesisAccount]) -> Digest:
+    def begin(self, spec: ChainSpec, accounts: Mapping[Address, GenesisAccount]) -> Digest:
         """Start a chain with the given accounts and return its genesis hash."""
         said = {
-            "chain": law.chain_id,
-            "timestamp": law.began_s,
+            "chain": spec.chain_id,
+            "timestamp": spec.began_s,
             "gas_limit": GAS_LIMIT,
             "base_fee": BASE_FEE,
             "accounts": {place.hex(): [one.balance, one.nonce, one.code.hex()] for place, one in accounts.items()},
@@ -124,13 +124,13 @@ class Tally(NamedTuple):
 class Comparison:
     """One chain followed by a building Evm, an executing Evm and EELS."""
 
-    def __init__(self, oracle: Oracle, law: ChainLaw, evm: Callable[[], Evm]) -> None:
+    def __init__(self, oracle: Oracle, spec: ChainSpec, evm: Callable[[], Evm]) -> None:
         """Create both Evms with `evm`, which must return a fresh one each time. Raise Disagreement if the genesis
         differs.
         """
         self.builder, self._node, self._oracle = evm(), evm(), oracle
         self.head, self.tally = self.builder.genesis, Tally()
-        if {self.builder.genesis, self._node.genesis} != {oracle.begin(law, self.builder._accounts(law))}:
+        if {self.builder.genesis, self._node.genesis} != {oracle.begin(spec, self.builder._accounts(spec))}:
             raise Disagreement("the genesis is another one in EELS")
 
     def block(self, attributes: Attributes, offered: Sequence[bytes]) -> Executed:
@@ -177,7 +177,7 @@ def _left_out(payload: bytes, offered: Sequence[bytes]) -> list[tuple[int, bytes
 
 def replayed(oracle: Oracle, chain: Recorded) -> Tally:
     """Replay a recorded chain in EELS. Raise Disagreement on a mismatch."""
-    if oracle.begin(chain.law, chain.accounts) != chain.genesis:
+    if oracle.begin(chain.spec, chain.accounts) != chain.genesis:
         raise Disagreement("the genesis is another one in EELS")
     tally = Tally()
     for _, payload, _, receipts in chain.blocks:

@@ -8,7 +8,7 @@ from consensus.ids import Address, Digest
 from node.chain.execution.evm import Attributes, Evm, Grant, InvalidPayloadError
 from node.chain.execution.genesis import GenesisAccount
 from node.chain.execution.rows import MemoryRows
-from tests.contracts.world import BEGAN, LAW, SLOT_S
+from tests.contracts.world import BEGAN, SLOT_S, SPEC
 from tests.oracle.bytecode import INITCODE_BYTES_MAX, Bytecode
 from tests.oracle.calls import PLACE_LIST, Calls
 from tests.oracle.eels import Comparison, Oracle, Tally
@@ -36,7 +36,7 @@ def calls(oracle: Oracle, seed: int, blocks: int, size: int) -> Tally:
     rng = Random(f"calls {seed}")
     senders = Senders(rng, PLACE_LIST, ("legacy", "unprotected", "listed", "priced", "priced"))
     caller = Calls(rng, senders)
-    comparison = Comparison(oracle, LAW, lambda: Evm(MemoryRows(), LAW))
+    comparison = Comparison(oracle, SPEC, lambda: Evm(MemoryRows(), SPEC))
 
     def offer(time: int) -> list[bytes]:
         made = [caller.draw(time, comparison.tally.blocks + 1) for _ in range(size)]
@@ -51,10 +51,10 @@ def code(oracle: Oracle, seed: int, blocks: int, size: int) -> Tally:
     rng = Random(f"code {seed}")
     author = Bytecode(rng)
     senders = Senders(rng, author.places, ("legacy", "unprotected", "listed", "priced", "priced"))
-    accounts = dict(Evm(MemoryRows(), LAW)._accounts(LAW)) | {
+    accounts = dict(Evm(MemoryRows(), SPEC)._accounts(SPEC)) | {
         place: GenesisAccount(rng.choice((0, 0, 10**6)), 1, author.runtime()) for place in author.places
     }
-    comparison = Comparison(oracle, LAW, lambda: UnrestrictedEvm(MemoryRows(), LAW, accounts))
+    comparison = Comparison(oracle, SPEC, lambda: UnrestrictedEvm(MemoryRows(), SPEC, accounts))
 
     def offer(time: int) -> list[bytes]:
         del time

@@ -9,7 +9,7 @@ from eth.vm.forks.prague.transactions import PragueTransactionBuilder
 
 from consensus.ids import Address, keccak256
 from node.chain.execution.genesis import GAS_LIMIT
-from tests.contracts.world import ACCOUNTS, LAW, Account
+from tests.contracts.world import ACCOUNTS, SPEC, Account
 
 BUILDER: Final[Any] = PragueTransactionBuilder
 ORDER: Final = 0xFFFFFFFF_FFFFFFFF_FFFFFFFF_FFFFFFFE_BAAEDCE6_AF48A03B_BFD25E8C_D0364141
@@ -43,7 +43,7 @@ class Senders:
         """Return a transaction with `gas` on top of its intrinsic cost; occasionally it is invalid."""
         rng = self._rng
         nonce, price = self._nonces[who.address], rng.choice((7, 8, 50, 1_000, 100_000))
-        said = {"nonce": nonce, "to": to, "value": value, "data": data, "chain_id": LAW.chain_id}
+        said = {"nonce": nonce, "to": to, "value": value, "data": data, "chain_id": SPEC.chain_id}
         said |= {"price": price, "tip": rng.choice((0, 0, 0, 1, 3, price))}
         if rng.random() > FAULTY:
             self._nonces[who.address] += 1
@@ -55,7 +55,7 @@ class Senders:
             {"value": 10 ** rng.choice((18, 19, 30))},
             {"price": price - 5},
             {"tip": price + 1},
-            {"chain_id": LAW.chain_id - 1},
+            {"chain_id": SPEC.chain_id - 1},
         )
         match rng.randrange(len(faults) + 2):
             case 0:

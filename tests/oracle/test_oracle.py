@@ -14,7 +14,7 @@ from consensus.ids import Address
 from node.chain.execution.evm import Evm, _Vm
 from node.chain.execution.genesis import GenesisAccount
 from node.chain.execution.rows import MemoryRows
-from tests.contracts.world import ACCOUNTS, LAW
+from tests.contracts.world import ACCOUNTS, SPEC
 from tests.oracle import fuzz
 from tests.oracle.bytecode import CREATE, CREATE2, INITCODE_BYTES_MAX, creates
 from tests.oracle.eels import ROOTS, Comparison, Disagreement, Oracle, replayed, running
@@ -36,7 +36,7 @@ def test_recorded_chain_matches_eels(oracle: Oracle) -> None:
 
 
 def test_chain_with_current_contracts_matches_eels(oracle: Oracle) -> None:
-    comparison = Comparison(oracle, LAW, lambda: Evm(MemoryRows(), LAW))
+    comparison = Comparison(oracle, SPEC, lambda: Evm(MemoryRows(), SPEC))
     done = [comparison.block(*slot) for slot in slots()]
     assert comparison.tally.blocks == BLOCKS
     assert 0 < comparison.tally.failed < comparison.tally.transactions
@@ -65,8 +65,8 @@ def test_random_bytecode_matches_eels(oracle: Oracle, seed: int) -> None:
 
 def _compare_calls(oracle: Oracle, code: bytes, *offered: bytes) -> None:
     """Compare one block of calls to a contract with the given code."""
-    accounts = {**Evm(MemoryRows(), LAW)._accounts(LAW), CONTRACT: GenesisAccount(0, 1, code)}
-    comparison = Comparison(oracle, LAW, lambda: fuzz.UnrestrictedEvm(MemoryRows(), LAW, accounts))
+    accounts = {**Evm(MemoryRows(), SPEC)._accounts(SPEC), CONTRACT: GenesisAccount(0, 1, code)}
+    comparison = Comparison(oracle, SPEC, lambda: fuzz.UnrestrictedEvm(MemoryRows(), SPEC, accounts))
     assert len(comparison.block(slots()[0].attributes, offered).receipts) == len(offered)
 
 
@@ -106,7 +106,7 @@ OTHER = {"bloom": 7, "gas_used": 7}
 @pytest.mark.parametrize("field", ROOTS)
 def test_header_with_wrong_root_is_reported(oracle: Oracle, field: str) -> None:
     chain = recorded("payloads_v1")
-    oracle.begin(chain.law, chain.accounts)
+    oracle.begin(chain.spec, chain.accounts)
     block = rlp.decode(chain.blocks[0][1], PragueBlock)
     other = block.copy(header=block.header.copy(**{field: OTHER.get(field, b"\7" * 32)}))
     with pytest.raises(Disagreement, match=f"block 1 has another {field} in EELS"):
@@ -115,11 +115,11 @@ def test_header_with_wrong_root_is_reported(oracle: Oracle, field: str) -> None:
 
 def test_rejected_block_and_omitted_valid_transaction_are_reported(oracle: Oracle) -> None:
     chain = recorded("payloads_v1")
-    oracle.begin(chain.law, chain.accounts)
+    oracle.begin(chain.spec, chain.accounts)
     with pytest.raises(Disagreement, match="block 2 is refused by EELS: InvalidBlock"):
         oracle.agree(chain.blocks[1][1])
-    evm = Evm(MemoryRows(), LAW)
-    oracle.begin(LAW, evm._accounts(LAW))
+    evm = Evm(MemoryRows(), SPEC)
+    oracle.begin(SPEC, evm._accounts(SPEC))
     _, empty = evm.build(evm.genesis, slots()[0].attributes, [])
     with pytest.raises(Disagreement, match="block 1 could have had these in EELS"):
         oracle.agree(empty, [(0, TransactionSigner().sign(ACCOUNTS[0], CONTRACT))])

@@ -31,7 +31,7 @@ from consensus.ids import Address, Digest
 from node.chain.engine import Engine
 from node.chain.execution import index
 from node.chain.execution.evm import Evm, _to_executed
-from node.chain.execution.genesis import ChainLaw
+from node.chain.execution.genesis import ChainSpec
 from node.chain.execution.rows import MemoryRows, UncommittedRows
 from node.chain.execution.transactions import Transaction, read
 from node.chain.jsonrpc.server import RpcServer
@@ -179,8 +179,8 @@ class RecordedChain:
 
     def __init__(self, folder: Path) -> None:
         self.evm = ForeignEvm(folder)
-        law = ChainLaw(self.evm.chain_id, 0, (), 10)
-        self._engine = Engine(self.evm, law)
+        spec = ChainSpec(self.evm.chain_id, 0, (), 10)
+        self._engine = Engine(self.evm, spec)
         self.mempool, self.head, self.catching_up = Mempool(), self.evm.head, None
         forkchoice = json.loads((folder / "headfcu.json").read_text())["params"][0]
         self._tags = {

@@ -13,7 +13,7 @@ from consensus.blocks.payload import PayloadAttributes
 from consensus.ids import Address, Digest
 from node.chain.engine import Engine
 from node.chain.execution.evm import Evm
-from node.chain.execution.genesis import ChainLaw
+from node.chain.execution.genesis import ChainSpec
 from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import Transaction, read
 from node.chain.execution.worker_protocol import encode_terms, number_of
@@ -22,7 +22,7 @@ from node.chain.mempool import Mempool
 from node.secp256k1 import address_of
 from tests.consensus.worlds import named
 
-LAW: Final = ChainLaw(1_337_000, 1_800_000_000, (), 5)
+SPEC: Final = ChainSpec(1_337_000, 1_800_000_000, (), 5)
 SECRETS: Final = [bytes([number]) * 32 for number in range(1, 5)]
 ACCOUNTS: Final = [address_of(secret) for secret in SECRETS]
 LEADER: Final = Address(b"\x99" * 20)
@@ -32,7 +32,7 @@ class Served:
     """The server's chain backend: an engine, and a mempool whose transactions are included immediately."""
 
     def __init__(self) -> None:
-        self.engine = Engine(Evm(MemoryRows(), LAW), LAW)
+        self.engine = Engine(Evm(MemoryRows(), SPEC), SPEC)
         self.mempool = Mempool()
         self.head, self.slot = GENESIS_PAYLOAD, 0
         self.catching_up: tuple[int, int, int] | None = None
@@ -67,7 +67,7 @@ class Served:
         return found
 
     async def submit(self, data: bytes) -> Transaction:
-        one = read(data, LAW.chain_id)
+        one = read(data, SPEC.chain_id)
         self.mempool.learn(one.sender, *self._account(one.sender))
         self.mempool.add(one, data)
         if self.makes_blocks:

@@ -10,7 +10,7 @@ from node.chain.contract_calls import open_session
 from node.chain.execution.genesis import PLACES
 from node.chain.execution.transactions import read, sign
 from node.chain.jsonrpc.views import RpcError
-from tests.rpc.stage import ACCOUNTS, LAW, SECRETS, Served
+from tests.rpc.stage import ACCOUNTS, SECRETS, SPEC, Served
 
 pytestmark = pytest.mark.component
 
@@ -43,11 +43,11 @@ def opening(number: int) -> dict[str, str]:
 def send_opening(chain: Served, number: int, nonce: int) -> str:
     """Open a session in the next block, and return the transaction hash."""
     order = open_session(bytes([number]) * 16, bytes(32), bytes(32))
-    return send_raw(chain, sign(SECRETS[0], LAW.chain_id, nonce, order.to, order.data, order.gas))
+    return send_raw(chain, sign(SECRETS[0], SPEC.chain_id, nonce, order.to, order.data, order.gas))
 
 
 def send_raw(chain: Served, raw: bytes) -> str:
-    one = read(raw, LAW.chain_id)
+    one = read(raw, SPEC.chain_id)
     chain.mempool.learn(one.sender, *chain._account(one.sender))
     chain.mempool.add(one, raw)
     chain.block()
@@ -113,7 +113,7 @@ def test_gas_estimate_is_exact_minimum_including_access_list(listed: list[Any]) 
         chain = Served()
         call = opening(1) | {"accessList": listed}
         gas = int(rpc(chain, "eth_estimateGas", call), 16) + spare
-        fields = {"to": ANCHORS, "data": call["data"], "accessList": listed, "type": 2, "chainId": LAW.chain_id}
+        fields = {"to": ANCHORS, "data": call["data"], "accessList": listed, "type": 2, "chainId": SPEC.chain_id}
         fees = {"nonce": 0, "gas": gas, "value": 0, "maxFeePerGas": 100, "maxPriorityFeePerGas": 1}
         raw = Account.sign_transaction(fields | fees, SECRETS[0]).raw_transaction
         assert rpc(chain, "eth_getTransactionReceipt", send_raw(chain, bytes(raw)))["status"] == status
@@ -125,7 +125,7 @@ def test_created_access_list_matches_touched_state_and_gas_used() -> None:
     assert {one["address"] for one in made["accessList"]} == {ANCHORS}
     assert made["accessList"][0]["storageKeys"]
     known = {"to": ANCHORS, "data": opening(1)["data"], "accessList": made["accessList"], "type": 2, "nonce": 0}
-    fees = {"gas": 200_000, "value": 0, "maxFeePerGas": 100, "maxPriorityFeePerGas": 1, "chainId": LAW.chain_id}
+    fees = {"gas": 200_000, "value": 0, "maxFeePerGas": 100, "maxPriorityFeePerGas": 1, "chainId": SPEC.chain_id}
     name = send_raw(chain, bytes(Account.sign_transaction(known | fees, SECRETS[0]).raw_transaction))
     assert rpc(chain, "eth_getTransactionReceipt", name)["gasUsed"] == made["gasUsed"]
     assert rpc(chain, "eth_createAccessList", {"from": ME, "to": OTHER, "value": "0x1"}) == {
@@ -188,8 +188,8 @@ def test_fee_history_reports_tip_percentiles() -> None:
     chain = Served()
     for nonce, (tip, number) in enumerate([(5, 1), (9, 2)]):
         order = open_session(bytes([number]) * 16, bytes(32), bytes(32))
-        raw = sign(SECRETS[0], LAW.chain_id, nonce, order.to, order.data, order.gas, tip=tip)
-        one = read(raw, LAW.chain_id)
+        raw = sign(SECRETS[0], SPEC.chain_id, nonce, order.to, order.data, order.gas, tip=tip)
+        one = read(raw, SPEC.chain_id)
         chain.mempool.learn(one.sender, *chain._account(one.sender))
         chain.mempool.add(one, raw)
     chain.block()

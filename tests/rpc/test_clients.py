@@ -15,7 +15,7 @@ from web3.exceptions import ContractCustomError
 
 from node.chain.contract_calls import open_session
 from node.chain.execution.genesis import PLACES, artefact
-from tests.rpc.stage import ACCOUNTS, LAW, SECRETS, Served, served
+from tests.rpc.stage import ACCOUNTS, SECRETS, SPEC, Served, served
 
 pytestmark = pytest.mark.component
 
@@ -39,7 +39,7 @@ def test_web3_reads_sends_and_decodes() -> None:
     def work(url: str) -> None:
         web3 = Web3(HTTPProvider(url))
         assert web3.is_connected()
-        assert web3.eth.chain_id == LAW.chain_id
+        assert web3.eth.chain_id == SPEC.chain_id
         me = Account.from_key(SECRETS[0])
         assert bytes.fromhex(me.address[2:]) == ACCOUNTS[0]
         found = artefact("LucidAnchors")
@@ -87,7 +87,7 @@ def test_cast_reads_sends_and_gets_receipt() -> None:
 
     def work(url: str) -> None:
         me, secret = "0x" + ACCOUNTS[1].hex(), "0x" + SECRETS[1].hex()
-        assert cast(url, "chain-id") == str(LAW.chain_id)
+        assert cast(url, "chain-id") == str(SPEC.chain_id)
         assert cast(url, "block-number") == "1"
         assert cast(url, "balance", me) == str(10**17)
         words = ["0x" + b"u".hex() * 16, "0x" + b"k".hex() * 32, "0x" + "00" * 32]
@@ -135,7 +135,7 @@ def test_viem_sends_subscribes_simulates_and_classifies_errors() -> None:
             return found
 
     result = trio.run(main)
-    assert (result["chainId"], result["status"], result["sessions"]) == (LAW.chain_id, "success", 1)
+    assert (result["chainId"], result["status"], result["sessions"]) == (SPEC.chain_id, "success", 1)
     assert result["waiting"] == [True, "0x" + ACCOUNTS[2].hex()]
     assert result["subscribed"] == [True, True, True]
     assert (result["beyond"][0], result["low"][1], result["funds"][1]) == (
@@ -152,7 +152,7 @@ def test_ethers_sends_and_waits_for_receipt() -> None:
     def work(url: str) -> None:
         data = "0x" + open_session(b"e" * 16, b"k" * 32, bytes(32)).data.hex()
         result = in_node("client.mjs", url, "0x" + SECRETS[2].hex(), ANCHORS, data)
-        assert (result["chainId"], result["status"], result["inBlock"]) == (LAW.chain_id, 1, True)
+        assert (result["chainId"], result["status"], result["inBlock"]) == (SPEC.chain_id, 1, True)
         assert result["logs"] == [result["hash"]]
 
     run_with_server(work)

@@ -13,7 +13,7 @@ from node.chain.contract_calls import open_session
 from node.chain.execution.transactions import sign
 from node.chain.jsonrpc.server import BATCH_MAX, BODY_BYTES_MAX
 from node.exits import UnavailableError
-from tests.rpc.stage import ACCOUNTS, LAW, SECRETS, Served, served
+from tests.rpc.stage import ACCOUNTS, SECRETS, SPEC, Served, served
 from tests.system.waiting import PATIENCE_S
 
 pytestmark = pytest.mark.component
@@ -77,7 +77,7 @@ def test_responses_carry_request_ids_and_notifications_get_none() -> None:
         {"jsonrpc": "2.0", "method": "eth_chainId", "params": []},
         [{"method": "eth_chainId"}],
     )
-    assert single == {"jsonrpc": "2.0", "id": "a", "result": hex(LAW.chain_id)}
+    assert single == {"jsonrpc": "2.0", "id": "a", "result": hex(SPEC.chain_id)}
     assert batch[0] == {"jsonrpc": "2.0", "id": 7, "result": "0x1"}
     assert [one["error"]["code"] for one in batch[1:]] == [-32601, -32602, -32600]
     assert [one["id"] for one in batch] == [7, 8, 9, None]
@@ -122,7 +122,7 @@ def test_too_many_logs_is_an_error_not_truncated(monkeypatch: pytest.MonkeyPatch
         async with served(chain) as url:
             for nonce in range(3):  # one block each
                 order = open_session(bytes([nonce]) * 16, bytes(32), bytes(32))
-                raw = sign(SECRETS[0], LAW.chain_id, nonce, order.to, order.data, order.gas)
+                raw = sign(SECRETS[0], SPEC.chain_id, nonce, order.to, order.data, order.gas)
                 await post(url, call("eth_sendRawTransaction", "0x" + raw.hex()))
             every = call("eth_getLogs", {"fromBlock": "0x0", "toBlock": "latest"})
             monkeypatch.setattr("node.chain.jsonrpc.logs.LOGS_MAX", 3)
@@ -147,7 +147,7 @@ def test_foreign_origin_host_get_and_large_body_are_rejected() -> None:
             ]
             for raw, status in wanted:
                 assert (await exchange(url, raw)).split(b" ")[1] == status
-            assert (await post(url, call("eth_chainId")))["result"] == hex(LAW.chain_id)
+            assert (await post(url, call("eth_chainId")))["result"] == hex(SPEC.chain_id)
 
     trio.run(main)
 
@@ -199,7 +199,7 @@ def test_transaction_lifecycle_duplicates_and_sync_status() -> None:
     chain = Served()
     chain.makes_blocks = False
     order = open_session(bytes(16), bytes(32), bytes(32))
-    raw = "0x" + sign(SECRETS[0], LAW.chain_id, 0, order.to, order.data, order.gas).hex()
+    raw = "0x" + sign(SECRETS[0], SPEC.chain_id, 0, order.to, order.data, order.gas).hex()
     foreign = "0x" + sign(SECRETS[0], 5, 0, order.to, order.data, order.gas).hex()
     who = "0x" + ACCOUNTS[0].hex()
 
@@ -229,7 +229,7 @@ def test_pending_transaction_is_visible_to_queries_and_filters() -> None:
     chain = Served()
     chain.makes_blocks = False
     order = open_session(bytes(16), bytes(32), bytes(32))
-    raw = "0x" + sign(SECRETS[0], LAW.chain_id, 0, order.to, order.data, order.gas).hex()
+    raw = "0x" + sign(SECRETS[0], SPEC.chain_id, 0, order.to, order.data, order.gas).hex()
 
     async def main() -> None:
         async with served(chain) as url:
@@ -240,7 +240,7 @@ def test_pending_transaction_is_visible_to_queries_and_filters() -> None:
             assert (await post(url, call("txpool_status")))["result"]["pending"] == "0x1"
             chain.block()
             mined = (await post(url, call("eth_getTransactionByHash", name)))["result"]
-            assert (mined["blockNumber"], mined["blockTimestamp"]) == ("0x2", hex(LAW.time_of(2)))
+            assert (mined["blockNumber"], mined["blockTimestamp"]) == ("0x2", hex(SPEC.time_of(2)))
             changes = [(await post(url, call("eth_getFilterChanges", number)))["result"] for _ in range(2)]
             assert changes == [[name], []]
             assert (await post(url, call("eth_uninstallFilter", number)))["result"] is True
@@ -252,7 +252,7 @@ def test_pending_transaction_is_visible_to_queries_and_filters() -> None:
 def test_rejections_use_messages_that_clients_match() -> None:
     def signed(secret: bytes, nonce: int, **options: int) -> str:
         order = open_session(bytes([nonce]) * 16, bytes(32), bytes(32))
-        return "0x" + sign(secret, LAW.chain_id, nonce, order.to, order.data, order.gas, **options).hex()
+        return "0x" + sign(secret, SPEC.chain_id, nonce, order.to, order.data, order.gas, **options).hex()
 
     chain = Served()
     first = signed(SECRETS[0], 0)

@@ -12,7 +12,7 @@ from consensus.rewards.facts import REWARD, BlockReward, Facts, facts_proof, fac
 from node.chain.contract_calls import Order, calldata, mint, open_session
 from node.chain.engine import Engine
 from node.chain.execution.evm import Evm
-from node.chain.execution.genesis import PLACES, ChainLaw
+from node.chain.execution.genesis import PLACES, ChainSpec
 from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import hash_of, sign
 from node.chain.execution.worker_protocol import encode_terms
@@ -23,12 +23,12 @@ pytestmark = pytest.mark.component
 
 SECRET = b"\1" * 32
 ME = address_of(SECRET)
-LAW = ChainLaw(1_280, 1_800_000_000, (ME,), 5)
+SPEC = ChainSpec(1_280, 1_800_000_000, (ME,), 5)
 
 
 def chain() -> tuple[Engine, list[bytes]]:
     """Build a block that opens a session, opens it again (which reverts), and mints a reward."""
-    engine = Engine(Evm(MemoryRows(), LAW), LAW)
+    engine = Engine(Evm(MemoryRows(), SPEC), SPEC)
     payout = BlockReward(1, ME, 7)
     facts = Facts(named(1), payout, EMPTY_LIST, EMPTY_LIST)
     siblings = facts_proof(facts, REWARD)
@@ -36,9 +36,9 @@ def chain() -> tuple[Engine, list[bytes]]:
     orders: list[Order] = [
         open_session(b"u" * 16, bytes(32), bytes(32)),
         open_session(b"u" * 16, bytes(32), bytes(32)),
-        mint(payout, LAW.time_of(2), siblings),
+        mint(payout, SPEC.time_of(2), siblings),
     ]
-    sent = [sign(SECRET, LAW.chain_id, nonce, one.to, one.data, one.gas) for nonce, one in enumerate(orders)]
+    sent = [sign(SECRET, SPEC.chain_id, nonce, one.to, one.data, one.gas) for nonce, one in enumerate(orders)]
     name, payload = engine.verbs["build"](encode_terms(terms), sent)
     engine.verbs["judge"](encode_terms(terms), name, payload)
     engine.verbs["follow"](name)

@@ -235,6 +235,6 @@ def consensus_v1() -> dict[str, Any]:
         "names": names(),
         "genesis": {
             "founders": [node.hex() for node in world.nodes],
-            "parts": [part.hex() for part in part_digests(world.law, first)],
+            "parts": [part.hex() for part in part_digests(world.spec, first)],
         },
     }

@@ -28,7 +28,7 @@ def describe_verdict(proof: ChainProof, trust: TrustPoint) -> dict[str, Any]:
 
 
 def _entry(name: str, club: Club) -> dict[str, Any]:
-    proof, trust = club.proof(1), genesis_trust(club.law)
+    proof, trust = club.proof(1), genesis_trust(club.spec)
     verdict = describe_verdict(proof, trust)
     return {"name": name, "trust": pack(trust).hex(), "proof": pack(proof).hex(), "verdict": verdict}
 

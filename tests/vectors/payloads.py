@@ -16,9 +16,9 @@ from eth.vm.forks.prague.transactions import PragueTransactionBuilder
 
 from consensus.ids import Address, Digest, session_id
 from node.chain.execution.evm import Attributes, Evm, Executed, Grant
-from node.chain.execution.genesis import CONSOLIDATIONS, PLACES, WITHDRAWALS, ChainLaw, GenesisAccount
+from node.chain.execution.genesis import CONSOLIDATIONS, PLACES, WITHDRAWALS, ChainSpec, GenesisAccount
 from node.chain.execution.rows import ChainRows, MemoryRows
-from tests.contracts.world import ACCOUNTS, BEGAN, LAW, SLOT_S, Account, encoded
+from tests.contracts.world import ACCOUNTS, BEGAN, SLOT_S, SPEC, Account, encoded
 from tests.vectors.stored import FOLDER, vector
 
 BEACON_ROOTS: Final = Address(bytes.fromhex("000f3df6d732807ef1319fb7b8bb8522d0beac02"))
@@ -54,7 +54,7 @@ class TransactionSigner:
         builder: Any = PragueTransactionBuilder
         said = {"nonce": self._nonces[who.address], "gas": gas, "to": to, "value": value, "data": data}
         fees = {"max_fee_per_gas": 1_000, "max_priority_fee_per_gas": self._count % 5}
-        chain = {"chain_id": LAW.chain_id}
+        chain = {"chain_id": SPEC.chain_id}
         warm = {"access_list": ((to, (0, 1)), (ANCHORS, ()))}
         match self._count % 3:
             case 0:
@@ -62,7 +62,7 @@ class TransactionSigner:
                 made = one.as_signed_transaction(who.key)
             case 1:
                 one = builder.create_unsigned_transaction(**said, gas_price=9)
-                made = one.as_signed_transaction(who.key, chain_id=LAW.chain_id)
+                made = one.as_signed_transaction(who.key, chain_id=SPEC.chain_id)
             case _:
                 one = builder.new_unsigned_access_list_transaction(**said, **chain, **warm, gas_price=11)
                 made = one.as_signed_transaction(who.key)
@@ -139,18 +139,18 @@ def _other_calls(number: int, somebody: Address) -> Sequence[tuple[Address, byte
 class Allotted(Evm):
     """A chain with explicitly given genesis accounts, independent of the current `contracts/`."""
 
-    def __init__(self, rows: ChainRows, law: ChainLaw, accounts: Mapping[Address, GenesisAccount]) -> None:
+    def __init__(self, rows: ChainRows, spec: ChainSpec, accounts: Mapping[Address, GenesisAccount]) -> None:
         self._given = accounts
-        super().__init__(rows, law)
+        super().__init__(rows, spec)
 
-    def _accounts(self, law: ChainLaw) -> Mapping[Address, GenesisAccount]:
-        del law
+    def _accounts(self, spec: ChainSpec) -> Mapping[Address, GenesisAccount]:
+        del spec
         return self._given
 
 
 def payloads_v1() -> dict[str, Any]:
     """Return the chain's genesis accounts, its payloads and their results."""
-    evm = Evm(MemoryRows(), LAW)
+    evm = Evm(MemoryRows(), SPEC)
     parent, blocks = evm.genesis, []
     for slot in slots():
         name, payload = evm.build(parent, *slot)
@@ -159,10 +159,10 @@ def payloads_v1() -> dict[str, Any]:
         parent = name
     return {
         "origin": "Twenty payloads of version 1 as first released, made by payloads.py; EELS 2.20.0 came to the same.",
-        "chain_id": LAW.chain_id,
-        "began_s": LAW.began_s,
+        "chain_id": SPEC.chain_id,
+        "began_s": SPEC.began_s,
         "accounts": {
-            place.hex(): [one.balance, one.nonce, one.code.hex()] for place, one in evm._accounts(LAW).items()
+            place.hex(): [one.balance, one.nonce, one.code.hex()] for place, one in evm._accounts(SPEC).items()
         },
         "genesis": evm.genesis.hex(),
         "blocks": blocks,
@@ -196,7 +196,7 @@ def main(folder: Path = FOLDER) -> int:
 class Recorded(NamedTuple):
     """A recorded chain."""
 
-    law: ChainLaw
+    spec: ChainSpec
     accounts: Mapping[Address, GenesisAccount]
     genesis: Digest
     blocks: Sequence[tuple[Attributes, bytes, Digest, Sequence[tuple[bool, int, int]]]]
@@ -225,8 +225,8 @@ def recorded(name: str) -> Recorded:
         Address(bytes.fromhex(place)): GenesisAccount(balance, nonce, bytes.fromhex(code))
         for place, (balance, nonce, code) in said["accounts"].items()
     }
-    law = ChainLaw(said["chain_id"], said["began_s"], ())
-    return Recorded(law, accounts, Digest(bytes.fromhex(said["genesis"])), blocks)
+    spec = ChainSpec(said["chain_id"], said["began_s"], ())
+    return Recorded(spec, accounts, Digest(bytes.fromhex(said["genesis"])), blocks)
 
 
 if __name__ == "__main__":

@@ -15,7 +15,7 @@ from tests.consensus.worlds import FULL, NETWORK
 from tests.vectors.paying import ACCOUNTS, stored
 
 FOUNDERS = 3
-LAW = replace(DEVNET, hour_slots=4, era_hours=7, month_hours=70)
+PARAMS = replace(DEVNET, hour_slots=4, era_hours=7, month_hours=70)
 
 
 def snapshot_v4() -> dict[str, Any]:
@@ -24,24 +24,24 @@ def snapshot_v4() -> dict[str, Any]:
 
     Stored sessions, a paid session and paid, eligible accounts are added because the simulated network has none.
     """
-    cluster = Cluster(FOUNDERS, LAW, work=FULL)
-    cluster.run(18 * LAW.hour_slots + 2)
+    cluster = Cluster(FOUNDERS, PARAMS, work=FULL)
+    cluster.run(18 * PARAMS.hour_slots + 2)
     participant = cluster.up[0].participant
     state = at_slot(
-        cluster.law, participant.tree.parent(participant.tree.root), participant.final.hour * LAW.hour_slots
+        cluster.spec, participant.tree.parent(participant.tree.root), participant.final.hour * PARAMS.hour_slots
     )
     at = state.checkpoint
     voters = {ACCOUNTS[0]: True, ACCOUNTS[1]: False}
     at = replace(at, electorate=replace(at.electorate, paid=frozenset(ACCOUNTS[:3]), voters=voters))
     state = replace(state, recent=(*state.recent[:-1], at), storage=stored())
-    state = replace(state, names=(*state.names[:-1], checkpoint_digest(cluster.law, at)))
-    state = replace(state, state=state_digest(cluster.law, state))
+    state = replace(state, names=(*state.names[:-1], checkpoint_digest(cluster.spec, at)))
+    state = replace(state, state=state_digest(cluster.spec, state))
     rows = rows_of(state)
     return {
         "origin": "Rows of version 4 as first released, made by snapped.py from a town of three founders.",
         "network": NETWORK.hex(),
         "founders": [node.hex() for node in cluster.builder.nodes],
-        "window_hours": LAW.window_hours,
+        "window_hours": PARAMS.window_hours,
         "state": {
             "id": state.id.hex(),
             "checkpoint": state.state.hex(),
@@ -59,8 +59,8 @@ def snapshot_v4() -> dict[str, Any]:
 
 def checkpoint_v3() -> dict[str, Any]:
     """Return the checkpoint file that the node serves in the second era: one handover, a snapshot and its credits."""
-    cluster = Cluster(FOUNDERS, LAW, work=FULL)
-    cluster.run(16 * LAW.hour_slots + 2)
+    cluster = Cluster(FOUNDERS, PARAMS, work=FULL)
+    cluster.run(16 * PARAMS.hour_slots + 2)
     found, point = sections(cluster.up[0].stored), cluster.up[0].participant.finalised.snapshots.point
     assert found is not None
     assert point is not None
@@ -71,7 +71,7 @@ def checkpoint_v3() -> dict[str, Any]:
         ),
         "network": NETWORK.hex(),
         "founders": [node.hex() for node in cluster.builder.nodes],
-        "window_hours": LAW.window_hours,
+        "window_hours": PARAMS.window_hours,
         "file": b"".join(encode_sections(found)).hex(),
         "point": [point.hour, point.block.hex()],
     }

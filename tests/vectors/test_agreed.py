@@ -59,7 +59,7 @@ def test_replaying_stored_blocks_gives_stored_states() -> None:
     world = ChainBuilder(len(STORED["genesis"]["founders"]))
     state = world.genesis
     assert [node.hex() for node in world.nodes] == STORED["genesis"]["founders"]
-    assert [part.hex() for part in part_digests(world.law, state.checkpoint)] == STORED["genesis"]["parts"]
+    assert [part.hex() for part in part_digests(world.spec, state.checkpoint)] == STORED["genesis"]["parts"]
     assert agreed.state_summary(world, state) == HISTORY["genesis"]
     assert HISTORY["founders"] == STORED["genesis"]["founders"]
     for step in HISTORY["history"]:

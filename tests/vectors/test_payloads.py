@@ -11,7 +11,7 @@ from tests.vectors.payloads import Allotted, main, recorded
 @pytest.mark.component
 def test_version_1_payloads_execute_to_stored_hashes_and_receipts() -> None:
     chain = recorded("payloads_v1")
-    evm = Allotted(MemoryRows(), chain.law, chain.accounts)
+    evm = Allotted(MemoryRows(), chain.spec, chain.accounts)
     assert evm.genesis == chain.genesis
     parent = evm.genesis
     for attributes, payload, name, receipts in chain.blocks:

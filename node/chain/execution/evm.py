@@ -39,7 +39,7 @@ from consensus.encoding import MalformedError
 from consensus.errors import LucidError
 from consensus.ids import Address, Digest
 from node.chain.execution import index
-from node.chain.execution.genesis import BASE_FEE, GAS_LIMIT, PRECOMPILES, ChainLaw, GenesisAccount, allocation
+from node.chain.execution.genesis import BASE_FEE, GAS_LIMIT, PRECOMPILES, ChainSpec, GenesisAccount, allocation
 from node.chain.execution.index import EmittedLog, TransactionPlace, TransactionReceipt
 from node.chain.execution.receipts import on_branch
 from node.chain.execution.rlp_limits import check_depth, decode_rlp
@@ -107,18 +107,18 @@ class _Vm(PragueVM):
 class Evm:
     """The EVM with all stored blocks, including forks. Payloads may be added in any order if parents come first."""
 
-    def __init__(self, rows: ChainRows, law: ChainLaw) -> None:
+    def __init__(self, rows: ChainRows, spec: ChainSpec) -> None:
         self._rows = rows
-        self._context = ChainContext(law.chain_id)
-        self.genesis = self._begin(law)
+        self._context = ChainContext(spec.chain_id)
+        self.genesis = self._begin(spec)
         self._built: dict[bytes, tuple[Executed, UncommittedRows]] = {}
         """The last block built here, cached so that it need not be executed twice."""
 
-    def _begin(self, law: ChainLaw) -> Digest:
+    def _begin(self, spec: ChainSpec) -> Digest:
         """Create the genesis block, store it if it is new, and return its hash."""
         layer = UncommittedRows(self._rows)
         state = _Vm.build_state(AtomicDB(layer), _before(), self._context)
-        for place, account in self._accounts(law).items():
+        for place, account in self._accounts(spec).items():
             state.set_balance(place, account.balance)  # type: ignore[arg-type]
             state.set_nonce(place, account.nonce)  # type: ignore[arg-type]
             state.set_code(place, account.code)  # type: ignore[arg-type]
@@ -126,7 +126,7 @@ class Evm:
         header = _Vm.create_genesis_header(
             difficulty=0,
             gas_limit=GAS_LIMIT,
-            timestamp=law.began_s,
+            timestamp=spec.began_s,
             base_fee_per_gas=BASE_FEE,
             parent_beacon_block_root=ZEROS,
             state_root=state.state_root,
@@ -136,13 +136,13 @@ class Evm:
             self._rows.commit(layer.changes.items())
         return Digest(header.hash)
 
-    def _accounts(self, law: ChainLaw) -> Mapping[Address, GenesisAccount]:
+    def _accounts(self, spec: ChainSpec) -> Mapping[Address, GenesisAccount]:
         """Return all genesis accounts, including Prague's system contracts."""
         system = {
             Address(BEACON_ROOTS_ADDRESS): BEACON_ROOTS_CONTRACT_CODE,
             Address(HISTORY_STORAGE_ADDRESS): HISTORY_STORAGE_CONTRACT_CODE,
         }
-        return allocation(law, system)
+        return allocation(spec, system)
 
     # ------------------------------------------------------------------ blocks
 

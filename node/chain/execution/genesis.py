@@ -57,7 +57,7 @@ REPLACEMENTS: Final[Mapping[ContractSet, Mapping[str, str]]] = {
 """The artefacts that each variant puts at the addresses of other contracts. They have the same functions and events."""
 
 
-class ChainLaw(NamedTuple):
+class ChainSpec(NamedTuple):
     """The execution-layer parameters from a network's genesis."""
 
     chain_id: int
@@ -114,7 +114,7 @@ def _system() -> Mapping[str, str]:
     return read
 
 
-def allocation(law: ChainLaw, system: Mapping[Address, bytes]) -> dict[Address, GenesisAccount]:
+def allocation(spec: ChainSpec, system: Mapping[Address, bytes]) -> dict[Address, GenesisAccount]:
     """Return all genesis accounts. `system` holds the contracts that py-evm supplies (EIP-4788 and 2935)."""
     made = {
         **system,
@@ -123,10 +123,10 @@ def allocation(law: ChainLaw, system: Mapping[Address, bytes]) -> dict[Address, 
         **{
             place: bytes.fromhex(found["code"])
             for name, place in PLACES.items()
-            if (found := artefact(REPLACEMENTS[law.contracts].get(name, name))) is not None
+            if (found := artefact(REPLACEMENTS[spec.contracts].get(name, name))) is not None
         },
     }
     return {
         **{place: GenesisAccount(nonce=1, code=code) for place, code in made.items()},
-        **{founder: GenesisAccount(FOUNDER_WEI) for founder in law.founders},
+        **{founder: GenesisAccount(FOUNDER_WEI) for founder in spec.founders},
     }

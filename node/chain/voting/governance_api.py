@@ -123,7 +123,7 @@ class GovernanceApi:
     async def _parameters(self) -> list[GovernedParameter]:
         executor, participant = self._chain.executor, self._chain.participant
         recorded = await parameters(executor, self._chain.head)
-        return describe_parameters(recorded, participant.law, participant.next()[0], executor.law)
+        return describe_parameters(recorded, participant.spec, participant.next()[0], executor.spec)
 
     async def _height(self) -> int:
         _, block_number, *_ = await self._chain.rpc("eth_blockNumber", "[]")
@@ -131,7 +131,7 @@ class GovernanceApi:
 
     def _earliest(self, block: int, height: int) -> int:
         """Return the earliest time of a future block, given that a slot has at most one."""
-        return self._now() + 1_000 * self._chain.executor.law.slot_s * max(0, block - height)
+        return self._now() + 1_000 * self._chain.executor.spec.slot_s * max(0, block - height)
 
     def _format_proposal(
         self, proposal: Proposal, count: BallotCount, electorate: tuple[int, bool], outlook: _Outlook
@@ -236,7 +236,7 @@ class GovernanceApi:
         else:
             raise UsageError("a proposal requires either a parameter and its value, or three signers")
         # Releases 0.1.0 and 0.2.0 propose any value that their contract accepts, so there it is only a warning.
-        if problem and self._chain.executor.law.contracts is not ContractSet.RULES_1:
+        if problem and self._chain.executor.spec.contracts is not ContractSet.RULES_1:
             raise UsageError(problem)
         made = await self._chain.executor.simulate(self._chain.head, *change, PLACES["Governance"])
         if not made.ok:

@@ -11,7 +11,7 @@ from consensus.blocks.state import State
 from consensus.ids import Millis
 from consensus.params import RULES_1
 from consensus.rewards.governed import STABILISER, parameter_ranges, schedule
-from node.chain.execution.genesis import ChainLaw
+from node.chain.execution.genesis import ChainSpec
 from node.chain.voting.governance import RecordedParameter
 from node.chain.voting.governance_calls import GovernedParameter
 from node.exits import UsageError
@@ -31,10 +31,10 @@ _ABSENT: Final = {
 
 
 def describe_parameters(
-    recorded: Sequence[RecordedParameter], law: ConsensusConfig, state: State, chain: ChainLaw
+    recorded: Sequence[RecordedParameter], spec: ConsensusConfig, state: State, chain: ChainSpec
 ) -> list[GovernedParameter]:
     """Add the values in force and pending to the registry's entries, and narrow their bounds to what takes effect."""
-    params = law.params
+    params = spec.params
     at = state.checkpoint
     governed = schedule(at.governed, state.happened.parameters, at.hour, params)
     ranges = parameter_ranges(params)
@@ -47,7 +47,7 @@ def describe_parameters(
         if allowed is None:
             fixed: str | None = FIXED[name]
         elif at.rules == RULES_1:
-            fixed = _explain_rules_1(law)
+            fixed = _explain_rules_1(spec)
         elif low > allowed.high or high < allowed.low:
             fixed = f"its contract accepts {low} to {high}, but this network needs {allowed.low} to {allowed.high}"
         else:
@@ -70,10 +70,10 @@ def describe_parameters(
     return rows
 
 
-def _explain_rules_1(law: ConsensusConfig) -> str:
+def _explain_rules_1(spec: ConsensusConfig) -> str:
     cause = "the network follows consensus rules 1, which read no votes"
-    if law.rules_2_era is not None:
-        return f"{cause}; wait until rules 2 take effect in era {law.rules_2_era}"
+    if spec.rules_2_era is not None:
+        return f"{cause}; wait until rules 2 take effect in era {spec.rules_2_era}"
     return f"{cause}; its founder can adopt rules 2 with `lucid-node network upgrade`"
 
 

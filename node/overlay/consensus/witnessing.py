@@ -154,7 +154,7 @@ class WitnessProtocol:
         self._agreement = agreement
         self._participant = agreement.participant
         self._next_exchange = next_exchange
-        self.claims = Claims(self._participant.law.network, inventory, rows)
+        self.claims = Claims(self._participant.spec.network, inventory, rows)
         self._hour = -1
         self._targets: dict[NodeId, WitnessObservation] = {}
         self._asked: dict[int, WitnessRequest] = {}
@@ -209,7 +209,7 @@ class WitnessProtocol:
         at = self._checkpoint(hour)
         if at is None or self.me not in at.registry.members:
             return out
-        network = self._participant.law.network
+        network = self._participant.spec.network
         for node in at.registry.order:
             drawn = witnesses(network, at.seed, hour, node, at.registry.entities, at.registry.order)
             if self.me in drawn and len(self._targets) < TARGETS_MAX:
@@ -269,7 +269,7 @@ class WitnessProtocol:
         seen = self._targets[peer]
         self._targets[peer] = seen._replace(answered=seen.answered + 1, claim=claim)
         before = self._participant.pools.reports.get((self._hour - 1, peer))
-        root = claim_root(claim, self._participant.law.network)
+        root = claim_root(claim, self._participant.spec.network)
         if not sum(claim.sizes) or before is None or before.report.next != root:
             return []
         return self._ask(peer, LATER, SampleAsked(self._hour, self._choose_sample(claim)))
@@ -299,22 +299,22 @@ class WitnessProtocol:
 
     def _is_there(self, peer: NodeId, root: Digest, size: int, shown: ShownReplica) -> bool:
         """Return whether a claimed replica is proven to be stored, for an owner other than the storage node itself."""
-        law = self._participant.law
+        spec = self._participant.spec
         at = self._checkpoint(self._hour)
         verify = self._participant.rules.verify
         try:
-            receipt = read_receipt(shown.receipt, law.network)
-            deposit = read_deposit(shown.deposit, law.network)
+            receipt = read_receipt(shown.receipt, spec.network)
+            deposit = read_deposit(shown.deposit, spec.network)
         except MalformedError:
             return False
         wanted = self._segments_of(self._hour, root, size)
         if at is None or not wanted or tuple(segment.number for segment in shown.segments) != wanted:
             return False
-        longest = 2 * law.params.era_hours * law.params.hour_slots
+        longest = 2 * spec.params.era_hours * spec.params.hour_slots
         entities = at.registry.entities
         return (
             (receipt.root, receipt.size, receipt.holder) == (root, size, peer)
-            and discrepancy(receipt, deposit, self._hour * law.params.hour_slots, longest) is None
+            and discrepancy(receipt, deposit, self._hour * spec.params.hour_slots, longest) is None
             and entities.get(deposit.owner) != entities.get(peer, peer)
             and all(verify_segment(root, size, Segment(*_parts(segment))) for segment in shown.segments)
             and verify(peer, shown.signature, signable(receipt))
@@ -326,7 +326,7 @@ class WitnessProtocol:
         at = self._checkpoint(hour)
         if at is None:
             return ()
-        drawn = challenge(self._participant.law.network, at.seed, root, hour, size)
+        drawn = challenge(self._participant.spec.network, at.seed, root, hour, size)
         step = -(-len(drawn) // SEGMENTS)
         return drawn[(at.seed[0] + root[0]) % step :: step]
 
@@ -346,7 +346,7 @@ class WitnessProtocol:
         if seen.following is None or key is None:
             return []
         work = Work(seen.storage, seen.shown // MB, PER_MILLE * seen.answered // CHECKS)
-        statement = sign_statement(key, self._participant.law.network, peer, self._hour, seen.following, work)
+        statement = sign_statement(key, self._participant.spec.network, peer, self._hour, seen.following, work)
         fact = Noted(Witnessed(peer, self._hour, work))
         return [fact, *self._ask(peer, LATER, Stated(self._hour, seen.place, statement))]
 
@@ -381,7 +381,7 @@ class WitnessProtocol:
         """Return our witnesses for an epoch, or () if this node is not registered."""
         if self.me not in at.registry.members:
             return ()
-        network = self._participant.law.network
+        network = self._participant.spec.network
         registry = at.registry
         return witnesses(network, at.seed, at.hour, self.me, registry.entities, registry.order)
 
@@ -422,7 +422,7 @@ class WitnessProtocol:
         """Store a statement about this node, provided that other nodes would accept a report containing it."""
         if self.claims.of(at.hour + 1) is None or int.from_bytes(statement[6:8], "big") > PER_MILLE:
             return [Noted(Rejected(peer, "a statement with an impossible uptime or about an unrequested claim"))]
-        network = self._participant.law.network
+        network = self._participant.spec.network
         root = self.claims.root(at.hour + 1)
         message = statement_signable(network, self.me, at.hour, root, statement[:8])
         if not self._participant.rules.verify(at.registry.members[peer].era_key, statement[8:], message):
@@ -446,7 +446,7 @@ class WitnessProtocol:
         if len(statements) < statements_needed(at.rules, len(drawn)) or self.claims.of(self._hour) is None:
             return out
         report = assemble(self.me, hour, self.claims.root(self._hour), statements)
-        signed = SignedReport(report, key.sign_as_is(report_signable(report, self._participant.law.network)))
+        signed = SignedReport(report, key.sign_as_is(report_signable(report, self._participant.spec.network)))
         return [*out, *self._agreement.submit(now, signed)]
 
     def _key_of(self, hour: int) -> KeyPair | None:

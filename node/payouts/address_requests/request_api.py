@@ -143,7 +143,7 @@ class RequestApi:
         """Wait for the queued changes to be in a block, unless that cannot be expected soon."""
         if request.args.get("wait") is not False:
             await request.progress({"doing": "waiting for a block"})
-            slot_s = self._chain.executor.law.slot_s
+            slot_s = self._chain.executor.spec.slot_s
             with trio.move_on_after(max(PATIENCE_SLOTS * slot_s, PATIENCE_S)):
                 while (states := self._unfinished(self._account)) and CallState.WAITING not in states:
                     await self._chain.moved()

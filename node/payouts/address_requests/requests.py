@@ -55,7 +55,7 @@ class RequestBook:
     def is_behind(self) -> bool:
         """Whether this node's chain is too old to show the present requests."""
         age_slots = self._chain.participant.slot_at(self._now()) - self._chain.participant.head().slot
-        return age_slots > BEHIND_SLOTS and age_slots * self._chain.executor.law.slot_s > BEHIND_S
+        return age_slots > BEHIND_SLOTS and age_slots * self._chain.executor.spec.slot_s > BEHIND_S
 
     async def fee_shares(self, accounts: Sequence[Address]) -> dict[Address, int]:
         """Return the fee shares, in percent, of those accounts that have chosen one."""

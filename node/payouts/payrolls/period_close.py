@@ -286,7 +286,7 @@ class PayrollCalculator:
     ) -> tuple[Snapshot, tuple[str, ...]]:
         timing = self._terms.genesis.timing
         times = [
-            self._chain.executor.law.time_of(at * timing.month_hours * timing.hour_slots)
+            self._chain.executor.spec.time_of(at * timing.month_hours * timing.hour_slots)
             for at in (span.month, span.month + 1)
         ]
         while self._chain.participant.head().payload != self._chain.head:

@@ -167,18 +167,18 @@ def _start(
     """Return the part of the evidence to verify and its trust point, or None if it contains no trusted voters."""
     from node.chain.evidence import begun_at
 
-    law = law_of(terms)
+    spec = law_of(terms)
     if checkpoint is not None:
         offered = _verify_checkpoint(terms, checkpoint)
         if not is_shortened(evidence.chain):
-            trust = checkpoint_trust(law, offered.state.checkpoint)
+            trust = checkpoint_trust(spec, offered.state.checkpoint)
             if trust is None:
                 raise UsageError(f"the voters were changing at the checkpoint in {checkpoint}: use another checkpoint")
             return begun_at(evidence, trust) if trust.hour else evidence, trust
         trusted = {fingerprint for _, fingerprint in offered.voter_sets}
     if trusted is None:
-        return None if is_shortened(evidence.chain) else (evidence, genesis_trust(law))
-    started = start_at_trusted(evidence.chain, genesis_trust(law), trusted)
+        return None if is_shortened(evidence.chain) else (evidence, genesis_trust(spec))
+    started = start_at_trusted(evidence.chain, genesis_trust(spec), trusted)
     return None if started is None else (replace(evidence, chain=started[0]), started[1])
 
 

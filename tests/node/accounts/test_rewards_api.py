@@ -20,14 +20,14 @@ from node.payouts.payrolls.payroll_api import PayrollApi
 from node.payouts.payrolls.period_close import PayrollCalculator
 from node.testbed.doubles.memory_store import MemoryStore
 from tests.node.chain.test_governance_api import Hall
-from tests.node.chain.test_outbox import LAW, ME
+from tests.node.chain.test_outbox import ME, SPEC
 from tests.node.control.declared import checked_call
 from tests.node.network_spec.test_network_file import TERMS
 from tests.node.payouts.test_month_close import CALENDAR
 
 pytestmark = pytest.mark.component
 OTHER = Address(b"\x55" * 20)
-LATER = 20 * 86_400 // LAW.slot_s
+LATER = 20 * 86_400 // SPEC.slot_s
 """Twenty days in slots. The chain starts on 15 January 2027."""
 
 
@@ -41,7 +41,7 @@ def test_earnings_table_has_a_row_per_month_and_csv_a_row_per_reward(
     hall.slot += LATER
     hall.earn(hall.slot, ME, 1)
     hall.earn(hall.slot, OTHER, 9)
-    now = Millis(1_000 * LAW.time_of(hall.slot + 1))
+    now = Millis(1_000 * SPEC.time_of(hall.slot + 1))
     control = ControlServer(tmp_path)
     known = RewardsApi(hall, [ME], lambda: now, MemoryStore())  # type: ignore[arg-type]
     known.register(control)

@@ -14,7 +14,7 @@ from node.log import EventLog
 from node.secp256k1 import address_of
 from node.testbed.doubles.memory_store import MemoryStore
 from tests.node.chain.test_governance_api import Hall, served
-from tests.node.chain.test_outbox import LAW, ME
+from tests.node.chain.test_outbox import ME, SPEC
 from tests.node.control.declared import checked_call, control_of
 
 pytestmark = pytest.mark.component
@@ -49,4 +49,4 @@ async def test_sweep_moves_everything_except_the_reserve_for_closing_sessions() 
 
 
 def _outbox(store: MemoryStore, hall: Hall, secret: bytes) -> Outbox:
-    return Outbox(store, hall, secret, LAW.chain_id, EventLog(level="error"))
+    return Outbox(store, hall, secret, SPEC.chain_id, EventLog(level="error"))

@@ -10,18 +10,18 @@ from consensus.ids import Address, Digest
 from node.chain.contract_calls import open_session
 from node.chain.execution.accounts import adopt, values
 from node.chain.execution.evm import Attributes, Evm, Grant
-from node.chain.execution.genesis import PLACES, ChainLaw
+from node.chain.execution.genesis import PLACES, ChainSpec
 from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
 from node.secp256k1 import address_of
 from tests.consensus.worlds import named
 
-LAW = ChainLaw(1_280, 1_800_000_000, (), 5)
+SPEC = ChainSpec(1_280, 1_800_000_000, (), 5)
 SECRETS = [bytes([number]) * 32 for number in range(1, 6)]
 
 
 def attributes(slot: int, *grants: Grant) -> Attributes:
-    return Attributes(LAW.began_s + 5 * slot, named(slot), Address(b"\x99" * 20), named(slot), grants)
+    return Attributes(SPEC.began_s + 5 * slot, named(slot), Address(b"\x99" * 20), named(slot), grants)
 
 
 def append_block(evm: Evm, parent: Digest, slot: int, *grants: Grant, calls: int = 0) -> Digest:
@@ -30,7 +30,7 @@ def append_block(evm: Evm, parent: Digest, slot: int, *grants: Grant, calls: int
         nonce = evm.at(parent).nonce(address_of(secret))
         for at in range(nonce, nonce + calls):
             call = open_session(bytes([slot, at]) * 8, bytes(32), bytes(32))
-            sent.append(sign(secret, LAW.chain_id, at, call.to, call.data, call.gas))
+            sent.append(sign(secret, SPEC.chain_id, at, call.to, call.data, call.gas))
     name, payload = evm.build(parent, attributes(slot, *grants), sent)
     evm.execute(parent, attributes(slot, *grants), payload)
     return name
@@ -39,7 +39,7 @@ def append_block(evm: Evm, parent: Digest, slot: int, *grants: Grant, calls: int
 @pytest.fixture(scope="module")
 def snapshot() -> tuple[MemoryRows, Evm, Digest, list[bytes]]:
     rows = MemoryRows()
-    evm = Evm(rows, LAW)
+    evm = Evm(rows, SPEC)
     name = append_block(evm, evm.genesis, 1, *(Grant(address_of(secret), 10**8) for secret in SECRETS))
     for slot in range(2, 5):
         name = append_block(evm, name, slot, calls=6)
@@ -56,7 +56,7 @@ def test_node_started_from_snapshot_reaches_same_state(
     _, evm, name, found = snapshot
     rows = MemoryRows()
     assert adopt(rows, header_of(evm, name), name, found) == len(found) > 90
-    other = Evm(rows, LAW)
+    other = Evm(rows, SPEC)
     assert (other.head, other.canonical_hash(4)) == (name, name)
     for address in (*map(address_of, SECRETS), *PLACES.values()):
         ours, theirs = evm.at(name), other.at(name)

@@ -26,7 +26,7 @@ from consensus.signing import KeyPair, verify_as_is
 from node.chain.contract_calls import anchor_head, close_session, open_session
 from node.chain.evidence import Anchor, AnchorEvidence, begun_at, judge, read_evidence
 from node.chain.execution.evm import Attributes, Evm, Grant
-from node.chain.execution.genesis import ChainLaw
+from node.chain.execution.genesis import ChainSpec
 from node.chain.execution.receipts import encode_receipts, kinds_of, proof
 from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
@@ -47,7 +47,7 @@ pytestmark = pytest.mark.component
 
 SECRET = b"\1" * 32
 OWNER = address_of(SECRET)
-LAW = ChainLaw(1_280, 1_800_000_000, (), 5)
+SPEC = ChainSpec(1_280, 1_800_000_000, (), 5)
 EPHEMERAL = KeyPair.from_seed(b"\5" * 32)
 SESSION = session_id(OWNER, b"u" * 16, EPHEMERAL.public)
 
@@ -112,7 +112,7 @@ class AnchoredSession:
     def judged(self, evidence: AnchorEvidence | None = None, **changes: Any) -> Any:
         session = (changes.get("opening", OPENING), changes.get("heads", HEADS), changes.get("manifest", MANIFEST))
         trust = changes.get("trust", self.trust)
-        return judge(evidence or self.evidence, session, trust, changes.get("law", LAW), verify_as_is)
+        return judge(evidence or self.evidence, session, trust, changes.get("spec", SPEC), verify_as_is)
 
 
 def head_name(number: int) -> Digest:
@@ -131,7 +131,7 @@ CALLS = {
 def anchored() -> AnchoredSession:
     """Slots 1 to 27 of a single-node devnet, four of which contain an anchor."""
     executed = MemoryRows()
-    builder, evm = ChainBuilder(1), Evm(executed, LAW)
+    builder, evm = ChainBuilder(1), Evm(executed, SPEC)
     rows: dict[tuple[str, tuple[Any, ...]], bytes] = {}
     state, parent, nonce = builder.genesis, evm.genesis, 0
     chain: list[tuple[Block, State]] = []
@@ -139,9 +139,9 @@ def anchored() -> AnchoredSession:
     for slot in range(1, 28):
         at = builder.at(state, slot)
         grants = (Grant(OWNER, 10**8),) if slot == 1 else ()
-        says = Attributes(LAW.began_s + 5 * slot, named(slot), Address(bytes(20)), named(slot), grants)
+        says = Attributes(SPEC.began_s + 5 * slot, named(slot), Address(bytes(20)), named(slot), grants)
         sent = [
-            sign(SECRET, LAW.chain_id, nonce + number, call.to, call.data, call.gas)
+            sign(SECRET, SPEC.chain_id, nonce + number, call.to, call.data, call.gas)
             for number, call in enumerate(CALLS.get(slot, []))
         ]
         for number, (call, data) in enumerate(zip(CALLS.get(slot, []), sent, strict=False)):
@@ -160,7 +160,7 @@ def anchored() -> AnchoredSession:
         rows["chain", (key_of(slot),)], rows["heights", (state.id,)] = state.id, key_of(slot)
         rows["blocks", (state.id,)] = pack(block)
         where[slot] = state, name
-    trust = genesis_trust(builder.law)
+    trust = genesis_trust(builder.spec)
     shown = prove(trust, chain, where[3][0].id)
     assert isinstance(shown, ChainProof)
     anchors = []
@@ -186,7 +186,7 @@ def anchored() -> AnchoredSession:
 def test_evidence_proves_times_of_opening_heads_and_close(anchored: AnchoredSession) -> None:
     found = anchored.judged(read_evidence(pack(anchored.evidence)))
     assert (found.trust, found.trust_hour) == ("server", 0)
-    assert (found.opened.slot, found.opened.time_s) == (3, LAW.began_s + 15)
+    assert (found.opened.slot, found.opened.time_s) == (3, SPEC.began_s + 15)
     assert {number: at.slot for number, at in found.heads.items()} == {0: 5, 2: 8}
     assert (found.closed.slot, found.stretch_s) == (9, 15)
     assert "that the owner opened the session in slot 3, and its key existed by then" in found.proven
@@ -250,7 +250,7 @@ def test_missing_close_is_reported_and_missing_opening_is_rejected(anchored: Anc
         ({"manifest": replace(MANIFEST, root=named(53))}, "a different manifest"),
         ({"manifest": replace(MANIFEST, complete=False)}, "a different manifest"),
         ({"manifest": None}, "its records have no manifest"),
-        ({"law": LAW._replace(slot_s=6)}, "timestamp does not match its slot"),
+        ({"spec": SPEC._replace(slot_s=6)}, "timestamp does not match its slot"),
     ],
 )
 def test_records_that_differ_from_anchors_are_rejected(

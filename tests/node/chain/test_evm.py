@@ -17,7 +17,7 @@ from node.chain.execution.evm import Attributes, Evm, Grant, InvalidPayloadError
 from node.chain.execution.genesis import BASE_FEE, CONTRACTS, GAS_LIMIT, PLACES, GenesisAccount, artefact
 from node.chain.execution.rows import MemoryRows
 from tests.contracts import world
-from tests.contracts.world import ACCOUNTS, BEGAN, LAW, SLOT_S, Account, encoded
+from tests.contracts.world import ACCOUNTS, BEGAN, SLOT_S, SPEC, Account, encoded
 from tests.node.chain.test_transactions import nested
 from tests.vectors.payloads import Allotted
 
@@ -66,19 +66,19 @@ class CountingRows(MemoryRows):
 
 @pytest.fixture
 def evm() -> Evm:
-    return Evm(MemoryRows(), LAW)
+    return Evm(MemoryRows(), SPEC)
 
 
 @cache
 def first() -> tuple[Digest, bytes]:
     """Build a block for slot 1 that opens two sessions and grants coins to a new account."""
-    built = Evm(MemoryRows(), LAW)
+    built = Evm(MemoryRows(), SPEC)
     return built.build(built.genesis, attributes(1, Grant(NEWCOMER, 7)), [opening(OWNER, 0), opening(OTHER, 0)])
 
 
 def test_genesis_contains_contracts_and_founder_balances(evm: Evm) -> None:
-    assert Evm(MemoryRows(), LAW).genesis == evm.genesis
-    assert Evm(MemoryRows(), LAW._replace(began_s=BEGAN + 1)).genesis != evm.genesis
+    assert Evm(MemoryRows(), SPEC).genesis == evm.genesis
+    assert Evm(MemoryRows(), SPEC._replace(began_s=BEGAN + 1)).genesis != evm.genesis
     view = evm.at(evm.genesis)
     assert len(CONTRACTS) == 9
     for name in CONTRACTS:
@@ -90,7 +90,7 @@ def test_genesis_contains_contracts_and_founder_balances(evm: Evm) -> None:
 
 def test_builder_and_validator_reach_same_state(evm: Evm) -> None:
     name, payload = first()
-    builder = Evm(MemoryRows(), LAW)
+    builder = Evm(MemoryRows(), SPEC)
     assert builder.build(
         builder.genesis, attributes(1, Grant(NEWCOMER, 7)), [opening(OWNER, 0), opening(OTHER, 0)]
     ) == (
@@ -177,7 +177,7 @@ def _priced(nonce: int, **said: Any) -> bytes:
         "data": b"",
         "access_list": (),
     }
-    fields |= {"chain_id": LAW.chain_id, "nonce": nonce, "to": PLACES["LucidAnchors"], "value": 0} | said
+    fields |= {"chain_id": SPEC.chain_id, "nonce": nonce, "to": PLACES["LucidAnchors"], "value": 0} | said
     unsigned = BUILDER.new_unsigned_dynamic_fee_transaction(**fields)
     return bytes(unsigned.as_signed_transaction(OWNER.key).encode())
 
@@ -185,7 +185,7 @@ def _priced(nonce: int, **said: Any) -> bytes:
 def _of_another_chain() -> bytes:
     fields = {"nonce": 1, "gas_price": 7, "gas": 300_000, "to": PLACES["LucidAnchors"], "value": 0, "data": b""}
     unsigned = BUILDER.create_unsigned_transaction(**fields)
-    return bytes(unsigned.as_signed_transaction(OWNER.key, chain_id=LAW.chain_id + 1).encode())
+    return bytes(unsigned.as_signed_transaction(OWNER.key, chain_id=SPEC.chain_id + 1).encode())
 
 
 IMPOSSIBLE = {
@@ -204,7 +204,7 @@ def test_ethereum_invalid_transaction_is_skipped_and_rejected_in_block(evm: Evm,
     _, payload = evm.build(evm.genesis, attributes(1), [usual, transaction, later])
     block = rlp.decode(payload, PragueBlock)
     assert [one.encode() for one in block.transactions] == [usual, later]
-    node = Evm(MemoryRows(), LAW)
+    node = Evm(MemoryRows(), SPEC)
     assert [one.ok for one in node.execute(node.genesis, attributes(1), payload).receipts] == [True, True]
     other = block.copy(transactions=(block.transactions[0], BUILDER().decode(transaction)))
     with pytest.raises(InvalidPayloadError, match=r"^(a|the) transaction"):
@@ -220,8 +220,8 @@ def test_receipt_shows_gas_paid_when_calldata_floor_applies() -> None:
     EELS).
     """
     code = b"".join(b"\x5f\x35\x60" + bytes([slot]) + b"\x55" for slot in range(SLOTS))  # SSTORE(slot, CALLDATALOAD(0))
-    accounts = {**Evm(MemoryRows(), LAW)._accounts(LAW), CLEARER: GenesisAccount(0, 1, code)}
-    evm = Allotted(MemoryRows(), LAW, accounts)
+    accounts = {**Evm(MemoryRows(), SPEC)._accounts(SPEC), CLEARER: GenesisAccount(0, 1, code)}
+    evm = Allotted(MemoryRows(), SPEC, accounts)
     sets, clears = bytes(31) + b"\1", bytes(32) + b"x" * 3_000
     offered = [signed(OWNER, 0, CLEARER, sets), signed(OTHER, 0, CLEARER, clears)]
     name, payload = evm.build(evm.genesis, attributes(1), offered)
@@ -247,10 +247,10 @@ def test_failed_call_is_included_with_failed_receipt(evm: Evm) -> None:
     ids=["creates", "precompile", "last precompile"],
 )
 def test_block_with_creation_or_precompile_call_is_rejected(transaction: bytes) -> None:
-    lax, rows = PermissiveEvm(MemoryRows(), LAW), CountingRows()
+    lax, rows = PermissiveEvm(MemoryRows(), SPEC), CountingRows()
     _, payload = lax.build(lax.genesis, attributes(1), [transaction])
     assert len(lax.execute(lax.genesis, attributes(1), payload).receipts) == 1
-    evm = Evm(rows, LAW)
+    evm = Evm(rows, SPEC)
     with pytest.raises(InvalidPayloadError, match=r"^(a|the) transaction"):
         evm.execute(evm.genesis, attributes(1), payload)
     assert rows.commits == 1  # the genesis
@@ -283,7 +283,7 @@ CHANGES = {
 @pytest.mark.parametrize("field", CHANGES)
 def test_altered_header_is_rejected_without_side_effects(field: str) -> None:
     rows = CountingRows()
-    evm = Evm(rows, LAW)
+    evm = Evm(rows, SPEC)
     block = rlp.decode(first()[1], PragueBlock)
     other = block.copy(header=block.header.copy(**{field: CHANGES[field]}))
     before = dict(rows.rows)
@@ -302,7 +302,7 @@ def test_grants_differing_from_consensus_are_rejected(evm: Evm) -> None:
 def test_corrupt_payload_is_rejected_without_writes(data: st.DataObject) -> None:
     """Covers damaged payloads and arbitrary bytes."""
     rows = CountingRows()
-    evm, payload = Evm(rows, LAW), bytearray(first()[1])
+    evm, payload = Evm(rows, SPEC), bytearray(first()[1])
     if data.draw(st.booleans()):
         for _ in range(data.draw(st.integers(1, 3))):
             payload[data.draw(st.integers(0, len(payload) - 1))] = data.draw(st.integers(0, 255))
@@ -343,6 +343,6 @@ def test_deeply_nested_rlp_is_rejected_without_crash(evm: Evm, depth: int) -> No
     ):
         with pytest.raises(InvalidPayloadError):
             evm.execute(evm.genesis, attributes(1, Grant(NEWCOMER, 7)), wrong)
-    builder = Evm(MemoryRows(), LAW)
+    builder = Evm(MemoryRows(), SPEC)
     made = builder.build(builder.genesis, attributes(1), [deep, b"\2" + deep, b"\1" + deep, b""])
     assert made == builder.build(builder.genesis, attributes(1), [])

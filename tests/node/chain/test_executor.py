@@ -16,7 +16,7 @@ from consensus.blocks.payload import GRANT_GWEI, PayloadAttributes
 from consensus.ids import Address, Digest
 from consensus.replicas.session_events import BUSY, IDLE
 from node.chain.contract_calls import SessionOpenedLog, decode_anchor_event, open_session
-from node.chain.execution.genesis import ChainLaw
+from node.chain.execution.genesis import ChainSpec
 from node.chain.execution.transactions import hash_of, sign
 from node.chain.executor import Executor, PayloadRefusedError
 from node.exits import UnavailableError
@@ -26,7 +26,7 @@ from tests.consensus.worlds import named
 
 pytestmark = pytest.mark.component
 
-LAW = ChainLaw(1_280, 1_800_000_000, (), 5)
+SPEC = ChainSpec(1_280, 1_800_000_000, (), 5)
 SECRET = b"\1" * 32
 ME = address_of(SECRET)
 LEADER = Address(b"\x99" * 20)
@@ -38,12 +38,12 @@ def terms(parent: Digest, slot: int, *grants: Address) -> PayloadAttributes:
 
 def opening(nonce: int, number: int = 0) -> bytes:
     order = open_session(number.to_bytes(16, "big"), bytes(32), bytes(32))
-    return sign(SECRET, LAW.chain_id, nonce, order.to, order.data, order.gas)
+    return sign(SECRET, SPEC.chain_id, nonce, order.to, order.data, order.gas)
 
 
 def run_with_executor(folder: Path, work: Callable[[Executor], Awaitable[None]]) -> Executor:
     """Start an executor, run `work` against it and shut it down."""
-    made = Executor(folder, LAW)
+    made = Executor(folder, SPEC)
 
     async def main() -> None:
         async with trio.open_nursery() as nursery:
@@ -69,7 +69,7 @@ def test_payload_is_built_validated_and_queried(tmp_path: Path) -> None:
         assert payload[:1] == BUSY
         await on.validate(terms(first, 2), name, payload)
         await on.follow(name)
-        assert await on.places([hash_of(opening(1, 1)), bytes(32)]) == [(name, 2, LAW.began_s + 10, True), None]
+        assert await on.places([hash_of(opening(1, 1)), bytes(32)]) == [(name, 2, SPEC.began_s + 10, True), None]
         known = await on.account(name, ME)
         assert (known.nonce, (await on.account(GENESIS_PAYLOAD, ME)).nonce) == (2, 0)
         assert GRANT_GWEI * 10**9 - 10**12 < known.wei < GRANT_GWEI * 10**9

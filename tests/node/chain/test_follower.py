@@ -16,7 +16,7 @@ from consensus.records import pack
 from consensus.replicas.session_events import BUSY
 from node.chain import oracle_updates
 from node.chain.contract_calls import Order
-from node.chain.execution.genesis import ChainLaw
+from node.chain.execution.genesis import ChainSpec
 from node.chain.execution.transactions import read, sign
 from node.chain.executor import PayloadRefusedError
 from node.chain.follower import TOPIC, Chain
@@ -38,7 +38,7 @@ class FollowerHarness:
         self.known: set[bytes] = set()
         self.replayed: list[bytes] = []
         self.kept: dict[Digest, bytes] = {}
-        self.law = ChainLaw(1, 0, (), 5)
+        self.spec = ChainSpec(1, 0, (), 5)
         self.refuses = False
         first = BUILDER.genesis
         self.blocks: list[Block] = []
@@ -118,7 +118,7 @@ async def test_unavailable_parent_leaves_request_open_without_crash(harness: Fol
 
 
 def test_mempool_state_is_notified_only_on_change(harness: FollowerHarness) -> None:
-    sent = [sign(SECRET, harness.law.chain_id, nonce, address_of(SECRET), b"", 21_000) for nonce in (0, 1)]
+    sent = [sign(SECRET, harness.spec.chain_id, nonce, address_of(SECRET), b"", 21_000) for nonce in (0, 1)]
     for data in (*sent, sent[0]):
         harness.chain._on_delivered(Delivered(TOPIC, BUILDER.nodes[0], b"", BUILDER.nodes[0], data))
     assert harness.told == [MempoolChanged(is_empty=False)]
@@ -140,11 +140,11 @@ async def test_minting_is_signed_by_registered_account(
     for recipient, payer in ((former, former), (SECRET, SECRET), (b"\3" * 32, SECRET)):
         terms = PayloadAttributes(named(1), 2, named(2), address_of(recipient), named(3), (), None, ())  # type: ignore[arg-type]
         await harness.chain._build(BuildPayload(7, terms, None))  # type: ignore[arg-type]
-        assert [read(one, harness.law.chain_id).sender for one in harness.built] == [address_of(payer)]
+        assert [read(one, harness.spec.chain_id).sender for one in harness.built] == [address_of(payer)]
 
 
 async def test_local_transaction_is_rebroadcast_with_backoff_until_included(harness, autojump_clock, nursery):
-    ours, theirs = (sign(SECRET, harness.law.chain_id, nonce, address_of(SECRET), b"", 21_000) for nonce in (0, 1))
+    ours, theirs = (sign(SECRET, harness.spec.chain_id, nonce, address_of(SECRET), b"", 21_000) for nonce in (0, 1))
     harness.chain.mempool.learn(address_of(SECRET), 0, 10**18)
     harness.submit = lambda order: (
         isinstance(order, Publish) and harness.told.append((trio.current_time() / 5, order.data))

@@ -53,7 +53,7 @@ from node.tron.addresses import format_address
 from tests.consensus.worlds import ChainBuilder, named
 from tests.contracts.world import World
 from tests.node.chain import test_outbox
-from tests.node.chain.test_outbox import LAW, LEADER, ME, SECRET, Branches
+from tests.node.chain.test_outbox import LEADER, ME, SECRET, SPEC, Branches
 from tests.node.control.declared import checked_call, control_of
 from tests.system.waiting import PATIENCE_S
 
@@ -67,7 +67,7 @@ class Direct(Executor):
     """An executor that calls an engine in process."""
 
     def __init__(self, engine: Engine) -> None:
-        self._engine, self.law = engine, LAW
+        self._engine, self.spec = engine, SPEC
 
     async def ask(self, verb: str, *arguments: Any) -> Any:
         spoken: Any = decode(encode([*arguments]))  # round-trip, as between two processes
@@ -79,7 +79,7 @@ class Hall(Branches):
 
     def __init__(self, *eligible: Address) -> None:
         super().__init__()
-        self.executor = Direct(Engine(self.evm, LAW))
+        self.executor = Direct(Engine(self.evm, SPEC))
         self.grant(Grant(address_of(OTHER), 10**8))
         if eligible:
             self.enrol(eligible)
@@ -101,10 +101,10 @@ class Hall(Branches):
     def show(self, facts: Facts, order_at: Callable[[int], Order]) -> None:
         """Append a block that commits to `facts` and contains a call with a proof against them."""
         self.slot += 1
-        time_s = LAW.began_s + 5 * self.slot
+        time_s = SPEC.began_s + 5 * self.slot
         order = order_at(time_s)
         nonce = self.evm.at(self.head).nonce(address_of(OTHER))
-        call = sign(OTHER, LAW.chain_id, nonce, order.to, order.data, order.gas)
+        call = sign(OTHER, SPEC.chain_id, nonce, order.to, order.data, order.gas)
         says = Attributes(time_s, named(self.slot), LEADER, facts_root(facts), ())
         name, payload = self.evm.build(self.head, says, [call])
         self.evm.execute(self.head, says, payload)
@@ -120,9 +120,9 @@ class Voter:
     def __init__(self, hall: Hall, rules_2_era: int | None = 0) -> None:
         self.hall = hall
         builder = ChainBuilder(1, rules_2_era=rules_2_era)
-        hall.participant = SimpleNamespace(law=builder.law, next=lambda: (builder.genesis, 1), own=None)
-        self.outbox = Outbox(MemoryStore(), hall, SECRET, LAW.chain_id, EventLog(level="error"))
-        self.governing = GovernanceApi(hall, self.outbox, lambda: Millis(1_000 * LAW.began_s))
+        hall.participant = SimpleNamespace(spec=builder.spec, next=lambda: (builder.genesis, 1), own=None)
+        self.outbox = Outbox(MemoryStore(), hall, SECRET, SPEC.chain_id, EventLog(level="error"))
+        self.governing = GovernanceApi(hall, self.outbox, lambda: Millis(1_000 * SPEC.began_s))
         self.said: list[Mapping[str, Any]] = []
 
     async def listed(self) -> dict[str, Any]:
@@ -304,13 +304,13 @@ def test_every_parameter_is_described_and_either_governed_or_fixed() -> None:
 
 async def test_network_with_new_contracts_refuses_a_value_without_effect() -> None:
     hall = Hall(ME)
-    hall.executor.law = hall.executor.law._replace(contracts=ContractSet.RULES_2)
+    hall.executor.spec = hall.executor.spec._replace(contracts=ContractSet.RULES_2)
     with pytest.raises(UsageError, match="dMinPpm must be between 50000 and 999999"):
         await Voter(hall).does(do="propose", parameter="dMinPpm", value=1_000_000, look=True)
 
 
 async def test_refusals_give_the_times_of_a_proposal(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(test_outbox, "LAW", LAW._replace(contracts=ContractSet.DEVNET))
+    monkeypatch.setattr(test_outbox, "SPEC", SPEC._replace(contracts=ContractSet.DEVNET))
     hall = Hall(ME)
     voter = Voter(hall)
     made = await voter.does(do="propose", parameter="cooldownSlots", value=24)
@@ -327,7 +327,7 @@ async def test_refusals_give_the_times_of_a_proposal(monkeypatch: pytest.MonkeyP
 
     def time_of(slots: int) -> str:
         """The voter's clock stands at slot 0."""
-        return format_time(1_000 * (LAW.began_s + 5 * slots))
+        return format_time(1_000 * (SPEC.began_s + 5 * slots))
 
     earliest = f"executed after block {timelock} ({time_of(timelock - voting + 1)} at the earliest)"
     assert f"if it passes, it can be {earliest}" in await refusal(voting - 1, do="execute")
@@ -343,7 +343,7 @@ async def test_new_voter_learns_why_it_cannot_vote_yet() -> None:
     hall = Hall(address_of(OTHER))
     change = calldata("Governance", "propose", *set_parameter("cooldownSlots", 24), "")
     nonce, _ = await hall.account_of(address_of(OTHER))
-    hall.block(sign(OTHER, LAW.chain_id, nonce, PLACES["Governance"], change, 500_000))
+    hall.block(sign(OTHER, SPEC.chain_id, nonce, PLACES["Governance"], change, 500_000))
     voter = Voter(hall)
     (listed,) = (await voter.listed())["proposals"]
     hall.participant.own = SimpleNamespace(node=hall.participant.next()[0].checkpoint.roster.admitted[0])
@@ -358,7 +358,7 @@ async def test_propose_reads_the_parameters_once_and_prints_the_cost(monkeypatch
     reads = AsyncMock(wraps=governance_api.parameters)
     monkeypatch.setattr(governance_api, "parameters", reads)
     hall = Hall(ME)
-    hall.executor.law = hall.executor.law._replace(contracts=ContractSet.RULES_2)
+    hall.executor.spec = hall.executor.spec._replace(contracts=ContractSet.RULES_2)
     facts = await Voter(hall).does(do="propose", parameter="cooldownSlots", value=24, look=True)
     assert reads.await_count == 1
 

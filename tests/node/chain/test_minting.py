@@ -14,7 +14,7 @@ from consensus.rewards.facts import NOBODY, REWARD, BlockReward, Facts, facts_pr
 from node.chain.contract_calls import calldata, mint, open_session
 from node.chain.engine import Engine
 from node.chain.execution.evm import Evm, InvalidPayloadError
-from node.chain.execution.genesis import PLACES, ChainLaw
+from node.chain.execution.genesis import PLACES, ChainSpec
 from node.chain.execution.index import read_receipts
 from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
@@ -24,7 +24,7 @@ from tests.consensus.worlds import named
 
 pytestmark = pytest.mark.component
 
-LAW = ChainLaw(1_280, 1_800_000_000, (), 5)
+SPEC = ChainSpec(1_280, 1_800_000_000, (), 5)
 SECRET = b"\1" * 32
 ME = address_of(SECRET)
 PAYEE = Address(b"\x44" * 20)
@@ -46,8 +46,8 @@ def terms(
 def minting(of: PayloadAttributes, nonce: int, **changes: Any) -> bytes:
     assert of.payout is not None
     payout = changes.get("payout", of.payout)
-    call = mint(payout, LAW.began_s + of.slot * LAW.slot_s, changes.get("siblings", of.siblings))
-    return sign(SECRET, LAW.chain_id, nonce, call.to, call.data, changes.get("gas", call.gas))
+    call = mint(payout, SPEC.began_s + of.slot * SPEC.slot_s, changes.get("siblings", of.siblings))
+    return sign(SECRET, SPEC.chain_id, nonce, call.to, call.data, changes.get("gas", call.gas))
 
 
 @dataclass
@@ -75,7 +75,7 @@ class FundedChain:
 
 @pytest.fixture
 def chain() -> FundedChain:
-    made = FundedChain(Engine(Evm(MemoryRows(), LAW), LAW), GENESIS_PAYLOAD)
+    made = FundedChain(Engine(Evm(MemoryRows(), SPEC), SPEC), GENESIS_PAYLOAD)
     made.judge(terms(GENESIS_PAYLOAD, 1, None, ME))
     return made
 
@@ -91,7 +91,7 @@ def test_block_reward_is_minted_by_next_block(chain: FundedChain) -> None:
     assert chain.asked("RewardMinter", "minted", 1, kind="bool") is True
     of = terms(chain.head, 3, BlockReward(2, PAYEE, 1))
     call = open_session(b"u" * 16, bytes(32), bytes(32))
-    other = sign(SECRET, LAW.chain_id, 2, call.to, call.data, call.gas)
+    other = sign(SECRET, SPEC.chain_id, 2, call.to, call.data, call.gas)
     name, payload = chain.engine.verbs["build"](encode_terms(of), [minting(of, 1), other])
     assert payload[:1] == BUSY
     chain.engine.verbs["judge"](encode_terms(of), name, payload)
@@ -102,7 +102,7 @@ def test_block_reward_is_minted_by_next_block(chain: FundedChain) -> None:
 def test_payload_not_starting_with_mint_is_rejected(chain: FundedChain) -> None:
     before, of = chain.head, terms(chain.head, 2, BlockReward(1, PAYEE, 2))
     call = open_session(b"u" * 16, bytes(32), bytes(32))
-    first, later = (sign(SECRET, LAW.chain_id, nonce, call.to, call.data, call.gas) for nonce in (0, 1))
+    first, later = (sign(SECRET, SPEC.chain_id, nonce, call.to, call.data, call.gas) for nonce in (0, 1))
     for transactions in ((), (first,), (first, minting(of, 1)), (minting(of, 0, payout=BlockReward(1, PAYEE, 3)),)):
         with pytest.raises(InvalidPayloadError, match="does not begin with minting"):
             chain.judge(of, *transactions)
@@ -123,8 +123,8 @@ def test_reward_not_committed_by_consensus_cannot_be_minted(chain: FundedChain) 
         (BlockReward(1, Address(bytes(20)), 1), (bytes(32), bytes(32))),
         (BlockReward(1, ME, 0), (bytes(32), bytes(32))),
     ]
-    orders = [mint(payout, LAW.began_s + 10, siblings) for payout, siblings in lies]
-    calls = [sign(SECRET, LAW.chain_id, nonce, one.to, one.data, one.gas) for nonce, one in enumerate(orders)]
+    orders = [mint(payout, SPEC.began_s + 10, siblings) for payout, siblings in lies]
+    calls = [sign(SECRET, SPEC.chain_id, nonce, one.to, one.data, one.gas) for nonce, one in enumerate(orders)]
     chain.judge(of, *calls)
     receipts = read_receipts(chain.engine.verbs["receipts"](chain.head))
     assert [one.ok for one in receipts] == [False] * 4
@@ -135,8 +135,8 @@ def test_missed_reward_can_be_minted_later_once_with_proof(chain: FundedChain) -
     of = terms(chain.head, 2, BlockReward(1, PAYEE, 2), recipient=POOR)  # the publisher cannot pay for the mint call
     chain.judge(of)
     assert chain.asked("LucidToken", "totalSupply") == 0
-    late = mint(BlockReward(1, PAYEE, 2), LAW.began_s + 10, of.siblings)
-    twice = [sign(SECRET, LAW.chain_id, nonce, late.to, late.data, late.gas) for nonce in (0, 1)]
+    late = mint(BlockReward(1, PAYEE, 2), SPEC.began_s + 10, of.siblings)
+    twice = [sign(SECRET, SPEC.chain_id, nonce, late.to, late.data, late.gas) for nonce in (0, 1)]
     chain.judge(terms(chain.head, 3), *twice)
     assert [one.ok for one in read_receipts(chain.engine.verbs["receipts"](chain.head))] == [True, False]
     assert chain.asked("LucidToken", "balanceOf", PAYEE) == 2 * 10**18

@@ -18,7 +18,7 @@ from node.chain.contract_calls import Order, calldata
 from node.chain.execution.genesis import PLACES
 from node.chain.execution.worker_protocol import number_of
 from tests.consensus.worlds import named
-from tests.node.chain.test_paid import ACCOUNTS, LAW, RewardChain
+from tests.node.chain.test_paid import ACCOUNTS, SPEC, RewardChain
 
 pytestmark = pytest.mark.component
 
@@ -27,7 +27,7 @@ class InProcessExecutor:
     """An executor that calls an engine in process."""
 
     def __init__(self, cluster: RewardChain) -> None:
-        self._cluster, self.law = cluster, LAW
+        self._cluster, self.spec = cluster, SPEC
 
     async def calls(self, name: Digest, to: Address, datas: Sequence[bytes]) -> list[bytes | None]:
         found: list[bytes | None] = self._cluster.engine.verbs["calls"](name, to, list(datas))

@@ -25,7 +25,7 @@ from node.chain.contract_calls import (
     pay_lucid,
 )
 from node.chain.execution.evm import Attributes, Evm, Grant
-from node.chain.execution.genesis import ChainLaw
+from node.chain.execution.genesis import ChainSpec
 from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import FEE_WEI, Transaction, read, sign
 from node.chain.executor import TransactionAt
@@ -41,7 +41,7 @@ from tests.consensus.worlds import named
 
 pytestmark = pytest.mark.component
 
-LAW = ChainLaw(1_280, 1_800_000_000, (), 5)
+SPEC = ChainSpec(1_280, 1_800_000_000, (), 5)
 SECRET, OTHER = b"\1" * 32, b"\2" * 32
 ME = address_of(SECRET)
 LEADER = Address(b"\x99" * 20)
@@ -52,7 +52,7 @@ class Branches:
     """A ChainPort on a real EVM whose head is controlled by the test."""
 
     def __init__(self, grant: bool = True) -> None:
-        self.evm = Evm(MemoryRows(), LAW)
+        self.evm = Evm(MemoryRows(), SPEC)
         self.mempool = Mempool()
         self.head = self.evm.genesis
         self.final_number = 0
@@ -67,7 +67,7 @@ class Branches:
 
     def _grow(self, transactions: list[bytes], grants: tuple[Grant, ...] = ()) -> None:
         self.slot += 1
-        says = Attributes(LAW.began_s + 5 * self.slot, named(self.slot), LEADER, named(self.slot), grants)
+        says = Attributes(SPEC.began_s + 5 * self.slot, named(self.slot), LEADER, named(self.slot), grants)
         name, payload = self.evm.build(self.head, says, transactions)
         self.evm.execute(self.head, says, payload)
         self.move(name)
@@ -113,7 +113,7 @@ class Branches:
         return transaction in self.mempool
 
     async def submit(self, data: bytes) -> Transaction:
-        one = read(data, LAW.chain_id)
+        one = read(data, SPEC.chain_id)
         self.mempool.learn(one.sender, *await self.account_of(one.sender))
         self.mempool.add(one, data)
         self.spread.append(data)
@@ -122,12 +122,12 @@ class Branches:
     def mint(self) -> None:
         """Append a block of our own whose first call uses the account's next nonce."""
         nonce = self.evm.at(self.head).nonce(ME)
-        self.block(sign(SECRET, LAW.chain_id, nonce, Address(b"\x66" * 20), b"", 21_000), empty=True)
+        self.block(sign(SECRET, SPEC.chain_id, nonce, Address(b"\x66" * 20), b"", 21_000), empty=True)
 
     def remember(self, dice: Random) -> None:
         """Append a block from a node that retained every broadcast transaction and picks valid ones at random."""
         nonce, taken = self.evm.at(self.head).nonce(ME), []
-        while fitting := [one for one in self.spread if read(one, LAW.chain_id).nonce == nonce + len(taken)]:
+        while fitting := [one for one in self.spread if read(one, SPEC.chain_id).nonce == nonce + len(taken)]:
             taken.append(dice.choice(fitting))
         self.block(*taken, empty=True)
 
@@ -144,7 +144,7 @@ class Branches:
 
 
 def outbox(store: MemoryStore, chain: Branches) -> Outbox:
-    return Outbox(store, chain, SECRET, LAW.chain_id, EventLog(level="error"))
+    return Outbox(store, chain, SECRET, SPEC.chain_id, EventLog(level="error"))
 
 
 OPEN = open_session(UUID, KEY, bytes(32))
@@ -201,7 +201,7 @@ def test_call_is_sent_immediately_then_included_and_finalised() -> None:
         await settle(box)
         status = box.status(("s", "open"))
         assert status is not None
-        assert (status.state, status.block, status.time) == (CallState.INCLUDED, 2, LAW.began_s + 10)
+        assert (status.state, status.block, status.time) == (CallState.INCLUDED, 2, SPEC.began_s + 10)
         chain.finalise()
         await settle(box)
         assert [one.state for one in box.statuses_with_prefix(("s",))] == [CallState.FINAL]
@@ -321,7 +321,7 @@ async def test_reverted_lucid_transfer_is_not_signed_again() -> None:
         chain.block()
         await box.settle()
     assert box.status(("coins",)).state is CallState.FAILED
-    assert [read(one, LAW.chain_id).data for one in chain.spread].count(order.data) == 1
+    assert [read(one, SPEC.chain_id).data for one in chain.spread].count(order.data) == 1
 
 
 async def test_call_is_not_final_if_other_branch_finalises_during_lookup() -> None:
@@ -450,7 +450,7 @@ def test_front_running_cannot_steal_session_id() -> None:
     async def work(chain: Branches, _store: MemoryStore, box: Outbox) -> None:
         chain.grant(Grant(address_of(OTHER), 10**8))
         await box.want(("s", "open"), OPEN, Millis(1))
-        seen = sign(OTHER, LAW.chain_id, 0, OPEN.to, OPEN.data, OPEN.gas, tip=1_000, fee=100_000)
+        seen = sign(OTHER, SPEC.chain_id, 0, OPEN.to, OPEN.data, OPEN.gas, tip=1_000, fee=100_000)
         await chain.submit(seen)
         chain.block()
         opened = [one for one in chain.events() if isinstance(one, SessionOpenedLog)]
@@ -463,9 +463,9 @@ def test_front_running_cannot_steal_session_id() -> None:
 
 
 async def _twice(chain: Branches) -> tuple[Transaction, bytes]:
-    data = sign(OTHER, LAW.chain_id, 1, OPEN.to, OPEN.data, OPEN.gas)
+    data = sign(OTHER, SPEC.chain_id, 1, OPEN.to, OPEN.data, OPEN.gas)
     await chain.submit(data)
-    return read(data, LAW.chain_id), data
+    return read(data, SPEC.chain_id), data
 
 
 async def test_finalised_calls_use_little_memory_and_keep_their_status() -> None:

@@ -40,7 +40,7 @@ from node.chain.contract_calls import (
 )
 from node.chain.engine import Engine
 from node.chain.execution.evm import Evm, InvalidPayloadError
-from node.chain.execution.genesis import PLACES, ChainLaw
+from node.chain.execution.genesis import PLACES, ChainSpec
 from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
 from node.chain.execution.worker_protocol import encode_terms
@@ -51,7 +51,7 @@ pytestmark = pytest.mark.component
 
 SECRETS = [bytes([number]) * 32 for number in range(1, 7)]
 ACCOUNTS = [address_of(secret) for secret in SECRETS]
-LAW = ChainLaw(1_280, 1_800_000_000, ACCOUNTS, 5)
+SPEC = ChainSpec(1_280, 1_800_000_000, ACCOUNTS, 5)
 SIZE = 8_000_000
 ROOTS = (named(81), named(82), named(83))
 UUID, KEY = b"u" * 16, b"k" * 32
@@ -70,14 +70,14 @@ class RewardChain:
         ]
         first = self.builder.genesis
         self.state = replace(first, recent=(replace(first.checkpoint, registry=registry_of(0, members, {})),))
-        self.engine = Engine(Evm(MemoryRows(), LAW), LAW)
+        self.engine = Engine(Evm(MemoryRows(), SPEC), SPEC)
         self.nonces = dict.fromkeys(ACCOUNTS, 0)
         self.slot = 0
 
     def signed(self, who: int, order: Order) -> bytes:
         nonce = self.nonces[ACCOUNTS[who]]
         self.nonces[ACCOUNTS[who]] += 1
-        return sign(SECRETS[who], LAW.chain_id, nonce, order.to, order.data, order.gas)
+        return sign(SECRETS[who], SPEC.chain_id, nonce, order.to, order.data, order.gas)
 
     def built(self, slot: int, *calls: tuple[int, Order]) -> tuple[PayloadAttributes, bytes, bytes, Block]:
         """Build a block for the slot: the previous block's mint call, then the given calls."""
@@ -85,7 +85,7 @@ class RewardChain:
         terms = payload_attributes(self.builder.at(self.state, slot), slot, entity)
         sent = []
         if terms.payout is not None:
-            order = mint(terms.payout, LAW.time_of(slot), terms.siblings)
+            order = mint(terms.payout, SPEC.time_of(slot), terms.siblings)
             sent.append(self.signed(ACCOUNTS.index(terms.recipient), order))
         sent += [self.signed(*call) for call in calls]
         name, payload = self.engine.verbs["build"](encode_terms(terms), sent)
@@ -137,7 +137,7 @@ def chain_with_closed_sessions() -> RewardChain:
 def test_stored_and_proven_sessions_are_rewarded_in_payout_slot() -> None:
     cluster = chain_with_closed_sessions()
     assert {one.passed for one in cluster.state.storage.sessions.values()} == {1}
-    pays = CLOSED + paid_slots(cluster.builder.law.params.hour_slots)
+    pays = CLOSED + paid_slots(cluster.builder.spec.params.hour_slots)
     earlier = cluster.block(pays - 1).payout
     assert earlier is not None
     assert earlier.amount <= 2

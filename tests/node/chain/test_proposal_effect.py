@@ -30,14 +30,14 @@ from node.chain.voting.governance import (
 )
 from tests.consensus.worlds import ChainBuilder
 from tests.node.chain.test_governance_api import Direct
-from tests.node.chain.test_paid import ACCOUNTS, LAW, RewardChain
+from tests.node.chain.test_paid import ACCOUNTS, SPEC, RewardChain
 
 pytestmark = pytest.mark.component
 
 
 def engine_with(contracts: ContractSet) -> Engine:
-    law = LAW._replace(contracts=contracts)
-    return Engine(Evm(MemoryRows(), law), law)
+    spec = SPEC._replace(contracts=contracts)
+    return Engine(Evm(MemoryRows(), spec), spec)
 
 
 def governance_call(data: bytes) -> tuple[int, Order]:
@@ -54,7 +54,7 @@ async def pass_proposal(rules_2_era: int | None) -> tuple[RewardChain, Proposal]
     chain.state = replace(chain.state, recent=(replace(first, roster=chain.builder.genesis.checkpoint.roster),))
     facts = facts_of(chain.state)
     entries, proofs = [VoterEntry(0, ACCOUNTS[0], True)], list_proofs(voters_entries(voters))
-    chain.block(1, (0, enrol_voters(facts.voters, LAW.time_of(1), facts_proof(facts, VOTERS), entries, proofs)))
+    chain.block(1, (0, enrol_voters(facts.voters, SPEC.time_of(1), facts_proof(facts, VOTERS), entries, proofs)))
     proposal = Proposal(Digest(b""), ACCOUNTS[0], *set_parameter(STABILISER, 250_000), b"", 0)
     views = Direct(chain.engine)
     name = await proposal_id(views, chain.state.payload, proposal)

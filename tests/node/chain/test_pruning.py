@@ -20,7 +20,7 @@ from node.chain.pruning import ChainPruner
 from node.chain.voting.token_holders import accounts_in, blocks_between
 from node.secp256k1 import address_of
 from node.store.chainrows import LmdbRows, open_rows
-from tests.node.chain.test_accounts import LAW, SECRETS, append_block, attributes
+from tests.node.chain.test_accounts import SECRETS, SPEC, append_block, attributes
 from tests.node.chain.test_governance_api import Hall
 from tests.node.chain.test_outbox import ME
 
@@ -51,7 +51,7 @@ def grow_chain(evm: Evm, height: int) -> Digest:
 
 
 def test_blocks_during_and_after_pruning_match_unpruned_chain(rows: LmdbRows, tmp_path: Path) -> None:
-    evm, whole = Evm(rows, LAW), Evm(MemoryRows(), LAW)
+    evm, whole = Evm(rows, SPEC), Evm(MemoryRows(), SPEC)
     head = grow_chain(evm, 12)
     assert grow_chain(whole, 12) == head
     side = append_block(evm, evm.canonical_hash(11) or head, 20)  # a side branch that becomes the head during the copy
@@ -87,13 +87,13 @@ def test_blocks_during_and_after_pruning_match_unpruned_chain(rows: LmdbRows, tm
         payload = evm.payload(evm.canonical_hash(at) or head)
         assert payload is not None
         whole.execute(*whole.attributes_of(payload), payload)
-    again = Evm(rows, LAW)
+    again = Evm(rows, SPEC)
     for slot_ in (30, 31):
         following = append_block(whole, parent, slot_, calls=2)
         assert append_block(again, parent, slot_, calls=2) == following
         parent = following
     assert blocks_between(evm, 0, 2**40)[3] == FIRST
-    rpc = EthereumMethods(evm, LAW.chain_id, "")
+    rpc = EthereumMethods(evm, SPEC.chain_id, "")
     has = rpc.answer("eth_capabilities", [])
     assert [int(has[part]["oldestBlock"], 16) for part in ("blocks", "state")] == [FIRST, ACCOUNTS]
     account = "0x" + address_of(SECRETS[0]).hex()
@@ -104,10 +104,10 @@ def test_blocks_during_and_after_pruning_match_unpruned_chain(rows: LmdbRows, tm
 
 
 def test_transaction_is_found_after_side_branch_with_it_is_pruned(rows: LmdbRows) -> None:
-    evm = Evm(rows, LAW)
+    evm = Evm(rows, SPEC)
     parent = grow_chain(evm, 3)
     call = open_session(bytes(16), bytes(32), bytes(32))
-    sent = sign(SECRETS[0], LAW.chain_id, evm.at(parent).nonce(address_of(SECRETS[0])), call.to, call.data, call.gas)
+    sent = sign(SECRETS[0], SPEC.chain_id, evm.at(parent).nonce(address_of(SECRETS[0])), call.to, call.data, call.gas)
     names = []
     for slot in (4, 5):  # both branches contain the transaction; the first is abandoned
         name, payload = evm.build(parent, attributes(slot), [sent])
@@ -129,7 +129,7 @@ def test_lucid_recipients_from_before_window_stay_known(rows: LmdbRows) -> None:
     for slot, account in enumerate((ME, address_of(SECRETS[3]), ME), 1):
         hall.earn(slot, account, 5)
     rows.commit(hall.evm._rows.rows.items())  # type: ignore[attr-defined]
-    evm = Evm(rows, LAW)
+    evm = Evm(rows, SPEC)
     height = evm.header(evm.head).block_number
     known = accounts_in(evm, 0, height)[0]
     for first in (height - 1, height):  # also after a second pruning
@@ -143,7 +143,7 @@ def test_lucid_recipients_from_before_window_stay_known(rows: LmdbRows) -> None:
 
 
 def test_full_disk_leaves_chain_unchanged(rows: LmdbRows, monkeypatch: pytest.MonkeyPatch) -> None:
-    evm = Evm(rows, LAW)
+    evm = Evm(rows, SPEC)
     grow_chain(evm, 3)
     pruned = ChainPruner(evm, rows)
 

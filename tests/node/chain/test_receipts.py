@@ -9,7 +9,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, SessionId
 from node.chain.contract_calls import anchor_head, open_session
 from node.chain.execution.evm import Attributes, Evm, Grant
-from node.chain.execution.genesis import ChainLaw
+from node.chain.execution.genesis import ChainSpec
 from node.chain.execution.receipts import (
     NUMBER,
     RECEIPTS_ROOT,
@@ -26,19 +26,19 @@ from node.chain.execution.transactions import sign
 from node.secp256k1 import address_of
 from tests.consensus.worlds import named
 
-LAW = ChainLaw(1_280, 1_800_000_000, (), 5)
+SPEC = ChainSpec(1_280, 1_800_000_000, (), 5)
 SECRET = b"\1" * 32
 ME = address_of(SECRET)
 
 
 def attributes(slot: int, *grants: Grant) -> Attributes:
-    return Attributes(LAW.began_s + 5 * slot, named(slot), Address(bytes(20)), named(slot), grants)
+    return Attributes(SPEC.began_s + 5 * slot, named(slot), Address(bytes(20)), named(slot), grants)
 
 
 @pytest.fixture(scope="module")
 def chain() -> tuple[Evm, Digest]:
     """A block of forty transactions, every third of which reverts."""
-    evm = Evm(MemoryRows(), LAW)
+    evm = Evm(MemoryRows(), SPEC)
     first, payload = evm.build(evm.genesis, attributes(1, Grant(ME, 10**9)), [])
     evm.execute(evm.genesis, attributes(1, Grant(ME, 10**9)), payload)
     calls = [
@@ -47,7 +47,7 @@ def chain() -> tuple[Evm, Digest]:
         else open_session(nonce.to_bytes(16, "big"), bytes(32), bytes(32))
         for nonce in range(40)
     ]
-    sent = [sign(SECRET, LAW.chain_id, nonce, call.to, call.data, call.gas) for nonce, call in enumerate(calls)]
+    sent = [sign(SECRET, SPEC.chain_id, nonce, call.to, call.data, call.gas) for nonce, call in enumerate(calls)]
     name, payload = evm.build(first, attributes(2), sent)
     evm.execute(first, attributes(2), payload)
     return evm, name
@@ -60,7 +60,7 @@ def test_root_matches_header_and_every_receipt_verifies(chain: tuple[Evm, Digest
     fields = header_fields(header, name)
     receipts = encode_receipts(evm.receipts(name), kinds_of(block))
     assert root(receipts) == fields[RECEIPTS_ROOT]
-    assert (int.from_bytes(fields[NUMBER], "big"), int.from_bytes(fields[TIMESTAMP], "big")) == (2, LAW.began_s + 10)
+    assert (int.from_bytes(fields[NUMBER], "big"), int.from_bytes(fields[TIMESTAMP], "big")) == (2, SPEC.began_s + 10)
     for at, one in enumerate(evm.receipts(name)):
         found = verify_receipt_proof(fields[RECEIPTS_ROOT], at, proof(receipts, at))
         assert (found.ok, found.logs) == (one.ok, one.logs)

@@ -79,11 +79,11 @@ def test_status_reflects_the_head_and_explains_leader_election(
 def test_fallback_proposer_leads_a_network_without_weight(monkeypatch: pytest.MonkeyPatch) -> None:
     fresh = Cluster(3)
     participant = fresh.up[0].participant
-    assert chain_status(participant, CALENDAR, fresh.now)["leader"] != participant.law.server.hex()
+    assert chain_status(participant, CALENDAR, fresh.now)["leader"] != participant.spec.server.hex()
     monkeypatch.setattr(participant, "leaders", lambda _state, _slot: ())  # founders always start with weight
     facts = chain_status(participant, CALENDAR, fresh.now)
     assert facts["head_slot"] == facts["final_hour"] == 0
-    assert facts["leader"] == participant.law.server.hex()
+    assert facts["leader"] == participant.spec.server.hex()
     assert facts["why"] == "no registered node has weight: a fallback proposer publishes"
 
 

@@ -69,7 +69,7 @@ def test_rules_1_report_the_smallest_quorum_and_the_founders_part(count: int) ->
         size
         for size in range(count + 1)
         for voted in combinations(nodes, size)
-        if is_quorum(at.voters, club.law.server, voted, nodes)
+        if is_quorum(at.voters, club.spec.server, voted, nodes)
     )
     assert facts["quorum"] == next(quorums)
     assert codes(facts) == (["finality.founder"] if count < 7 else [])
@@ -78,7 +78,7 @@ def test_rules_1_report_the_smallest_quorum_and_the_founders_part(count: int) ->
 def test_stall_under_rules_1_names_the_founder() -> None:
     club = Club(3, LASTING)
     facts = finality(club, 1)
-    facts["missing"] = [club.law.server.hex()]
+    facts["missing"] = [club.spec.server.hex()]
     assert "nothing becomes final without the founder" in explain_stall(facts)
     assert codes(facts) == ["finality.waiting", "finality.founder"]
 

@@ -22,10 +22,10 @@ def test_genesis_with_default_timing_has_the_default_parameters(mode: Mode) -> N
 
 def test_consensus_parameters_list_founders_with_fallback_proposer_first() -> None:
     terms = NetworkTerms(genesis(Mode.MAINNET), 1, Millis(5), (BootstrapNode(ME, ()),))
-    law = law_of(terms)
-    assert (law.network, law.server, law.founders, law.difficulty) == (terms.network, ME, (ME, OTHER), 8)
-    rules, state = rules_of(law)
-    assert rules.law is law
+    spec = law_of(terms)
+    assert (spec.network, spec.server, spec.founders, spec.difficulty) == (terms.network, ME, (ME, OTHER), 8)
+    rules, state = rules_of(spec)
+    assert rules.spec is spec
     assert [*state.checkpoint.registry.members] == [ME, OTHER]
     assert state.id == Digest(terms.network)
 

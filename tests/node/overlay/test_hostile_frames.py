@@ -64,8 +64,8 @@ WORK: Final = {"_opening", "_whole", "_root", "_known", "_head"}  # caches
 ACCOUNTS: Final = {"_scores", "_quota", "_frames", "requests", "bytes", "minute", "heard", "_now", "_served"}
 HOUR: Final = START // HOUR_MS
 FOUNDERS: Final = tuple(IDS[:5])
-LAW: Final = ConsensusConfig(NO_NETWORK, DEVNET, FOUNDERS)
-GENESIS: Final = genesis_state(LAW, genesis_registry(FOUNDERS, {}))
+SPEC: Final = ConsensusConfig(NO_NETWORK, DEVNET, FOUNDERS)
+GENESIS: Final = genesis_state(SPEC, genesis_registry(FOUNDERS, {}))
 EMPTY: Final = Digest(blake3(b"").digest())
 SLOT: Final = 2
 """The chain's current slot, in epoch 0."""
@@ -97,7 +97,7 @@ def founder(_rows: object) -> ConsensusParticipant:
     """Create the consensus participant of the peer under attack."""
     keys = EraKeys(KEYS[0], KEYS[0].secret[:32])
     own = LocalKeys(IDS[0], KEYS[0], {KEYS[0].public: keys}.get, lambda _era: keys)
-    return ConsensusParticipant(Rules(LAW, VERIFY), GENESIS, Millis(START - SLOT * DEVNET.slot_ms), own, {})
+    return ConsensusParticipant(Rules(SPEC, VERIFY), GENESIS, Millis(START - SLOT * DEVNET.slot_ms), own, {})
 
 
 def target_peer() -> Peer:
@@ -129,8 +129,8 @@ def request_exchange(channel: Channel) -> int:
 
 def blocks_frame(signer: KeyPair | None = None) -> bytes:
     """Return a response with a block for slot 1 from the first leader other than the peer."""
-    state = at_slot(LAW, GENESIS, 1)
-    rank, entity = next((at, one) for at, one in enumerate(leaders(LAW, state, 1)) if one != IDS[0])
+    state = at_slot(SPEC, GENESIS, 1)
+    rank, entity = next((at, one) for at, one in enumerate(leaders(SPEC, state, 1)) if one != IDS[0])
     keys = KEYS[IDS.index(NodeId(entity))]
     proof = vrf.prove(keys.secret[:32], vrf_input(NO_NETWORK, state.seed, 1))
     header = BlockHeader(1, rank, GENESIS.id, entity, proof, body_digest(BlockBody()), EMPTY, GENESIS.state)

@@ -62,7 +62,7 @@ class FakeInventory:
         self.rows = [self._row(society, number, turn, owner) for turn in range(HELD)]
 
     def _row(self, society: SharedConsensusSetup, number: int, turn: int, owner: int) -> ReplicaEvidence:
-        network, root = society.law.network, segment_root(replica_of(number, turn))
+        network, root = society.spec.network, segment_root(replica_of(number, turn))
         chunk = Digest(derive(7, "chunk", number, turn).randbytes(32))
         roots = (root, Digest(b"1" * 32), Digest(b"2" * 32))
         deposit = Deposit(network, chunk, SIZE, society.ids[owner], 1, Digest(bytes(32)), roots)
@@ -215,23 +215,23 @@ def settled_work(seen: Outcome, node: int, hour: int) -> Work | None:
 def test_damaged_row_is_treated_as_absent() -> None:
     society = SharedConsensusSetup(5, NODES, NODES, MAINNET)
     shelf: Any = FakeInventory(society, 0, 1)
-    first = Claims(society.law.network, shelf, {})
+    first = Claims(society.spec.network, shelf, {})
     rows = [*first.fix(7), *first.take(6, 2, bytes(72)), *first.take(6, 2, bytes(71) + b"\1")]
     assert [(row.table, row.key) for row in rows] == [("claims", (7,)), ("statements", (6, 2))]
     kept = {(row.table, row.key): row.value or b"" for row in rows}
     emptied: Any = FakeInventory(society, 0, 1)
     emptied.rows = []
-    again = Claims(society.law.network, emptied, kept)
+    again = Claims(society.spec.network, emptied, kept)
     assert (again.of(7), again.root(7), again.get_statements(6)) == (first.of(7), first.root(7), {2: bytes(72)})
     assert again.find_replicas(7, tuple(row.root for row in shelf.rows)) == []  # the replicas are gone
     for row in rows:
         for damaged in (b"", (row.value or b"")[:-1], bytes(40)):
-            other = Claims(society.law.network, shelf, kept | {(row.table, row.key): damaged})
+            other = Claims(society.spec.network, shelf, kept | {(row.table, row.key): damaged})
             assert (other.of(7) is None, dict(other.get_statements(6)) == {}) == (
                 row.table == "claims",
                 row.table == "statements",
             )
-    swapped = Claims(society.law.network, shelf, {("statements", (5, 2)): rows[1].value or b""})
+    swapped = Claims(society.spec.network, shelf, {("statements", (5, 2)): rows[1].value or b""})
     assert swapped.get_statements(5) == {}
     assert again.forget(8) == [Persist("claims", (7,), None), Persist("statements", (6, 2), None)]
     assert again.of(7) is None
@@ -366,15 +366,15 @@ def test_statement_is_accepted_only_if_valid_in_a_report() -> None:
     registry = one.participant.next()[0].checkpoint.registry
     at = one.witnessing._checkpoint(hour)
     assert at is not None
-    drawn = witnesses(society.law.network, at.seed, hour, me, registry.entities, registry.order)
+    drawn = witnesses(society.spec.network, at.seed, hour, me, registry.entities, registry.order)
     asker, place = drawn[1], 1
     key = society.keys[registry.members[asker].era_key].signing
     one.witnessing.claims.fix(hour + 1)
     root = one.witnessing.claims.root(hour + 1)
-    said = sign_statement(key, society.law.network, me, hour, root, Work(1, 0, 1_000))
+    said = sign_statement(key, society.spec.network, me, hour, root, Work(1, 0, 1_000))
     more = said[:6] + (1_001).to_bytes(2, "big")
-    more += key.sign_as_is(statement_signable(society.law.network, me, hour, root, more))
-    other = sign_statement(key, society.law.network, me, hour, Digest(b"o" * 32), Work(1, 0, 1_000))
+    more += key.sign_as_is(statement_signable(society.spec.network, me, hour, root, more))
+    other = sign_statement(key, society.spec.network, me, hour, Digest(b"o" * 32), Work(1, 0, 1_000))
 
     def judged(peer: NodeId, place: int, statement: bytes) -> str | None:
         one.witnessing._served.clear()
@@ -386,7 +386,7 @@ def test_statement_is_accepted_only_if_valid_in_a_report() -> None:
     assert one.witnessing.claims.get_statements(hour) == {}
     assert judged(asker, place, said) is None
     assert one.witnessing.claims.get_statements(hour) == {place: said}
-    one.witnessing.claims = Claims(society.law.network, one.shelf, {})
+    one.witnessing.claims = Claims(society.spec.network, one.shelf, {})
     assert judged(asker, place, said) == "a statement with an impossible uptime or about an unrequested claim"
 
 

@@ -37,7 +37,7 @@ from node.testbed.doubles.memory_store import MemoryStore
 from node.tron.responses import BlockAt, SolidView, TronLog
 from node.tron.transactions import BlockRef
 from tests.node.chain.test_governance_api import Direct, Hall
-from tests.node.chain.test_outbox import LAW, ME, SECRET
+from tests.node.chain.test_outbox import ME, SECRET, SPEC
 from tests.node.network_spec.test_network_file import DEVNET, PAYOUTS
 
 pytestmark = pytest.mark.component
@@ -45,9 +45,9 @@ PAID = Digest(keccak256(b"Paid(bytes32,address,uint256,uint16)"))
 SLOTS = 12
 """Slots per payout period: four epochs of three slots."""
 OTHER, BOUGHT, LATE = (Address(bytes([at]) * 20) for at in (0x55, 0x66, 0x77))
-GENESIS = replace(DEVNET, created=Millis(1_000 * LAW.began_s), timing=Timing(LAW.slot_s, 3, 3, 4, 300, 3_000, 30))
+GENESIS = replace(DEVNET, created=Millis(1_000 * SPEC.began_s), timing=Timing(SPEC.slot_s, 3, 3, 4, 300, 3_000, 30))
 TERMS = PayingTerms(GENESIS, 1, Millis(0), (), replace(PAYOUTS, first_month=1))
-CALENDAR = Timeline(Millis(GENESIS.created), 1_000 * LAW.slot_s, 3, 3)
+CALENDAR = Timeline(Millis(GENESIS.created), 1_000 * SPEC.slot_s, 3, 3)
 
 
 class Paid:
@@ -130,7 +130,7 @@ def word(address: bytes) -> bytes:
 
 def period_end(month: int) -> int:
     """Return the first millisecond after a payout period."""
-    return GENESIS.created + (month + 1) * SLOTS * 1_000 * LAW.slot_s
+    return GENESIS.created + (month + 1) * SLOTS * 1_000 * SPEC.slot_s
 
 
 TRON = Paid(
@@ -152,7 +152,7 @@ def history() -> Hall:
     hall.grant(Grant(OTHER, 1), Grant(LATE, 1))
     order = pay_lucid(BOUGHT, 10**18)
     hall.block(
-        sign(SECRET, LAW.chain_id, hall.evm.at(hall.head).nonce(ME), order.to, order.data, order.gas), empty=True
+        sign(SECRET, SPEC.chain_id, hall.evm.at(hall.head).nonce(ME), order.to, order.data, order.gas), empty=True
     )
     hall.slot = 2 * SLOTS - 4
     hall.earn(hall.slot, LATE, 20)
@@ -174,7 +174,7 @@ def calculator_of(hall: Any, folder: Path, hour: int = 12) -> PayrollCalculator:
 def node_from_checkpoint(hall: Hall, number: int) -> Any:
     """Return a node that started from the state after payload `number` and has executed all later payloads."""
     rows = MemoryRows()
-    evm, name = Evm(rows, LAW), hall.evm.canonical_hash(number)
+    evm, name = Evm(rows, SPEC), hall.evm.canonical_hash(number)
     assert name is not None
     header = hall.evm.node(name) or b""
     adopt(rows, header, name, values(header, name, hall.evm.node))
@@ -182,7 +182,7 @@ def node_from_checkpoint(hall: Hall, number: int) -> Any:
         payload = hall.evm.payload(name) or b""
         evm.execute(*evm.attributes_of(payload), payload)
         evm.follow(name)
-    return SimpleNamespace(executor=Direct(Engine(evm, LAW)), head=hall.head)
+    return SimpleNamespace(executor=Direct(Engine(evm, SPEC)), head=hall.head)
 
 
 async def test_all_nodes_with_the_chain_compute_the_same_payroll(
@@ -339,7 +339,7 @@ def test_balances_match_the_token_contract() -> None:
     hall = history()
     for number in range(9):  # more entries than a linear search covers
         hall.earn(100 + number, OTHER, 1)
-    engine = Engine(hall.evm, LAW)
+    engine = Engine(hall.evm, SPEC)
     height = int(hall.evm.header(hall.head).block_number)
     accounts = [OTHER, LATE, Address(b"\x99" * 20)]
     for block in range(height % 2, height + 1, 2):

@@ -34,13 +34,13 @@ from node.secp256k1 import address_of
 from node.testbed.doubles.memory_store import MemoryStore
 from node.tron.addresses import format_address
 from tests.node.chain.test_governance_api import OTHER, Hall
-from tests.node.chain.test_outbox import LAW, ME, SECRET
+from tests.node.chain.test_outbox import ME, SECRET, SPEC
 from tests.node.control.declared import checked_call, control_of
 from tests.node.payouts.payer import NETWORK, PEOPLE, SIGNERS, FixedPayroll, PayingNetwork, paying, sending, wall_clock
 from tests.node.payouts.test_month_close import CALENDAR, GENESIS, SLOTS, TERMS, TRON, node_from_checkpoint
 
 pytestmark = pytest.mark.component
-NOW = Millis(1_000 * LAW.began_s)
+NOW = Millis(1_000 * SPEC.began_s)
 YEAR = 365 * 86_400_000
 EXCHANGE, WALLET, FRIEND = PEOPLE[:3]
 STAGED = StagedTerms(GENESIS, 2, Millis(0), (), TERMS.payouts, (PayoutStage(2, Millis(0), TERMS.payouts, 6 * USDT),))
@@ -60,7 +60,7 @@ def follow(chain: Any, hall: Hall, behind: int = 0) -> Any:
 def transact(hall: Hall, secret: bytes, *orders: Order) -> None:
     """Append a block with these calls, as any wallet could."""
     nonce = hall.evm.at(hall.head).nonce(address_of(secret))
-    hall.block(*(sign(secret, LAW.chain_id, nonce + at, *order) for at, order in enumerate(orders)), empty=True)
+    hall.block(*(sign(secret, SPEC.chain_id, nonce + at, *order) for at, order in enumerate(orders)), empty=True)
 
 
 class Recipient:
@@ -70,7 +70,7 @@ class Recipient:
         self.hall = follow(hall, hall)
         self.now = NOW
         self.book = RequestBook(NETWORK, payouts, hall, folder / "requests", lambda: self.now)
-        self.outbox = Outbox(MemoryStore(), hall, secret, LAW.chain_id, EventLog(level="error"))
+        self.outbox = Outbox(MemoryStore(), hall, secret, SPEC.chain_id, EventLog(level="error"))
         payrolls = PayrollCalculator(hall, STAGED, CALENDAR, folder, TRON)
         outboxes = {address_of(secret): self.outbox}
         self.api = RequestApi(self.book, hall, outboxes, secret, payrolls, None, lambda: self.now)

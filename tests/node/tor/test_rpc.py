@@ -17,7 +17,7 @@ from node.tor.interface import Tor
 from node.tor.onion import onion_of, parse_onion, reader_key
 from node.tor.socks import DialFailedError
 from tests.node.tor.test_interface import Pair, every_tor
-from tests.rpc.stage import LAW, Served
+from tests.rpc.stage import SPEC, Served
 
 
 async def call_rpc(tor: Tor, address: str, host: str) -> tuple[int, str]:
@@ -55,7 +55,7 @@ async def test_rpc_onion_requires_client_authorisation_key(
                 await call_rpc(client, rpc.onion, rpc.onion)
             await client.add_reader(parse_onion(rpc.onion), secret)
             status, body = await call_rpc(client, rpc.onion, f"{rpc.onion}:{RPC_PORT}")
-            assert (status, json.loads(body)["result"]) == (200, hex(LAW.chain_id))
+            assert (status, json.loads(body)["result"]) == (200, hex(SPEC.chain_id))
             assert (await call_rpc(client, rpc.onion, "another.onion"))[0] == 403
         nursery.cancel_scope.cancel()
 
