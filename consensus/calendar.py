@@ -8,7 +8,7 @@ from consensus.signing import digest
 
 @dataclass(frozen=True, slots=True)
 class Timeline:
-    """A network's calendar, starting at its genesis. In its names, `hour` means epoch."""
+    """A network's calendar, starting at its genesis. In its names, `epoch` means epoch."""
 
     began: Millis
     slot_ms: int
@@ -16,7 +16,7 @@ class Timeline:
     era_hours: int
 
     @property
-    def hour_ms(self) -> int:
+    def epoch_ms(self) -> int:
         """The length of an epoch in milliseconds."""
         return self.slot_ms * self.hour_slots
 
@@ -24,17 +24,17 @@ class Timeline:
         """Return the slot that contains a time, or 0 before the genesis."""
         return max(0, now - self.began) // self.slot_ms
 
-    def hour(self, now: Millis) -> int:
+    def epoch(self, now: Millis) -> int:
         """Return the epoch that contains a time."""
         return self.slot(now) // self.hour_slots
 
     def era(self, now: Millis) -> int:
         """Return the era that contains a time."""
-        return self.hour(now) // self.era_hours
+        return self.epoch(now) // self.era_hours
 
-    def starts(self, hour: int) -> Millis:
+    def starts(self, epoch: int) -> Millis:
         """Return the start time of an epoch."""
-        return Millis(self.began + hour * self.hour_ms)
+        return Millis(self.began + epoch * self.epoch_ms)
 
 
 def interim_seed(network: Network, slot: int) -> Digest:

@@ -1,6 +1,6 @@
 """The consensus parameters that a genesis fixes, and the constants that all networks share.
 
-Source: docs/protocol.md §1 to §7. docs/simulations.md describes how the values were tested. In names, `hour` means
+Source: docs/protocol.md §1 to §7. docs/simulations.md describes how the values were tested. In fields, `hour` means
 epoch and `month` means payout period.
 """
 
@@ -42,16 +42,16 @@ ERA_LOT: Final = 512
 SMALL: Final = 7
 """The smallest number of voters at which a quorum under rules 1 does not need the fallback proposer (§6, §7)."""
 
-ACTIVE_HOURS: Final = 24
+ACTIVE_EPOCHS: Final = 24
 """A voter is inactive if none of its votes was included for this many epochs (§7)."""
 
-ABSENT_HOURS: Final = 72
+ABSENT_EPOCHS: Final = 72
 """Under rules 2, a voter is removed once the others have finalised this many epochs without it (§7)."""
 
-USUAL_HOURS: Final = 24
+USUAL_EPOCHS: Final = 24
 """A node's usual work is the median of this many epochs. At most 1.5 times that is credited (§4)."""
 
-STATE_HOURS: Final = 2
+STATE_EPOCHS: Final = 2
 """Validation uses the last checkpoint that is at least this many epochs older than the block (§2)."""
 
 RANK_MS_MIN: Final = 3_000
@@ -169,14 +169,14 @@ def validate_params(params: Params) -> list[str]:
     return wrong + [f"{rule} (docs/protocol.md)" for holds, rule in rules if not holds]
 
 
-def settled_hours(params: Params) -> int:
+def settled_epochs(params: Params) -> int:
     """Return the number of epochs from an epoch's start until it is settled and accepts no more reports."""
     return 1 + -(-params.report_slots // params.hour_slots)
 
 
-def absent_hours(params: Params) -> int:
+def absent_epochs(params: Params) -> int:
     """Return after how many missed epochs a voter is removed under rules 2: 72, or four eras if that is shorter."""
-    return min(ABSENT_HOURS, 4 * params.era_hours)
+    return min(ABSENT_EPOCHS, 4 * params.era_hours)
 
 
 def turn_ms(params: Params, rank: int, fallback: int = 0) -> int:
@@ -184,6 +184,6 @@ def turn_ms(params: Params, rank: int, fallback: int = 0) -> int:
     return rank * params.rank_ms + fallback * (params.slot_ms - RANKS * params.rank_ms) // (FALLBACKS + 1)
 
 
-def usual_hours(params: Params) -> int:
+def usual_epochs(params: Params) -> int:
     """Return over how many epochs a node's median work is taken to cap its credit: 24, or one era if shorter."""
-    return min(USUAL_HOURS, params.era_hours)
+    return min(USUAL_EPOCHS, params.era_hours)

@@ -29,7 +29,7 @@ class Reason(StrEnum):
     NO_VOTER = "vote from a node that is not a voter"
     VOTE_UNSIGNED = "vote has an invalid signature"
     OUT_OF_TIME = "report is outside its inclusion window"
-    UNKNOWN_HOUR = "report is for an unknown epoch"
+    UNKNOWN_EPOCH = "report is for an unknown epoch"
     UNREGISTERED = "report from an unregistered node"
     SECOND_REPORT = "duplicate report"
     REPORT_UNSIGNED = "report has an invalid signature"

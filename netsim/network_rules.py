@@ -92,14 +92,14 @@ def validate_options(options: Mapping[str, int]) -> list[str]:
 
 def limits_of(spec: Params, *, challenge_hours: int, repair_hours: int) -> ReplicateLimits:
     """Return the replication limits that the daemon would use with these consensus parameters."""
-    hour = spec.slot_ms * spec.hour_slots
+    epoch_ms = spec.slot_ms * spec.hour_slots
     return ReplicateLimits(
-        hour_ms=hour,
+        epoch_ms=epoch_ms,
         hour_slots=spec.hour_slots,
         era_hours=spec.era_hours,
         overlap_hours=min(24, spec.era_hours),
         challenge_hours=challenge_hours,
-        repair_ms=repair_hours * hour,
-        answer_ms=min(ReplicateLimits().answer_ms, hour // 2),
-        jitter_ms=hour // 3,
+        repair_ms=repair_hours * epoch_ms,
+        answer_ms=min(ReplicateLimits().answer_ms, epoch_ms // 2),
+        jitter_ms=epoch_ms // 3,
     )

@@ -20,7 +20,7 @@ from consensus.params import MAINNET, RULES_2, LeaderRule
 from consensus.replicas.deposits import CHALLENGED
 from consensus.replicas.placement import REPLICAS
 from netsim.blocks import BLOCK_BYTES, CALL_BYTES, PAYLOAD_BYTES, calls_of, share_of_block
-from netsim.consensus.checks import LAG_HOURS
+from netsim.consensus.checks import LAG_EPOCHS
 from netsim.network_rules import (
     NETWORK_FILE,
     epoch_ms,
@@ -49,7 +49,7 @@ DIAL_S: Final = 45
 """The time that a first contact over Tor can take."""
 HOLDERS_LEAST: Final = 2 * REPLICAS
 """The fewest storage nodes of the durability simulation. It needs spare ones to measure the repair time."""
-HOUR_LEAST_MS: Final = HOUR_MS // 4
+EPOCH_LEAST_MS: Final = HOUR_MS // 4
 """The shortest epoch that the forecast's durability simulation supports. For shorter ones it uses mainnet's."""
 RULES: Final = {rule.name.lower(): rule for rule in LeaderRule}
 
@@ -206,11 +206,11 @@ def _of_file(file: Path) -> dict[str, Any]:
 
 def deviations(network: NetworkDescription) -> list[str]:
     """Return one message for each way in which the simulations deviate from the description."""
-    hour = epoch_ms(network.rules)
+    epoch = epoch_ms(network.rules)
     found = []
-    if hour < HOUR_LEAST_MS:
+    if epoch < EPOCH_LEAST_MS:
         found.append(
-            f"durability uses mainnet's epoch length: with epochs of {hour / 1000:g} s, "
+            f"durability uses mainnet's epoch length: with epochs of {epoch / 1000:g} s, "
             "simulating three months would take days"
         )
     if network.nodes < HOLDERS_LEAST:
@@ -237,9 +237,9 @@ def parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
     rules = network.rules
     version = version_options_of(Path(network.network)) if network.network else {"rules": RULES_2}
     slots = {name: value for name, value in rules.items() if name not in {"rank_ms", "rule"}}
-    hour = epoch_ms(rules) / HOUR_MS
-    is_short = epoch_ms(rules) < HOUR_LEAST_MS
-    watched = 1.0 if is_short else hour
+    epoch = epoch_ms(rules) / HOUR_MS
+    is_short = epoch_ms(rules) < EPOCH_LEAST_MS
+    watched = 1.0 if is_short else epoch
     return [
         part(
             "durability",
@@ -259,7 +259,7 @@ def parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
         part(
             "consensus",
             "agree-churn",
-            max(60, round(12 * 60 * hour)),
+            max(60, round(12 * 60 * epoch)),
             down=away,
             latency_ms=network.latency_ms,
             **rules,
@@ -269,12 +269,12 @@ def parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
         part(
             "credits",
             "poot-baseline",
-            max(60, round(7 * 24 * 60 * hour)),
+            max(60, round(7 * 24 * 60 * epoch)),
             **{name: value for name, value in rules.items() if name != "rank_ms"},
             **version,
             stored_gb=network.disk_gb,
             away=away,
-            sessions=max(1, round(network.sessions * hour)),
+            sessions=max(1, round(network.sessions * epoch)),
         ),
     ]
 
@@ -347,7 +347,7 @@ def _consensus(runs: Sequence[Mapping[str, Any]]) -> list[Answer]:
     never = [run["virtual_s"] / HOUR_S for run in runs]  # if nothing was finalised, the lag is the whole run
     usual = estimate([hours if lag["p50"] is None else lag["p50"] for lag, hours in zip(lags, never, strict=True)])
     slow = estimate([hours if lag["max"] is None else lag["max"] for lag, hours in zip(lags, never, strict=True)])
-    verdict = f"finality stalls: the protocol expects at most {LAG_HOURS} epochs" if slow.most > LAG_HOURS else ""
+    verdict = f"finality stalls: the protocol expects at most {LAG_EPOCHS} epochs" if slow.most > LAG_EPOCHS else ""
     return [
         Answer("finality behind", "HOURs", usual, "consensus: the median of all checkpoints"),
         Answer("finality behind, at the most", "HOURs", slow, "consensus", verdict),
@@ -449,7 +449,7 @@ def _audits(network: NetworkDescription, chunk_mb: int, arriving: float) -> list
         challenge_hours=max(1, round(network.challenge_hours / hours)),
         repair_hours=max(2, round(network.repair_hours / hours)),
     )
-    epochs = YEAR_MS / limits.hour_ms
+    epochs = YEAR_MS / limits.epoch_ms
     size = chunk_mb * 1_000_000
     sent = audit_traffic(limits, network.nodes, ceil(1e9 * network.stored_gb / size), arriving / epochs, size)
     in_flight = min(limits.holder_segments, limits.asked_bytes // SEGMENT + CHALLENGED) * challenge_bytes(size)

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from consensus.ids import Millis, NodeId
-from consensus.params import LeaderRule, Params, settled_hours
+from consensus.params import LeaderRule, Params, settled_epochs
 from consensus.rewards.reward import paid_slots
 from node.daemon.context import limits_of
 from node.network_spec.consensus_rules import law_of
@@ -56,11 +56,11 @@ def parameters(mode: Mode) -> dict[str, int | str]:
         "leader_rule": spec.params.leader_rule.name.lower(),
         "difficulty": spec.difficulty,
         "newcomers_wanted": spec.newcomers_wanted,
-        "settled_hours": settled_hours(spec.params),
+        "settled_hours": settled_epochs(spec.params),
         "paid_slots": paid_slots(spec.params.hour_slots),
         "challenge_hours": replicas.challenge_hours,
         "answer_ms": replicas.answer_ms,
-        "repair_hours": replicas.repair_ms // replicas.hour_ms,
+        "repair_hours": replicas.repair_ms // replicas.epoch_ms,
         "overlap_hours": replicas.overlap_hours,
         "ranks_max": replicas.ranks_max,
     }

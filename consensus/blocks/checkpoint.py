@@ -18,7 +18,7 @@ from consensus.members.endorsement import Ballot
 from consensus.members.registry import Registry
 from consensus.members.roster import Roster, first_roster, roster_value
 from consensus.members.tally import EpochCredits, Tally, Work, encode_credits, live_ppm, sum_by_entity, weights
-from consensus.params import ACTIVE_HOURS, PER_MILLE, RULES_1, RULES_2, Params
+from consensus.params import ACTIVE_EPOCHS, PER_MILLE, RULES_1, RULES_2, Params
 from consensus.records import to_value
 from consensus.rewards.electorate import Electorate, electorate_value, encode_uptimes
 from consensus.rewards.governed import GovernedValues, governed_value
@@ -27,7 +27,7 @@ from consensus.signing import digest
 INCLUDER_SHARE: Final = 64
 """The proposer that includes a report earns 1/64 of the report's credit."""
 
-VOTED_MASK: Final = (1 << ACTIVE_HOURS) - 1
+VOTED_MASK: Final = (1 << ACTIVE_EPOCHS) - 1
 """The bits of a `Duty` bitmap."""
 
 
@@ -52,7 +52,7 @@ class Duty(NamedTuple):
 class Checkpoint:
     """The immutable state at the start of an epoch."""
 
-    hour: int
+    epoch: int
     block: Digest
     """The last block before the epoch."""
     seed: Digest
@@ -119,11 +119,11 @@ class Checkpoint:
     @property
     def point(self) -> Point:
         """The epoch and block that identify this checkpoint."""
-        return Point(self.hour, self.block)
+        return Point(self.epoch, self.block)
 
     def has(self, point: Point) -> bool:
         """Return whether `point` is a checkpoint of this branch that is at most 24 epochs old."""
-        age = self.hour - point.hour
+        age = self.epoch - point.hour
         return 0 <= age < len(self.points) and self.points[-1 - age] == point.block
 
     @property
@@ -189,7 +189,7 @@ def genesis_checkpoint(spec: ConsensusConfig, registry: Registry) -> Checkpoint:
     root = Digest(spec.network)
     voters = tuple(sorted(Voter(member.node, member.era_key) for member in registry.members.values()))
     return Checkpoint(
-        hour=0,
+        epoch=0,
         block=root,
         seed=root,
         registry=registry,
@@ -269,22 +269,22 @@ def part_digests(spec: ConsensusConfig, at: Checkpoint) -> tuple[Digest, ...]:
         [[name, list(pool.keys), *pool[1:]] for name, pool in at.registry.pools.items()],
     ]
     known = at.electorate
-    months: list[Value] = [encode_uptimes(month) for month in known.months]
-    electorate: list[Value] = [] if known == Electorate() else [[months, electorate_value(known)]]
+    periods: list[Value] = [encode_uptimes(period) for period in known.periods]
+    electorate: list[Value] = [] if known == Electorate() else [[periods, electorate_value(known)]]
     parts: tuple[Value, ...] = (
-        [at.hour, at.block, at.seed],
+        [at.epoch, at.block, at.seed],
         registry,
         [at.named, [list(voter) for voter in at.voters], [list(successor) for successor in at.successors]],
         [list(elector) for elector in at.electors],
-        [list(at.final), [[hour, at.justified[hour]] for hour in sorted(at.justified)]],
+        [list(at.final), [[epoch, at.justified[epoch]] for epoch in sorted(at.justified)]],
         [
             [to_value(at.joining[node]) for node in sorted(at.joining)],
             [to_value(at.joining_pools[name]) for name in sorted(at.joining_pools)],
         ],
         list(at.credit_digests),
         [
-            [hour, [[node, list(of[node].work), of[node].includer] for node in sorted(of)]]
-            for hour, of in sorted(at.reports.items())
+            [epoch, [[node, list(of[node].work), of[node].includer] for node in sorted(of)]]
+            for epoch, of in sorted(at.reports.items())
         ],
         [[node, *at.duties[node]] for node in sorted(at.duties)],
         [

@@ -22,10 +22,10 @@ from consensus.blocks.checkpoint import (
 )
 from consensus.blocks.membership import complete_handover, follow_roster, next_roster, start_era
 from consensus.ids import Digest, NodeId
-from consensus.members.admission import FRESH_HOURS
+from consensus.members.admission import FRESH_EPOCHS
 from consensus.members.roster import Roster
 from consensus.members.tally import Credit, EpochCredits, Tally, advance, credit, sum_credits, usual_work
-from consensus.params import Params, settled_hours, usual_hours
+from consensus.params import Params, settled_epochs, usual_epochs
 from consensus.rewards.electorate import Electorate, add_uptimes, enfranchise
 from consensus.rewards.facts import NOBODY
 from consensus.rewards.governed import activate, params_in_force, schedule
@@ -46,23 +46,23 @@ def next_checkpoint(
     """
     before = recent[-1]
     params = spec.params
-    hour = before.hour + 1
-    expelled = dict(before.expelled) | dict.fromkeys(happened.expelled, before.hour)
+    epoch = before.epoch + 1
+    expelled = dict(before.expelled) | dict.fromkeys(happened.expelled, before.epoch)
     reports = {x: dict(kept) for x, kept in before.reports.items()}
     for (x, node), seen in happened.reports.items():
         reports.setdefault(x, {})[node] = seen
     duties = _duties(before, happened)
-    past = hour - settled_hours(params)
+    past = epoch - settled_epochs(params)
     credits_of = _settle(spec, reports.pop(past, {}), duties, before.tally, past)
-    governed = activate(schedule(before.governed, happened.parameters, before.hour, params), hour // params.era_hours)
+    governed = activate(schedule(before.governed, happened.parameters, before.epoch, params), epoch // params.era_hours)
     tally = advance(before.tally, credits_of, params_in_force(params, governed).window_hours)
-    first = hour - params.miss_hours
-    misses = _append_epochs(before.misses, happened.misses, before.hour, first)
-    led = _append_epochs(before.led, happened.led, before.hour, first)
+    first = epoch - params.miss_hours
+    misses = _append_epochs(before.misses, happened.misses, before.epoch, first)
+    led = _append_epochs(before.led, happened.led, before.epoch, first)
     joining = dict(before.joining) | dict(happened.registrations)
     made = replace(
         before,
-        hour=hour,
+        epoch=epoch,
         block=block,
         seed=seed,
         justified={at: one for at, one in happened.justified.items() if at >= happened.final.hour},
@@ -71,20 +71,20 @@ def next_checkpoint(
         joining_pools=dict(before.joining_pools) | dict(happened.pools),
         newcomers=before.newcomers + sum(node not in before.registry.members for node in happened.registrations),
         tally=tally,
-        credit_digests=(*before.credit_digests, credits_digest(spec, credits_of))[-len(tally.hours) :],
+        credit_digests=(*before.credit_digests, credits_digest(spec, credits_of))[-len(tally.epochs) :],
         reports=reports,
         duties=duties,
         misses=misses,
         led=led,
         expelled=expelled,
-        points=(*before.points, block)[-FRESH_HOURS - 1 :],
+        points=(*before.points, block)[-FRESH_EPOCHS - 1 :],
         electorate=_update_electorate(before, happened, credits_of, params),
         governed=governed,
     )
     if made.final.hour >= made.named:
         made = complete_handover(made)
     made = replace(made, roster=next_roster(spec, before, made, happened))
-    if hour % params.era_hours == 0:
+    if epoch % params.era_hours == 0:
         made = start_era(spec, made, recent, at_final)
     if made.roster is not None:
         made = _enfranchise_admitted(follow_roster(spec, made, made.roster, at_final), made.roster)
@@ -92,12 +92,12 @@ def next_checkpoint(
 
 
 def _update_electorate(
-    before: Checkpoint, happened: EpochChanges, settled_hour: EpochCredits, params: Params
+    before: Checkpoint, happened: EpochChanges, settled_epoch: EpochCredits, params: Params
 ) -> Electorate:
     known = before.electorate
     if happened.paid:
         known = replace(known, paid=known.paid | happened.paid)
-    return add_uptimes(known, settled_hour, before.registry, params.month_hours)
+    return add_uptimes(known, settled_epoch, before.registry, params.month_hours)
 
 
 def _enfranchise_admitted(made: Checkpoint, roster: Roster) -> Checkpoint:
@@ -114,39 +114,43 @@ def _enfranchise_admitted(made: Checkpoint, roster: Roster) -> Checkpoint:
 
 def _duties(before: Checkpoint, happened: EpochChanges) -> dict[NodeId, Duty]:
     """Update each voter's participation for the epoch that just ended. Late votes count for their own epoch."""
-    current, late = (any(at == hour for at, _ in happened.votes) for hour in (before.hour, before.hour - 1))
+    current, late = (any(at == epoch for at, _ in happened.votes) for epoch in (before.epoch, before.epoch - 1))
     made = {}
     for voter in before.voters:
         voted, due = before.duties.get(voter.node, Duty(0, 0))
-        voted |= (before.hour - 1, voter.node) in happened.votes
+        voted |= (before.epoch - 1, voter.node) in happened.votes
         due |= late and voter.node in before.duties
-        bit = (before.hour, voter.node) in happened.votes
+        bit = (before.epoch, voter.node) in happened.votes
         made[voter.node] = Duty((voted << 1 | bit) & VOTED_MASK, (due << 1 | current) & VOTED_MASK)
     return made
 
 
 def _settle(
-    spec: ConsensusConfig, seen: Mapping[NodeId, IncludedReport], duties: Mapping[NodeId, Duty], tally: Tally, hour: int
+    spec: ConsensusConfig,
+    seen: Mapping[NodeId, IncludedReport],
+    duties: Mapping[NodeId, Duty],
+    tally: Tally,
+    epoch: int,
 ) -> EpochCredits:
     """Compute each node's credit (its accepted work in MB) for an epoch whose reports can no longer be included.
 
     The proposer that included a report earns a share of its credit. `tally` holds the credits of the preceding epochs.
     """
     earned: list[tuple[bytes, Credit]] = []
-    used_to = usual_work(tally, usual_hours(spec.params)) if seen else {}
+    used_to = usual_work(tally, usual_epochs(spec.params)) if seen else {}
     for node, (work, includer) in seen.items():
         made = credit(work, votes_per_mille(duties, node), spec.params.cap_mb, used_to.get(node, 0))
         earned.append((node, made))
         if made.work >= INCLUDER_SHARE:
             earned.append((includer, Credit(made.work // INCLUDER_SHARE, 0)))
-    return sum_credits(hour, earned)
+    return sum_credits(epoch, earned)
 
 
 def _append_epochs(
-    known: Mapping[bytes, tuple[int, ...]], more: Mapping[bytes, int], hour: int, first: int
+    known: Mapping[bytes, tuple[int, ...]], more: Mapping[bytes, int], epoch: int, first: int
 ) -> dict[bytes, tuple[int, ...]]:
-    """Append epoch `hour` to each node's or pool's list as often as `more` specifies, and drop those before `first`."""
-    made = {entity: tuple(at for at in hours if at >= first) for entity, hours in known.items()}
+    """Append `epoch` to each node's or pool's list as often as `more` specifies, and drop those before `first`."""
+    made = {entity: tuple(at for at in epochs if at >= first) for entity, epochs in known.items()}
     for entity, count in more.items():
-        made[entity] = made.get(entity, ()) + (hour,) * count
-    return {entity: hours for entity, hours in made.items() if hours}
+        made[entity] = made.get(entity, ()) + (epoch,) * count
+    return {entity: epochs for entity, epochs in made.items() if epochs}

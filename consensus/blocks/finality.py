@@ -125,10 +125,10 @@ def vote_signable(vote: Vote, network: Network) -> bytes:
     return domain("vote", network) + pack(vote)
 
 
-def vote_slot(params: Params, seed: Digest, hour: int, voter: NodeId) -> int:
+def vote_slot(params: Params, seed: Digest, epoch: int, voter: NodeId) -> int:
     """Return the slot in which a voter votes, given the seed at the epoch's start. It is never the first or last."""
     lot = int.from_bytes(blake3(seed + voter).digest(8), "big")
-    return hour * params.hour_slots + 1 + lot % (params.hour_slots - 2)
+    return epoch * params.hour_slots + 1 + lot % (params.hour_slots - 2)
 
 
 def votes_conflict(one: Vote, other: Vote) -> bool:

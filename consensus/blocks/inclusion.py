@@ -18,7 +18,7 @@ from consensus.blocks.state import State, checkpoint_at_epoch, fallback_proposer
 from consensus.errors import LucidError
 from consensus.ids import Digest, NodeId
 from consensus.members.admission import (
-    FRESH_HOURS,
+    FRESH_EPOCHS,
     Registration,
     SignedPool,
     SignedRegistration,
@@ -33,7 +33,7 @@ from consensus.members.endorsement import SignedEndorsement, endorsement_signabl
 from consensus.members.report import SignedReport, report_signable, verify_report, witnesses
 from consensus.members.roster import BALLOTS_MAX, DECISIONS_MAX
 from consensus.members.statements import statement_rule
-from consensus.params import SERVER_RANK, UNCLE_SLOTS, usual_hours
+from consensus.params import SERVER_RANK, UNCLE_SLOTS, usual_epochs
 from consensus.reasons import Reason
 
 
@@ -79,7 +79,7 @@ def check_header(rules: Rules, state: State, signed: SignedHeader, drawn: tuple[
 def check_vote(rules: Rules, state: State, signed: SignedVote) -> Reason | None:
     """Return why a vote cannot be included on this branch now, or None if it can. Costs one signature check."""
     vote = signed.vote
-    at = next((checkpoint for checkpoint in state.recent[-2:] if checkpoint.hour == vote.target_hour), None)
+    at = next((checkpoint for checkpoint in state.recent[-2:] if checkpoint.epoch == vote.target_hour), None)
     if at is None or at.block != vote.target:
         return Reason.OTHER_CHECKPOINT
     if at.justified.get(vote.source_hour) != vote.source:
@@ -108,7 +108,7 @@ def check_report(rules: Rules, state: State, slot: int, signed: SignedReport) ->
         return Reason.OUT_OF_TIME
     at = checkpoint_at_epoch(state, report.hour)
     if at is None:
-        return Reason.UNKNOWN_HOUR
+        return Reason.UNKNOWN_EPOCH
     member = at.registry.members.get(report.node)
     if member is None or report.node in state.checkpoint.expelled:
         return Reason.UNREGISTERED
@@ -119,7 +119,7 @@ def check_report(rules: Rules, state: State, slot: int, signed: SignedReport) ->
         return Reason.REPORT_UNSIGNED
     drawn = witnesses(spec.network, at.seed, report.hour, report.node, at.registry.entities, at.registry.order)
     keys = [at.registry.members[node].era_key for node in drawn]
-    combine = statement_rule(at.rules, state.checkpoint.tally, report.node, usual_hours(spec.params))
+    combine = statement_rule(at.rules, state.checkpoint.tally, report.node, usual_epochs(spec.params))
     work = verify_report(report, spec.network, keys, rules.verify, combine)
     return work if isinstance(work, Reason) else IncludedReport(work, b"")
 
@@ -188,7 +188,7 @@ def check_endorsement(rules: Rules, state: State, signed: SignedEndorsement) -> 
     decided = roster.decisions.get(one.node)
     if decided is not None and decided.admitted == one.admit:
         return Reason.DECIDED
-    if not max(at.hour - FRESH_HOURS, 0 if decided is None else decided.hour) <= one.hour <= at.hour:
+    if not max(at.epoch - FRESH_EPOCHS, 0 if decided is None else decided.epoch) <= one.hour <= at.epoch:
         return Reason.STALE_ENDORSEMENT
     if one.ballot in roster.ballots or one.ballot in state.happened.ballots:
         return Reason.SECOND_ENDORSEMENT

@@ -17,9 +17,9 @@ from consensus.blocks.voter_changes import VOTERS_MAX, VOTERS_MIN, next_voters
 from consensus.ids import NodeId
 from consensus.members.admission import retarget
 from consensus.members.registry import enrol_early, next_registry
-from consensus.members.roster import AWAKE_HOURS, Roster, count_ballots, first_roster, record_presence
+from consensus.members.roster import AWAKE_EPOCHS, Roster, count_ballots, first_roster, record_presence
 from consensus.members.tally import Credit
-from consensus.params import RULES_1, RULES_2, STATE_HOURS, absent_hours, settled_hours
+from consensus.params import RULES_1, RULES_2, STATE_EPOCHS, absent_epochs, settled_epochs
 from consensus.rewards.electorate import update_voters
 
 
@@ -31,16 +31,18 @@ def complete_handover(made: Checkpoint) -> Checkpoint:
 
 def next_roster(spec: ConsensusConfig, before: Checkpoint, made: Checkpoint, happened: EpochChanges) -> Roster | None:
     """Apply an epoch's endorsements and signs of life to the roster, or create it when rules 2 take effect."""
-    if made.roster is None and (spec.rules_2_era is None or made.hour < spec.rules_2_era * spec.params.era_hours):
+    if made.roster is None and (spec.rules_2_era is None or made.epoch < spec.rules_2_era * spec.params.era_hours):
         return None
     voters = {voter.node for voter in made.voters}
-    roster = made.roster or first_roster(voters, made.hour, RULES_1)
-    roster = count_ballots(roster, happened.ballots, voters - made.expelled.keys(), quorum_size(len(voters)), made.hour)
+    roster = made.roster or first_roster(voters, made.epoch, RULES_1)
+    roster = count_ballots(
+        roster, happened.ballots, voters - made.expelled.keys(), quorum_size(len(voters)), made.epoch
+    )
     return record_presence(
         roster,
         voters | {successor.node for successor in made.successors},
-        [*happened.votes, *((before.hour, proposer) for proposer in happened.proposers)],
-        [*happened.reports, *((before.hour, node) for node in happened.registrations)],
+        [*happened.votes, *((before.epoch, proposer) for proposer in happened.proposers)],
+        [*happened.reports, *((before.epoch, node) for node in happened.registrations)],
         has_finalised=made.final.hour > before.final.hour,
     )
 
@@ -49,10 +51,10 @@ def start_era(
     spec: ConsensusConfig, made: Checkpoint, recent: Sequence[Checkpoint], at_final: Checkpoint
 ) -> Checkpoint:
     """Set the registry and the voters for a new era. If no node registered in time, the previous ones remain."""
-    past = recent[-STATE_HOURS]  # still in the era that is ending, since an era has at least three epochs
-    registry = next_registry(made.registry, past.joining, past.joining_pools, made.hour, *_staying(spec, made))
+    past = recent[-STATE_EPOCHS]  # still in the era that is ending, since an era has at least three epochs
+    registry = next_registry(made.registry, past.joining, past.joining_pools, made.epoch, *_staying(spec, made))
     keys = {node: member.era_key for node, member in registry.members.items()}
-    settled_to = made.hour - settled_hours(spec.params)
+    settled_to = made.epoch - settled_epochs(spec.params)
     made = replace(
         made,
         registry=registry,
@@ -69,7 +71,7 @@ def start_era(
         recent_voters = sum(bool(made.duties.get(voter.node, Duty(0, 0)).voted) for voter in made.voters)
         if recent_voters >= quorum_size(len(renewed)):
             return _name(replace(made, roster=replace(made.roster, successors_rules=RULES_2)), renewed, renewed)
-    able = eligible_voters(candidates(at_final, made.hour), spec.founders, spec.params)
+    able = eligible_voters(candidates(at_final, made.epoch), spec.founders, spec.params)
     electors = next_electors(made.electors, able, keys, made.expelled)
     return _name(made, electors, select_era_voters(electors, spec.network, made.seed))
 
@@ -79,7 +81,7 @@ def _staying(spec: ConsensusConfig, made: Checkpoint) -> list[NodeId]:
     roster = made.roster
     if roster is None:
         return [spec.server]
-    present = [node for node in roster.admitted if roster.presence_of(node).missed < absent_hours(spec.params)]
+    present = [node for node in roster.admitted if roster.presence_of(node).missed < absent_epochs(spec.params)]
     return [*(voter.node for voter in (*made.voters, *made.successors)), *present]
 
 
@@ -94,17 +96,17 @@ def _name(made: Checkpoint, electors: tuple[Voter, ...], successors: tuple[Voter
     """Start a handover to `successors`."""
     nodes = {voter.node for voter in (*electors, *made.voters)}
     duties = {node: duty for node, duty in made.duties.items() if node in nodes}
-    return replace(made, electors=electors, successors=successors, named=made.hour, duties=duties)
+    return replace(made, electors=electors, successors=successors, named=made.epoch, duties=duties)
 
 
 def follow_roster(spec: ConsensusConfig, made: Checkpoint, roster: Roster, at_final: Checkpoint) -> Checkpoint:
     """Register the admitted nodes that have asked for it, and start a handover if voters or their keys must change."""
     asking = (made.joining[node] for node in roster.admitted if node in made.joining)
-    made = replace(made, registry=enrol_early(made.registry, asking, made.hour))
+    made = replace(made, registry=enrol_early(made.registry, asking, made.epoch))
     if made.voters != made.successors or made.voters_rules == RULES_1:
         return made
     # Without recent finality the branch may be one side of a partition, which cannot judge who is absent.
-    is_current = made.final.hour >= made.hour - AWAKE_HOURS
+    is_current = made.final.hour >= made.epoch - AWAKE_EPOCHS
     successors = _renew_keys(made, _choose_voters(spec, made, roster, at_final) if is_current else made.key_of)
     return made if successors == made.voters else _name(made, successors, successors)
 
@@ -113,8 +115,8 @@ def _choose_voters(spec: ConsensusConfig, made: Checkpoint, roster: Roster, at_f
     """Return the next voters. Admitted nodes come and go in any epoch, and those that qualify by work once per era."""
     voters = {*made.key_of}
     admitted = roster.admitted
-    is_new_era = made.hour % spec.params.era_hours == 0
-    able = eligible_voters(candidates(at_final, made.hour), (), spec.params) if is_new_era else []
+    is_new_era = made.epoch % spec.params.era_hours == 0
+    able = eligible_voters(candidates(at_final, made.epoch), (), spec.params) if is_new_era else []
 
     def is_barred(node: NodeId) -> bool:
         return node in made.expelled or roster.is_dismissed(node)
@@ -122,10 +124,10 @@ def _choose_voters(spec: ConsensusConfig, made: Checkpoint, roster: Roster, at_f
     def can_join(node: NodeId) -> bool:
         return node in made.registry.members and node not in voters and not is_barred(node)
 
-    lapsed = [node for node in sorted(voters) if roster.presence_of(node).missed >= absent_hours(spec.params)]
+    lapsed = [node for node in sorted(voters) if roster.presence_of(node).missed >= absent_epochs(spec.params)]
     if is_new_era:
         lapsed += sorted(voters - {*admitted, *able}) + sorted(voters)[VOTERS_MAX:]
-    invited = [node for node in admitted if can_join(node) and roster.is_awake(node, made.hour)]
+    invited = [node for node in admitted if can_join(node) and roster.is_awake(node, made.epoch)]
     qualified = [node for node in able if can_join(node) and node not in roster.decisions]
     if len(voters) + len(invited) + len(qualified) <= VOTERS_MIN:
         qualified = []  # a second voter halts finality if it leaves, so only the first voter may choose that risk
@@ -134,17 +136,17 @@ def _choose_voters(spec: ConsensusConfig, made: Checkpoint, roster: Roster, at_f
         [*filter(is_barred, sorted(voters))],
         lapsed,
         invited + qualified,
-        lambda node: node in qualified or (roster.is_awake(node, made.hour) and node not in made.expelled),
+        lambda node: node in qualified or (roster.is_awake(node, made.epoch) and node not in made.expelled),
     )
 
 
-def candidates(at: Checkpoint, hour: int) -> list[Candidate]:
-    """Return the members of a checkpoint's registry with their uptime and work, for a term starting at epoch `hour`."""
+def candidates(at: Checkpoint, epoch: int) -> list[Candidate]:
+    """Return the members of a checkpoint's registry with their uptime and work, for a term starting at `epoch`."""
     made = []
-    settled_to = at.tally.hours[-1].hour + 1 if at.tally.hours else 0
+    settled_to = at.tally.epochs[-1].epoch + 1 if at.tally.epochs else 0
     for node, member in at.registry.members.items():
         known = at.tally.sums.get(node, Credit(0, 0))
-        hours = min(settled_to - member.since, len(at.tally.hours))
-        uptime = known.uptime // hours if hours > 0 else 0  # an epoch without a report counts as zero uptime
-        made.append(Candidate(node, member.era_key, hour - member.since, uptime, known.work))
+        epochs = min(settled_to - member.since, len(at.tally.epochs))
+        uptime = known.uptime // epochs if epochs > 0 else 0  # an epoch without a report counts as zero uptime
+        made.append(Candidate(node, member.era_key, epoch - member.since, uptime, known.work))
     return made

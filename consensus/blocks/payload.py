@@ -94,14 +94,14 @@ def credits_list(checkpoint: Checkpoint) -> tuple[int, dict[Address, int]]:
 
     Return -1 and an empty mapping if there is no such epoch yet.
     """
-    hours = checkpoint.tally.hours
+    epochs = checkpoint.tally.epochs
     registry = checkpoint.registry
     credited: dict[Address, int] = {}
-    for name, credit in hours[-1].entries() if hours else ():
+    for name, credit in epochs[-1].entries() if epochs else ():
         known = registry.pools.get(name) or registry.members.get(NodeId(name))
         if credit.work and known is not None and known.address != NOBODY:
             credited[known.address] = credited.get(known.address, 0) + credit.work
-    return (hours[-1].hour if hours else -1), credited
+    return (epochs[-1].epoch if epochs else -1), credited
 
 
 class _CheckpointKey:
@@ -121,11 +121,11 @@ class _CheckpointKey:
 
 @lru_cache(maxsize=16)
 def _lists(at: _CheckpointKey) -> tuple[ListCommitment, ListCommitment]:
-    hour, credited = credits_list(at.checkpoint)
+    epoch, credited = credits_list(at.checkpoint)
     registry = at.checkpoint.registry
     voters = at.checkpoint.electorate.voters
     return (
-        ListCommitment(hour, list_root(credits_entries(credited)), len(credited)) if credited else EMPTY_LIST,
+        ListCommitment(epoch, list_root(credits_entries(credited)), len(credited)) if credited else EMPTY_LIST,
         ListCommitment(registry.era, list_root(voters_entries(voters)), len(voters)) if voters else EMPTY_LIST,
     )
 
@@ -155,8 +155,8 @@ def payout_of(
 def count_credited_entities(state: State) -> int:
     """Count nodes and pools with credited work in the last fully accounted epoch. It is N in the reward formula."""
     checkpoint = state.checkpoint
-    hours = checkpoint.tally.hours
+    epochs = checkpoint.tally.epochs
     entities = checkpoint.registry.entities
     return (
-        len({entities.get(NodeId(name), name) for name, credit in hours[-1].entries() if credit.work}) if hours else 0
+        len({entities.get(NodeId(name), name) for name, credit in epochs[-1].entries() if credit.work}) if epochs else 0
     )

@@ -26,7 +26,7 @@ from consensus.encoding import Value
 from consensus.ids import Address, Digest, NodeId
 from consensus.members.registry import Registry
 from consensus.members.schedule import cooldown, ranks
-from consensus.params import FALLBACKS, SERVER_RANK, STATE_HOURS, settled_hours
+from consensus.params import FALLBACKS, SERVER_RANK, STATE_EPOCHS, settled_epochs
 from consensus.replicas.storage import NOTHING, Storage, apply_seed, storage_value
 from consensus.rewards.facts import BlockReward
 from consensus.rewards.governed import params_in_force
@@ -100,7 +100,7 @@ class State:
     @property
     def justified(self) -> Point:
         """The last checkpoint of this branch that a quorum has voted for. It may not be final yet."""
-        return Point(hour := max(self.happened.justified), self.happened.justified[hour])
+        return Point(epoch := max(self.happened.justified), self.happened.justified[epoch])
 
 
 def genesis_state(spec: ConsensusConfig, registry: Registry) -> State:
@@ -161,7 +161,7 @@ def pending_state_value(state: State) -> Value:
             [list(source), list(target), [*map(bytes, sorted(who))]]
             for (source, target), who in sorted(state.links.items())
         ],
-        [[hour, node, list(source)] for (hour, node), source in sorted(state.happened.votes.items())],
+        [[epoch, node, list(source)] for (epoch, node), source in sorted(state.happened.votes.items())],
         storage_value(state.storage),
     ]
 
@@ -169,10 +169,10 @@ def pending_state_value(state: State) -> Value:
 def at_slot(spec: ConsensusConfig, state: State, slot: int) -> State:
     """Return the state at the start of a later slot, advancing seeds and epochs as if the slots between were empty."""
     size = spec.params.hour_slots
-    while state.slot < slot and (state.slot + 1 < slot or (state.slot + 1) // size > state.checkpoint.hour):
-        if (state.slot + 1) // size > state.checkpoint.hour:
+    while state.slot < slot and (state.slot + 1 < slot or (state.slot + 1) // size > state.checkpoint.epoch):
+        if (state.slot + 1) // size > state.checkpoint.epoch:
             state = _start_epoch(spec, state)
-        state = _skip_slots(spec, state, min(slot, (state.checkpoint.hour + 1) * size) - 1)
+        state = _skip_slots(spec, state, min(slot, (state.checkpoint.epoch + 1) * size) - 1)
     return state
 
 
@@ -189,9 +189,9 @@ def _skip_slots(spec: ConsensusConfig, state: State, last: int) -> State:
 def _start_epoch(spec: ConsensusConfig, state: State) -> State:
     happened = state.happened
     made = next_checkpoint(spec, state.recent, state.at_final, happened, state.id, state.seed)
-    kept = settled_hours(spec.params) + RECENT
+    kept = settled_epochs(spec.params) + RECENT
     parts = part_digests(spec, made)
-    late = {link: who for link, who in state.links.items() if link[1].hour >= made.hour - 1}
+    late = {link: who for link, who in state.links.items() if link[1].hour >= made.epoch - 1}
     begun = replace(
         state,
         recent=(*state.recent, made)[-kept:],
@@ -199,7 +199,7 @@ def _start_epoch(spec: ConsensusConfig, state: State) -> State:
         happened=EpochChanges(
             made.justified,
             made.final,
-            votes={key: one for key, one in happened.votes.items() if key[0] == made.hour - 1},
+            votes={key: one for key, one in happened.votes.items() if key[0] == made.epoch - 1},
         ),
         links=late,
     )
@@ -243,7 +243,7 @@ def must_publish(spec: ConsensusConfig, state: State, slot: int) -> bool:
         return False
     if slot % spec.params.hour_slots:
         return True
-    return all((at.hour - 1, node) in state.happened.votes for node in fallback_proposers(spec, at, slot)[:1])
+    return all((at.epoch - 1, node) in state.happened.votes for node in fallback_proposers(spec, at, slot)[:1])
 
 
 def weights_checkpoint(state: State) -> Checkpoint:
@@ -251,13 +251,13 @@ def weights_checkpoint(state: State) -> Checkpoint:
 
     This is the latest one that is at least two epochs old, or else the oldest one retained.
     """
-    latest = state.checkpoint.hour - STATE_HOURS
-    return next((checkpoint for checkpoint in reversed(state.recent) if checkpoint.hour <= latest), state.recent[0])
+    latest = state.checkpoint.epoch - STATE_EPOCHS
+    return next((checkpoint for checkpoint in reversed(state.recent) if checkpoint.epoch <= latest), state.recent[0])
 
 
-def checkpoint_at_epoch(state: State, hour: int) -> Checkpoint | None:
+def checkpoint_at_epoch(state: State, epoch: int) -> Checkpoint | None:
     """Return the checkpoint at the start of an epoch, or None if it is not retained."""
-    return next((checkpoint for checkpoint in reversed(state.recent) if checkpoint.hour == hour), None)
+    return next((checkpoint for checkpoint in reversed(state.recent) if checkpoint.epoch == epoch), None)
 
 
 class Proposer(NamedTuple):

@@ -125,7 +125,7 @@ def _apply_votes(rules: Rules, state: State, body: BlockBody) -> tuple[EpochChan
         links[source, target] = links.get((source, target), frozenset()) | {vote.voter}
         happened = replace(happened, votes={**happened.votes, (target.hour, vote.voter): source})
     for (source, target), who in links.items():
-        at = next(checkpoint for checkpoint in state.recent[-2:] if checkpoint.hour == target.hour)
+        at = next(checkpoint for checkpoint in state.recent[-2:] if checkpoint.epoch == target.hour)
         if finality.is_quorum(at.voters, rules.spec.server, who, active_voters(at.duties, at.voters), at.voters_rules):
             happened = _apply_quorum(happened, source, target)
     return happened, links
@@ -135,7 +135,7 @@ def _apply_quorum(happened: EpochChanges, source: Point, target: Point) -> Epoch
     """Record a quorum's vote from `source` to `target`: justify the target, and finalise a source one epoch earlier."""
     is_next = target.hour == source.hour + 1
     final = source if is_next and source.hour > happened.final.hour else happened.final
-    justified = {hour: block for hour, block in happened.justified.items() if hour >= final.hour}
+    justified = {epoch: block for epoch, block in happened.justified.items() if epoch >= final.hour}
     return replace(happened, final=final, justified={**justified, target.hour: target.block})
 
 

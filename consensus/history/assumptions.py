@@ -28,7 +28,7 @@ class Term(NamedTuple):
 
     voters: int
     rules: int
-    hour: int
+    epoch: int
     """The epoch of the checkpoint that the set finalised."""
     liars: int
     """Under rules 2, the fewest voters who must lie to finalise a second history."""
@@ -71,7 +71,7 @@ def assumptions(terms: Sequence[Term], *, from_genesis: bool) -> list[str]:
         return []
     found = []
     if len(current) < len(terms):
-        last = terms[-len(current) - 1].hour
+        last = terms[-len(current) - 1].epoch
         found.append(
             f"that the voters were honest until epoch {last}: the network began under rules 1, and only its later "
             "voters needed two thirds of all votes"
@@ -86,7 +86,7 @@ def assumptions(terms: Sequence[Term], *, from_genesis: bool) -> list[str]:
         places = [at for at, term in enumerate(current) if _SMALL_SETS.get(term.voters, _Strength.MANY) is strength]
         if places:
             weakest = min((current[at] for at in places), key=lambda term: term.liars)
-            found.append(_describe(strength, weakest, current[places[-1]].hour))
+            found.append(_describe(strength, weakest, current[places[-1]].epoch))
             current = current[places[-1] + 1 :]
     return found
 

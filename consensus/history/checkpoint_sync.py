@@ -44,14 +44,14 @@ _LENGTH: Final = 4
 
 
 class UncoveredSnapshotError(InvalidProofError):
-    """The snapshot of epoch `hour` needs a last final checkpoint that its state digest does not cover.
+    """The snapshot of epoch `epoch` needs a last final checkpoint that its state digest does not cover.
 
     An honest node has such a snapshot if it took it just after finality had stalled for several epochs.
     """
 
-    def __init__(self, hour: int) -> None:
+    def __init__(self, epoch: int) -> None:
         super().__init__("the snapshot's last final checkpoint is older than the header's state covers")
-        self.hour = hour
+        self.epoch = epoch
 
 
 class VerifiedCheckpoint(NamedTuple):
@@ -141,7 +141,7 @@ def accept(spec: ConsensusConfig, parts: Iterable[bytes], verify: Verify) -> Ver
     if all(checkpoint is not state.at_final for checkpoint in state.recent) or state.at_final.point != state.final:
         raise UncoveredSnapshotError(point.hour)
     again = rows_of(state)
-    if again.snapshot != snapshot or again.hours.keys() != rows.keys():  # a row's digest determines its bytes
+    if again.snapshot != snapshot or again.epochs.keys() != rows.keys():  # a row's digest determines its bytes
         raise MalformedError("checkpoint file is not canonically encoded")
     kept = [Keep("credits", (name,), row) for name, row in rows.items()]
     kept += [Keep(HAND_OVERS, (key_of(at),), pack(hand_over)) for at, hand_over in enumerate(proof.hand_overs)]

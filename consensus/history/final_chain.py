@@ -17,9 +17,9 @@ from consensus.history.ancestry import Ancestry, RowReader
 from consensus.history.snapshot import Snapshots
 from consensus.history.succession import Succession
 from consensus.ids import Digest
-from consensus.replicas.placement import PLACING_HOURS, SKEW_HOURS
+from consensus.replicas.placement import PLACING_EPOCHS, SKEW_EPOCHS
 
-SEED_HOURS: Final = PLACING_HOURS + 2 * SKEW_HOURS
+SEED_EPOCHS: Final = PLACING_EPOCHS + 2 * SKEW_EPOCHS
 """How many epochs the seeds of final slots are retained: as long as they can place the first replica of a chunk."""
 
 
@@ -49,7 +49,7 @@ class FinalChain:
         rows = [*self._succession.follow([*tree.ancestors(head.id)][::-1], self.snapshots.point, tree.block)]
         states = [*tree.ancestors(final.block)]
         path = [state.id for state in states]
-        first = states[0].slot - SEED_HOURS * self._spec.params.hour_slots
+        first = states[0].slot - SEED_EPOCHS * self._spec.params.hour_slots
         past = [*self._seeds, *((state.slot, state.seed) for state in reversed(states[1:]))]
         self._seeds = past[bisect_right(past, first, key=lambda one: one[0]) :]
         rows += self.past.extend(reversed(path[:-1]))
@@ -69,7 +69,7 @@ class FinalChain:
             start, seed = self._seeds[at - 1]
         else:
             return None
-        if slot - start > SEED_HOURS * self._spec.params.hour_slots:  # no block for days: skip in one step
+        if slot - start > SEED_EPOCHS * self._spec.params.hour_slots:  # no block for days: skip in one step
             return skipped_seed(self._spec.network, seed, slot)
         for following in range(start + 1, slot + 1):
             seed = skipped_seed(self._spec.network, seed, following)

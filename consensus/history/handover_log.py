@@ -38,18 +38,18 @@ class HandOverLog:
             end *= 2
         return bisect_left(range(end), True, key=self._is_absent)
 
-    def count_before(self, hour: int) -> int:
-        """Count the handovers on the way to a final checkpoint in epoch `hour`. Reads O(log n) rows."""
-        return bisect_left(range(self._length), hour, key=lambda number: self[number].finality.finalises.target_hour)
+    def count_before(self, epoch: int) -> int:
+        """Count the handovers on the way to a final checkpoint in epoch `epoch`. Reads O(log n) rows."""
+        return bisect_left(range(self._length), epoch, key=lambda number: self[number].finality.finalises.target_hour)
 
-    def last_before(self, hour: int) -> HandOver | None:
+    def last_before(self, epoch: int) -> HandOver | None:
         """Return the handover that named the voters of an epoch, or None if they are the founders."""
-        count = self.count_before(hour)
+        count = self.count_before(epoch)
         return self[count - 1] if count else None
 
-    def before(self, hour: int) -> Iterator[HandOver]:
-        """Yield the handovers on the way to a final checkpoint in epoch `hour`, oldest first."""
-        return (self[number] for number in range(self.count_before(hour)))
+    def before(self, epoch: int) -> Iterator[HandOver]:
+        """Yield the handovers on the way to a final checkpoint in epoch `epoch`, oldest first."""
+        return (self[number] for number in range(self.count_before(epoch)))
 
     def first_within(self, count: int, size: int) -> int:
         """Return the number of the oldest handover such that those from it to `count` fit into `size` bytes.

@@ -234,7 +234,7 @@ def checkpoint_trust(law: ConsensusConfig, at: Checkpoint) -> TrustPoint | None:
     """Return a starting point for proofs at a checkpoint known to be final, or None while the voters change."""
     if at.voters != at.successors:
         return None
-    return TrustPoint(law.network, law.server, at.hour, at.block, spell_voters(at.voters), at.voters_rules)
+    return TrustPoint(law.network, law.server, at.epoch, at.block, spell_voters(at.voters), at.voters_rules)
 
 
 # Verification
@@ -325,7 +325,7 @@ def _check_finality(
         raise InvalidProofError(f"{where}: its epoch is not after the last proven checkpoint")
     if first.source_hour < shown.points[0].hour:
         raise InvalidProofError(f"{where}: its votes surround those for the previous final checkpoint")
-    if any(first.source_hour == hour and first.source != block for hour, block in shown.points):
+    if any(first.source_hour == epoch and first.source != block for epoch, block in shown.points):
         raise InvalidProofError(f"{where}: its votes do not start at the justified checkpoint")
     return _check_votes(first, shown, trust, verify, where), _check_votes(second, shown, trust, verify, where)
 

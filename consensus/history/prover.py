@@ -85,11 +85,11 @@ class _ProofInputs:
 
     def add(self, block: Block, state: State, wanted: Digest | None) -> None:
         for at in state.recent[-2:]:
-            self.sets[at.hour] = at.voters, at.successors
-            self.rules[at.hour] = at.voters_rules, at.successors_rules
+            self.sets[at.epoch] = at.voters, at.successors
+            self.rules[at.epoch] = at.voters_rules, at.successors_rules
         self.count(block)
         if state.id == wanted:
-            self.least = state.checkpoint.hour + 1
+            self.least = state.checkpoint.epoch + 1
         if self.least is not None:
             self.headers.append(block.header)
             self.names.append(state.id)
@@ -101,22 +101,22 @@ class _ProofInputs:
             link = _link(signed.vote)
             self.votes.setdefault(link[1].hour, {}).setdefault(link, {})[signed.vote.voter] = signed
 
-    def certificate(self, hour: int, server: NodeId) -> Certificate | None:
+    def certificate(self, epoch: int, server: NodeId) -> Certificate | None:
         """Return the quorum of votes for an epoch's checkpoint, or None. At most one source can have a quorum."""
-        voters, _ = self.sets.get(hour, ((), ()))
-        rules, _ = self.rules.get(hour, (RULES_1, RULES_1))
-        for votes in self.votes.get(hour, {}).values():
+        voters, _ = self.sets.get(epoch, ((), ()))
+        rules, _ = self.rules.get(epoch, (RULES_1, RULES_1))
+        for votes in self.votes.get(epoch, {}).values():
             if is_quorum(voters, server, votes, (), rules):
                 return certify(votes.values(), voters)
         return None
 
-    def finality(self, hour: int, server: NodeId) -> Finality | None:
+    def finality(self, epoch: int, server: NodeId) -> Finality | None:
         """Return the certificates that finalise an epoch's checkpoint, or None unless one voter set finalised it."""
-        first = self.certificate(hour, server)
-        second = self.certificate(hour + 1, server)
+        first = self.certificate(epoch, server)
+        second = self.certificate(epoch + 1, server)
         if first is None or second is None or second.origin != first.point:
             return None
-        return Finality(first, second) if self.sets[hour][0] == self.sets[hour + 1][0] else None
+        return Finality(first, second) if self.sets[epoch][0] == self.sets[epoch + 1][0] else None
 
     def until(self, final: Digest) -> tuple[BlockHeader, ...]:
         """Return the headers from the block to be proven up to a final block."""
@@ -160,12 +160,12 @@ def prove_old(trust: TrustPoint, chain: Iterable[Block], last: Digest, log: Hand
         found.headers.append(block.header)
         found.names.append(block_id(block.header, trust.network))
         wanted = len(found.names) if found.names[-1] == last else wanted
-    for hour in sorted(found.votes):
-        for at in (hour, hour + 1):
+    for epoch in sorted(found.votes):
+        for at in (epoch, epoch + 1):
             named = log.last_before(at)
             found.sets[at] = read_voters(named.successors if named else trust.voters), ()
             found.rules[at] = (named.rules if named else trust.rules,) * 2
-        finality = found.finality(hour, trust.server)
+        finality = found.finality(epoch, trust.server)
         if finality is None or wanted is None or finality.point.block not in found.names[wanted - 1 :]:
             continue
         return ChainProof(trust.hour, trust.block, (), found.until(finality.point.block), finality)
@@ -195,17 +195,17 @@ def _walk(
     if steps:
         voters = read_voters(steps[-1].successors)
         least = steps[-1].finality.finalises.target_hour + 1
-    for hour in sorted(found.sets):
-        at, successors = found.sets[hour]
-        is_after = found.least is not None and hour >= found.least
-        if not least <= hour <= found.final or at != voters or not (is_after or successors != voters):
+    for epoch in sorted(found.sets):
+        at, successors = found.sets[epoch]
+        is_after = found.least is not None and epoch >= found.least
+        if not least <= epoch <= found.final or at != voters or not (is_after or successors != voters):
             continue
-        finality = found.finality(hour, trust.server)
+        finality = found.finality(epoch, trust.server)
         if finality is None:
             continue
         if is_after:
             return tuple(steps), finality
         voters = successors
-        least = hour + 2
-        steps.append(HandOver(finality, spell_voters(voters), found.rules[hour][1]))
+        least = epoch + 2
+        steps.append(HandOver(finality, spell_voters(voters), found.rules[epoch][1]))
     return tuple(steps), None

@@ -42,7 +42,7 @@ from consensus.rewards.facts import BlockReward
 from consensus.rewards.governed import read_governed
 
 VERSION: Final = 4
-SNAPSHOT_HOURS: Final = 6
+SNAPSHOT_EPOCHS: Final = 6
 """The number of epochs between snapshots. Blocks after the last snapshot are replayed at startup."""
 LAST: Final = b"last"
 PROOF: Final = "proof"
@@ -56,7 +56,7 @@ class Rows(NamedTuple):
     """An encoded state snapshot, and the per-epoch credits (each node's accepted work) stored in separate rows."""
 
     snapshot: bytes
-    hours: Mapping[Digest, EpochCredits]
+    epochs: Mapping[Digest, EpochCredits]
 
 
 def rows_of(state: State) -> Rows:
@@ -68,28 +68,28 @@ def rows_of(state: State) -> Rows:
     for checkpoint in checkpoints:
         if not any(checkpoint.registry is known for known in registries):
             registries.append(checkpoint.registry)
-    months = [
-        *dict.fromkeys(encode_uptimes(month) for checkpoint in checkpoints for month in checkpoint.electorate.months)
+    periods = [
+        *dict.fromkeys(encode_uptimes(period) for checkpoint in checkpoints for period in checkpoint.electorate.periods)
     ]
-    hours = {
-        name: hour
+    epochs = {
+        name: epoch
         for checkpoint in checkpoints
-        for name, hour in zip(checkpoint.credit_digests, checkpoint.tally.hours, strict=True)
+        for name, epoch in zip(checkpoint.credit_digests, checkpoint.tally.epochs, strict=True)
     }
     body: Value = [
         state.state,
         [_of_registry(registry) for registry in registries],
         [
             _of_checkpoint(
-                checkpoint, next(at for at, known in enumerate(registries) if checkpoint.registry is known), months
+                checkpoint, next(at for at, known in enumerate(registries) if checkpoint.registry is known), periods
             )
             for checkpoint in checkpoints
         ],
         [len(state.recent), next(at for at, checkpoint in enumerate(checkpoints) if checkpoint is state.at_final)],
         pending_state_value(state),
-        list[Value](months),
+        list[Value](periods),
     ]
-    return Rows(_wrap_row(encode(body)), hours)
+    return Rows(_wrap_row(encode(body)), epochs)
 
 
 def read(spec: ConsensusConfig, snapshot: bytes, credits_of: Callable[[Digest], bytes | None]) -> tuple[State, Point]:
@@ -112,10 +112,10 @@ def _well_formed() -> Iterator[None]:
 
 def _read(spec: ConsensusConfig, snapshot: bytes, credits_of: Callable[[Digest], bytes | None]) -> tuple[State, Point]:
     body: Any = decode(unwrap_row(snapshot))
-    name, registries, checkpoints, (recent, at_final), rest, months = body
+    name, registries, checkpoints, (recent, at_final), rest, periods = body
     (height, rank, payload, granted, payout, minted), published, publishers, links, votes, stored = rest
     kept = [_registry(registry) for registry in registries]
-    sums = [decode_uptimes(month) for month in months]
+    sums = [decode_uptimes(period) for period in periods]
     made: list[Checkpoint] = []
     for *one, (numbers, others, *rules_2) in checkpoints:
         read_before = _checkpoint(spec, one, kept, made, credits_of)
@@ -128,7 +128,7 @@ def _read(spec: ConsensusConfig, snapshot: bytes, credits_of: Callable[[Digest],
     found = State(
         id=at.block,
         state=name,
-        slot=at.hour * spec.params.hour_slots - 1,
+        slot=at.epoch * spec.params.hour_slots - 1,
         height=height,
         rank=rank,
         seed=at.seed,
@@ -136,7 +136,7 @@ def _read(spec: ConsensusConfig, snapshot: bytes, credits_of: Callable[[Digest],
         names=tuple(checkpoint_digest(spec, one) for one in made[:recent]),
         at_final=made[at_final],
         happened=EpochChanges(
-            at.justified, at.final, votes={(hour, node): Point(*source) for hour, node, source in votes}
+            at.justified, at.final, votes={(epoch, node): Point(*source) for epoch, node, source in votes}
         ),
         published=tuple(
             PublishedSlot(at, tuple(drawn), its, busy, before, tuple(uncles))
@@ -183,16 +183,16 @@ class Snapshots:
 
         `state` is the state after the final checkpoint's block, and `at` advances a state as `at_slot` does.
         """
-        if final.hour < (0 if self.point is None else self.point.hour) + SNAPSHOT_HOURS:
+        if final.hour < (0 if self.point is None else self.point.hour) + SNAPSHOT_EPOCHS:
             return []
         rows = rows_of(at(state, final.hour * self._spec.params.hour_slots))
         new = [
-            Keep("credits", (name,), credits_row(hour))
-            for name, hour in rows.hours.items()
+            Keep("credits", (name,), credits_row(epoch))
+            for name, epoch in rows.epochs.items()
             if name not in self._credits
         ]
-        gone = [Keep("credits", (name,), None) for name in sorted(self._credits - {*rows.hours})]
-        self.point, self._credits = final, frozenset(rows.hours)
+        gone = [Keep("credits", (name,), None) for name in sorted(self._credits - {*rows.epochs})]
+        self.point, self._credits = final, frozenset(rows.epochs)
         return [*new, Keep("snapshot", (LAST,), rows.snapshot), Keep(PROOF, (LAST,), None), *gone]
 
 
@@ -219,9 +219,9 @@ def unwrap_row(row: bytes) -> bytes:
 # Credits
 
 
-def credits_row(hour: EpochCredits) -> bytes:
+def credits_row(epoch: EpochCredits) -> bytes:
     """Encode an epoch's credits (each node's accepted work) as a database row with a version and a checksum."""
-    return _wrap_row(encode_credits(hour))
+    return _wrap_row(encode_credits(epoch))
 
 
 def _credits(data: bytes | None) -> EpochCredits:
@@ -269,18 +269,18 @@ def _registry(value: Any) -> Registry:
     return registry_of(era, (Member(*member) for member in members), made)
 
 
-def _of_checkpoint(at: Checkpoint, registry: int, months: Sequence[bytes]) -> Value:
-    numbers: Value = [months.index(encode_uptimes(month)) for month in at.electorate.months]
+def _of_checkpoint(at: Checkpoint, registry: int, periods: Sequence[bytes]) -> Value:
+    numbers: Value = [periods.index(encode_uptimes(period)) for period in at.electorate.periods]
     return [
-        [at.hour, at.block, at.seed, registry, at.named, at.difficulty, at.newcomers, list(at.final)],
+        [at.epoch, at.block, at.seed, registry, at.named, at.difficulty, at.newcomers, list(at.final)],
         [[list(voter) for voter in voters] for voters in (at.electors, at.voters, at.successors)],
         _of_numbered(at.justified),
         _of_records(at.joining),
         _of_records(at.joining_pools),
         list(at.credit_digests),
-        [[hour, _of_included(of)] for hour, of in sorted(at.reports.items())],
+        [[epoch, _of_included(of)] for epoch, of in sorted(at.reports.items())],
         [[node, *duty] for node, duty in sorted(at.duties.items())],
-        [[[entity, list(hours)] for entity, hours in sorted(of.items())] for of in (at.misses, at.led)],
+        [[[entity, list(epochs)] for entity, epochs in sorted(of.items())] for of in (at.misses, at.led)],
         [list(one) for one in sorted(at.expelled.items())],
         list(at.points),
         [numbers, electorate_value(at.electorate), *rules_2_value(at)],
@@ -295,11 +295,11 @@ def _checkpoint(
     credits_of: Callable[[Digest], bytes | None],
 ) -> Checkpoint:
     place, sets, justified, joining, pools, names, reports, duties, charged, expelled, points = value
-    hour, block, seed, registry, named, difficulty, newcomers, final = place
+    epoch, block, seed, registry, named, difficulty, newcomers, final = place
     electors, voters, successors = (tuple(Voter(*one) for one in of) for of in sets)
-    misses, led = ({entity: tuple(hours) for entity, hours in of} for of in charged)
+    misses, led = ({entity: tuple(epochs) for entity, epochs in of} for of in charged)
     made = Checkpoint(
-        hour=hour,
+        epoch=epoch,
         block=block,
         seed=seed,
         registry=registries[registry],
@@ -322,7 +322,7 @@ def _checkpoint(
         expelled=dict(expelled),
         points=tuple(points),
     )
-    if hour == 0:
+    if epoch == 0:
         return replace(made, weights=dict.fromkeys(made.registry.entities.values(), 1))
     return replace(made, weights=compute_weights(made))
 
@@ -336,7 +336,7 @@ def _included(value: Iterable[Any]) -> dict[Any, IncludedReport]:
 
 
 def _of_numbered(of: Mapping[int, Digest]) -> Value:
-    return [[hour, of[hour]] for hour in sorted(of)]
+    return [[epoch, of[epoch]] for epoch in sorted(of)]
 
 
 def _of_records(of: Mapping[Any, Any]) -> Value:

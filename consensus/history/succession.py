@@ -109,10 +109,10 @@ def _load_hand_overs(founders: bytes, root: Checkpoint, log: HandOverLog) -> tup
     def read(number: int) -> HandOver | None:
         with suppress(MalformedError):  # the end of the rows, or a damaged one
             hand_over = log[number]
-            return hand_over if hand_over.finality.point.hour < root.hour else None  # a later one will be rebuilt
+            return hand_over if hand_over.finality.point.hour < root.epoch else None  # a later one will be rebuilt
         return None
 
-    found = bisect_left(range(root.hour), True, key=lambda number: read(number) is None)
+    found = bisect_left(range(root.epoch), True, key=lambda number: read(number) is None)
     last = [hand_over for number in range(found)[-2:] if (hand_over := read(number)) is not None]
     sets = [hand_over.successors for hand_over in last] + ([founders] if found < 2 else [])
     return found, tuple(last[-1:]) if spell_voters(root.voters) in sets else None

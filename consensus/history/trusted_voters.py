@@ -53,9 +53,9 @@ def start_at_trusted(
     for number in reversed(range(len(proof.hand_overs))):
         hand_over = proof.hand_overs[number]
         if following is not None and fingerprint(hand_over.successors, hand_over.rules, genesis.network) in trusted:
-            hour, block = following.justifies.origin
-            trust = replace(genesis, hour=hour, block=block, voters=hand_over.successors, rules=hand_over.rules)
-            return replace(proof, trust_hour=hour, trust_block=block, hand_overs=proof.hand_overs[number + 1 :]), trust
+            epoch, block = following.justifies.origin
+            trust = replace(genesis, hour=epoch, block=block, voters=hand_over.successors, rules=hand_over.rules)
+            return replace(proof, trust_hour=epoch, trust_block=block, hand_overs=proof.hand_overs[number + 1 :]), trust
         following = hand_over.finality
     if not is_shortened(proof) and fingerprint(genesis.voters, genesis.rules, genesis.network) in trusted:
         return proof, genesis

@@ -94,7 +94,7 @@ class ConsensusParticipant:
         self.pools = RecordPools()
         self.latest: dict[NodeId, tuple[int, Digest]] = {}
         self._slot = 0
-        self._hour = 0
+        self._epoch = 0
         self._was_pending = False
         """Whether the leaders had a block to publish at the start of the current slot."""
         self._call = 0
@@ -144,7 +144,7 @@ class ConsensusParticipant:
                 with suppress(InvalidBlockError):  # a later release may reject a stored block: resync from peers
                     self._join(block, data, extend(self.rules, parent, block), is_late=False)
         kept = [one for one in kept + self._follow(self._slot) if isinstance(one, Keep)]
-        self._hour = self._slot // self.params.hour_slots  # blocks stored before the clock was set back may be later
+        self._epoch = self._slot // self.params.hour_slots  # blocks stored before the clock was set back may be later
         self._rows = {}
         return [*kept, Wake(("slot", self._slot + 1), self.start_of(self._slot + 1)), *self._approach(now)]
 
@@ -345,7 +345,7 @@ class ConsensusParticipant:
         if self.own is None:
             return Reason.ENDORSER_NO_VOTER
         state = self.next()[0]
-        one = Endorsement(self.own.node, node, admit, state.checkpoint.hour)
+        one = Endorsement(self.own.node, node, admit, state.checkpoint.epoch)
         signed = sign_endorsement(one, self.own.identity, self.spec.network)
         if reason := check_endorsement(self.rules, state, signed):
             return reason
@@ -406,9 +406,9 @@ class ConsensusParticipant:
 
     def _process_vote(self, signed: SignedVote) -> tuple[Acceptance, list[ConsensusAction]]:
         vote = signed.vote
-        hour = self._slot // self.params.hour_slots
+        epoch = self._slot // self.params.hour_slots
         key = vote.target_hour, vote.voter
-        if not hour - 2 <= vote.target_hour <= hour + 1 or vote.voter in self._doubles:
+        if not epoch - 2 <= vote.target_hour <= epoch + 1 or vote.voter in self._doubles:
             return Acceptance.IGNORE, []
         if self.pools.votes.get(key) == signed and (key not in self._unplaced or vote.target not in self.tree):
             return Acceptance.IGNORE, []
@@ -542,15 +542,15 @@ class ConsensusParticipant:
 
     def _follow(self, slot: int) -> list[ConsensusAction]:
         """At a slot's start, update the justified checkpoint if an epoch begins, and prune to the final checkpoint."""
-        hour = slot // self.params.hour_slots
-        if hour > self._hour:
-            self._hour = hour
+        epoch = slot // self.params.hour_slots
+        if epoch > self._epoch:
+            self._epoch = epoch
             self.tree.justify()
             self._head = None
         self._known.forget()
         final = self.head().final
-        self._views = {key: state for key, state in self._views.items() if key[1] >= hour - 1}
-        self._unplaced = {key: one for key, one in self._unplaced.items() if key[0] >= hour - 1}
+        self._views = {key: state for key, state in self._views.items() if key[1] >= epoch - 1}
+        self._unplaced = {key: one for key, one in self._unplaced.items() if key[0] >= epoch - 1}
         if final.hour <= self.final.hour:
             return []
         rows, gone = self.finalised.advance(self.tree, self.head(), self._known.at)

@@ -33,7 +33,7 @@ from consensus.machine.pools import RecordPools
 from consensus.machine.signatory import Signatory
 from consensus.members.admission import PoolRegistration, SignatureList, SignedPool, pool_id, pool_signable
 from consensus.members.registry import Pool
-from consensus.params import SERVER_RANK, STATE_HOURS
+from consensus.params import SERVER_RANK, STATE_EPOCHS
 from consensus.records import pack, unpack
 
 STANDBY_AHEAD: Final = 2
@@ -76,7 +76,7 @@ class PoolSigner:
         self.standby: dict[tuple[bytes, bytes], Standby] = {}
         """The latest standby by pool and signer, including this node's."""
         self._registering: _Signatures | None = None
-        self._spread_hour = -1
+        self._spread_epoch = -1
         self._proposal: tuple[BlockHeader, BlockBody, _Signatures] | None = None
 
     # Membership
@@ -90,7 +90,7 @@ class PoolSigner:
     def set_terms(self, terms: PoolRegistration | None, era: int) -> list[ConsensusAction]:
         """Join a pool whose terms have passed `check_terms`, or leave with None. `era` is the current era."""
         self._signatory.pool = self._signatory.own.pool
-        self._spread_hour = -1
+        self._spread_epoch = -1
         return [self._store(replace(self.membership, terms=terms and replace(terms, era=era)))]
 
     def on_slot(self, state: State, slot: int, start: Millis) -> list[ConsensusAction]:
@@ -200,8 +200,8 @@ class PoolSigner:
         """
         terms = self.membership.terms
         at = state.checkpoint
-        era_hours = self._rules.spec.params.era_hours
-        if terms is None or self._me not in terms.keys or at.hour % era_hours >= era_hours - STATE_HOURS:
+        era_epochs = self._rules.spec.params.era_hours
+        if terms is None or self._me not in terms.keys or at.epoch % era_epochs >= era_epochs - STATE_EPOCHS:
             return []
         name = pool_id(terms, self._network)
         if name in at.joining_pools or name in state.happened.pools or name in at.expelled:
@@ -218,9 +218,9 @@ class PoolSigner:
         else:
             self._registering.add(*received)
         signatures = self._registering.complete()
-        if signatures is None or self._spread_hour == at.hour:
+        if signatures is None or self._spread_epoch == at.epoch:
             return out
-        self._spread_hour = at.hour
+        self._spread_epoch = at.epoch
         signed = SignedPool(terms, signatures)
         self._waiting.add_pool(signed, name)
         return [*out, Spread(Topic.POOLS, pack(signed))]

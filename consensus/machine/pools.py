@@ -35,7 +35,7 @@ from consensus.blocks.inclusion import (
 )
 from consensus.blocks.state import State
 from consensus.ids import NodeId
-from consensus.members.admission import FRESH_HOURS, Registration, SignedPool, SignedRegistration
+from consensus.members.admission import FRESH_EPOCHS, Registration, SignedPool, SignedRegistration
 from consensus.members.endorsement import Ballot, SignedEndorsement
 from consensus.members.report import SignedReport
 from consensus.members.roster import BALLOTS_MAX
@@ -69,8 +69,8 @@ class RecordPools:
     def add_vote(self, signed: SignedVote) -> bool:
         """Add a vote with a verified signature and return whether it is new. A conflicting vote produces evidence."""
         vote = signed.vote
-        for hour in range(max(0, vote.target_hour - VOTES_KEPT), vote.target_hour + VOTES_KEPT):
-            other = self.votes.get((hour, vote.voter))
+        for epoch in range(max(0, vote.target_hour - VOTES_KEPT), vote.target_hour + VOTES_KEPT):
+            other = self.votes.get((epoch, vote.voter))
             if other is not None and votes_conflict(other.vote, vote):
                 self.double_votes.setdefault(vote.voter, DoubleVote(other, signed))
         return _insert_new(self.votes, (vote.target_hour, vote.voter), signed)
@@ -175,10 +175,10 @@ class RecordPools:
 
     def _forget_at_checkpoint(self, state: State) -> None:
         self._tidied = state.checkpoint
-        hour = state.checkpoint.hour
+        epoch = state.checkpoint.epoch
         era = state.checkpoint.registry.era
-        oldest = state.recent[0].hour
-        self.votes = {key: vote for key, vote in self.votes.items() if key[0] > hour - VOTES_KEPT}
+        oldest = state.recent[0].epoch
+        self.votes = {key: vote for key, vote in self.votes.items() if key[0] > epoch - VOTES_KEPT}
         self.reports = {key: report for key, report in self.reports.items() if key[0] >= oldest}
         self.heard_at = {key: at for key, at in self.heard_at.items() if key in self.reports}
         self.registrations = {
@@ -188,7 +188,7 @@ class RecordPools:
         }
         self.pools = {key: pool for key, pool in self.pools.items() if key[0] > era}
         self.endorsements = {
-            ballot: one for ballot, one in self.endorsements.items() if one.endorsement.hour >= hour - FRESH_HOURS
+            ballot: one for ballot, one in self.endorsements.items() if one.endorsement.hour >= epoch - FRESH_EPOCHS
         }
         gone = state.checkpoint.expelled
         self.double_votes = {node: evidence for node, evidence in self.double_votes.items() if node not in gone}

@@ -27,7 +27,7 @@ from consensus.ids import Address, Digest, Millis, NodeId
 from consensus.machine.pools import RecordPools
 from consensus.machine.signing_journal import FRESH, Signer, SigningJournal, journal_key
 from consensus.members.admission import Registration, SignedRegistration, registration_signable
-from consensus.params import RULES_1, SERVER_RANK, STATE_HOURS, turn_ms
+from consensus.params import RULES_1, SERVER_RANK, STATE_EPOCHS, turn_ms
 from consensus.records import pack, unpack
 from consensus.rewards.governed import params_in_force
 from consensus.signing import KeyPair
@@ -111,8 +111,8 @@ class Signatory:
         """
         if self.own.has_signed and state.height == 0 and not self._journals.keys() - {("journal", SILENCE)}:
             return Silent(0)
-        hour = self._journals.get(("journal", SILENCE), FRESH).target_hour
-        return Silent(hour + 1) if hour >= max(1, state.checkpoint.hour) else None
+        epoch = self._journals.get(("journal", SILENCE), FRESH).target_hour
+        return Silent(epoch + 1) if epoch >= max(1, state.checkpoint.epoch) else None
 
     def unconfirmed(self, state: State) -> int:
         """Return how many more voters must sign a vote or block on a branch before this node, if restored, votes."""
@@ -129,11 +129,11 @@ class Signatory:
         # An expelled voter can sign nothing more, and `needed` already allows for a liar that confirms any branch.
         return max(0, needed - len(signed | others.intersection(at.expelled)))
 
-    def _abstain(self, hour: int) -> Keep:
+    def _abstain(self, epoch: int) -> Keep:
         """Suspend votes and proposals until an epoch ends, even across restarts, to detect a duplicate process."""
         kept = self._journals.get(("journal", SILENCE), FRESH)
-        last = (hour + 1) * self.spec.params.hour_slots - 1
-        made = replace(kept, target_hour=max(kept.target_hour, hour), slot=max(kept.slot, last))
+        last = (epoch + 1) * self.spec.params.hour_slots - 1
+        made = replace(kept, target_hour=max(kept.target_hour, epoch), slot=max(kept.slot, last))
         self._journals["journal", SILENCE] = made
         return Keep("journal", SILENCE, pack(made))
 
@@ -157,8 +157,8 @@ class Signatory:
             Wake(("propose", slot, rank), Millis(start + turn_ms(params, rank, turn))) for rank, turn in turns
         ]
         signer = self._signer(at.key_of.get(me))
-        owes = signer is not None and signer.journal.target_hour < at.hour
-        if owes and slot >= vote_slot(params, at.seed, at.hour, me):
+        owes = signer is not None and signer.journal.target_hour < at.epoch
+        if owes and slot >= vote_slot(params, at.seed, at.epoch, me):
             out.append(Wake(("vote", slot), Millis(start + params.vote_ms)))
         return out
 
@@ -203,12 +203,12 @@ class Signatory:
         signer = self._signer(at.key_of.get(self.own.node))
         if signer is None or self.unconfirmed(state):
             return None, []
-        hour = max(at.justified)
-        if any(kept.target_hour >= at.hour or kept.source_hour > hour for kept in self._journals.values()):
+        epoch = max(at.justified)
+        if any(kept.target_hour >= at.epoch or kept.source_hour > epoch for kept in self._journals.values()):
             return None, []
         successors = at.successors_root(self.spec.network)
-        vote = signer.vote(Vote(self.own.node, hour, at.justified[hour], at.hour, at.block, successors, head))
-        return vote, [] if vote is None else [self._journal(signer), Notify(DutyDone("vote", at.hour))]
+        vote = signer.vote(Vote(self.own.node, epoch, at.justified[epoch], at.epoch, at.block, successors, head))
+        return vote, [] if vote is None else [self._journal(signer), Notify(DutyDone("vote", at.epoch))]
 
     def register(self, state: State, slot: int, call: int) -> list[ConsensusAction]:
         """Start a registration for the next era.
@@ -217,19 +217,19 @@ class Signatory:
         checkpoint.
         """
         at = state.checkpoint
-        if self._tried == at.hour or self.is_listening(slot):
+        if self._tried == at.epoch or self.is_listening(slot):
             return []
-        if at.hour % self.spec.params.era_hours >= self.spec.params.era_hours - STATE_HOURS:
+        if at.epoch % self.spec.params.era_hours >= self.spec.params.era_hours - STATE_EPOCHS:
             return []  # too late for the next era's registry, and it would count for no other era
         if self.own.node in at.joining or self.own.node in state.happened.registrations:
             return []
-        self._tried = at.hour
+        self._tried = at.epoch
         keys = self.own.new_keys(at.registry.era + 1)
         self.own.retire(self._keys_in_use(state))
         one = Registration(
             node=self.own.node,
             era=at.registry.era + 1,
-            checkpoint_hour=at.hour,
+            checkpoint_hour=at.epoch,
             checkpoint=at.block,
             nonce=bytes(16),
             era_key=keys.signing.public,
@@ -279,8 +279,8 @@ class Signatory:
         if signer is None:
             return []
         row = signer.row
-        hour = self._since // self.spec.params.hour_slots
-        doubled = signer.observe_vote(signed, hour)
+        epoch = self._since // self.spec.params.hour_slots
+        doubled = signer.observe_vote(signed, epoch)
         return self._on_own_signature(signer, row, "vote", signed.vote.target_hour if doubled else None)
 
     def observe_block(self, state: State, block: Block) -> list[ConsensusAction]:
@@ -289,7 +289,7 @@ class Signatory:
         out = [] if member is None else self.observe_header(member.era_key, block.signed)
         for signed in block.body.votes:
             if signed.vote.voter == self.own.node:
-                at = next(checkpoint for checkpoint in state.recent if checkpoint.hour == signed.vote.target_hour)
+                at = next(checkpoint for checkpoint in state.recent if checkpoint.epoch == signed.vote.target_hour)
                 out += self.observe_vote(at.key_of[self.own.node], signed)
         return out
 
@@ -299,9 +299,9 @@ class Signatory:
         if signer is None:
             return []
         row = signer.row
-        hour = signed.header.slot // self.spec.params.hour_slots
+        epoch = signed.header.slot // self.spec.params.hour_slots
         doubled = signer.observe_proposal(signed, self._since)
-        return self._on_own_signature(signer, row, "block", hour if doubled else None)
+        return self._on_own_signature(signer, row, "block", epoch if doubled else None)
 
     def _on_own_signature(self, signer: Signer, row: bytes, what: str, doubled: int | None) -> list[ConsensusAction]:
         """Return the actions after seeing a signature by this node's key.

@@ -20,7 +20,7 @@ from consensus.ids import Digest
 Deduced = TypeVar("Deduced")
 
 CACHE_ENTRIES_MAX: Final = 256
-EMPTY_HOURS: Final = 64
+EMPTY_EPOCHS: Final = 64
 """The number of empty epochs processed in one batch."""
 EMPTY_PAUSE_MS: Final = 5
 """The pause between batches, so that catching up after a long halt does not block other tasks."""
@@ -45,7 +45,7 @@ class StateCache:
         spec = self._rules.spec
         first = slot - slot % spec.params.hour_slots
         if state.slot + 1 < first:
-            state = self._memoize(("at", state.id, first), partial(self._hour_after, state, first))
+            state = self._memoize(("at", state.id, first), partial(self._epoch_after, state, first))
         return self._memoize(("at", state.id, slot), partial(at_slot, spec, state, slot))
 
     def latest_state(self, state: State) -> State:
@@ -53,16 +53,16 @@ class StateCache:
         return self._followed.get(state.id, state)
 
     def is_near(self, state: State, slot: int) -> bool:
-        """Return whether the state at `slot` is cheap to compute: at most EMPTY_HOURS blockless epochs remain."""
+        """Return whether the state at `slot` is cheap to compute: at most EMPTY_EPOCHS blockless epochs remain."""
         size = self._rules.spec.params.hour_slots
-        return slot // size <= self.latest_state(state).slot // size + EMPTY_HOURS
+        return slot // size <= self.latest_state(state).slot // size + EMPTY_EPOCHS
 
     def approach(self, state: State, slot: int) -> None:
-        """Advance a block's state towards `slot` by up to EMPTY_HOURS empty epochs, and cache the progress."""
+        """Advance a block's state towards `slot` by up to EMPTY_EPOCHS empty epochs, and cache the progress."""
         size = self._rules.spec.params.hour_slots
-        self._hour_after(state, min(slot // size, self.latest_state(state).slot // size + EMPTY_HOURS) * size)
+        self._epoch_after(state, min(slot // size, self.latest_state(state).slot // size + EMPTY_EPOCHS) * size)
 
-    def _hour_after(self, state: State, first: int) -> State:
+    def _epoch_after(self, state: State, first: int) -> State:
         """Return the state at the first slot of an epoch, resuming from the last state reached."""
         known = self.latest_state(state)
         made = at_slot(self._rules.spec, known if known.slot < first else state, first)

@@ -28,7 +28,7 @@ POOL_KEYS_MAX: Final = 16
 POOL_MEMBERS_MAX: Final = 64
 MEMORY_BYTES: Final = 64 << 20
 PASSES: Final = 1
-FRESH_HOURS: Final = 24
+FRESH_EPOCHS: Final = 24
 DIFFICULTY_MAX: Final = 1 << 40
 RETARGET: Final = 4
 """The largest factor by which the difficulty can change at the start of an era."""

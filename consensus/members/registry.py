@@ -67,10 +67,10 @@ def next_registry(
     before: Registry,
     joining: Mapping[NodeId, Registration],
     pools: Mapping[bytes, PoolRegistration],
-    hour: int,
+    epoch: int,
     *staying: NodeId,
 ) -> Registry:
-    """Build the registry of the era that starts at epoch `hour` from its registrations.
+    """Build the registry of the era that starts at epoch `epoch` from its registrations.
 
     A node works for a pool if each names the other, and otherwise for itself. The nodes in `staying` remain without
     registering, because they are the proposers of last resort. If no node registered, all members stay.
@@ -83,17 +83,17 @@ def next_registry(
         members.append(kept._replace(entity=_entity(node, kept.entity, pools)))
     for node, one in joining.items():
         known = before.members.get(node)
-        since = hour if known is None else known.since
+        since = epoch if known is None else known.since
         entity = _entity(node, one.pool, pools)
         members.append(Member(node, entity, one.era_key, one.vrf_key, one.address, one.capacity, since))
     made = {name: Pool(pool.keys, pool.threshold, pool.vrf_key, pool.address) for name, pool in pools.items()}
     return registry_of(before.era + 1, members, made)
 
 
-def enrol_early(registry: Registry, registrations: Iterable[Registration], hour: int) -> Registry:
+def enrol_early(registry: Registry, registrations: Iterable[Registration], epoch: int) -> Registry:
     """Add nodes that registered for the next era to the current registry. Return the same object if none is new."""
     new = [
-        Member(one.node, one.node, one.era_key, one.vrf_key, one.address, one.capacity, hour)
+        Member(one.node, one.node, one.era_key, one.vrf_key, one.address, one.capacity, epoch)
         for one in registrations
         if one.node not in registry.members
     ]

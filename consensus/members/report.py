@@ -66,14 +66,14 @@ class SignedReport:
 
 
 def witnesses(
-    network: Network, seed: Digest, hour: int, node: NodeId, entity_of: Mapping[NodeId, bytes], nodes: Sequence[NodeId]
+    network: Network, seed: Digest, epoch: int, node: NodeId, entity_of: Mapping[NodeId, bytes], nodes: Sequence[NodeId]
 ) -> tuple[NodeId, ...]:
     """Return a node's witnesses for an epoch: up to nine other registered nodes, outside its pool, that check its work.
 
     `seed` is the seed at the start of the epoch and `nodes` the ordered registry. Costs one hash for a registry of any
     size.
     """
-    start = domain("witness", network) + seed + hour.to_bytes(8, "big") + node
+    start = domain("witness", network) + seed + epoch.to_bytes(8, "big") + node
     stream = _STREAM.unpack(blake3(start).digest(length=_STREAM.size))
     count = len(nodes)
     own = entity_of.get(node)
@@ -99,22 +99,22 @@ def encode_work(work: Work) -> bytes:
     return work.storage.to_bytes(3, "big") + work.relay.to_bytes(3, "big") + work.uptime.to_bytes(2, "big")
 
 
-def statement_signable(network: Network, node: NodeId, hour: int, following: Digest, encoded_work: bytes) -> bytes:
+def statement_signable(network: Network, node: NodeId, epoch: int, following: Digest, encoded_work: bytes) -> bytes:
     """Return the bytes that a witness signs: domain ‖ node ‖ epoch u64 ‖ next epoch's root ‖ encoded values."""
-    return domain("statement", network) + node + hour.to_bytes(8, "big") + following + encoded_work
+    return domain("statement", network) + node + epoch.to_bytes(8, "big") + following + encoded_work
 
 
-def sign_statement(key: KeyPair, network: Network, node: NodeId, hour: int, following: Digest, work: Work) -> bytes:
+def sign_statement(key: KeyPair, network: Network, node: NodeId, epoch: int, following: Digest, work: Work) -> bytes:
     """Return a witness's signed 72-byte statement on a node's work in an epoch."""
     encoded_work = encode_work(work)
-    return encoded_work + key.sign_as_is(statement_signable(network, node, hour, following, encoded_work))
+    return encoded_work + key.sign_as_is(statement_signable(network, node, epoch, following, encoded_work))
 
 
-def assemble(node: NodeId, hour: int, following: Digest, statements: Mapping[int, bytes]) -> HourReport:
+def assemble(node: NodeId, epoch: int, following: Digest, statements: Mapping[int, bytes]) -> HourReport:
     """Build a node's epoch report from its witnesses' signed statements, which are keyed by witness index."""
     places = sorted(statements)
     mask = sum(1 << place for place in places)
-    return HourReport(node, hour, following, mask, b"".join(statements[place] for place in places))
+    return HourReport(node, epoch, following, mask, b"".join(statements[place] for place in places))
 
 
 @lru_cache(maxsize=4_096)

@@ -21,9 +21,9 @@ DECISIONS_MAX: Final = 1_024
 """The most nodes that the voters can ever admit or dismiss."""
 BALLOTS_MAX: Final = 16
 """A voter with this many undecided endorsements on the chain cannot add another."""
-BALLOT_HOURS: Final = 720
+BALLOT_EPOCHS: Final = 720
 """The number of epochs for which an endorsement waits for those of the other voters."""
-AWAKE_HOURS: Final = 4
+AWAKE_EPOCHS: Final = 4
 """A node counts as online for this many epochs after its last vote, block, report or registration."""
 
 
@@ -31,7 +31,7 @@ class Decision(NamedTuple):
     """Whether a quorum admitted or dismissed a node, and the epoch from which that holds."""
 
     admitted: bool
-    hour: int
+    epoch: int
 
 
 class LastSeen(NamedTuple):
@@ -62,7 +62,7 @@ class Roster:
     @property
     def admitted(self) -> list[NodeId]:
         """The admitted nodes, in the order of their admission."""
-        dated = sorted((decision.hour, node) for node, decision in self.decisions.items() if decision.admitted)
+        dated = sorted((decision.epoch, node) for node, decision in self.decisions.items() if decision.admitted)
         return [node for _, node in dated]
 
     def is_dismissed(self, node: NodeId) -> bool:
@@ -73,31 +73,31 @@ class Roster:
         """Return the traces of a node, which are empty unless it is a voter or admitted."""
         return self.presence.get(node, LastSeen())
 
-    def is_awake(self, node: NodeId, hour: int) -> bool:
+    def is_awake(self, node: NodeId, epoch: int) -> bool:
         """Return whether a node was online shortly before an epoch."""
-        return self.presence_of(node).seen_by > max(0, hour - AWAKE_HOURS)
+        return self.presence_of(node).seen_by > max(0, epoch - AWAKE_EPOCHS)
 
 
-def first_roster(voters: Iterable[NodeId], hour: int, rules: int) -> Roster:
+def first_roster(voters: Iterable[NodeId], epoch: int, rules: int) -> Roster:
     """Return the roster with which rules 2 start. It admits the voters of that time, whose quorum rule is `rules`."""
-    return Roster(rules, rules, dict.fromkeys(sorted(voters), Decision(admitted=True, hour=hour)))
+    return Roster(rules, rules, dict.fromkeys(sorted(voters), Decision(admitted=True, epoch=epoch)))
 
 
 def count_ballots(
-    roster: Roster, cast: Mapping[Ballot, int], voters: Collection[NodeId], quorum: int, hour: int
+    roster: Roster, cast: Mapping[Ballot, int], voters: Collection[NodeId], quorum: int, epoch: int
 ) -> Roster:
     """Add an epoch's endorsements, and decide each request that `quorum` of the voters have made."""
     ballots = {
         ballot: at
         for ballot, at in {**roster.ballots, **cast}.items()
-        if ballot.voter in voters and at > hour - BALLOT_HOURS
+        if ballot.voter in voters and at > epoch - BALLOT_EPOCHS
     }
     decisions = dict(roster.decisions)
     decided = set[NodeId]()
     # If both requests have a quorum, the dismissal comes last and prevails.
     for (node, admit), count in sorted(Counter(ballot[:2] for ballot in ballots).items(), reverse=True):
         if count >= quorum and (node in decisions or len(decisions) < DECISIONS_MAX):
-            decisions[node] = Decision(admit, hour)
+            decisions[node] = Decision(admit, epoch)
             decided.add(node)
     undecided = {ballot: at for ballot, at in ballots.items() if ballot.node not in decided}
     return replace(roster, decisions=decisions, ballots=undecided)
@@ -116,8 +116,8 @@ def record_presence(
     `signed` lists the epoch and author of each vote and block, and `seen` those of the other records. Only votes and
     blocks excuse a voter. `has_finalised` states whether a checkpoint became final during the epoch.
     """
-    signed_by = {node: hour + 1 for hour, node in sorted(signed)}
-    seen_by = {node: hour + 1 for hour, node in sorted(seen)}
+    signed_by = {node: epoch + 1 for epoch, node in sorted(signed)}
+    seen_by = {node: epoch + 1 for epoch, node in sorted(seen)}
     presence = {}
     for node in sorted({*voters, *roster.admitted}):
         before = roster.presence_of(node)
@@ -133,7 +133,7 @@ def roster_value(roster: Roster) -> Value:
     return [
         [roster.voters_rules, roster.successors_rules],
         [[node, *decision] for node, decision in sorted(roster.decisions.items())],
-        [[*ballot, hour] for ballot, hour in sorted(roster.ballots.items())],
+        [[*ballot, epoch] for ballot, epoch in sorted(roster.ballots.items())],
         [[node, *presence] for node, presence in sorted(roster.presence.items())],
     ]
 
@@ -148,6 +148,6 @@ def read_roster(value: Any) -> Roster:
         voters_rules,
         successors_rules,
         {node: Decision(*decision) for node, *decision in decisions},
-        {Ballot(*ballot): hour for *ballot, hour in ballots},
+        {Ballot(*ballot): epoch for *ballot, epoch in ballots},
         {node: LastSeen(*traces) for node, *traces in presence},
     )

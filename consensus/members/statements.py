@@ -46,7 +46,7 @@ def _combine(rules: int, tally: Tally, node: NodeId, span: int, stated: Sequence
     agreed = Work(*(sorted(values)[witnesses // 2] for values in zip(*padded, strict=True)))
     if witnesses != LONE_WITNESSES:
         return agreed
-    recent = (hour.get(node) for hour in tally.hours[-span:])
+    recent = (epoch.get(node) for epoch in tally.epochs[-span:])
     limit = max((credit.witnessed for credit in recent if credit), default=0) * LONE_PERCENT // 100
     lone = [Work(min(work.storage, limit), 0, work.uptime) for work in stated]
     return max(agreed, *lone, key=lambda work: work.storage * work.uptime)

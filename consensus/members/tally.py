@@ -56,7 +56,7 @@ class Credit(NamedTuple):
 
     work: int
     floors: int
-    hours: int = 0
+    epochs: int = 0
     """The number of epochs with a report."""
     uptime: int = 0
     """The sum of the uptimes of those epochs, in thousandths."""
@@ -70,7 +70,7 @@ _ENTRY: Final = Struct(f">{_NAME_BYTES}sQIIIQ")
 """An ID and the fields of a Credit, big-endian. Entries are read and written by the tens of thousands."""
 _WITNESSED: Final = Struct(f">{_NAME_BYTES}s20xQ")
 """Only the ID and the last field of an entry."""
-_HOUR_BYTES: Final = 8
+_EPOCH_BYTES: Final = 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,14 +81,14 @@ class EpochCredits:
     times as much memory.
     """
 
-    hour: int
+    epoch: int
     packed: bytes = b""
     """The concatenated entries, sorted by ID."""
 
     @classmethod
-    def of(cls, hour: int, entries: Iterable[tuple[bytes, Credit]]) -> Self:
+    def of(cls, epoch: int, entries: Iterable[tuple[bytes, Credit]]) -> Self:
         """Build the credits from entries with distinct IDs, which must already be sorted."""
-        return cls(hour, b"".join(_ENTRY.pack(name, *credit) for name, credit in entries))
+        return cls(epoch, b"".join(_ENTRY.pack(name, *credit) for name, credit in entries))
 
     @property
     def count(self) -> int:
@@ -121,7 +121,7 @@ class Tally(NamedTuple):
     It is immutable: `advance` returns the next one.
     """
 
-    hours: tuple[EpochCredits, ...] = ()
+    epochs: tuple[EpochCredits, ...] = ()
     sums: Mapping[bytes, Credit] = {}
 
 
@@ -163,8 +163,8 @@ def usual_work(tally: Tally, span: int) -> dict[bytes, int]:
     0.
     """
     seen = defaultdict[bytes, list[int]](list)
-    for hour in tally.hours[-span:]:
-        for name, mb in hour.witnessed():
+    for epoch in tally.epochs[-span:]:
+        for name, mb in epoch.witnessed():
             seen[name].append(mb)
     made = {}
     for name, numbers in seen.items():
@@ -174,51 +174,51 @@ def usual_work(tally: Tally, span: int) -> dict[bytes, int]:
     return made
 
 
-def sum_credits(hour: int, earned: Iterable[tuple[bytes, Credit]]) -> EpochCredits:
-    """Sum (ID, credited work) pairs, given in any order, into one entry per ID for epoch `hour`."""
+def sum_credits(epoch: int, earned: Iterable[tuple[bytes, Credit]]) -> EpochCredits:
+    """Sum (ID, credited work) pairs, given in any order, into one entry per ID for epoch `epoch`."""
     sums: dict[bytes, Credit] = {}
     for name, one in earned:
         _add(sums, name, one, 1)
-    return EpochCredits.of(hour, sorted(sums.items()))
+    return EpochCredits.of(epoch, sorted(sums.items()))
 
 
 def encode_credits(made: EpochCredits) -> bytes:
     """Encode an epoch's credits: hour u64, then ID ‖ work u64 ‖ floors u32 ‖ hours u32 ‖ uptime u32 ‖ witnessed u64."""
-    return made.hour.to_bytes(_HOUR_BYTES, "big", signed=True) + made.packed
+    return made.epoch.to_bytes(_EPOCH_BYTES, "big", signed=True) + made.packed
 
 
 def decode_credits(data: bytes) -> EpochCredits:
     """Decode an epoch's credits. Raise MalformedError unless the encoding is canonical."""
-    if len(data) < _HOUR_BYTES or (len(data) - _HOUR_BYTES) % _ENTRY.size:
+    if len(data) < _EPOCH_BYTES or (len(data) - _EPOCH_BYTES) % _ENTRY.size:
         raise MalformedError("an epoch's work credits are truncated: the data is not a whole number of entries")
-    made = EpochCredits(int.from_bytes(data[:_HOUR_BYTES], "big", signed=True), data[_HOUR_BYTES:])
+    made = EpochCredits(int.from_bytes(data[:_EPOCH_BYTES], "big", signed=True), data[_EPOCH_BYTES:])
     if any(one >= other for (one, _), (other, _) in pairwise(made.witnessed())):
         raise MalformedError("an epoch's work credits are malformed: the IDs are not in ascending order")
     return made
 
 
-def advance(tally: Tally, latest: EpochCredits, window_hours: int) -> Tally:
-    """Return a copy of the summed work credits with epoch `latest` added and epochs beyond `window_hours` dropped."""
-    hours = (*tally.hours, latest)
+def advance(tally: Tally, latest: EpochCredits, window_epochs: int) -> Tally:
+    """Return a copy of the summed work credits with epoch `latest` added and epochs beyond `window_epochs` dropped."""
+    epochs = (*tally.epochs, latest)
     sums = dict(tally.sums)
     for name, credit in latest.entries():
         _add(sums, name, credit, 1)
-    while hours[0].hour <= latest.hour - window_hours:
-        for name, one in hours[0].entries():
+    while epochs[0].epoch <= latest.epoch - window_epochs:
+        for name, one in epochs[0].entries():
             _add(sums, name, one, -1)
-        hours = hours[1:]
-    return Tally(hours, sums)
+        epochs = epochs[1:]
+    return Tally(epochs, sums)
 
 
-def recompute(hours: Iterable[EpochCredits]) -> Tally:
+def recompute(epochs: Iterable[EpochCredits]) -> Tally:
     """Sum the work credits of the given epochs, as needed when starting from a checkpoint.
 
     10,000 nodes × 168 epochs take seconds.
     """
-    kept = tuple(hours)
+    kept = tuple(epochs)
     sums: dict[bytes, list[int]] = {}
-    for hour in kept:
-        for name, (work, floors, reported, uptime, witnessed) in hour.entries():
+    for epoch in kept:
+        for name, (work, floors, reported, uptime, witnessed) in epoch.entries():
             sofar = sums.get(name)
             if sofar is None:
                 sums[name] = [work, floors, reported, uptime, witnessed]
@@ -232,11 +232,11 @@ def recompute(hours: Iterable[EpochCredits]) -> Tally:
 
 
 def _add(sums: dict[bytes, Credit], name: bytes, one: Credit, sign: int) -> None:
-    work, floors, hours, uptime, witnessed = sums.get(name, _NOTHING)
+    work, floors, epochs, uptime, witnessed = sums.get(name, _NOTHING)
     after = Credit(
         work + sign * one.work,
         floors + sign * one.floors,
-        hours + sign * one.hours,
+        epochs + sign * one.epochs,
         uptime + sign * one.uptime,
         witnessed + sign * one.witnessed,
     )

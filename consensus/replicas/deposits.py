@@ -142,10 +142,10 @@ def discrepancy(receipt: Receipt, deposit: Deposit, slot: int, slots_max: int) -
     return None
 
 
-def term(hour: int, hour_slots: int, era_hours: int, overlap_hours: int) -> tuple[int, int]:
+def term(epoch: int, epoch_slots: int, era_epochs: int, overlap_epochs: int) -> tuple[int, int]:
     """Return the half-open slot range of a receipt issued in an epoch: to the era's end, plus a renewal overlap."""
-    era_end = (hour // era_hours + 1) * era_hours
-    return hour * hour_slots, (era_end + overlap_hours) * hour_slots
+    era_end = (epoch // era_epochs + 1) * era_epochs
+    return epoch * epoch_slots, (era_end + overlap_epochs) * epoch_slots
 
 
 def segment_count(size: int) -> int:
@@ -153,7 +153,7 @@ def segment_count(size: int) -> int:
     return -(-size // SEGMENT)
 
 
-def challenge(network: Network, seed: Digest, receipt: Digest, hour: int, size: int) -> tuple[int, ...]:
+def challenge(network: Network, seed: Digest, receipt: Digest, epoch: int, size: int) -> tuple[int, ...]:
     """Return the segments to challenge for a receipt in an epoch, ascending: 32 distinct ones, or all if there are
     fewer.
 
@@ -162,7 +162,7 @@ def challenge(network: Network, seed: Digest, receipt: Digest, hour: int, size: 
     count = segment_count(size)
     if count <= CHALLENGED:
         return tuple(range(count))
-    start = blake3(domain("challenge", network) + seed + receipt + hour.to_bytes(8, "big"))
+    start = blake3(domain("challenge", network) + seed + receipt + epoch.to_bytes(8, "big"))
     stream = start.digest(length=8 * CHALLENGED)
     moved: dict[int, int] = {}
     drawn = []

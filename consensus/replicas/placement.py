@@ -34,10 +34,10 @@ More than REPLICAS exist only from a repair to the end of the era.
 REVEALED: Final = 2
 """The number of slots from the commitment to a chunk to the slot whose seed selects its storage nodes."""
 
-PLACING_HOURS: Final = 24
+PLACING_EPOCHS: Final = 24
 """The number of epochs within which a chunk's replicas must be placed. Its owner then starts again with a new seed."""
 
-SKEW_HOURS: Final = 2
+SKEW_EPOCHS: Final = 2
 """The tolerated clock difference between two honest nodes, in epochs."""
 
 
@@ -72,18 +72,18 @@ def is_selected(key: Digest, node: NodeId, eligible: int, ranks: int) -> bool:
     return score * eligible < ranks << 256
 
 
-def opening_range(hour: int, hour_slots: int) -> tuple[int, int]:
-    """Return the half-open range of slots in which a chunk may have been committed to still be placed in epoch `hour`.
+def opening_range(epoch: int, epoch_slots: int) -> tuple[int, int]:
+    """Return the half-open range of slots in which a chunk may have been committed to still be placed in epoch `epoch`.
 
     This is the range by the owner's clock.
     """
-    return (hour - PLACING_HOURS) * hour_slots, (hour + 1) * hour_slots
+    return (epoch - PLACING_EPOCHS) * epoch_slots, (epoch + 1) * epoch_slots
 
 
-def accepted_opening_range(hour: int, hour_slots: int) -> tuple[int, int]:
-    """Return the commitment slots for which a storage node accepts a new chunk: `opening_range` ± SKEW_HOURS epochs."""
-    first, end = opening_range(hour, hour_slots)
-    return first - SKEW_HOURS * hour_slots, end + SKEW_HOURS * hour_slots
+def accepted_opening_range(epoch: int, epoch_slots: int) -> tuple[int, int]:
+    """Return the commitment slots for which a storage node accepts a new chunk: `opening_range` ± SKEW_EPOCHS."""
+    first, end = opening_range(epoch, epoch_slots)
+    return first - SKEW_EPOCHS * epoch_slots, end + SKEW_EPOCHS * epoch_slots
 
 
 def next_holder(
@@ -103,9 +103,9 @@ def next_holder(
     return None
 
 
-def lots(network: Network, seed: Digest, chunk: Digest, hour: int) -> Digest:
+def lots(network: Network, seed: Digest, chunk: Digest, epoch: int) -> Digest:
     """Return an epoch's 32 random bytes for one chunk, from which its challengers and its repairer are selected."""
-    return digest("watch", network, seed + chunk + hour.to_bytes(8, "big"))
+    return digest("watch", network, seed + chunk + epoch.to_bytes(8, "big"))
 
 
 def watcher(drawn: Digest, holders: Sequence[NodeId], target: int, owner: NodeId) -> NodeId:

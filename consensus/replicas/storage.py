@@ -28,7 +28,7 @@ from consensus.replicas.deposits import REPLICA_BYTES_MAX
 from consensus.replicas.placement import REPLICAS, REVEALED, is_selected, placement_key
 from consensus.replicas.session_events import ChunksNamed, ReplicasHeld, ReplicaShown, SessionEnded, SessionEvent
 from consensus.rewards.reward import (
-    OWNER_HOURS,
+    OWNER_EPOCHS,
     ChainReceipt,
     ClosedSession,
     count_recent_sessions,
@@ -40,7 +40,7 @@ OWNED_MAX: Final = 8
 """The most sessions tracked per owner at a time. Only two in any 24 epochs earn a reward."""
 CHUNKS_MAX: Final = 256
 """The maximum number of chunks that count per session."""
-FOLLOWED_HOURS: Final = 24
+FOLLOWED_EPOCHS: Final = 24
 """The number of epochs for which an open session is tracked after its last activity."""
 PAID_RANKS: Final = 16
 
@@ -105,13 +105,13 @@ def apply_seed(storage: Storage, slot: int, seed: Digest) -> Storage:
     return Storage({**storage.sessions, **made}, storage.paid)
 
 
-def payable_sessions(storage: Storage, slot: int, hour_slots: int) -> tuple[ClosedSession, ...]:
+def payable_sessions(storage: Storage, slot: int, epoch_slots: int) -> tuple[ClosedSession, ...]:
     """Return the closed sessions that a slot's block reward is based on, given the storage state at its start."""
-    closed = slot - paid_slots(hour_slots)
+    closed = slot - paid_slots(epoch_slots)
     if closed <= 0:
         return ()
     found = [_closed_session(name, stored) for name, stored in storage.sessions.items() if stored.closed == closed]
-    return eligible_sessions(found, count_recent_sessions(storage.paid, closed, hour_slots)) if found else ()
+    return eligible_sessions(found, count_recent_sessions(storage.paid, closed, epoch_slots)) if found else ()
 
 
 def _closed_session(name: SessionId, one: StoredSession) -> ClosedSession:
@@ -124,18 +124,18 @@ def _closed_session(name: SessionId, one: StoredSession) -> ClosedSession:
     return ClosedSession(name, one.owner, receipts, one.passed)
 
 
-def settle_sessions(storage: Storage, slot: int, hour_slots: int, paid: Iterable[ClosedSession]) -> Storage:
+def settle_sessions(storage: Storage, slot: int, epoch_slots: int, paid: Iterable[ClosedSession]) -> Storage:
     """Stop tracking sessions that are inactive or past the slot that rewards them, and record the owners of `paid`."""
     if storage is NOTHING:
         return storage
-    closed = slot - paid_slots(hour_slots)
-    silent = slot - FOLLOWED_HOURS * hour_slots
+    closed = slot - paid_slots(epoch_slots)
+    silent = slot - FOLLOWED_EPOCHS * epoch_slots
     sessions = {
         name: stored
         for name, stored in storage.sessions.items()
         if (stored.closed > closed if stored.closed else stored.heard > silent)
     }
-    first = closed - OWNER_HOURS * hour_slots
+    first = closed - OWNER_EPOCHS * epoch_slots
     history = (
         *(payment for payment in storage.paid if payment[0] > first),
         *((closed, payment.owner) for payment in paid),

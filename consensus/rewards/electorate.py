@@ -20,7 +20,7 @@ from consensus.encoding import MalformedError, Value
 from consensus.ids import Address, NodeId
 from consensus.members.registry import Member, Registry
 from consensus.members.tally import EpochCredits
-from consensus.rewards.eligibility import EARNED_MIN, MONTHS, Attendance, electorate
+from consensus.rewards.eligibility import EARNED_MIN, PERIODS, Attendance, electorate
 from consensus.rewards.facts import NOBODY
 
 _UPTIME: Final = Struct(">32sI")
@@ -31,7 +31,7 @@ _UPTIME: Final = Struct(">32sI")
 class Electorate:
     """The immutable governance state of a checkpoint."""
 
-    months: tuple[Mapping[NodeId, int], ...] = ()
+    periods: tuple[Mapping[NodeId, int], ...] = ()
     """Uptime sums in thousandths, for up to four payout periods, ending with that of the last settled epoch."""
     paid: frozenset[Address] = frozenset()
     """The accounts that have received a block reward and are registered or have been voters."""
@@ -39,32 +39,32 @@ class Electorate:
     """True for accounts that may vote in the current era, False for former voters."""
 
 
-def add_uptimes(known: Electorate, hour: EpochCredits, registry: Registry, month_hours: int) -> Electorate:
+def add_uptimes(known: Electorate, epoch: EpochCredits, registry: Registry, period_epochs: int) -> Electorate:
     """Add each node's uptime in an epoch with complete reports to its sum for the payout period.
 
     Epochs before the genesis are ignored.
     """
-    if hour.hour < 0:
+    if epoch.epoch < 0:
         return known
-    *before, current = known.months or ({},)
-    if hour.hour % month_hours == 0 and known.months:
+    *before, current = known.periods or ({},)
+    if epoch.epoch % period_epochs == 0 and known.periods:
         before = [*before, current]
         current = {}
     sums = dict(current)
-    for name, credit in hour.entries():
+    for name, credit in epoch.entries():
         if credit.uptime and name in registry.members:
             sums[NodeId(name)] = sums.get(NodeId(name), 0) + credit.uptime
-    return replace(known, months=(*before, sums)[-MONTHS - 1 :])
+    return replace(known, periods=(*before, sums)[-PERIODS - 1 :])
 
 
 def update_voters(
-    known: Electorate, registry: Registry, expelled: Collection[bytes], settled_to: int, month_hours: int
+    known: Electorate, registry: Registry, expelled: Collection[bytes], settled_to: int, period_epochs: int
 ) -> Electorate:
     """Recompute which accounts may vote on governance proposals, at the start of an era and from its registry.
 
     `settled_to` is the last epoch whose reports are complete.
     """
-    months = (*({},) * (MONTHS + 1), *known.months)[-MONTHS - 1 : -1]
+    periods = (*({},) * (PERIODS + 1), *known.periods)[-PERIODS - 1 : -1]
 
     def earned(member: Member) -> bool:
         pool = registry.pools.get(member.entity)
@@ -74,13 +74,15 @@ def update_voters(
         Attendance(
             member.node,
             member.since,
-            tuple(month.get(member.node, 0) for month in months),
+            tuple(period.get(member.node, 0) for period in periods),
             EARNED_MIN if earned(member) else 0,
         )
         for member in registry.members.values()
         if member.address != NOBODY and not {member.node, member.entity} & {*expelled}
     )
-    able = {registry.members[node].address for node in electorate(attendances, settled_to // month_hours, month_hours)}
+    able = {
+        registry.members[node].address for node in electorate(attendances, settled_to // period_epochs, period_epochs)
+    }
     voters = dict.fromkeys(known.voters, False) | dict.fromkeys(sorted(able), True)
     there = {member.address for member in registry.members.values()} | {
         pool.address for pool in registry.pools.values()
@@ -94,9 +96,9 @@ def enfranchise(known: Electorate, accounts: Iterable[Address]) -> Electorate:
     return replace(known, voters={**known.voters, **dict.fromkeys(new, True)}) if new else known
 
 
-def encode_uptimes(month: Mapping[NodeId, int]) -> bytes:
+def encode_uptimes(period: Mapping[NodeId, int]) -> bytes:
     """Encode a payout period's uptime sums as 36-byte entries, ordered by node ID."""
-    return b"".join(_UPTIME.pack(node, month[node]) for node in sorted(month))
+    return b"".join(_UPTIME.pack(node, period[node]) for node in sorted(period))
 
 
 def decode_uptimes(data: bytes) -> dict[NodeId, int]:
@@ -111,10 +113,10 @@ def electorate_value(known: Electorate) -> Value:
     return [[*map(bytes, sorted(known.paid))], [[account, known.voters[account]] for account in sorted(known.voters)]]
 
 
-def read_electorate(months: Iterable[Mapping[NodeId, int]], value: Any) -> Electorate:
+def read_electorate(periods: Iterable[Mapping[NodeId, int]], value: Any) -> Electorate:
     """Rebuild the electorate from its uptime sums and the value of its other fields.
 
     A malformed value can raise any exception. For untrusted input, the caller must also check the state digest.
     """
     paid, voters = value
-    return Electorate(tuple(months), frozenset(paid), {Address(account): may for account, may in voters})
+    return Electorate(tuple(periods), frozenset(paid), {Address(account): may for account, may in voters})

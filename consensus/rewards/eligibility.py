@@ -16,7 +16,7 @@ from consensus.ids import NodeId
 from consensus.params import PER_MILLE
 from consensus.rewards.reward import LUCID
 
-MONTHS: Final = 3
+PERIODS: Final = 3
 """The number of complete payout periods that are evaluated."""
 
 UPTIME_MIN: Final = 800
@@ -41,34 +41,36 @@ class Attendance(NamedTuple):
     """The node's earnings in base units of LUCID."""
 
 
-def ineligibility_reason(attendance: Attendance, month: int, month_hours: int) -> str | None:
-    """Return why a node may not vote in payout period `month`, or None if it may.
+def ineligibility_reason(attendance: Attendance, period: int, period_epochs: int) -> str | None:
+    """Return why a node may not vote in payout period `period`, or None if it may.
 
     A node must have been registered for all three preceding periods, whatever its uptime. Otherwise a new identity
     would get a vote after one day. This also applies to founders, so nothing can be changed in a network's first three
     payout periods. Raise ValueError if the attendance covers another number of periods.
     """
-    if len(attendance.uptime) != MONTHS:
-        raise ValueError(f"a node's uptime must be given for exactly {MONTHS} payout periods")
-    if attendance.since > (month - MONTHS) * month_hours:
-        return f"registered since epoch {attendance.since}, but required since epoch {(month - MONTHS) * month_hours}"
-    whole = MONTHS * month_hours
+    if len(attendance.uptime) != PERIODS:
+        raise ValueError(f"a node's uptime must be given for exactly {PERIODS} payout periods")
+    if attendance.since > (period - PERIODS) * period_epochs:
+        return (
+            f"registered since epoch {attendance.since}, but required since epoch {(period - PERIODS) * period_epochs}"
+        )
+    whole = PERIODS * period_epochs
     if sum(attendance.uptime) < UPTIME_MIN * whole:
         permille = sum(attendance.uptime) // whole
-        return f"{permille} ‰ uptime in {MONTHS} payout periods, but {UPTIME_MIN} of {PER_MILLE} are required"
+        return f"{permille} ‰ uptime in {PERIODS} payout periods, but {UPTIME_MIN} of {PER_MILLE} are required"
     if attendance.earned < EARNED_MIN:
         return "has not earned a LUCID yet"
     return None
 
 
-def electorate(attendances: Iterable[Attendance], month: int, month_hours: int) -> tuple[NodeId, ...]:
+def electorate(attendances: Iterable[Attendance], period: int, period_epochs: int) -> tuple[NodeId, ...]:
     """Return the distinct nodes that may vote in a payout period, in ascending order."""
     return tuple(
         sorted(
             {
                 attendance.node
                 for attendance in attendances
-                if ineligibility_reason(attendance, month, month_hours) is None
+                if ineligibility_reason(attendance, period, period_epochs) is None
             }
         )
     )

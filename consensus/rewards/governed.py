@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from consensus.encoding import Value
 from consensus.ids import MB
-from consensus.params import EPOCHS_PER_DAY, PPM, RANK_MS_MIN, RANKS, STATE_HOURS, Params, bounds
+from consensus.params import EPOCHS_PER_DAY, PPM, RANK_MS_MIN, RANKS, STATE_EPOCHS, Params, bounds
 from consensus.rewards.reward import BASE_BYTES, DENSITY_MIN_PPM, SlotWork, reward, stabilise
 
 SLOT_TIMEOUT: Final = "slotTimeoutMs"
@@ -70,15 +70,15 @@ def parameter_ranges(params: Params) -> dict[str, ParameterRange]:
     }
 
 
-def schedule(known: GovernedValues, executed: Mapping[str, int], hour: int, params: Params) -> GovernedValues:
-    """Add the values of the proposals that were executed in epoch `hour`, replacing pending values of the same keys.
+def schedule(known: GovernedValues, executed: Mapping[str, int], epoch: int, params: Params) -> GovernedValues:
+    """Add the values of the proposals that were executed in epoch `epoch`, replacing pending values of the same keys.
 
-    They wait for the first era that starts at least STATE_HOURS whole epochs later. The block that executed them is
+    They wait for the first era that starts at least STATE_EPOCHS whole epochs later. The block that executed them is
     then usually final, so that competing branches follow the same timing.
     """
     if not executed:
         return known
-    era = (hour + STATE_HOURS) // params.era_hours + 1
+    era = (epoch + STATE_EPOCHS) // params.era_hours + 1
     return replace(known, pending={**known.pending, **{key: PendingValue(executed[key], era) for key in executed}})
 
 

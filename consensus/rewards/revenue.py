@@ -79,7 +79,7 @@ class Books(NamedTuple):
     """Amounts below their holder's minimum, ordered by address."""
 
 
-class MonthClose(NamedTuple):
+class PeriodClose(NamedTuple):
     """The result of a payout period, in µUSDT."""
 
     split: Split
@@ -118,7 +118,7 @@ def goal(number: int) -> int:
     return GOAL_FIRST + (number - 1) * GOAL_STEP
 
 
-def close_month(books: Books, income: int, snapshot: Mapping[Address, int], rule: FeeRule = NO_FEE) -> MonthClose:
+def close_period(books: Books, income: int, snapshot: Mapping[Address, int], rule: FeeRule = NO_FEE) -> PeriodClose:
     """Compute a payout period's split, entitlements and new books from its income in µUSDT and its balance snapshot.
 
     The vault is compared with the goal before this period's 40 % is added, and at most one goal is reached per period.
@@ -136,7 +136,7 @@ def close_month(books: Books, income: int, snapshot: Mapping[Address, int], rule
     for holder, amount in books.rolled.items():
         due[holder] = due.get(holder, 0) + amount
     ordered = sorted(due.items())
-    return MonthClose(
+    return PeriodClose(
         parts,
         stimulus,
         distributable,

@@ -42,7 +42,7 @@ IDLE: Final = 1
 IDLE_SERVER: Final = 2
 """The fallback proposer's reward for a slot without sessions, in LUCID. Other proposers receive IDLE."""
 
-PAID_HOURS: Final = 2
+PAID_EPOCHS: Final = 2
 """The number of epochs from a session's closing to the slot that pays for it."""
 
 PAID_SLOTS_MIN: Final = 60
@@ -52,7 +52,7 @@ RECEIPTS: Final = 3
 """The number of independent nodes or pools that must store a chunk for it to count towards a reward."""
 
 OWNER_SESSIONS: Final = 2
-OWNER_HOURS: Final = 24
+OWNER_EPOCHS: Final = 24
 """At most OWNER_SESSIONS sessions of one owner count in any period of this many epochs."""
 
 
@@ -90,14 +90,14 @@ class SlotWork(NamedTuple):
     entities: int
 
 
-def paid_slots(hour_slots: int) -> int:
+def paid_slots(epoch_slots: int) -> int:
     """Return the number of slots from a session's closing to its block reward: two epochs, but at least 60 slots."""
-    return max(PAID_SLOTS_MIN, PAID_HOURS * hour_slots)
+    return max(PAID_SLOTS_MIN, PAID_EPOCHS * epoch_slots)
 
 
-def paid_slot(slot: int, hour_slots: int) -> int | None:
+def paid_slot(slot: int, epoch_slots: int) -> int | None:
     """Return the slot whose closed sessions `slot` pays for, or None if that would be before the genesis."""
-    paid = slot - paid_slots(hour_slots)
+    paid = slot - paid_slots(epoch_slots)
     return paid if paid >= 0 else None
 
 
@@ -131,9 +131,9 @@ def eligible_sessions(closed: Iterable[ClosedSession], earlier: Mapping[bytes, i
     return tuple(kept)
 
 
-def count_recent_sessions(history: Iterable[tuple[int, bytes]], slot: int, hour_slots: int) -> dict[bytes, int]:
+def count_recent_sessions(history: Iterable[tuple[int, bytes]], slot: int, epoch_slots: int) -> dict[bytes, int]:
     """Count each owner's rewarded sessions in the 24 epochs before `slot`. `history` holds (closing slot, owner)."""
-    return dict(Counter(owner for closed, owner in history if slot - OWNER_HOURS * hour_slots < closed < slot))
+    return dict(Counter(owner for closed, owner in history if slot - OWNER_EPOCHS * epoch_slots < closed < slot))
 
 
 def work_done(sessions: Iterable[ClosedSession], entities: int) -> SlotWork:

@@ -7,7 +7,7 @@ from netsim.consensus.observer import ConsensusObserver
 from netsim.engine.checks import Check, Report
 from netsim.engine.world import World
 
-LAG_HOURS: Final = 3
+LAG_EPOCHS: Final = 3
 """The largest acceptable finality lag in epochs. The requirement is 3 epochs at 80 % uptime."""
 
 FILLED: Final = 990
@@ -48,12 +48,12 @@ class Finalises(Check):
     def end(self, world: World, report: Report) -> None:
         """Check every honest node."""
         del world
-        hour = self.chronicle.hour
+        epoch = self.chronicle.epoch
         for node in self.chronicle.honest:
-            if node.participant.final.hour < hour - LAG_HOURS:
+            if node.participant.final.hour < epoch - LAG_EPOCHS:
                 number = self.chronicle.society.ids.index(node.me)
                 report(
-                    number, f"in epoch {hour}, its last final checkpoint is from epoch {node.participant.final.hour}"
+                    number, f"in epoch {epoch}, its last final checkpoint is from epoch {node.participant.final.hour}"
                 )
                 return
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from netsim.catalogue import MINUTE, Options, UnknownScenarioError
-from netsim.consensus.checks import LAG_HOURS
+from netsim.consensus.checks import LAG_EPOCHS
 from netsim.consensus.network import RosterRequest, SharedConsensusSetup
 from netsim.engine.fault_types import Crash, Cut, Fault, Gone, StepClock
 from netsim.engine.seeds import derive
@@ -46,7 +46,7 @@ def partition(name: str, at: int, for_ms: int, near: Sequence[int], far: Sequenc
 def nights(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
     """Return crashes that switch nodes off every day. A night that leaves no time to recover is omitted."""
     night = _within(options, "sleep_h", 1, DAY_HOURS - 1) * HOUR_MS
-    last = ms - LAG_HOURS * epoch_ms(options) - night
+    last = ms - LAG_EPOCHS * epoch_ms(options) - night
     crashes = tuple(
         Crash(node, at, night)
         for node in range(_within(options, "sleepers", 0, nodes))
@@ -105,7 +105,7 @@ def plan_changes(society: SharedConsensusSetup, ms: int, options: Options) -> No
     """Let the voters admit each guest and dismiss some founders, at random epochs in the first half of the run."""
     rng = derive(society.seed, "requests")
     founders = len(society.spec.founders)
-    hours = ms // 2 // epoch_ms(options)
+    epochs = ms // 2 // epoch_ms(options)
     dismissed = society.ids[: _within(options, "dismissed", 0, founders - 1)]
-    society.requests += [RosterRequest(rng.randrange(hours), node, admit=True) for node in society.ids[founders:]]
-    society.requests += [RosterRequest(rng.randrange(hours), node, admit=False) for node in dismissed]
+    society.requests += [RosterRequest(rng.randrange(epochs), node, admit=True) for node in society.ids[founders:]]
+    society.requests += [RosterRequest(rng.randrange(epochs), node, admit=False) for node in dismissed]

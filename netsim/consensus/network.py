@@ -58,9 +58,9 @@ GREET: Final[TimerKey] = ("citizen", "greet")
 
 
 class RosterRequest(NamedTuple):
-    """The members' wish to admit or dismiss a node. From epoch `hour` on, every voter endorses it."""
+    """The members' wish to admit or dismiss a node. From epoch `epoch` on, every voter endorses it."""
 
-    hour: int
+    epoch: int
     node: NodeId
     admit: bool
 
@@ -118,26 +118,26 @@ class SharedConsensusSetup:
         )
 
     def report(
-        self, state: State, hour: int, node: NodeId, work: Work, reachable: Container[NodeId] | None = None
+        self, state: State, epoch: int, node: NodeId, work: Work, reachable: Container[NodeId] | None = None
     ) -> SignedReport | None:
         """Return a node's signed report of its work in an epoch, or None if the node is not registered.
 
         The report includes the signatures of the nodes selected on that branch to witness the work, or of those
         among them that are `reachable`.
         """
-        at = checkpoint_at_epoch(state, hour)
+        at = checkpoint_at_epoch(state, epoch)
         if at is None or node not in at.registry.members:
             return None
         network = self.spec.network
         members = at.registry.members
-        drawn = witnesses(network, at.seed, hour, node, at.registry.entities, at.registry.order)
+        drawn = witnesses(network, at.seed, epoch, node, at.registry.entities, at.registry.order)
         root = Digest(bytes(32))
         statements = {
-            place: sign_statement(self.keys[members[one].era_key].signing, network, node, hour, root, work)
+            place: sign_statement(self.keys[members[one].era_key].signing, network, node, epoch, root, work)
             for place, one in enumerate(drawn)
             if reachable is None or one in reachable
         }
-        made = assemble(node, hour, root, statements)
+        made = assemble(node, epoch, root, statements)
         signing = self.keys[members[node].era_key].signing
         return SignedReport(made, signing.sign_as_is(report_signable(made, network)))
 
@@ -232,29 +232,29 @@ class ConsensusOnlyNode:
     def _timer(self, now: Millis, key: TimerKey) -> Sequence[Action]:
         out = self.agreement.on_timer(now, key)
         size = self.society.spec.params.hour_slots
-        hour, slot = divmod(self.participant.slot_at(now), size)
+        epoch, slot = divmod(self.participant.slot_at(now), size)
         if key[1] == "slot" and slot == 1:
-            out += self._report(now, hour - 1) + self._endorse(hour)
+            out += self._report(now, epoch - 1) + self._endorse(epoch)
         return self.to_actions(out)
 
-    def _report(self, now: Millis, hour: int) -> list[Out]:
+    def _report(self, now: Millis, epoch: int) -> list[Out]:
         """Submit this node's report for the epoch that just ended, if it ran then and reaches enough witnesses."""
         params = self.society.spec.params
-        ran_ms = self.participant.start_of((hour + 1) * params.hour_slots) - self._started
+        ran_ms = self.participant.start_of((epoch + 1) * params.hour_slots) - self._started
         if self.work is None or ran_ms <= 0:
             return []
         uptime = min(self.work.uptime, PER_MILLE * ran_ms // (params.hour_slots * params.slot_ms))
         state, slot = self.participant.next()
-        made = self.society.report(state, hour, self.me, self.work._replace(uptime=uptime), self._up)
+        made = self.society.report(state, epoch, self.me, self.work._replace(uptime=uptime), self._up)
         if made is None or isinstance(check_report(self.society.rules, state, slot, made), Reason):
             return []
         return self.agreement.submit(now, made)
 
-    def _endorse(self, hour: int) -> list[Out]:
+    def _endorse(self, epoch: int) -> list[Out]:
         """Endorse the requests that are due, unless this node is no voter or has already done so."""
         out: list[Out] = []
         for request in self.society.requests:
-            if request.hour <= hour:
+            if request.epoch <= epoch:
                 made = self.participant.endorse(request.node, admit=request.admit)
                 actions = [] if isinstance(made, Reason) else made
                 out += [Announce(action.topic.value, action.data) for action in actions if isinstance(action, Spread)]

@@ -44,7 +44,7 @@ class ConsensusObserver:
         self.crooked = crooked
         self.begun = world.now
         self.slot_ms = society.spec.params.slot_ms
-        self.hour_ms = self.slot_ms * society.spec.params.hour_slots
+        self.epoch_ms = self.slot_ms * society.spec.params.hour_slots
         self.blocks: dict[Digest, NewBlock] = {}
         self.seen_ms: dict[Digest, int] = {}
         self._awaiting: dict[Digest, set[int]] = {}
@@ -58,17 +58,17 @@ class ConsensusObserver:
         """The mean number of bytes that a running honest node stores, at the end of each epoch."""
         world.on_fact(NewBlock, self._on_block)
         world.on_fact(NewFinal, self._on_final)
-        world.every(self.hour_ms, self._weigh)
+        world.every(self.epoch_ms, self._weigh)
         # Nodes follow the finality of an epoch's last block when the next slot starts.
-        world.every(self.hour_ms, self._sample, start=self.begun + self.hour_ms + self.slot_ms // 2)
+        world.every(self.epoch_ms, self._sample, start=self.begun + self.epoch_ms + self.slot_ms // 2)
 
     @property
-    def hour(self) -> int:
+    def epoch(self) -> int:
         """The current epoch."""
-        return (self.world.now - self.begun) // self.hour_ms
+        return (self.world.now - self.begun) // self.epoch_ms
 
     @property
-    def final_hour(self) -> int:
+    def final_epoch(self) -> int:
         """The epoch of the newest checkpoint that any honest node has finalised."""
         return self.last.point.hour if self.last else 0
 
@@ -78,9 +78,9 @@ class ConsensusObserver:
         self.weights.append(kept // max(1, len(honest)))
 
     def _sample(self) -> None:
-        ended = self.hour - 1
+        ended = self.epoch - 1
         running = sorted((node.participant for node in self.honest), key=lambda participant: participant.final.hour)
-        lag = ended - self.final_hour
+        lag = ended - self.final_epoch
         voters = self.samples[-1].voters if self.samples else len(self.society.spec.founders)
         self.samples.append(
             EpochSample(
@@ -106,8 +106,8 @@ class ConsensusObserver:
         if index in self.crooked:
             return
         self.compare(index, fact.point)
-        if fact.point.hour > self.final_hour:
-            self._final_lags += [self.hour - hour for hour in range(self.final_hour + 1, fact.point.hour + 1)]
+        if fact.point.hour > self.final_epoch:
+            self._final_lags += [self.epoch - epoch for epoch in range(self.final_epoch + 1, fact.point.hour + 1)]
             self.last = fact
 
     def compare(self, index: int, point: Point) -> None:
@@ -120,7 +120,7 @@ class ConsensusObserver:
             block = self.blocks[block].parent
         if block != older.block:
             self.conflict = (
-                f"node {index} finalised epoch {point.hour}, which conflicts with the final epoch {self.final_hour}; "
+                f"node {index} finalised epoch {point.hour}, which conflicts with the final epoch {self.final_epoch}; "
                 f"{self._evidence()}"
             )
 
@@ -153,7 +153,7 @@ class ConsensusObserver:
 
     def _overdue_checkpoints(self) -> list[int]:
         """Return the age in epochs of each checkpoint that should be final by now and is not."""
-        return [self.hour - hour for hour in range(self.final_hour + 1, self.hour - USUAL_LAG)]
+        return [self.epoch - epoch for epoch in range(self.final_epoch + 1, self.epoch - USUAL_LAG)]
 
     @property
     def lags(self) -> list[int]:
@@ -202,7 +202,7 @@ class ConsensusObserver:
             "fallback_share": round(sum(block.rank == SERVER_RANK for block in chain) / max(1, len(chain)), 4),
             "final_hour": min((node.participant.final.hour for node in self.honest), default=0),
             "final_lag_hours": {"p50": _percentile(lags, 50), "max": _percentile(lags, 100)},
-            "checkpoints_final": self.final_hour,
+            "checkpoints_final": self.final_epoch,
             "checkpoints_overdue": len(self._overdue_checkpoints()),
             "slowest_node_lag_hours": max((sample.slowest_lag for sample in self.samples), default=0),
             "spread_ms": {"p50": _percentile(spread, 50), "p99": _percentile(spread, 99)},

@@ -46,8 +46,10 @@ def figures(stage: AgreementStage) -> Sequence[Figure]:
     spread_ms = chronicle.spread_ms
     if spread_ms:
         caption = f"99 % of blocks reach a node within {late['spread_ms']['p99'] / 1000:g} s"
-    hours = range(max(lags, default=0) + 1)
-    bars = Series("times", "bars", [(hour, lags[hour]) for hour in hours], tuple(f"{lags[hour]:,}" for hour in hours))
+    epochs = range(max(lags, default=0) + 1)
+    bars = Series(
+        "times", "bars", [(epoch, lags[epoch]) for epoch in epochs], tuple(f"{lags[epoch]:,}" for epoch in epochs)
+    )
     return (
         _timeline(chronicle),
         Figure(
@@ -68,9 +70,9 @@ def figures(stage: AgreementStage) -> Sequence[Figure]:
             _describe_finality(late),
             (
                 Panel(
-                    Axis("epochs until final", -0.5, len(hours) - 0.5)
-                    if len(hours) > LABELS_MAX
-                    else Axis("epochs until final", names=tuple(map(str, hours))),
+                    Axis("epochs until final", -0.5, len(epochs) - 0.5)
+                    if len(epochs) > LABELS_MAX
+                    else Axis("epochs until final", names=tuple(map(str, epochs))),
                     Axis("checkpoints", 0),
                     (bars,) if lags else (),
                 ),

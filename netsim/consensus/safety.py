@@ -32,13 +32,13 @@ SCENARIO: Final = named("club-changes")
 SIZES: Final = (2, 2, 3, 3, 3, 3, 4, 4, 4, 4, 4, 4, 5, 5, 6, 7, 8, 9)
 """Small clubs are drawn more often, because their quorums have the least margin."""
 LIAR_FROM: Final = 4
-FAULTY_HOURS: Final = 21
-QUIET_HOURS: Final = 8
+FAULTY_EPOCHS: Final = 21
+QUIET_EPOCHS: Final = 8
 """The epochs without faults at the end: enough for a restored voter to listen, be confirmed and vote twice."""
-ABSENCE_HOURS: Final = (15, 19)
+ABSENCE_EPOCHS: Final = (15, 19)
 """The range of a long absence or partition, in epochs. The others remove a voter after twelve."""
-HOUR_MS: Final = epoch_ms(SCENARIO.options)
-HOUR_SLOTS: Final = params_from_options(SCENARIO.options).hour_slots
+EPOCH_MS: Final = epoch_ms(SCENARIO.options)
+EPOCH_SLOTS: Final = params_from_options(SCENARIO.options).hour_slots
 
 
 class SafetyResults(NamedTuple):
@@ -70,43 +70,43 @@ def club_recipe(seed: int, lies_from: int = LIAR_FROM) -> Recipe:
     for outage in _outages(rng, honest, rng.choice(honest[adopts:])):
         if not validate_plan(Plan((*faults, outage)), nodes):
             faults.append(outage)
-    minutes = (FAULTY_HOURS + QUIET_HOURS) * HOUR_MS // MINUTE
+    minutes = (FAULTY_EPOCHS + QUIET_EPOCHS) * EPOCH_MS // MINUTE
     texts = {name: str(value) for name, value in options.items()}
     return recipe(SCENARIO, nodes, seed, minutes, texts, Plan(tuple(sorted(faults, key=lambda fault: fault.at))))
 
 
 def _moment(rng: Random, first: int, last: int) -> int:
     """Return a time within a range of epochs. Most fall just after a block or vote is sent, before it reaches all."""
-    slot = rng.randrange(first * HOUR_SLOTS, last * HOUR_SLOTS)
+    slot = rng.randrange(first * EPOCH_SLOTS, last * EPOCH_SLOTS)
     sent = rng.choice((0, 6 * MAINNET.rank_ms, MAINNET.vote_ms, rng.randrange(MAINNET.slot_ms)))
     return slot * MAINNET.slot_ms + sent + rng.randrange(500)
 
 
 def _length(rng: Random, at: int) -> int:
     """Return the duration of a fault that starts at `at` and ends before the quiet epochs."""
-    first, last = rng.choice(((0, 1), (1, 4), (4, 9), (4, 9), ABSENCE_HOURS))
-    return max(1, min(_moment(rng, first, last), FAULTY_HOURS * HOUR_MS - at))
+    first, last = rng.choice(((0, 1), (1, 4), (4, 9), (4, 9), ABSENCE_EPOCHS))
+    return max(1, min(_moment(rng, first, last), FAULTY_EPOCHS * EPOCH_MS - at))
 
 
 def _partitions(rng: Random, honest: list[int]) -> list[Fault]:
     """Return successive partitions of the honest nodes. Some follow the previous one before the nodes can sync."""
     faults: list[Fault] = []
     at = _moment(rng, 1, 6)
-    while at < (FAULTY_HOURS - 1) * HOUR_MS:
+    while at < (FAULTY_EPOCHS - 1) * EPOCH_MS:
         far = sorted(rng.sample(honest, rng.randint(1, len(honest) - 1)))
         length = _length(rng, at)
         faults += partition(f"cut {len(faults) // 2}", at, length, [node for node in honest if node not in far], far)
         ends = at + length
-        at = rng.choice((ends, max(ends, _moment(rng, ends // HOUR_MS, ends // HOUR_MS + 6))))
+        at = rng.choice((ends, max(ends, _moment(rng, ends // EPOCH_MS, ends // EPOCH_MS + 6))))
     return faults
 
 
 def _outages(rng: Random, honest: list[int], restored: int) -> Iterable[Fault]:
     """Yield restores of one node and crashes of any. They may contradict each other."""
     for _ in range(rng.randint(0, 2)):
-        yield Restore(restored, _moment(rng, 2, FAULTY_HOURS - 2), _moment(rng, 0, 1) + 1)
+        yield Restore(restored, _moment(rng, 2, FAULTY_EPOCHS - 2), _moment(rng, 0, 1) + 1)
     for _ in range(rng.randint(0, 4)):
-        at = _moment(rng, 1, FAULTY_HOURS - 1)
+        at = _moment(rng, 1, FAULTY_EPOCHS - 1)
         yield Crash(rng.choice(honest), at, rng.choice((1_000, _length(rng, at))))
 
 
@@ -137,14 +137,14 @@ def _count_events(made: AgreementStage, what: Recipe) -> dict[str, int]:
     ]
     is_adopted = any(node.participant.head().checkpoint.voters_rules == RULES_2 for node in observer.honest)
     return {
-        "final checkpoints": observer.final_hour,
+        "final checkpoints": observer.final_epoch,
         "partitions": made.world.counts["cuts"] // 2,
         "crashes": made.world.counts["crashes"] - made.world.counts["restores"],
         "restores": made.world.counts["restores"],
         "handovers to more voters": sum(change > 0 for _, change in changes),
         "handovers to fewer voters": sum(change < 0 for _, change in changes),
         "such handovers during a partition": sum(
-            any(cut.at <= (epoch + 1) * HOUR_MS < cut.at + cut.for_ms for cut in cuts) for epoch, _ in changes
+            any(cut.at <= (epoch + 1) * EPOCH_MS < cut.at + cut.for_ms for cut in cuts) for epoch, _ in changes
         ),
         "adoptions of rules 2": int(is_adopted and dict(what.options)["rules"] == RULES_1),
         "partitions with a liar on both sides": made.world.facts[Doubled],

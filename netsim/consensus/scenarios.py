@@ -23,7 +23,7 @@ from netsim.catalogue import MINUTE, Options, UnknownScenarioError
 from netsim.consensus import clubs
 from netsim.consensus.checks import (
     FILLED,
-    LAG_HOURS,
+    LAG_EPOCHS,
     CrookedCaught,
     Filled,
     Finalises,
@@ -91,13 +91,13 @@ def _attrition(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
 
 def _churn(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
     """Return churn that takes nodes offline for `down` per cent of each 1.5 epochs. Rules 1 spare the founder."""
-    hour = epoch_ms(options)
-    down = 3 * hour // 2 * options["down"] // 100
+    epoch = epoch_ms(options)
+    down = 3 * epoch // 2 * options["down"] // 100
     if not down:
         return ()
-    until = max(hour, ms - LAG_HOURS * hour)
+    until = max(epoch, ms - LAG_EPOCHS * epoch)
     first = 0 if options.get("rules") == RULES_2 else 1
-    return (Churn(hour // 2, until, 3 * hour // 2 - down, down, tuple(range(first, nodes))),)
+    return (Churn(epoch // 2, until, 3 * epoch // 2 - down, down, tuple(range(first, nodes))),)
 
 
 def _skew(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
@@ -150,7 +150,7 @@ class AgreementStage:
 
     def behind(self) -> float:
         """Return the current finality lag in epochs."""
-        return float(self.measures.hour - self.measures.final_hour)
+        return float(self.measures.epoch - self.measures.final_epoch)
 
 
 def own_faults(recipe: Recipe) -> tuple[Fault, ...]:
@@ -165,10 +165,10 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
     sitting = CONSENSUS_SCENARIOS[recipe.scenario]
     nodes = recipe.nodes
     spec = replace(params_from_options(options), voter_hours=0)  # all nodes may vote immediately
-    least = -(-(2 + LAG_HOURS) * epoch_ms(options) // MINUTE)
+    least = -(-(2 + LAG_EPOCHS) * epoch_ms(options) // MINUTE)
     if recipe.duration_ms < least * MINUTE:
         raise UnknownScenarioError(
-            f"a consensus scenario requires at least {2 + LAG_HOURS} epochs: use --minutes {least} or more"
+            f"a consensus scenario requires at least {2 + LAG_EPOCHS} epochs: use --minutes {least} or more"
         )
     for name in ("share", "dead", "lost", "down", "crooked"):
         if not 0 <= options.get(name, 0) < (101 if sitting.is_of_links else 100):
@@ -205,7 +205,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
     # Under rules 2 no node is always online, so a slot stays empty if all its proposers are down.
     offline = 10 * options.get("down", 0) if society.spec.rules_2_era is not None else 0
     checks: list[Check] = [
-        TimeForward(chronicle.hour_ms),
+        TimeForward(chronicle.epoch_ms),
         NoConflict(chronicle),
         NobodyFaulted(chronicle),
         Finalises(chronicle),
@@ -241,14 +241,14 @@ def _links(options: Options) -> LinkModel:
 
 
 def _kill_leaders(world: World, chronicle: ConsensusObserver, duration_ms: int) -> None:
-    """Kill each slot's first leader just before the slot and restart it later. Stop LAG_HOURS epochs before the end."""
+    """Kill each slot's first leader just before the slot and restart it later. Stop LAG_EPOCHS before the end."""
     first = world.now
     slot = chronicle.slot_ms
-    hour = chronicle.hour_ms
+    epoch = chronicle.epoch_ms
 
     def strike() -> None:
         citizens = chronicle.honest
-        if not citizens or world.now > first + duration_ms - LAG_HOURS * hour:
+        if not citizens or world.now > first + duration_ms - LAG_EPOCHS * epoch:
             return
         state, slot = citizens[0].participant.next()
         drawn = citizens[0].participant.leaders(state, slot)
@@ -258,4 +258,4 @@ def _kill_leaders(world: World, chronicle: ConsensusObserver, duration_ms: int) 
             world.counts["leaders killed"] += 1
             world.at(world.now + slot // 2, lambda: world.start(victim))
 
-    world.every(slot, strike, start=world.now + hour - 1)
+    world.every(slot, strike, start=world.now + epoch - 1)

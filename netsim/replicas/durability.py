@@ -178,7 +178,7 @@ class DurabilityStage:
         return float(last.none + last.one + last.two) if last else None
 
 
-def challenge_hours(options: Mapping[str, int]) -> int:
+def challenge_epochs(options: Mapping[str, int]) -> int:
     """Return the number of epochs between challenges: `challenge_h`, or else a quarter of the repair time."""
     return options["challenge_h"] or max(1, options["repair_h"] // 4)
 
@@ -202,7 +202,7 @@ def limits_of(options: Mapping[str, int]) -> ReplicateLimits:
         ),
         "repair_h and chunks must be at least 1" if options["repair_h"] < 1 or options["chunks"] < 1 else "",
     ]
-    every = challenge_hours(options)
+    every = challenge_epochs(options)
     if 2 * every > max(2, options["repair_h"]):
         wrong.append(f"challenge_h is {every}: two challenges must fit into the repair time")
     if any(wrong):

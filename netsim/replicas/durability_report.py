@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from consensus.replicas.placement import REPLICAS
 from netsim.replicas.census import CLAIMED, LEFT, LYING, SPARE, UNREAD, Census, quantiles
-from netsim.replicas.durability import DurabilityStage, challenge_hours
+from netsim.replicas.durability import DurabilityStage, challenge_epochs
 from netsim.results.chart import Axis, Figure, Panel, Series, cumulative
 from netsim.results.run import Run, capitalise, common_fields, outcome
 from node.overlay.expected_traffic import audit_traffic
@@ -21,7 +21,7 @@ def result(stage: DurabilityStage, run: Run) -> dict[str, Any]:
     shown = census.answers[True]
     return {
         **common_fields(run, world, census.begun, stage.broken),
-        "challenge_h": challenge_hours(stage.population.options),
+        "challenge_h": challenge_epochs(stage.population.options),
         **numbers,
         "moved_gb": {
             "copies": round(census.made.total() * stage.population.options["chunk_mb"] / 1000, 3),
@@ -39,7 +39,7 @@ def _challenge_bytes(stage: DurabilityStage, numbers: Mapping[str, Any]) -> floa
     """Return the bytes that the run's challenges would take with replicas of full size, by the daemon's estimate."""
     population = stage.population
     nodes = max(1, len(population.holders))
-    epochs = (stage.world.now - stage.measures.begun) / population.limits.hour_ms
+    epochs = (stage.world.now - stage.measures.begun) / population.limits.epoch_ms
     replicas = -(-REPLICAS * numbers["chunks"] // nodes)
     arriving = numbers["copies_made"] / nodes / max(1, epochs)
     sent = audit_traffic(population.limits, nodes, replicas, arriving, max(1, population.options["chunk_mb"] * 10**6))

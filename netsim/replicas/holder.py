@@ -86,7 +86,7 @@ class Enter(NamedTuple):
 class Strike(NamedTuple):
     """Command: an epoch has started."""
 
-    hour: int
+    epoch: int
     seed: Digest
 
 
@@ -168,8 +168,8 @@ class SimulatedStorageNode:
 
     def _ordered(self, now: Millis, call: int, order: Any) -> list[Action]:
         match order:
-            case Strike(hour, seed):
-                return self.part.on_seed(now, hour, seed)
+            case Strike(epoch, seed):
+                return self.part.on_seed(now, epoch, seed)
             case Enter(era, registry):
                 return self.part.on_registry(now, era, registry)
             case Arrive(ref, data) if data is None or self.disk.is_missing:

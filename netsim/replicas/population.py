@@ -127,7 +127,7 @@ class Population:
         for _ in range(nodes):
             self._add_holder()
         self._register()
-        world.every(self.limits.hour_ms, self._start_epoch)
+        world.every(self.limits.epoch_ms, self._start_epoch)
         world.at(world.now + self.settled_ms, self._start_departures)
 
     def _add_holder(self) -> int:
@@ -176,16 +176,16 @@ class Population:
         """Send a node a command that has no response."""
         self.world.agenda.push(self.world.now, (node, Command(0, order), node.life))
 
-    def _hour(self) -> Strike:
-        hour = self.world.now // self.limits.hour_ms
-        seed = self.seed_at(hour * self.limits.hour_slots)
+    def _epoch(self) -> Strike:
+        epoch = self.world.now // self.limits.epoch_ms
+        seed = self.seed_at(epoch * self.limits.hour_slots)
         assert seed is not None
-        return Strike(hour, seed)
+        return Strike(epoch, seed)
 
     def _greet(self, node: Node) -> None:
         for enter in self.registries:
             self._post(node, enter)
-        self._post(node, self._hour())
+        self._post(node, self._epoch())
 
     def living(self) -> int:
         """Return the number of registered nodes that are reachable and could take a copy."""
@@ -196,19 +196,19 @@ class Population:
         self.registered = self.world.now
         ids = [self.world.nodes[index].id for index in self.holders]
         self.registry = tuple(sorted(Registrant(node, node, 1 << 40) for node in ids))
-        era = self.world.now // self.limits.hour_ms // self.limits.era_hours
+        era = self.world.now // self.limits.epoch_ms // self.limits.era_hours
         self.registries = [*self.registries[1 - ERAS_KEPT :], Enter(era, self.registry)]
 
     def _start_epoch(self) -> None:
-        hour = self._hour()
-        change = hour.hour % self.limits.era_hours == 0
+        epoch = self._epoch()
+        change = epoch.epoch % self.limits.era_hours == 0
         if change:
             self._register()
         for node in self.world.nodes:
             if node.up:
                 if change:
                     self._post(node, self.registries[-1])
-                self._post(node, hour)
+                self._post(node, epoch)
 
     # Departures, downtime and disk failures
 
@@ -369,7 +369,7 @@ class Population:
         owners = [self._create_node() for _ in range(count)]
         for number in range(chunks):
             at = world.now + 60_000 + PLACING_MS * number // (2 * chunks)
-            opened = at // self.limits.hour_ms * self.limits.hour_slots
+            opened = at // self.limits.epoch_ms * self.limits.hour_slots
             seed = self.seed_at(opened + REVEALED)
             assert seed is not None
             owner = owners[number % count]

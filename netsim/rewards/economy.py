@@ -36,15 +36,15 @@ from consensus.params import (
     PER_MILLE,
     RULES_1,
     SERVER_RANK,
-    STATE_HOURS,
+    STATE_EPOCHS,
     UNCLE_SLOTS,
     Params,
-    settled_hours,
-    usual_hours,
+    settled_epochs,
+    usual_epochs,
 )
 from consensus.rewards.reward import (
     BASE_BYTES,
-    OWNER_HOURS,
+    OWNER_EPOCHS,
     OWNER_SESSIONS,
     RECEIPTS,
     ChainReceipt,
@@ -110,7 +110,7 @@ class Economy:
         self.spec = ConsensusConfig(NETWORK, params, tuple(nodes), rules_2_era=rules_2_era)
         self.state: State = genesis_state(self.spec, genesis_registry(nodes, {}))
         self.server = nodes[0]
-        self.begins = params.hour_slots * (usual_hours(params) // 2 + 1 + settled_hours(params) + STATE_HOURS)
+        self.begins = params.hour_slots * (usual_epochs(params) // 2 + 1 + settled_epochs(params) + STATE_EPOCHS)
         """The first slot whose leaders are selected by work. Counting starts here."""
         self.arriving: dict[int, list[tuple[int, NodeId, Work]]] = {}
         self.pending: dict[tuple[int, NodeId], tuple[int, Work]] = {}
@@ -143,7 +143,7 @@ class Economy:
         while self.slot < until:
             self.slot += 1
             if self.slot % self.params.hour_slots == 0:
-                self._new_hour(self.slot // self.params.hour_slots)
+                self._new_epoch(self.slot // self.params.hour_slots)
             self._new_slot(self.slot)
 
     @property
@@ -161,38 +161,38 @@ class Economy:
 
     # Epochs
 
-    def _new_hour(self, hour: int) -> None:
+    def _new_epoch(self, epoch: int) -> None:
         """Produce the reports of the epoch that ended and compute the next checkpoint."""
-        self._witness(hour - 1)
+        self._witness(epoch - 1)
         state = self.state
         happened = replace(state.happened, reports=self.included, misses=self.missed, led=self.counted, votes={})
         made = next_checkpoint(self.spec, state.recent, state.at_final, happened, state.seed, state.seed)
-        kept = settled_hours(self.params) + RECENT
+        kept = settled_epochs(self.params) + RECENT
         self.included, self.missed, self.counted = {}, Counter(), Counter()
-        votes = {(hour - 1, voter): made.final for voter in self.voted}
+        votes = {(epoch - 1, voter): made.final for voter in self.voted}
         happened = EpochChanges(made.justified, made.final, votes=votes)
         self.state = replace(state, recent=(*state.recent, made)[-kept:], happened=happened)
-        self._schedule_votes(hour)
+        self._schedule_votes(epoch)
 
-    def _schedule_votes(self, hour: int) -> None:
+    def _schedule_votes(self, epoch: int) -> None:
         """Schedule the votes of the voters that are online in their slot. Each vote makes the next slot busy."""
         seed = self.state.checkpoint.seed
         slots = {
             voter: slot
             for voter, _ in self.state.checkpoint.voters
-            if (slot := vote_slot(self.params, seed, hour, voter)) <= self.slots
+            if (slot := vote_slot(self.params, seed, epoch, voter)) <= self.slots
             and self.up[self.by_node[voter].rig][slot]
         }
         self.voted = [*slots]
         self.voting = Counter(slot + 1 for slot in slots.values())
 
-    def _witness(self, hour: int) -> None:
+    def _witness(self, epoch: int) -> None:
         """Build the reports of a finished epoch from witness statements and schedule their arrival at the proposers."""
-        at = next(checkpoint for checkpoint in reversed(self.state.recent) if checkpoint.hour == hour)
-        rng = derive(self.seed, "witness", hour)
+        at = next(checkpoint for checkpoint in reversed(self.state.recent) if checkpoint.epoch == epoch)
+        rng = derive(self.seed, "witness", epoch)
         size = self.params.hour_slots
-        begin = hour * size
-        end = (hour + 1) * size
+        begin = epoch * size
+        end = (epoch + 1) * size
         shares = [here.count(1, begin, end) / size for here in self.up]
         entities = at.registry.entities
         order = at.registry.order
@@ -203,14 +203,14 @@ class Economy:
                 self.worked[node.node] += work_of(*truth)
             if not uptime:
                 continue
-            drawn = witnesses(NETWORK, at.seed, hour, node.node, entities, order)
+            drawn = witnesses(NETWORK, at.seed, epoch, node.node, entities, order)
             stated = self._reported(rng, node, truth, [self.by_node[one] for one in drawn], shares)
-            work = statement_rule(at.rules, at.tally, node.node, usual_hours(self.params))(stated, len(drawn))
+            work = statement_rule(at.rules, at.tally, node.node, usual_epochs(self.params))(stated, len(drawn))
             if work is None:
                 self.unwitnessed += work_of(*truth) if self.counts else 0
             else:
                 self.reports += 1
-                self.arriving.setdefault(end + rng.randrange(ARRIVES_SLOTS), []).append((hour, node.node, work))
+                self.arriving.setdefault(end + rng.randrange(ARRIVES_SLOTS), []).append((epoch, node.node, work))
 
     def _reported(
         self, rng: Random, node: Persona, truth: Work, drawn: Sequence[Persona], shares: Sequence[float]
@@ -235,8 +235,8 @@ class Economy:
     # Slots
 
     def _new_slot(self, slot: int) -> None:
-        for hour, node, work in self.arriving.pop(slot, ()):
-            self.pending[hour, node] = slot, work
+        for epoch, node, work in self.arriving.pop(slot, ()):
+            self.pending[epoch, node] = slot, work
         self._close(slot)
         busy = bool(self.pending or self.voting[slot] or self.closed[slot]) or must_publish(self.spec, self.state, slot)
         drawn = leaders(self.spec, self.state, slot)
@@ -349,7 +349,7 @@ class Economy:
 
     def _washes(self) -> dict[int, list[bytes]]:
         """Schedule the sessions opened only to earn rewards: two per account in every 24 epochs, at random times."""
-        day = OWNER_HOURS * self.params.hour_slots
+        day = OWNER_EPOCHS * self.params.hour_slots
         found: dict[int, list[bytes]] = {}
         for number, operator in enumerate(self.operators):
             for account in range(operator.owners):
@@ -367,15 +367,15 @@ class Economy:
         if paid is not None:
             # Maintain the reward module's per-owner counts incrementally. Recounting them would take half of the run
             # time.
-            while self.paid and self.paid[0][0] <= paid - OWNER_HOURS * size:
+            while self.paid and self.paid[0][0] <= paid - OWNER_EPOCHS * size:
                 self.earlier[self.paid.popleft()[1]] -= 1
             closed = self.closed.pop(paid, [])
             kept = eligible_sessions(closed, {one.owner: self.earlier[one.owner] for one in closed})
             self.paid.extend((paid, one.owner) for one in kept)
             self.earlier.update(one.owner for one in kept)
-        tally = self.state.recent[max(0, len(self.state.recent) - 1 - STATE_HOURS)].tally
+        tally = self.state.recent[max(0, len(self.state.recent) - 1 - STATE_EPOCHS)].tally
         # The sessions' own epoch is settled two epochs after this slot, so use the latest settled one instead.
-        entities = tally.hours[-1].count if tally.hours else 0
+        entities = tally.epochs[-1].count if tally.epochs else 0
         has_bonus = publisher == self.server and self.state.checkpoint.rules == RULES_1
         amount = reward(work_done(kept, entities), self.minted, BASE_BYTES, to_server=has_bonus)
         self.minted += amount

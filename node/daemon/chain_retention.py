@@ -104,7 +104,7 @@ class ChainRetention:
         self._earnings = RewardsApi(chain, accounts, now, opened.store)
         self._earnings.register(control)
         timing = terms.genesis.timing
-        self._hour_s = timing.hour_slots * timing.slot_s
+        self._epoch_s = timing.hour_slots * timing.slot_s
         me = NodeId(opened.secrets.identity.public)
         is_bootstrap = me in {bootstrap.node for bootstrap in terms.bootstrap}
         wanted = opened.config.chain_blocks(timing.slot_s, is_met_first=is_bootstrap)
@@ -117,7 +117,7 @@ class ChainRetention:
         """Prune once per epoch until cancelled."""
         while self._blocks:
             await self.prune()
-            await trio.sleep(self._hour_s)
+            await trio.sleep(self._epoch_s)
 
     async def prune(self) -> None:
         """Delete blocks outside the window, if there are enough of them, and account state before the last snapshot."""

@@ -9,7 +9,7 @@ from consensus.calendar import Timeline
 from consensus.ids import Millis, NodeId, SessionId
 from consensus.machine.participant import ConsensusParticipant
 from consensus.members.tally import Credit, live_ppm, usual_work
-from consensus.params import usual_hours
+from consensus.params import usual_epochs
 from consensus.rewards.governed import params_in_force
 from consensus.rewards.reward import RECEIPTS, paid_slots
 from node.console import format_time
@@ -69,7 +69,7 @@ def _explain_leader(
     rule = participant.params.leader_rule.name.lower()
     return (
         f"selected by {rule} with the seed of slot {state.slot} among {len(past.weights)}, "
-        f"with {share} ‰ of the weight as of {format_time(calendar.starts(past.hour))}"
+        f"with {share} ‰ of the weight as of {format_time(calendar.starts(past.epoch))}"
     )
 
 
@@ -97,19 +97,19 @@ def credit_breakdown(participant: ConsensusParticipant, node: NodeId) -> CreditB
     entity = node if member is None else member.entity
     misses = at.misses.get(entity, ())
     known = at.tally.sums.get(node, Credit(0, 0))
-    hours = [
+    epochs = [
         EpochCredit(
-            hour=hour.hour,
+            hour=epoch.epoch,
             work=credit.work,
             floors=credit.floors,
-            hours=credit.hours,
+            hours=credit.epochs,
             uptime=credit.uptime,
             witnessed=credit.witnessed,
         )
-        for hour in at.tally.hours
-        if (credit := hour.get(node)) is not None
+        for epoch in at.tally.epochs
+        if (credit := epoch.get(node)) is not None
     ]
-    waiting = {hour: of[node].work for hour, of in sorted(at.reports.items()) if node in of}
+    waiting = {epoch: of[node].work for epoch, of in sorted(at.reports.items()) if node in of}
     return {
         "node": node.hex(),
         "entity": entity.hex(),
@@ -119,14 +119,14 @@ def credit_breakdown(participant: ConsensusParticipant, node: NodeId) -> CreditB
         "voter": node in at.key_of,
         "votes_per_mille": votes_per_mille(at.duties, node),
         "cap_mb": participant.params.cap_mb,
-        "usual_mb": usual_work(at.tally, usual_hours(participant.params)).get(node, 0),
+        "usual_mb": usual_work(at.tally, usual_epochs(participant.params)).get(node, 0),
         "window_hours": params_in_force(participant.params, at.governed).window_hours,
         "work_mb": known.work,
         "floors": known.floors,
-        "hours": hours[-24:],
+        "hours": epochs[-24:],
         "not_settled": [
-            {"hour": hour, "storage": work.storage, "relay": work.relay, "uptime": work.uptime}
-            for hour, work in waiting.items()
+            {"hour": epoch, "storage": work.storage, "relay": work.relay, "uptime": work.uptime}
+            for epoch, work in waiting.items()
         ],
         "misses": list(misses),
         "led": len(at.led.get(entity, ())),

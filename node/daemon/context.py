@@ -233,7 +233,7 @@ class DaemonContext:
 
 def limits_of(calendar: Timeline, capacity: int) -> PeerLimits:
     """Return the peer's resource limits for the network's slot and epoch lengths and the node's storage capacity."""
-    hour = calendar.hour_ms
+    epoch_ms = calendar.epoch_ms
     replicate = replication_limits(calendar, capacity)
-    reconcile = ReconcileLimits(interval_ms=min(60_000, hour // 4))
-    return PeerLimits(upkeep_ms=min(30_000, hour // 4), replicate=replicate, reconcile=reconcile)
+    reconcile = ReconcileLimits(interval_ms=min(60_000, epoch_ms // 4))
+    return PeerLimits(upkeep_ms=min(30_000, epoch_ms // 4), replicate=replicate, reconcile=reconcile)

@@ -57,7 +57,7 @@ from node.sessions.calls import (
     SessionRows,
     SessionsArguments,
 )
-from node.sessions.onchain.anchoring import ABANDONED_HOURS, SessionAnchorer, anchored_session_json
+from node.sessions.onchain.anchoring import ABANDONED_EPOCHS, SessionAnchorer, anchored_session_json
 from node.sessions.recording.lifecycle import SessionLifecycle
 from node.sessions.replicas.progress import SessionProgress
 from node.sessions.replicas.quota import StorageAdvertiser
@@ -135,7 +135,7 @@ class StatusApi:
             "network": daemon.terms.genesis.name,
             "network_id": daemon.network.hex(),
             "mode": daemon.terms.genesis.mode.name.lower(),
-            "hour": daemon.calendar.hour(daemon.host.clock.now()),
+            "hour": daemon.calendar.epoch(daemon.host.clock.now()),
             "addresses": [format_multiaddr(address) for address in daemon.addresses],
             "chain": None
             if agreement is None
@@ -210,14 +210,14 @@ class StatusApi:
         if hours < 1:
             raise UsageError("the argument hours must be an integer of at least 1")
         now_s = daemon.host.clock.now() // 1_000
-        hour_s = daemon.calendar.hour_ms // 1_000
+        epoch_s = daemon.calendar.epoch_ms // 1_000
         height = daemon.chain.participant.head().height
         first = max(0, height - hours * daemon.calendar.hour_slots)
         found = await daemon.chain.executor.list_anchored(first, height)
         rows = list[ChainSession]()
         for anchored in found:
             storage = session_storage(daemon.chain.participant, anchored.session)
-            rows.append(anchored_session_json(anchored, now_s, ABANDONED_HOURS * hour_s, storage))
+            rows.append(anchored_session_json(anchored, now_s, ABANDONED_EPOCHS * epoch_s, storage))
         return {"sessions": rows, "height": height}
 
 

@@ -9,7 +9,7 @@ from consensus.blocks.state import State
 from consensus.ids import Millis, NodeId
 from consensus.machine.participant import ConsensusParticipant
 from consensus.members.endorsement import Ballot
-from consensus.members.roster import BALLOT_HOURS, BALLOTS_MAX, DECISIONS_MAX
+from consensus.members.roster import BALLOT_EPOCHS, BALLOTS_MAX, DECISIONS_MAX
 from consensus.reasons import Reason
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
@@ -40,7 +40,7 @@ _REFUSALS: Final = {
     ),
     Reason.MANY_ENDORSEMENTS: (
         f"this node has {BALLOTS_MAX} undecided endorsements: ask the other voters to add theirs, "
-        f"or wait until they expire after {BALLOT_HOURS} epochs (30 days on mainnet)"
+        f"or wait until they expire after {BALLOT_EPOCHS} epochs (30 days on mainnet)"
     ),
     Reason.ROSTER_FULL: (
         f"the voters have decided on {DECISIONS_MAX:,} nodes, which is the limit: "
@@ -85,8 +85,8 @@ class VoterApi:
         asked = endorsers(state)
         # The chain soon forgets a node that is neither a voter nor admitted, but this node remembers its connections.
         seen = {contact.node: Millis(contact.met) for contact in contacts if contact.met}
-        for node, hour in last_traces(state).items():
-            seen[node] = max(context.calendar.starts(hour), seen.get(node, Millis(0)))
+        for node, epoch in last_traces(state).items():
+            seen[node] = max(context.calendar.starts(epoch), seen.get(node, Millis(0)))
         connected = {context.me, *context.peer.connected}
         rows = list[MemberRow]()
         for node in self._known_nodes(state):
@@ -127,14 +127,14 @@ class VoterApi:
         agreed = endorsers(state).get((node, admit), ())
         is_included = self._context.me in agreed
         if not is_included:
-            self._broadcast(Ballot(node, admit, self._context.me), at.hour)
+            self._broadcast(Ballot(node, admit, self._context.me), at.epoch)
         needed = max(0, quorum_size(len(at.voters)) - len(agreed))
         return {"node": node.hex(), "state": "included" if is_included else "sent", "needed": needed}
 
-    def _broadcast(self, ballot: Ballot, hour: int) -> None:
+    def _broadcast(self, ballot: Ballot, epoch: int) -> None:
         """Sign and broadcast an endorsement, at most once per epoch. Raise CheckFailedError if it cannot count."""
         sent = self._participant.pools.endorsements.get(ballot)
-        if sent is not None and sent.endorsement.hour == hour:
+        if sent is not None and sent.endorsement.hour == epoch:
             return
         found = self._participant.endorse(ballot.node, admit=ballot.admit)
         if found is Reason.ENDORSER_NO_VOTER and is_admitted(self._participant.next()[0].checkpoint, self._context.me):

@@ -30,7 +30,7 @@ def finality_status(participant: ConsensusParticipant, calendar: Timeline) -> Fi
     is_voter = signatory is not None and signatory.own.node in at.key_of
     is_old = at.voters_rules == RULES_1
     voted = {voter for _, voter in state.happened.votes}
-    duties = at.duties if at.hour > _LAST_TWO_EPOCHS.bit_length() else {}  # nobody votes in the first epoch
+    duties = at.duties if at.epoch > _LAST_TWO_EPOCHS.bit_length() else {}  # nobody votes in the first epoch
     silent = {node for node, duty in duties.items() if not duty.voted & _LAST_TWO_EPOCHS} - voted
     admitted = [] if at.roster is None else at.roster.admitted
     return {
@@ -54,8 +54,8 @@ def role_of(at: Checkpoint, node: NodeId) -> str:
         return "voter"
     if at.roster is None or not is_admitted(at, node):
         return "member"
-    is_new = at.roster.decisions[node].hour == at.hour
-    return "admitted" if is_new or at.roster.is_awake(node, at.hour) else "absent"
+    is_new = at.roster.decisions[node].epoch == at.epoch
+    return "admitted" if is_new or at.roster.is_awake(node, at.epoch) else "absent"
 
 
 def is_admitted(at: Checkpoint, node: NodeId) -> bool | None:
@@ -80,11 +80,11 @@ def last_traces(state: State) -> Mapping[NodeId, int]:
     """Return the epoch of each node's last vote, block, report or registration that the state still records."""
     at = state.checkpoint
     traces = [*state.happened.votes, *state.happened.reports]
-    traces += [(hour, node) for hour, reports in at.reports.items() for node in reports]
+    traces += [(epoch, node) for epoch, reports in at.reports.items() for node in reports]
     traces += [(one.checkpoint_hour, node) for node, one in {**at.joining, **state.happened.registrations}.items()]
     traces += [
-        (at.hour - (duty.voted & -duty.voted).bit_length(), node) for node, duty in at.duties.items() if duty.voted
+        (at.epoch - (duty.voted & -duty.voted).bit_length(), node) for node, duty in at.duties.items() if duty.voted
     ]
     if at.roster is not None:
         traces += [(seen.seen_by - 1, node) for node, seen in at.roster.presence.items() if seen.seen_by]
-    return {node: hour for hour, node in sorted(traces)}
+    return {node: epoch for epoch, node in sorted(traces)}

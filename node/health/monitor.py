@@ -61,7 +61,7 @@ from pipeline.clock import wall_ms
 
 CHECK_INTERVAL_S: Final = 300.0
 OWED_MS: Final = 2 * DAY_MS
-STALLED_HOURS: Final = 6
+STALLED_EPOCHS: Final = 6
 WEEK_MS: Final = 7 * DAY_MS
 HELD_PART: Final = 0.8
 STDERR: Final = 2
@@ -324,10 +324,10 @@ def check_uncredited(held: int) -> Iterator[Finding]:
 
 
 def _chain(
-    home: Home, chain: ChainStatus, hour: int, before: Mapping[str, int], *, is_isolated: bool = False
+    home: Home, chain: ChainStatus, epoch: int, before: Mapping[str, int], *, is_isolated: bool = False
 ) -> Iterator[Finding]:
     final = chain["final_hour"]
-    if chain["voters"] and hour - final > STALLED_HOURS and before.get("final_hour") == final:
+    if chain["voters"] and epoch - final > STALLED_EPOCHS and before.get("final_hour") == final:
         remedy = explain_stall(chain.get("finality"), is_isolated=is_isolated)
         terms = joined_network(home)
         since = f"epoch {final}" if terms is None else format_time(calendar_of(terms).starts(final))

@@ -198,7 +198,7 @@ def stored_status(home: Home) -> StoredStatus:
         "ledger": ledger_mode_of(home),
         "ledgers": ledger_spans(joined_network(home)),
         **_payouts(home),
-        "payout_problems": [{"month": month, "problem": why} for month, why in read_problems(home.payrolls).items()],
+        "payout_problems": [{"month": period, "problem": why} for period, why in read_problems(home.payrolls).items()],
         "backup": backup_summary(home),
         "alerts": [*load_health_state(home).firing],
     }

@@ -19,7 +19,7 @@ from consensus.history.checkpoint_sync import (
 )
 from consensus.history.handover_log import HAND_OVERS
 from consensus.history.proof import InvalidProofError
-from consensus.history.snapshot import SNAPSHOT_HOURS
+from consensus.history.snapshot import SNAPSHOT_EPOCHS
 from consensus.signing import verify_as_is
 from node.chain.execution.accounts import adopt, values
 from node.chain.execution.index import HEAD
@@ -112,7 +112,7 @@ def _verify_own(terms: NetworkTerms, parts: Sequence[bytes]) -> VerifiedCheckpoi
     try:
         return accept(law_of(terms), parts, verify_as_is)
     except UncoveredSnapshotError as error:
-        when = _start_time(terms, error.hour + SNAPSHOT_HOURS + PROOF_EPOCHS)
+        when = _start_time(terms, error.epoch + SNAPSHOT_EPOCHS + PROOF_EPOCHS)
         raise NoCheckpointError(
             "this node's newest checkpoint directly follows a pause in finality, so other nodes could not verify it",
             f"try again after {when}, when the next one should be final",

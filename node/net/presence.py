@@ -139,13 +139,13 @@ class Presence:
         era = None
         while True:
             now = self._host.clock.now()
-            hour = calendar.hour(now)
+            epoch = calendar.epoch(now)
             if calendar.era(now) != era:
                 era = calendar.era(now)
                 self._update_registry()
-            seed = interim_seed(self._network, hour * calendar.hour_slots)
-            self._host.step(lambda at, hour=hour, seed=seed: self._peer.on_seed(at, hour, seed))  # type: ignore[misc]
-            await self._until(calendar.starts(hour + 1))
+            seed = interim_seed(self._network, epoch * calendar.hour_slots)
+            self._host.step(lambda at, epoch=epoch, seed=seed: self._peer.on_seed(at, epoch, seed))  # type: ignore[misc]
+            await self._until(calendar.starts(epoch + 1))
 
     async def _until(self, moment: Millis) -> None:
         """Sleep until `moment`. The clock is slewed, so a single sleep may end early."""
@@ -155,7 +155,7 @@ class Presence:
     async def _keep_registry(self) -> None:
         while True:
             await self._stirred.wait()
-            await trio.sleep(min(REGISTRY_MS, self._calendar.hour_ms // 8) / 1000)
+            await trio.sleep(min(REGISTRY_MS, self._calendar.epoch_ms // 8) / 1000)
             self._stirred = trio.Event()
             self._update_registry()
 

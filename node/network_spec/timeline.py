@@ -20,14 +20,14 @@ def era_start(terms: NetworkTerms, era: int) -> Millis:
 
 def replication_limits(calendar: Timeline, capacity: int) -> ReplicateLimits:
     """Return the intervals and limits of replication on a timeline, for a node that offers `capacity` bytes."""
-    hour = calendar.hour_ms
+    epoch_ms = calendar.epoch_ms
     return ReplicateLimits(
-        hour_ms=hour,
+        epoch_ms=epoch_ms,
         hour_slots=calendar.hour_slots,
         era_hours=calendar.era_hours,
         overlap_hours=min(24, calendar.era_hours),
-        repair_ms=24 * hour,
-        answer_ms=min(ReplicateLimits().answer_ms, hour // 2),
-        jitter_ms=hour // 3,
+        repair_ms=24 * epoch_ms,
+        answer_ms=min(ReplicateLimits().answer_ms, epoch_ms // 2),
+        jitter_ms=epoch_ms // 3,
         quota_bytes=capacity,
     )

@@ -102,7 +102,7 @@ def monthly_bytes(limits: ReplicateLimits, nodes: int, stored: int) -> tuple[int
 
     The first number is the total, and the second the part that remains if the node accepts no further replicas.
     """
-    epochs = MONTH_MS / limits.hour_ms
+    epochs = MONTH_MS / limits.epoch_ms
     replicas = -(-stored // CHUNK_BYTES)
     steady = sum(audit_traffic(limits, nodes, replicas, 0)) * epochs + OTHER_BYTES
     audits = sum(audit_traffic(limits, nodes, replicas, TURNOVER * replicas / epochs)) * epochs

@@ -482,9 +482,9 @@ class Peer:
         """Supply the list of nodes among which replicas are placed in an era."""
         return self.replicate.on_registry(now, era, registry)
 
-    def on_seed(self, now: Millis, hour: int, seed: Digest) -> Sequence[Action]:
+    def on_seed(self, now: Millis, epoch: int, seed: Digest) -> Sequence[Action]:
         """Supply an epoch's random seed, which schedules storage challenges and repairs."""
-        return self.replicate.on_seed(now, hour, seed)
+        return self.replicate.on_seed(now, epoch, seed)
 
     # ------------------------------------------------------------------ connections
 

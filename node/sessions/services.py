@@ -46,7 +46,7 @@ class StorageServices:
     ) -> None:
         me = peer.me
         inventory = peer.replicate.inventory
-        epoch_s = calendar.hour_ms / 1000
+        epoch_s = calendar.epoch_ms / 1000
         library = opened.library
         store = opened.store
         chunks = opened.chunks

@@ -150,7 +150,7 @@ class Payday:
             else:
                 return
 
-    async def month(self, net: Devnet, usdt: Address, treasury: Address) -> int:
+    async def period(self, net: Devnet, usdt: Address, treasury: Address) -> int:
         """Pay income into the treasury, wait until its payout period is closed, and return the period's number."""
         while net.connected_s is None:
             await net.refresh()
@@ -159,12 +159,12 @@ class Payday:
         self._console.say(f"Every node has earned LUCID. A customer pays {INCOME // USDT:,} USDT into the treasury.")
         await self._faucet.pay(usdt, treasury, INCOME)
         await net.refresh()
-        month = int(net.said[0]["hour"]) // TIMING.month_hours
-        progress = self._console.progress(f"payout period {month}")
-        closing = [partial(ask, home.path, PAYROLL, PayrollArguments(month=month)) for home in self._homes]
+        period = int(net.said[0]["hour"]) // TIMING.month_hours
+        progress = self._console.progress(f"payout period {period}")
+        closing = [partial(ask, home.path, PAYROLL, PayrollArguments(month=period)) for home in self._homes]
         await run_concurrently(*[partial(self._retry_call, call, progress) for call in closing])
         progress.end()
-        return month
+        return period
 
     async def _wait_for_rewards(self) -> None:
         """Wait until each node has earned LUCID for publishing a block."""
@@ -178,14 +178,14 @@ class Payday:
                 await trio.sleep(POLL_S)
         progress.end()
 
-    async def pay(self, month: int) -> list[dict[str, Any]]:
+    async def pay(self, period: int) -> list[dict[str, Any]]:
         """Prepare, attest, sign twice and send the batch; return the outcome of each payment."""
-        batch = self._root / f"{month}.batch"
+        batch = self._root / f"{period}.batch"
         seen = self._root / "approved.csv"
         batch.unlink(missing_ok=True)
         rows = [f"{format_address(address)},passport seen {at}" for at, address in enumerate(self.accounts)]
         seen.write_text("\n".join(["account,papers", *rows, ""]))
-        await self._run_command(1, "payout", "prepare", str(month), "--trx-price", PRICE, "--out", str(batch))
+        await self._run_command(1, "payout", "prepare", str(period), "--trx-price", PRICE, "--out", str(batch))
         await self._run_command(
             1, "payout", "distribute", str(batch)
         )  # from here on the batch travels over the nodes' own network
@@ -195,7 +195,7 @@ class Payday:
         sent = await self._run_command(0, "payout", "send")
         return [transaction for transaction in sent["transactions"] if transaction["account"] is not None]
 
-    async def reported_payments(self, month: int) -> dict[str, int]:
+    async def reported_payments(self, period: int) -> dict[str, int]:
         """Return the payments for a period that the volunteers' own nodes report, by account."""
         # Nodes scan for payments only up to the end of the period that their final blocks are in, and periods are short
         # here.
@@ -212,16 +212,16 @@ class Payday:
 
         earnings = await run_concurrently(*[partial(payouts_of_node, at) for at in range(NODES)])
         return {
-            row["account"]: row["paid"] for rows in earnings for row in rows if row["month"] == month and row["txid"]
+            row["account"]: row["paid"] for rows in earnings for row in rows if row["month"] == period and row["txid"]
         }
 
     async def check_statement(self) -> None:
         """Check that the treasury's statement reconciles; the command fails otherwise."""
         await self._run_command(0, "treasury", "statement")
 
-    async def payroll_roots(self, month: int) -> set[str]:
+    async def payroll_roots(self, period: int) -> set[str]:
         """Return the Merkle roots of the payrolls that the nodes calculated independently."""
-        return {(await self._run_command(at, "payroll", "show", str(month)))["root"] for at in range(NODES)}
+        return {(await self._run_command(at, "payroll", "show", str(period)))["root"] for at in range(NODES)}
 
 
 async def _payday(root: Path, reader: Sequence[str], console: Console) -> int:
@@ -232,13 +232,13 @@ async def _payday(root: Path, reader: Sequence[str], console: Console) -> int:
         usdt, treasury = await day.set_up()
         console.say(f"{NODES} nodes run a chain and take turns publishing blocks.")
         async with devnet(root, NODES, Carrier.LOOPBACK, TIMING) as net:
-            month = await day.month(net, usdt, treasury)
-            if len(roots := await day.payroll_roots(month)) != 1:
-                raise CheckFailedError(f"the nodes disagree about payout period {month}: {', '.join(sorted(roots))}")
+            period = await day.period(net, usdt, treasury)
+            if len(roots := await day.payroll_roots(period)) != 1:
+                raise CheckFailedError(f"the nodes disagree about payout period {period}: {', '.join(sorted(roots))}")
             console.say(f"All {NODES} nodes calculated the same payroll.")
-            payments = await day.pay(month)
+            payments = await day.pay(period)
             paid = {payment["account"]: payment["amount"] for payment in payments if payment["done"]}
-            if (reported := await day.reported_payments(month)) != paid:
+            if (reported := await day.reported_payments(period)) != paid:
                 raise CheckFailedError(f"the volunteers' nodes report different payments than were made: {reported}")
             await day.check_statement()
         await day.report_load()
@@ -256,7 +256,7 @@ async def _payday(root: Path, reader: Sequence[str], console: Console) -> int:
             if agree
             else "An independent TRON client read different balances."
         )
-    console.result({"paid": paid, "month": month, "balances": found, "seconds": round(time.monotonic() - began)})
+    console.result({"paid": paid, "month": period, "balances": found, "seconds": round(time.monotonic() - began)})
     return DONE if agree and len(paid) == NODES else NO
 
 

@@ -100,7 +100,7 @@ def publish_release(
                     )
                 )
                 report(f"Wrote {packages[-1]}.")
-    stages = tuple(RolloutStage(hours, percent) for hours, percent in request.stages)
+    stages = tuple(RolloutStage(epochs, percent) for epochs, percent in request.stages)
     now = wall_ms()
     number = max(now, *(1 + release.number for release in before), 0)  # also above those of withdrawn releases
     new = Release(version, number, now, stages, build.to_wheelhouses(houses))

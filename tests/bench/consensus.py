@@ -34,14 +34,14 @@ from consensus.ids import Digest, Network
 from consensus.members import report
 from consensus.members.schedule import ranks
 from consensus.members.tally import Credit, EpochCredits, Work, advance, recompute, sum_credits, usual_work, weights
-from consensus.params import MAINNET, USUAL_HOURS, LeaderRule
+from consensus.params import MAINNET, USUAL_EPOCHS, LeaderRule
 from consensus.records import pack
 from consensus.signing import verify_as_is
 from netsim.consensus.network import SharedConsensusSetup
 from tests.bench.measure import spread, table
 
 ENTITIES: Final = 10_000
-HOURS: Final = 168
+EPOCHS: Final = 168
 
 
 def main(_folder: Path, rounds: int) -> dict[str, object]:
@@ -50,12 +50,12 @@ def main(_folder: Path, rounds: int) -> dict[str, object]:
     entities = [rng.randbytes(32) for _ in range(ENTITIES)]
     heavy = {entity: rng.randrange(1, 1 << 50) for entity in entities}
     network, seed = Network(bytes(32)), Digest(bytes(32))
-    hours = [
-        sum_credits(hour, [(one, Credit(rng.randrange(1, 1 << 22), 0, 1, 1_000, 1 << 22)) for one in entities])
-        for hour in range(HOURS)
+    epochs = [
+        sum_credits(epoch, [(one, Credit(rng.randrange(1, 1 << 22), 0, 1, 1_000, 1 << 22)) for one in entities])
+        for epoch in range(EPOCHS)
     ]
-    whole = recompute(hours)
-    latest = replace(hours[0], hour=HOURS)
+    whole = recompute(epochs)
+    latest = replace(epochs[0], epoch=EPOCHS)
     live = dict.fromkeys(entities, 1_000_000)
     rules, parent, data = _full_block()
     secret = rng.randbytes(32)
@@ -65,17 +65,17 @@ def main(_folder: Path, rounds: int) -> dict[str, object]:
             50,
             _times(rounds, lambda: ranks(LeaderRule.SORTITION, network, seed, rng.getrandbits(40), heavy)),
         ),
-        "a 7-day window of 10,000, recomputed": (5_000, _times(rounds, lambda: recompute(hours))),
-        "advancing it by one epoch": (None, _times(rounds, lambda: advance(whole, latest, HOURS))),
+        "a 7-day window of 10,000, recomputed": (5_000, _times(rounds, lambda: recompute(epochs))),
+        "advancing it by one epoch": (None, _times(rounds, lambda: advance(whole, latest, EPOCHS))),
         "their weights": (None, _times(rounds, lambda: weights(whole.sums, live))),
         "a block of 128 votes, 333 reports": (400, _times(rounds, lambda: _validate(rules, parent, data))),
         "VRF verify": (5, _times(max(rounds, 50), lambda: vrf.verify(public, b"alpha", proof))),
         "VRF prove": (None, _times(max(rounds, 50), lambda: vrf.prove(secret, b"alpha"))),
     }
-    spec, state = _settled_state(hours)
+    spec, state = _settled_state(epochs)
     snapshot = rows_of(state)
-    rows_kept = {name: credits_row(hour) for name, hour in snapshot.hours.items()}
-    measured["usual work of 10,000 nodes"] = None, _times(rounds, lambda: usual_work(whole, USUAL_HOURS))
+    rows_kept = {name: credits_row(epoch) for name, epoch in snapshot.epochs.items()}
+    measured["usual work of 10,000 nodes"] = None, _times(rounds, lambda: usual_work(whole, USUAL_EPOCHS))
     measured["a snapshot of 10,000 nodes"] = None, _times(rounds, lambda: rows_of(state))
     measured["loading that snapshot"] = (
         None,
@@ -111,7 +111,7 @@ def _full_block() -> tuple[Rules, State, bytes]:
     at = state.checkpoint
     votes = []
     for node, key in at.voters[:VOTES_MAX]:
-        vote = Vote(node, 0, at.justified[0], at.hour, at.block, voters_root(at.successors, network), state.id)
+        vote = Vote(node, 0, at.justified[0], at.epoch, at.block, voters_root(at.successors, network), state.id)
         votes.append(sign_vote(vote, society.keys[key].signing, network))
     reports = [
         made
@@ -126,21 +126,21 @@ def _full_block() -> tuple[Rules, State, bytes]:
     return rules, parent, pack(Block(sign_header(header, keys.signing, network), body))
 
 
-def _settled_state(hours: list[EpochCredits]) -> tuple[ConsensusConfig, State]:
+def _settled_state(epochs: list[EpochCredits]) -> tuple[ConsensusConfig, State]:
     """Build a state with 10,000 nodes, a full credit window, and its eight retained checkpoints, one epoch apart."""
     society = SharedConsensusSetup(1, ENTITIES, 128, MAINNET)
-    whole = recompute(hours)
-    names = tuple(Digest(one.hour.to_bytes(32, "big")) for one in hours)
+    whole = recompute(epochs)
+    names = tuple(Digest(one.epoch.to_bytes(32, "big")) for one in epochs)
     checkpoints: list[Checkpoint] = []
     for at in range(8):
-        made = replace(society.genesis.checkpoint, hour=HOURS + at, tally=whole, credit_digests=names)
+        made = replace(society.genesis.checkpoint, epoch=EPOCHS + at, tally=whole, credit_digests=names)
         checkpoints.append(replace(made, weights=compute_weights(made)))
-        latest = replace(hours[at], hour=HOURS + at)
-        whole = advance(whole, latest, HOURS)
-        names = (*names[1:], Digest(latest.hour.to_bytes(32, "big")))
+        latest = replace(epochs[at], epoch=EPOCHS + at)
+        whole = advance(whole, latest, EPOCHS)
+        names = (*names[1:], Digest(latest.epoch.to_bytes(32, "big")))
     digests = tuple(checkpoint_digest(society.spec, one) for one in checkpoints)
     state = replace(society.genesis, recent=tuple(checkpoints), at_final=checkpoints[-2], names=digests)
-    state = replace(state, slot=checkpoints[-1].hour * MAINNET.hour_slots - 1)
+    state = replace(state, slot=checkpoints[-1].epoch * MAINNET.hour_slots - 1)
     return society.spec, replace(state, state=state_digest(society.spec, state))
 
 

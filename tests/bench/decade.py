@@ -47,7 +47,7 @@ async def _renewal_s(restored: Restored) -> float:
     held = [one for one in machine.inventory.held_replicas(RENEWED) if one.size == 64]
     for at in range(0, len(held), replica_frames.ITEMS_MAX):
         custodies = [machine._custodies.peek(one.chunk) for one in held[at : at + replica_frames.ITEMS_MAX]]
-        machine._renewals.hour = read_receipt(custodies[0].signed.packed, holder.network).since // 30 + 1
+        machine._renewals.epoch = read_receipt(custodies[0].signed.packed, holder.network).since // 30 + 1
         receipts = tuple(machine._renewals._receipt(custody, custody.mine)[1] for custody in custodies)
         holder.swarm.post(Send(held[0].owner, Channel.REPLICAS, replica_frames.encode_receipts_notice(receipts)))
         count += len(receipts)

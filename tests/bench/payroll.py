@@ -36,7 +36,7 @@ _TOKEN: Final = PLACES["LucidToken"]
 
 def main(folder: Path, rounds: int) -> dict[str, object]:
     """Run the benchmark, print its table and return the times in seconds."""
-    hall = _month()
+    hall = _ended_period()
     measured: dict[str, list[float]] = {"computed": [], "checked": []}
     for _ in range(rounds):
         with tempfile.TemporaryDirectory(dir=folder) as made:
@@ -62,7 +62,7 @@ def _node(hall: Any, folder: Path) -> PayrollCalculator:
     return PayrollCalculator(hall, terms, replace(CALENDAR, hour_slots=30), folder, paid)
 
 
-def _month() -> Hall:
+def _ended_period() -> Hall:
     """Build a chain whose payout period 0 has ended, with a reward in every slot and a last block that funds all
     holders.
     """

@@ -142,16 +142,18 @@ class Cluster:
             capacity=7,
         )
 
-    def report(self, state: State, hour: int, node: NodeId, work: Work = FULL) -> SignedReport:
+    def report(self, state: State, epoch: int, node: NodeId, work: Work = FULL) -> SignedReport:
         """Return a node's report, signed by all its witnesses."""
-        at = checkpoint_at_epoch(state, hour)
+        at = checkpoint_at_epoch(state, epoch)
         assert at is not None
         members = at.registry.members
         signing = {one: self.keys[members[one].era_key].signing for one in members}
-        drawn = witnesses(NETWORK, at.seed, hour, node, at.registry.entities, at.registry.order)
+        drawn = witnesses(NETWORK, at.seed, epoch, node, at.registry.entities, at.registry.order)
         root = Digest(bytes(32))
-        said = {place: sign_statement(signing[one], NETWORK, node, hour, root, work) for place, one in enumerate(drawn)}
-        made = assemble(node, hour, root, said)
+        said = {
+            place: sign_statement(signing[one], NETWORK, node, epoch, root, work) for place, one in enumerate(drawn)
+        }
+        made = assemble(node, epoch, root, said)
         return SignedReport(made, signing[node].sign_as_is(report_signable(made, NETWORK)))
 
     # membership

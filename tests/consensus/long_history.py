@@ -42,7 +42,7 @@ class LongHistory:
     def finality(self, era: int, point: Point, successors: list[Voter]) -> Finality:
         """Return the votes of an era's voters that finalise a checkpoint."""
         root = voters_root(successors, NETWORK, self.rules)
-        before, after = (Point(hour, _name(hour, 0, 0)) for hour in (point.hour - 1, point.hour + 1))
+        before, after = (Point(epoch, _name(epoch, 0, 0)) for epoch in (point.hour - 1, point.hour + 1))
         certificates = []
         for source, target in ((before, point), (point, after)):
             votes = [
@@ -53,9 +53,9 @@ class LongHistory:
         return Finality(*certificates)
 
     def _hand_over(self, number: int) -> HandOver:
-        hour = (number + 1) * MAINNET.era_hours
+        epoch = (number + 1) * MAINNET.era_hours
         successors = self.voters(number + 1)
-        finality = self.finality(number, Point(hour, _name(hour, 0, 0)), successors)
+        finality = self.finality(number, Point(epoch, _name(epoch, 0, 0)), successors)
         return HandOver(finality, spell_voters(successors), self.rules)
 
     def _row(self, _table: str, key: bytes) -> bytes | None:
@@ -65,9 +65,9 @@ class LongHistory:
 
     def bare_proof(self, era: int) -> ChainProof:
         """Return the proof of a block in the middle of an era as a node stores it, without handovers."""
-        hour = era * MAINNET.era_hours + MAINNET.era_hours // 2
+        epoch = era * MAINNET.era_hours + MAINNET.era_hours // 2
         nothing = Digest(bytes(32))
-        slot = hour * MAINNET.hour_slots - 1
+        slot = epoch * MAINNET.hour_slots - 1
         header = BlockHeader(slot, 0, nothing, self.genesis.server, bytes(80), nothing, nothing, nothing)
-        finality = self.finality(era, Point(hour, block_id(header, NETWORK)), self.voters(era))
+        finality = self.finality(era, Point(epoch, block_id(header, NETWORK)), self.voters(era))
         return ChainProof(0, self.genesis.block, (), (header,), finality)

@@ -11,7 +11,7 @@ CALENDAR = Timeline(Millis(BEGAN), slot_ms=2_000, hour_slots=4, era_hours=3)
 
 
 @pytest.mark.parametrize(
-    ("passed", "slot", "hour", "era"),
+    ("passed", "slot", "epoch", "era"),
     [
         (-1, 0, 0, 0),
         (0, 0, 0, 0),
@@ -23,13 +23,13 @@ CALENDAR = Timeline(Millis(BEGAN), slot_ms=2_000, hour_slots=4, era_hours=3)
         (24_000, 12, 3, 1),
     ],
 )
-def test_timestamp_maps_to_slot_epoch_and_era(passed: int, slot: int, hour: int, era: int) -> None:
+def test_timestamp_maps_to_slot_epoch_and_era(passed: int, slot: int, epoch: int, era: int) -> None:
     moment = Millis(BEGAN + passed)
-    assert (CALENDAR.slot(moment), CALENDAR.hour(moment), CALENDAR.era(moment)) == (slot, hour, era)
+    assert (CALENDAR.slot(moment), CALENDAR.epoch(moment), CALENDAR.era(moment)) == (slot, epoch, era)
 
 
 def test_epoch_starts_with_its_first_slot() -> None:
-    assert CALENDAR.hour_ms == 8_000
+    assert CALENDAR.epoch_ms == 8_000
     assert CALENDAR.starts(3) == BEGAN + 24_000
 
 

@@ -28,7 +28,7 @@ from consensus.members.admission import PoolRegistration, Registration
 from consensus.members.registry import Pool, genesis_registry
 from consensus.members.roster import first_roster
 from consensus.members.tally import Credit, EpochCredits, Work, recompute
-from consensus.params import DEVNET, PPM, RULES_2, settled_hours
+from consensus.params import DEVNET, PPM, RULES_2, settled_epochs
 from consensus.rewards.electorate import Electorate
 from consensus.rewards.governed import GovernedValues
 from tests.consensus.worlds import NETWORK, key, named
@@ -38,7 +38,7 @@ POOL = bytes(named(50))
 CONFIG = ConsensusConfig(NETWORK, DEVNET, (A, B, C))
 LONG_ERA_CONFIG = replace(CONFIG, params=replace(DEVNET, era_hours=100, month_hours=100))
 GENESIS = genesis_checkpoint(CONFIG, genesis_registry(CONFIG.founders, {}))
-SETTLED = settled_hours(DEVNET)
+SETTLED = settled_epochs(DEVNET)
 WORKED = IncludedReport(Work(6_400, 0, 1_000), bytes(A))
 
 
@@ -52,35 +52,35 @@ def advance_epoch(
 ) -> Checkpoint:
     """Return the checkpoint after an epoch with the given changes."""
     before = recent[-1]
-    block, seed = named(1_000 + before.hour), named(2_000 + before.hour)
+    block, seed = named(1_000 + before.epoch), named(2_000 + before.epoch)
     return next_checkpoint(
         spec, recent, GENESIS if at_final is None else at_final, epoch_changes(before, **what), block, seed
     )
 
 
 BASELINE_CREDITS: tuple[EpochCredits, ...] = tuple(
-    EpochCredits.of(hour, ((bytes(node), Credit(0, 0, 0, 0, 6_400)) for node in (A, B, C, D)))
-    for hour in range(-26, -2)
+    EpochCredits.of(epoch, ((bytes(node), Credit(0, 0, 0, 0, 6_400)) for node in (A, B, C, D)))
+    for epoch in range(-26, -2)
 )
 """Credits that give nodes a baseline of 6,400 MB per epoch but have no weight themselves."""
 
 
-def genesis_with_baseline(*nodes: NodeId, hours: int = 24) -> Checkpoint:
+def genesis_with_baseline(*nodes: NodeId, epochs: int = 24) -> Checkpoint:
     """Return a genesis checkpoint in which the nodes already have a day of work history."""
     known = [
-        EpochCredits.of(one.hour, (row for row in one.entries() if row[0] in nodes))
-        for one in BASELINE_CREDITS[-hours:]
+        EpochCredits.of(one.epoch, (row for row in one.entries() if row[0] in nodes))
+        for one in BASELINE_CREDITS[-epochs:]
     ]
-    return replace(GENESIS, tally=recompute(known), credit_digests=(named(77),) * hours)
+    return replace(GENESIS, tally=recompute(known), credit_digests=(named(77),) * epochs)
 
 
 def checkpoints_until(
-    spec: ConsensusConfig, hours: Mapping[int, dict[str, Any]], until: int, first: Checkpoint = GENESIS
+    spec: ConsensusConfig, epochs: Mapping[int, dict[str, Any]], until: int, first: Checkpoint = GENESIS
 ) -> list[Checkpoint]:
-    """Return the checkpoints up to epoch `until`; `hours` maps each epoch to its changes."""
+    """Return the checkpoints up to epoch `until`; `epochs` maps each epoch to its changes."""
     made = [first]
-    while made[-1].hour < until:
-        made.append(advance_epoch(spec, made, **hours.get(made[-1].hour, {})))
+    while made[-1].epoch < until:
+        made.append(advance_epoch(spec, made, **epochs.get(made[-1].epoch, {})))
     return made
 
 
@@ -134,8 +134,8 @@ def test_checkpoint_remembers_ancestors_for_24_epochs() -> None:
 # ------------------------------------------------------------------ duties
 
 
-def voted(hour: int, *nodes: NodeId) -> dict[str, Any]:
-    return {"votes": {(hour, node): Point(0, GENESIS.block) for node in nodes}}
+def voted(epoch: int, *nodes: NodeId) -> dict[str, Any]:
+    return {"votes": {(epoch, node): Point(0, GENESIS.block) for node in nodes}}
 
 
 def test_vote_is_due_only_in_epochs_with_votes() -> None:
@@ -150,7 +150,7 @@ def test_vote_one_epoch_late_counts_for_its_target_and_makes_it_due() -> None:
 
 
 def test_new_voter_has_no_duties_for_earlier_epochs() -> None:
-    before = replace(GENESIS, hour=7, voters=(*GENESIS.voters, Voter(D, D)), duties={A: Duty(1, 1), E: Duty(1, 1)})
+    before = replace(GENESIS, epoch=7, voters=(*GENESIS.voters, Voter(D, D)), duties={A: Duty(1, 1), E: Duty(1, 1)})
     made = next_checkpoint(
         LONG_ERA_CONFIG, [before], GENESIS, epoch_changes(before, **voted(6, A, B)), named(0), named(0)
     )
@@ -158,9 +158,9 @@ def test_new_voter_has_no_duties_for_earlier_epochs() -> None:
 
 
 def test_duties_are_remembered_for_24_epochs() -> None:
-    plan = {hour: voted(hour, *((A, B) if hour == 1 else (A,))) for hour in range(1, 40)}
+    plan = {epoch: voted(epoch, *((A, B) if epoch == 1 else (A,))) for epoch in range(1, 40)}
     made = checkpoints_until(LONG_ERA_CONFIG, plan, 40)
-    assert [votes_per_mille(made[hour].duties, B) for hour in (2, 3, 25, 26)] == [1_000, 500, 41, 0]
+    assert [votes_per_mille(made[epoch].duties, B) for epoch in (2, 3, 25, 26)] == [1_000, 500, 41, 0]
     assert made[40].duties[A] == Duty((1 << 24) - 1, (1 << 24) - 1)
     assert active_voters(made[25].duties, GENESIS.voters) == {A, B}
     assert active_voters(made[26].duties, GENESIS.voters) == {A}
@@ -184,11 +184,11 @@ def test_epoch_is_settled_when_its_report_window_closes() -> None:
         genesis_with_baseline(B, C),
     )
     assert made[3].reports == {1: {B: WORKED}}
-    assert not any(one.hours for one in made[4 - 1].tally.sums.values())
+    assert not any(one.epochs for one in made[4 - 1].tally.sums.values())
     assert SETTLED == 3
     settled = made[1 + SETTLED]
     assert settled.reports == {2: {C: WORKED}}
-    assert settled.tally.hours[-1] == EpochCredits.of(
+    assert settled.tally.epochs[-1] == EpochCredits.of(
         1,
         (
             (bytes(A), Credit(200, 0)),
@@ -208,7 +208,7 @@ def test_report_includer_earns_one_sixty_fourth_rounded_down() -> None:
     made = checkpoints_until(
         LONG_ERA_CONFIG, {2: {"reports": {(1, B): small, (1, C): one}}}, 1 + SETTLED, genesis_with_baseline(B, C)
     )[-1]
-    assert dict(made.tally.hours[-1].entries()) == {
+    assert dict(made.tally.epochs[-1].entries()) == {
         A: Credit(1, 0),
         B: Credit(63, 0, 1, 1_000, 63),
         C: Credit(64, 0, 1, 1_000, 64),
@@ -217,22 +217,22 @@ def test_report_includer_earns_one_sixty_fourth_rounded_down() -> None:
 
 def test_work_spike_is_capped_at_one_and_a_half_times_baseline() -> None:
     captured = {2: {"reports": {(1, node): IncludedReport(Work(640_000, 0, 1_000), bytes(D)) for node in (A, B, C)}}}
-    first = genesis_with_baseline(A, B, hours=13)  # just over half of the last 24 epochs
+    first = genesis_with_baseline(A, B, epochs=13)  # just over half of the last 24 epochs
     made = checkpoints_until(LONG_ERA_CONFIG, captured, 1 + SETTLED, first)[-1]
-    counted = dict(made.tally.hours[-1].entries())
+    counted = dict(made.tally.epochs[-1].entries())
     assert counted[A] == counted[B] == Credit(9_600, 0, 1, 1_000, 640_000)
     assert counted[C] == Credit(0, 1, 1, 1_000, 640_000)  # no work history yet
     assert counted[D] == Credit(2 * 150, 0)
-    hours = {hour + 1: {"reports": {(hour, C): WORKED}} for hour in range(40)}
-    worth = [one.tally.hours[-1].entries() for one in checkpoints_until(LONG_ERA_CONFIG, hours, 30)[SETTLED:]]
+    epochs = {epoch + 1: {"reports": {(epoch, C): WORKED}} for epoch in range(40)}
+    worth = [one.tally.epochs[-1].entries() for one in checkpoints_until(LONG_ERA_CONFIG, epochs, 30)[SETTLED:]]
     assert [dict(one).get(C, Credit(0, 0)).work for one in worth] == [0] * 13 + [6_400] * (len(worth) - 13)
 
 
 def test_credit_is_scaled_by_vote_participation() -> None:
-    hours = {1: voted(1, A, B), 2: voted(2, A) | {"reports": {(1, node): WORKED for node in (A, B, C, D)}}}
+    epochs = {1: voted(1, A, B), 2: voted(2, A) | {"reports": {(1, node): WORKED for node in (A, B, C, D)}}}
     sums = dict(
-        checkpoints_until(LONG_ERA_CONFIG, hours, 1 + SETTLED, genesis_with_baseline(A, B, C, D))[-1]
-        .tally.hours[-1]
+        checkpoints_until(LONG_ERA_CONFIG, epochs, 1 + SETTLED, genesis_with_baseline(A, B, C, D))[-1]
+        .tally.epochs[-1]
         .entries()
     )
     assert {node: sums[node].work for node in (B, C, D)} == {B: 3_200, C: 0, D: 6_400}
@@ -245,7 +245,7 @@ def test_work_expires_after_the_window() -> None:
     made = checkpoints_until(spec, {2: {"reports": {(1, B): WORKED}}}, 1 + SETTLED + 24, genesis_with_baseline(B))
     assert B in made[-2].tally.sums
     assert made[-1].tally.sums == {}
-    assert len(made[-1].credit_digests) == len(made[-1].tally.hours) == 24
+    assert len(made[-1].credit_digests) == len(made[-1].tally.epochs) == 24
     assert len({*made[-1].credit_digests}) == 24
 
 
@@ -253,8 +253,8 @@ def test_work_expires_after_the_window() -> None:
 
 
 def test_misses_age_out() -> None:
-    hours = {2: {"misses": {bytes(B): 3}}, 5: {"misses": {bytes(B): 1, bytes(C): 1}}}
-    made = checkpoints_until(LONG_ERA_CONFIG, hours, 5 + DEVNET.miss_hours + 1)
+    epochs = {2: {"misses": {bytes(B): 3}}, 5: {"misses": {bytes(B): 1, bytes(C): 1}}}
+    made = checkpoints_until(LONG_ERA_CONFIG, epochs, 5 + DEVNET.miss_hours + 1)
     assert made[3].misses == {B: (2, 2, 2)}
     assert made[3].weights == {A: PPM, B: PPM * 19 // 21, C: PPM}
     assert made[6].misses == {B: (2, 2, 2, 5), C: (5,)}
@@ -275,9 +275,11 @@ def test_expelled_entities_have_no_weight() -> None:
 def test_pool_weight_includes_member_credits_and_its_own() -> None:
     pools = {POOL: PoolRegistration(1, (named(9),), 1, named(9), Address(bytes(20)), (B, C))}
     joining = {node: registration_of(node, pool=None if node == A else POOL) for node in (A, B, C)}
-    reports = {hour: {(hour, one): IncludedReport(WORKED.work, POOL) for one in (A, B, C)} for hour in (2, 3, 4)}
-    hours = {0: {"registrations": joining, "pools": pools}} | {hour + 1: {"reports": reports[hour]} for hour in reports}
-    made = checkpoints_until(CONFIG, hours, 4 + SETTLED + 1)  # the members' baseline is established in epoch 4
+    reports = {epoch: {(epoch, one): IncludedReport(WORKED.work, POOL) for one in (A, B, C)} for epoch in (2, 3, 4)}
+    epochs = {0: {"registrations": joining, "pools": pools}} | {
+        epoch + 1: {"reports": reports[epoch]} for epoch in reports
+    }
+    made = checkpoints_until(CONFIG, epochs, 4 + SETTLED + 1)  # the members' baseline is established in epoch 4
     assert made[3].registry.entities == {A: A, B: POOL, C: POOL}
     assert made[3].weights == {A: PPM, POOL: PPM}
     assert made[4 + SETTLED - 1].weights == {A: PPM, POOL: PPM}
@@ -291,11 +293,11 @@ def test_pool_weight_includes_member_credits_and_its_own() -> None:
 
 
 def test_registry_contains_nodes_registered_two_epochs_before_era() -> None:
-    hours = {
+    epochs = {
         0: {"registrations": {node: registration_of(node) for node in (B, D)}},
         1: {"registrations": {C: registration_of(C)}},
     }
-    made = checkpoints_until(CONFIG, hours, 3)
+    made = checkpoints_until(CONFIG, epochs, 3)
     assert made[1].joining == {B: registration_of(B), D: registration_of(D)}
     assert made[2].newcomers == 1
     assert made[2].joining == {B: registration_of(B), D: registration_of(D), C: registration_of(C)}
@@ -313,8 +315,8 @@ def test_registry_carries_over_without_timely_registrations() -> None:
 
 
 def test_successor_voters_take_over_once_their_checkpoint_is_final() -> None:
-    hours: dict[int, dict[str, Any]] = {0: {"registrations": {node: registration_of(node) for node in (A, B, C)}}}
-    made = checkpoints_until(CONFIG, hours, 3)
+    epochs: dict[int, dict[str, Any]] = {0: {"registrations": {node: registration_of(node) for node in (A, B, C)}}}
+    made = checkpoints_until(CONFIG, epochs, 3)
     renewed = tuple(Voter(node, named(100 + number)) for number, node in enumerate((A, B, C), 1))
     assert made[3].successors == made[3].electors == renewed
     assert made[3].voters == GENESIS.voters
@@ -326,11 +328,11 @@ def test_successor_voters_take_over_once_their_checkpoint_is_final() -> None:
 
 
 def test_no_new_successors_while_handover_is_not_final() -> None:
-    hours: dict[int, dict[str, Any]] = {
+    epochs: dict[int, dict[str, Any]] = {
         0: {"registrations": {node: registration_of(node) for node in (A, B, C)}},
         3: {"registrations": {node: registration_of(node, 2, era_key=named(300)) for node in (A, B, C)}},
     }
-    made = checkpoints_until(CONFIG, hours, 6)[-1]
+    made = checkpoints_until(CONFIG, epochs, 6)[-1]
     assert made.registry.members[B].era_key == named(300)
     assert made.successors == made.electors == tuple(Voter(one, named(101 + at)) for at, one in enumerate((A, B, C)))
     assert (made.voters, made.named) == (GENESIS.voters, 3)
@@ -339,24 +341,24 @@ def test_no_new_successors_while_handover_is_not_final() -> None:
 def test_electors_come_from_final_checkpoint_and_exclude_expelled() -> None:
     founded = replace(CONFIG, founders=(A, B, C, D))
     wider = genesis_checkpoint(founded, genesis_registry(founded.founders, {}))
-    hours: dict[int, dict[str, Any]] = {
+    epochs: dict[int, dict[str, Any]] = {
         0: {"registrations": {node: registration_of(node) for node in (A, B, C, D)}},
         1: {"expelled": (bytes(C),)},
     }
-    made = checkpoints_until(founded, hours, 2)
+    made = checkpoints_until(founded, epochs, 2)
     assert advance_epoch(founded, made, at_final=GENESIS).electors == (Voter(A, named(101)), Voter(B, named(102)))
     electors = advance_epoch(founded, made, at_final=wider).electors
     assert electors == (Voter(A, named(101)), Voter(B, named(102)), Voter(D, named(104)))
 
 
 def test_duties_of_former_voters_are_dropped() -> None:
-    hours: dict[int, dict[str, Any]] = {1: voted(1, A, B, C)}
-    made = checkpoints_until(CONFIG, hours, 2)
+    epochs: dict[int, dict[str, Any]] = {1: voted(1, A, B, C)}
+    made = checkpoints_until(CONFIG, epochs, 2)
     era = advance_epoch(CONFIG, made)
     assert era.duties == dict.fromkeys((A, B, C), Duty(2, 2))
     era = replace(era, voters=(Voter(A, A),), successors=(Voter(A, A),), electors=(Voter(A, A),), final=era.point)
     later = [era, advance_epoch(CONFIG, [era]), era]
-    before = replace(later[1], hour=5, duties={A: Duty(1, 1), B: Duty(1, 1)})
+    before = replace(later[1], epoch=5, duties={A: Duty(1, 1), B: Duty(1, 1)})
     again = next_checkpoint(CONFIG, [era, later[1], before], before, epoch_changes(before), named(0), named(0))
     assert again.duties == {A: Duty(2, 2)}
 
@@ -375,10 +377,10 @@ def test_difficulty_is_retargeted_by_new_registrations_in_era() -> None:
 def test_candidate_is_rated_on_settled_epochs_since_registration() -> None:
     """An epoch without a report counts as zero uptime; an epoch whose report window is still open is ignored."""
     report = IncludedReport(Work(100, 0, 900), bytes(A))
-    hours = {
-        hour + 1: {"reports": {(hour, B): report} | ({(hour, C): report} if hour % 2 else {})} for hour in range(9)
+    epochs = {
+        epoch + 1: {"reports": {(epoch, B): report} | ({(epoch, C): report} if epoch % 2 else {})} for epoch in range(9)
     }
-    at = checkpoints_until(LONG_ERA_CONFIG, hours, 9, genesis_with_baseline(B, C))[-1]
+    at = checkpoints_until(LONG_ERA_CONFIG, epochs, 9, genesis_with_baseline(B, C))[-1]
     assert candidates(at, 12) == [
         Candidate(A, A, 12, 0, at.tally.sums[A].work),
         Candidate(B, B, 12, 900, 630),
@@ -408,7 +410,7 @@ FULL_CHECKPOINT = replace(
 POOLED = FULL_CHECKPOINT.registry._replace(pools={POOL: Pool((named(8),), 1, named(9), Address(bytes(20)))})
 DERIVED = {"tally": "named by credit_digests", "weights": "follow from the rest"}
 CHANGES: dict[str, Any] = {
-    "hour": 6,
+    "epoch": 6,
     "block": named(1),
     "seed": named(1),
     "registry": FULL_CHECKPOINT.registry._replace(era=9),
@@ -474,7 +476,7 @@ def test_changing_a_part_changes_its_digest_and_checkpoint_digest(name: str, val
 def test_credits_are_committed_by_per_epoch_digests() -> None:
     plan = {2: {"reports": {(1, B): WORKED}}}
     other = {2: {"reports": {(1, B): WORKED._replace(work=Work(6_401, 0, 1_000))}}}
-    one, another = (checkpoints_until(LONG_ERA_CONFIG, hours, 1 + SETTLED)[-1] for hours in (plan, other))
+    one, another = (checkpoints_until(LONG_ERA_CONFIG, epochs, 1 + SETTLED)[-1] for epochs in (plan, other))
     assert one.credit_digests[:-1] == another.credit_digests[:-1]
     assert one.credit_digests[-1] != another.credit_digests[-1]
 

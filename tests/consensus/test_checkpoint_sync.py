@@ -34,7 +34,7 @@ from consensus.history.proof import (
     genesis_trust,
     read_proof,
 )
-from consensus.history.snapshot import SNAPSHOT_HOURS, VERSION, credits_row
+from consensus.history.snapshot import SNAPSHOT_EPOCHS, VERSION, credits_row
 from consensus.history.succession import NEWEST, Succession, with_hand_overs
 from consensus.ids import Network
 from consensus.machine.participant import ConsensusParticipant
@@ -48,7 +48,7 @@ from tests.consensus.worlds import FULL
 pytestmark = pytest.mark.component
 
 ERAS = replace(DEVNET, hour_slots=4, era_hours=6, month_hours=60)
-HOURS = 24
+EPOCHS = 24
 
 
 class SyncSource:
@@ -57,10 +57,10 @@ class SyncSource:
     def __init__(self) -> None:
         self.cluster = Cluster(7, ERAS, work=FULL)
         self.offers: dict[int, list[bytes]] = {}
-        for hour in range(1, HOURS):
-            self.cluster.run(hour * ERAS.hour_slots)
+        for epoch in range(1, EPOCHS):
+            self.cluster.run(epoch * ERAS.hour_slots)
             if (found := sections(self.me.stored)) is not None:
-                self.offers[hour] = [*found]
+                self.offers[epoch] = [*found]
         self.last = self.offers[max(self.offers)]
 
     @property
@@ -133,10 +133,10 @@ def test_node_started_from_checkpoint_votes_and_offers_checkpoints() -> None:
 
 
 def test_recent_checkpoint_is_available_in_most_epochs(source: SyncSource) -> None:
-    late = range(3 + SNAPSHOT_HOURS, HOURS)
-    assert sum(hour in source.offers for hour in late) >= len(late) * 4 // 6
-    for hour, parts in source.offers.items():
-        assert hour - accept(source.spec, parts, verify).point.hour <= SNAPSHOT_HOURS + 3
+    late = range(3 + SNAPSHOT_EPOCHS, EPOCHS)
+    assert sum(epoch in source.offers for epoch in late) >= len(late) * 4 // 6
+    for epoch, parts in source.offers.items():
+        assert epoch - accept(source.spec, parts, verify).point.hour <= SNAPSHOT_EPOCHS + 3
 
 
 def test_each_era_has_one_handover_across_restarts(source: SyncSource) -> None:
@@ -147,8 +147,8 @@ def test_each_era_has_one_handover_across_restarts(source: SyncSource) -> None:
     steps = [unpack(HandOver, row) for row in kept(source.me.rows)]
     assert [one.finality.point.hour // ERAS.era_hours for one in steps] == [1, 2, 3]
     cluster = Cluster(3, ERAS, work=FULL)
-    for hour in range(2, 16):  # restart one node in every epoch
-        cluster.run(hour * ERAS.hour_slots + 2)
+    for epoch in range(2, 16):  # restart one node in every epoch
+        cluster.run(epoch * ERAS.hour_slots + 2)
         cluster.stop(1)
         cluster.start(1)
     assert kept(cluster.up[1].rows) == kept(cluster.up[0].rows)
@@ -215,7 +215,7 @@ def test_startup_reads_few_of_many_handovers(source: SyncSource) -> None:
         asked.append(key)
         return row if key < key_of(1_000) else None
 
-    late = replace(state, recent=(replace(state.checkpoint, hour=100_000),))
+    late = replace(state, recent=(replace(state.checkpoint, epoch=100_000),))
     assert Succession(source.spec, late, stored)._count == 1_000
     assert len(asked) < 25
 
@@ -256,8 +256,8 @@ def test_file_splits_into_sections_and_rejects_bad_framing(source: SyncSource) -
 
 
 def test_snapshot_of_other_epoch_or_network_is_rejected(source: SyncSource) -> None:
-    hours = sorted(source.offers)
-    early, late = source.offers[hours[0]], source.last
+    epochs = sorted(source.offers)
+    early, late = source.offers[epochs[0]], source.last
     with pytest.raises(InvalidProofError, match="does not match the state digest in the header"):
         accept(source.spec, [late[0], *early[1:]], verify)
     with pytest.raises(InvalidProofError, match="does not match the state digest in the header"):

@@ -10,7 +10,7 @@ from consensus.history.handover_log import HandOverLog
 from consensus.history.proof import ChainProof, InvalidProofError, check, genesis_trust
 from consensus.history.snapshot import PROOF
 from consensus.history.succession import NEWEST, with_hand_overs
-from consensus.params import DEVNET, RULES_1, RULES_2, absent_hours
+from consensus.params import DEVNET, RULES_1, RULES_2, absent_epochs
 from consensus.reasons import Reason
 from consensus.records import unpack
 from tests.consensus.clusters import LASTING, Cluster, verify
@@ -44,7 +44,7 @@ class Club(Cluster):
         self.epochs(2)  # votes that are on their way may still finalise something
         before = [self.final(number) for number in numbers]
         self.epochs(4)
-        return all(self.final(number) > hour for number, hour in zip(numbers, before, strict=True))
+        return all(self.final(number) > epoch for number, epoch in zip(numbers, before, strict=True))
 
     def proof(self, number: int) -> ChainProof:
         node = self.up[number]
@@ -91,8 +91,8 @@ def test_one_voter_alone_keeps_publishing_but_never_finalises():
     club.stop(0, 1)
     club.epochs(2)
     final, blocks = club.final(2), len(club.up[2].told(NewBlock))
-    club.epochs(2 * absent_hours(DEVNET))
-    assert len(club.up[2].told(NewBlock)) - blocks >= 2 * absent_hours(DEVNET) * DEVNET.hour_slots
+    club.epochs(2 * absent_epochs(DEVNET))
+    assert len(club.up[2].told(NewBlock)) - blocks >= 2 * absent_epochs(DEVNET) * DEVNET.hour_slots
     assert (club.final(2), club.voters()) == (final, {0, 1, 2})
     club.start(1)
     assert club.is_finalising(1, 2)
@@ -102,7 +102,7 @@ def test_absent_voter_is_removed_and_returns_without_new_endorsements():
     club = Club(3, DEVNET, FULL, rules_2_era=0)
     club.epochs(3)
     club.stop(0)
-    club.epochs(absent_hours(DEVNET) - 1)
+    club.epochs(absent_epochs(DEVNET) - 1)
     assert club.voters() == {0, 1, 2}
     club.epochs(10)
     assert club.voters() == {1, 2}

@@ -52,7 +52,7 @@ STORED: dict[str, Any] = vector("beacon_v1")
 NETWORK, CHUNK, SEED, DEPOSIT, RECEIPT = made.NETWORK, made.CHUNK, made.SEED, made.DEPOSIT, made.RECEIPT
 OTHER = Network(b"o" * 32)
 digests = st.binary(min_size=32, max_size=32).map(Digest)
-hours = st.integers(0, (1 << 64) - 1)
+epochs = st.integers(0, (1 << 64) - 1)
 
 
 def domain_hash(name: bytes, message: bytes) -> bytes:
@@ -178,12 +178,12 @@ def test_receipt_mismatch_with_deposit_or_time_is_reported(
 
 @given(st.integers(0, 1 << 40), st.integers(1, 100), st.integers(1, 400), st.integers(0, 50))
 def test_term_covers_its_epoch_and_ends_at_era_end_plus_overlap(
-    hour: int, hour_slots: int, era_hours: int, overlap: int
+    epoch: int, epoch_slots: int, era_epochs: int, overlap: int
 ) -> None:
-    since, until = term(hour, hour_slots, era_hours, overlap)
-    assert since == hour * hour_slots < until
-    assert (until // hour_slots - overlap) % era_hours == 0
-    assert until - since <= (era_hours + overlap) * hour_slots
+    since, until = term(epoch, epoch_slots, era_epochs, overlap)
+    assert since == epoch * epoch_slots < until
+    assert (until // epoch_slots - overlap) % era_epochs == 0
+    assert until - since <= (era_epochs + overlap) * epoch_slots
 
 
 def test_challenges_match_stored_vectors() -> None:
@@ -193,18 +193,18 @@ def test_challenges_match_stored_vectors() -> None:
 
 def test_challenge_is_a_shuffle_driven_by_hash_stream() -> None:
     """Compare with an independent implementation: a Fisher-Yates shuffle of the full list."""
-    hour, size = 1 << 33, 16_000_000
+    epoch, size = 1 << 33, 16_000_000
     cards = list(range(segment_count(size)))
-    message = b"lucid/challenge/v1" + NETWORK + SEED + receipt_id(RECEIPT) + struct.pack(">Q", hour)
+    message = b"lucid/challenge/v1" + NETWORK + SEED + receipt_id(RECEIPT) + struct.pack(">Q", epoch)
     for turn, word in enumerate(struct.unpack(">32Q", blake3(message).digest(length=256))):
         at = turn + word % (len(cards) - turn)
         cards[turn], cards[at] = cards[at], cards[turn]
-    assert challenge(NETWORK, SEED, receipt_id(RECEIPT), hour, size) == tuple(sorted(cards[:32]))
+    assert challenge(NETWORK, SEED, receipt_id(RECEIPT), epoch, size) == tuple(sorted(cards[:32]))
 
 
-@given(digests, digests, hours, st.integers(1, REPLICA_BYTES_MAX))
-def test_challenge_selects_distinct_existing_segments(seed: Digest, receipt: Digest, hour: int, size: int) -> None:
-    drawn = challenge(NETWORK, seed, receipt, hour, size)
+@given(digests, digests, epochs, st.integers(1, REPLICA_BYTES_MAX))
+def test_challenge_selects_distinct_existing_segments(seed: Digest, receipt: Digest, epoch: int, size: int) -> None:
+    drawn = challenge(NETWORK, seed, receipt, epoch, size)
     count = -(-size // SEGMENT)
     assert segment_count(size) == count
     assert len(drawn) == min(CHALLENGED, count)
@@ -227,8 +227,8 @@ def test_challenge_depends_on_epoch_seed_receipt_and_network() -> None:
 
 def test_segments_are_challenged_uniformly() -> None:
     counts = [0] * 50
-    for hour in range(1000):
-        for index in challenge(NETWORK, SEED, CHUNK, hour, 50 * SEGMENT):
+    for epoch in range(1000):
+        for index in challenge(NETWORK, SEED, CHUNK, epoch, 50 * SEGMENT):
             counts[index] += 1
     assert 560 < min(counts) <= max(counts) < 720  # 640 expected, standard deviation 15
 

@@ -24,11 +24,11 @@ from consensus.rewards.electorate import (
     read_electorate,
     update_voters,
 )
-from consensus.rewards.eligibility import MONTHS
+from consensus.rewards.eligibility import PERIODS
 from consensus.rewards.facts import NOBODY, ListCommitment, credits_entries, list_root, voters_entries
 from tests.consensus.worlds import ChainBuilder, named
 
-MONTH = 5
+PERIOD = 5
 """Epochs per payout period."""
 A, B, C = (NodeId(named(number)) for number in (1, 2, 3))
 ACCOUNTS = {node: Address(bytes([number]) * 20) for number, node in enumerate((A, B, C), 1)}
@@ -44,39 +44,41 @@ def registry(*members: Member, pools: dict[bytes, Pool] | None = None) -> Regist
     return registry_of(1, members or [member(node) for node in (A, B, C)], pools or {})
 
 
-def hour(number: int, **uptimes: int) -> EpochCredits:
+def epoch(number: int, **uptimes: int) -> EpochCredits:
     nodes = {"a": A, "b": B, "c": C, "d": NodeId(named(4))}
     entries = [(bytes(nodes[name]), Credit(1, 0, 1, uptime)) for name, uptime in uptimes.items()]
     return EpochCredits.of(number, sorted(entries))
 
 
-def electorate_after(hours: int, **uptimes: int) -> Electorate:
-    """Return the electorate after `hours` identical epochs in which every account has been paid."""
+def electorate_after(epochs: int, **uptimes: int) -> Electorate:
+    """Return the electorate after `epochs` identical epochs in which every account has been paid."""
     known = Electorate(paid=frozenset(ACCOUNTS.values()))
-    for number in range(hours):
-        known = add_uptimes(known, hour(number, **uptimes), registry(), MONTH)
+    for number in range(epochs):
+        known = add_uptimes(known, epoch(number, **uptimes), registry(), PERIOD)
     return known
 
 
 def test_uptime_is_summed_per_period_and_four_periods_are_retained() -> None:
     known = Electorate()
-    for number in range(-3, 5 * MONTH + 2):
-        known = add_uptimes(known, hour(number, a=number + 3, d=7), registry(), MONTH)
-    sums = [sum(number + 3 for number in range(first, first + MONTH)) for first in range(2 * MONTH, 5 * MONTH, MONTH)]
-    now = 5 * MONTH + 3 + 5 * MONTH + 4
-    assert [dict(month) for month in known.months] == [{A: count} for count in (*sums, now)]
-    assert add_uptimes(Electorate(), hour(-1, a=9), registry(), MONTH) == Electorate()
-    assert add_uptimes(Electorate(), hour(7, a=0), registry(), MONTH) == Electorate(
+    for number in range(-3, 5 * PERIOD + 2):
+        known = add_uptimes(known, epoch(number, a=number + 3, d=7), registry(), PERIOD)
+    sums = [
+        sum(number + 3 for number in range(first, first + PERIOD)) for first in range(2 * PERIOD, 5 * PERIOD, PERIOD)
+    ]
+    now = 5 * PERIOD + 3 + 5 * PERIOD + 4
+    assert [dict(period) for period in known.periods] == [{A: count} for count in (*sums, now)]
+    assert add_uptimes(Electorate(), epoch(-1, a=9), registry(), PERIOD) == Electorate()
+    assert add_uptimes(Electorate(), epoch(7, a=0), registry(), PERIOD) == Electorate(
         ({},)
     )  # starts in the middle of a payout period
 
 
 def test_node_may_vote_after_three_periods_of_uptime_and_a_payment() -> None:
-    whole = electorate_after(3 * MONTH + 1, a=800, b=799, c=1_000)
-    settled_to = 3 * MONTH
+    whole = electorate_after(3 * PERIOD + 1, a=800, b=799, c=1_000)
+    settled_to = 3 * PERIOD
 
     def able(known: Electorate, among: Registry, gone: tuple[bytes, ...] = (), to: int = settled_to) -> set[Address]:
-        return {account for account, may in update_voters(known, among, gone, to, MONTH).voters.items() if may}
+        return {account for account, may in update_voters(known, among, gone, to, PERIOD).voters.items() if may}
 
     assert able(whole, registry()) == {ACCOUNTS[A], ACCOUNTS[C]}
     assert able(whole, registry(), (bytes(A),)) == {ACCOUNTS[C]}
@@ -84,34 +86,34 @@ def test_node_may_vote_after_three_periods_of_uptime_and_a_payment() -> None:
     assert able(replace(whole, paid=frozenset({ACCOUNTS[A]})), registry()) == {ACCOUNTS[A]}
     assert able(whole, registry(member(A), member(C, address=NOBODY))) == {ACCOUNTS[A]}
     assert able(whole, registry(member(A), member(C, address=ACCOUNTS[A]))) == {ACCOUNTS[A]}
-    short = electorate_after(3 * MONTH, a=1_000)  # the third period has ended, but no epoch of the fourth is settled
-    assert able(short, registry(), to=3 * MONTH - 1) == set()
+    short = electorate_after(3 * PERIOD, a=1_000)  # the third period has ended, but no epoch of the fourth is settled
+    assert able(short, registry(), to=3 * PERIOD - 1) == set()
 
 
 def test_pool_members_share_payment_status_and_expulsion_of_pool() -> None:
     pools = {POOL: Pool((), 1, b"", POOLED)}
     among = registry(member(A, entity=POOL), member(B, entity=POOL), member(C), pools=pools)
-    known = replace(electorate_after(3 * MONTH + 1, a=1_000, b=900), paid=frozenset({POOLED}))
-    assert update_voters(known, among, (), 3 * MONTH, MONTH).voters == {ACCOUNTS[A]: True, ACCOUNTS[B]: True}
-    assert update_voters(known, among, (POOL,), 3 * MONTH, MONTH).voters == {}
+    known = replace(electorate_after(3 * PERIOD + 1, a=1_000, b=900), paid=frozenset({POOLED}))
+    assert update_voters(known, among, (), 3 * PERIOD, PERIOD).voters == {ACCOUNTS[A]: True, ACCOUNTS[B]: True}
+    assert update_voters(known, among, (POOL,), 3 * PERIOD, PERIOD).voters == {}
 
 
 def test_former_voter_stays_listed_as_ineligible() -> None:
-    before = update_voters(electorate_after(3 * MONTH + 1, a=1_000, c=1_000), registry(), (), 3 * MONTH, MONTH)
-    later = update_voters(before, registry(member(C)), (), 3 * MONTH, MONTH)
+    before = update_voters(electorate_after(3 * PERIOD + 1, a=1_000, c=1_000), registry(), (), 3 * PERIOD, PERIOD)
+    later = update_voters(before, registry(member(C)), (), 3 * PERIOD, PERIOD)
     assert later.voters == {ACCOUNTS[A]: False, ACCOUNTS[C]: True}
     assert later.paid == {ACCOUNTS[A], ACCOUNTS[C]}  # B is dropped: not registered and never a voter
-    assert update_voters(later, registry(), (), 3 * MONTH, MONTH).voters == {ACCOUNTS[A]: True, ACCOUNTS[C]: True}
-    assert len(before.months) == MONTHS + 1
+    assert update_voters(later, registry(), (), 3 * PERIOD, PERIOD).voters == {ACCOUNTS[A]: True, ACCOUNTS[C]: True}
+    assert len(before.periods) == PERIODS + 1
 
 
 @given(st.dictionaries(st.binary(min_size=32, max_size=32).map(NodeId), st.integers(0, (1 << 32) - 1), max_size=5))
-def test_uptimes_and_electorate_round_trip(month: dict[NodeId, int]) -> None:
-    assert decode_uptimes(encode_uptimes(month)) == month
-    known = Electorate((month, {}), frozenset(ACCOUNTS.values()), {ACCOUNTS[A]: True, ACCOUNTS[B]: False})
-    assert read_electorate(known.months, decode(encode(electorate_value(known)))) == known
+def test_uptimes_and_electorate_round_trip(period: dict[NodeId, int]) -> None:
+    assert decode_uptimes(encode_uptimes(period)) == period
+    known = Electorate((period, {}), frozenset(ACCOUNTS.values()), {ACCOUNTS[A]: True, ACCOUNTS[B]: False})
+    assert read_electorate(known.periods, decode(encode(electorate_value(known)))) == known
     with pytest.raises(MalformedError):
-        decode_uptimes(encode_uptimes(month) + b"\0")
+        decode_uptimes(encode_uptimes(period) + b"\0")
 
 
 def test_block_payee_is_marked_paid_at_next_epoch() -> None:
@@ -133,7 +135,7 @@ def test_facts_commit_to_last_settled_credits_and_voters() -> None:
     assert (block_facts.credits, block_facts.voters) == (EMPTY_LIST, EMPTY_LIST)
     pools = {POOL: Pool((), 1, b"", POOLED)}
     among = registry(member(A), member(B, address=ACCOUNTS[A]), member(C, address=NOBODY), pools=pools)
-    hours = (
+    epochs = (
         EpochCredits(6),
         EpochCredits.of(
             7,
@@ -149,7 +151,7 @@ def test_facts_commit_to_last_settled_credits_and_voters() -> None:
     )
     voters = {ACCOUNTS[C]: False, ACCOUNTS[A]: True}
     checkpoint = replace(
-        state.checkpoint, registry=among, tally=Tally(hours, {}), electorate=Electorate((), frozenset(), voters)
+        state.checkpoint, registry=among, tally=Tally(epochs, {}), electorate=Electorate((), frozenset(), voters)
     )
     block_facts = facts_of(replace(state, recent=(checkpoint,)))
     credited = {ACCOUNTS[A]: 11, POOLED: 3}

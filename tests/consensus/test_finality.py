@@ -148,8 +148,8 @@ def test_additional_vote_never_breaks_quorum(count: int, data: st.DataObject) ->
 
 
 @given(st.binary(min_size=32, max_size=32), st.integers(0, 1 << 40), st.sampled_from([MAINNET, DEVNET]))
-def test_vote_slot_is_never_first_or_last_in_epoch(seed: bytes, hour: int, params: Params) -> None:
-    at = vote_slot(params, Digest(seed), hour, ME) - hour * params.hour_slots
+def test_vote_slot_is_never_first_or_last_in_epoch(seed: bytes, epoch: int, params: Params) -> None:
+    at = vote_slot(params, Digest(seed), epoch, ME) - epoch * params.hour_slots
     assert 1 <= at <= params.hour_slots - 2
 
 

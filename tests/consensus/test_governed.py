@@ -137,15 +137,15 @@ def test_snapshots_restore_every_epoch_while_the_window_shrinks_and_grows() -> N
     builder = ChainBuilder(1, replace(DEVNET, window_hours=96), rules_2_era=0)
     state = execute(builder, builder.genesis, 99 * EPOCH, leaderWindowDays=3)
     lengths = []
-    for hour in range(100, 112):
-        state = builder.at(state, hour * EPOCH)
+    for epoch in range(100, 112):
+        state = builder.at(state, epoch * EPOCH)
         rows = rows_of(state)
-        stored = {name: credits_row(credit) for name, credit in rows.hours.items()}
+        stored = {name: credits_row(credit) for name, credit in rows.epochs.items()}
         restored, _ = read(builder.spec, rows.snapshot, stored.get)
         assert restored.recent == state.recent
-        lengths.append(len(state.checkpoint.tally.hours))
-        if hour == 105:
-            state = execute(builder, state, hour * EPOCH, leaderWindowDays=4)
+        lengths.append(len(state.checkpoint.tally.epochs))
+        if epoch == 105:
+            state = execute(builder, state, epoch * EPOCH, leaderWindowDays=4)
     assert lengths == [96, 96, 72, 72, 72, 72, 72, 72, 73, 74, 75, 76]
     assert state.checkpoint.governed.current == {WINDOW: 4}
 
@@ -162,7 +162,7 @@ def test_admitted_node_may_vote_on_proposals_as_soon_as_it_names_an_account(rule
     state = builder.at(state, EPOCH)
     assert state.checkpoint.electorate.voters == ({} if rules_2_era is None else dict.fromkeys(accounts[:2], True))
     if (roster := state.checkpoint.roster) is not None:
-        decisions = {builder.nodes[1]: Decision(admitted=False, hour=1), builder.nodes[2]: Decision(True, 1)}
+        decisions = {builder.nodes[1]: Decision(admitted=False, epoch=1), builder.nodes[2]: Decision(True, 1)}
         changed = replace(state.checkpoint, roster=replace(roster, decisions={**roster.decisions, **decisions}))
         state = builder.at(replace(state, recent=(*state.recent[:-1], changed)), 2 * EPOCH)
         assert state.checkpoint.electorate.voters == dict.fromkeys(accounts, True)

@@ -39,7 +39,7 @@ NOW = V.at(FIRST, 5)
 
 def test_report_for_epoch_unknown_to_state_is_rejected() -> None:
     late = V.at(V.genesis, 4 * 40)
-    assert check_report(V.rules, V.genesis, 4 * 40, V.report(late, 39, 0)) is Reason.UNKNOWN_HOUR
+    assert check_report(V.rules, V.genesis, 4 * 40, V.report(late, 39, 0)) is Reason.UNKNOWN_EPOCH
 
 
 def test_report_is_includable_for_report_slots_after_its_epoch() -> None:

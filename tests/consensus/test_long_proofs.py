@@ -88,7 +88,7 @@ def test_handover_between_large_sets_can_be_weaker_than_either() -> None:
 
 def test_verdict_reports_each_set_that_outlasted_the_weaker_ones() -> None:
     sizes = [(1, 1), (2, 2), (1, 1), (2, 2), (3, 1), (2, 2), (5, 3), (6, 2), (5, 3)]
-    terms = [Term(voters, RULES_2, hour, liars) for hour, (voters, liars) in enumerate(sizes)]
+    terms = [Term(voters, RULES_2, epoch, liars) for epoch, (voters, liars) in enumerate(sizes)]
     assert [sentence[:60] for sentence in assumptions(terms, from_genesis=True)] == [
         "that the founder is honest: the network began with the found",
         "that the only voter was honest: in epoch 2 one node voted al",

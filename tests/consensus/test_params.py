@@ -2,7 +2,7 @@ from dataclasses import fields, replace
 
 import pytest
 
-from consensus.params import DEVNET, MAINNET, Params, bounds, settled_hours, validate_params
+from consensus.params import DEVNET, MAINNET, Params, bounds, settled_epochs, validate_params
 
 
 @pytest.mark.parametrize("params", [MAINNET, DEVNET])
@@ -35,6 +35,6 @@ def test_constraints_between_timing_parameters_are_checked() -> None:
 
 
 def test_settlement_delay_covers_report_window() -> None:
-    assert settled_hours(MAINNET) == 4  # 72 slots are 2.4 epochs
-    assert settled_hours(DEVNET) == 3
-    assert settled_hours(replace(MAINNET, report_slots=60)) == 3
+    assert settled_epochs(MAINNET) == 4  # 72 slots are 2.4 epochs
+    assert settled_epochs(DEVNET) == 3
+    assert settled_epochs(replace(MAINNET, report_slots=60)) == 3

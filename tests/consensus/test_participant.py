@@ -39,7 +39,7 @@ from consensus.blocks.transition import extend
 from consensus.calendar import Timeline
 from consensus.history import catchup
 from consensus.history.catchup import ANSWER_BLOCKS, BlockAnswer
-from consensus.history.snapshot import SNAPSHOT_HOURS
+from consensus.history.snapshot import SNAPSHOT_EPOCHS
 from consensus.ids import Digest, Millis, NodeId
 from consensus.machine import participant
 from consensus.machine.intake import WAITING_MAX
@@ -52,7 +52,7 @@ from consensus.machine.participant import (
 )
 from consensus.machine.signatory import SILENCE
 from consensus.machine.signing_journal import SigningJournal
-from consensus.machine.state_cache import EMPTY_HOURS, EMPTY_PAUSE_MS, FOLLOWED_MAX, StateCache
+from consensus.machine.state_cache import EMPTY_EPOCHS, EMPTY_PAUSE_MS, FOLLOWED_MAX, StateCache
 from consensus.members.admission import SignedRegistration
 from consensus.params import DEVNET, EARLY_MS, OMISSION_SLOTS, SERVER_RANK, Params
 from consensus.reasons import Acceptance, Reason
@@ -138,14 +138,14 @@ def block_with_empty_payload(builder: ChainBuilder, parent: Any, slot: int, rank
 @pytest.mark.parametrize("founders", [1, 3, 5, 7])
 def test_epoch_is_justified_in_itself_and_finalised_in_the_next(founders: int) -> None:
     cluster = Cluster(founders)
-    for hour in range(1, 5):
-        cluster.run((hour + 1) * 4)
+    for epoch in range(1, 5):
+        cluster.run((epoch + 1) * 4)
         for one in cluster.up.values():
             head = one.participant.head()
-            assert head.justified.hour == hour
-            assert head.final.hour == hour - 1
-            assert len(one.votes()) == hour
-            assert one.votes()[-1].vote.target_hour == hour
+            assert head.justified.hour == epoch
+            assert head.final.hour == epoch - 1
+            assert len(one.votes()) == epoch
+            assert one.votes()[-1].vote.target_hour == epoch
     assert len(cluster.heads()) == 1
     cluster.run(20, into=0)
     assert [one.point.hour for one in cluster.up[0].told(NewFinal)] == [1, 2, 3]
@@ -154,17 +154,19 @@ def test_epoch_is_justified_in_itself_and_finalised_in_the_next(founders: int) -
 
 def test_every_voter_votes_once_per_epoch_for_same_target(seven: Cluster) -> None:
     for one in seven.up.values():
-        hours = [signed.vote.target_hour for signed in one.votes()]
-        assert hours == [*range(1, 11)]
-    for hour in range(1, 11):
-        assert len({one.votes()[hour - 1].vote.target for one in seven.up.values()}) == 1
+        epochs = [signed.vote.target_hour for signed in one.votes()]
+        assert epochs == [*range(1, 11)]
+    for epoch in range(1, 11):
+        assert len({one.votes()[epoch - 1].vote.target for one in seven.up.values()}) == 1
     assert seven.finals() == {9}
 
 
 def test_reports_are_included_and_earn_weight(seven: Cluster) -> None:
     at = seven.up[0].participant.head().checkpoint
-    assert {len(of) for hour, of in at.reports.items() if hour < at.hour - 1} == {7}
-    assert {one.hours for one in at.tally.sums.values() if one.hours} == {sum(one.hour >= 0 for one in at.tally.hours)}
+    assert {len(of) for epoch, of in at.reports.items() if epoch < at.epoch - 1} == {7}
+    assert {one.epochs for one in at.tally.sums.values() if one.epochs} == {
+        sum(one.epoch >= 0 for one in at.tally.epochs)
+    }
 
 
 def test_three_nodes_tolerate_one_failure_except_fallback_proposer() -> None:
@@ -492,7 +494,7 @@ def test_long_halt_is_processed_in_steps_and_chain_resumes(monkeypatch: pytest.M
     rolled: list[int] = []
 
     def counted(spec: ConsensusConfig, recent: Sequence[Checkpoint], *rest: Any) -> Checkpoint:
-        rolled.append(recent[-1].hour)
+        rolled.append(recent[-1].epoch)
         return next_checkpoint(spec, recent, *rest)
 
     monkeypatch.setattr("consensus.blocks.state.next_checkpoint", counted)
@@ -500,7 +502,7 @@ def test_long_halt_is_processed_in_steps_and_chain_resumes(monkeypatch: pytest.M
     cluster.run(4 * LASTING.hour_slots)
     vote = cluster.up[0].spread(Topic.VOTES)[-1]
     cluster.stop(0, 1, 2)
-    still = 5 * EMPTY_HOURS + 9
+    still = 5 * EMPTY_EPOCHS + 9
     cluster.now = Millis(BEGAN + (4 + still) * LASTING.hour_slots * SLOT + 1)
     for number in range(3):
         rolled.clear()
@@ -511,9 +513,9 @@ def test_long_halt_is_processed_in_steps_and_chain_resumes(monkeypatch: pytest.M
         assert me.wake(cluster.now, ("slot", slot)) == [on_time, again]
         steps = 0
         while me.is_behind:
-            assert len(rolled) <= 2 * EMPTY_HOURS + 9
+            assert len(rolled) <= 2 * EMPTY_EPOCHS + 9
             assert (
-                chain_status(me, Timeline(Millis(0), 120_000, 30, 168), cluster.now)["hours_behind"] > EMPTY_HOURS - 9
+                chain_status(me, Timeline(Millis(0), 120_000, 30, 168), cluster.now)["hours_behind"] > EMPTY_EPOCHS - 9
             )
             assert me.on_record(cluster.now, Topic.VOTES, vote, STRANGER) == (Acceptance.IGNORE, [])
             assert me.wake(cluster.now, ("vote", slot)) == []
@@ -535,7 +537,7 @@ def test_state_cache_retains_only_recently_advanced_branches() -> None:
     for number in range(FOLLOWED_MAX + 3):
         branch = replace(cluster.builder.genesis, id=Digest(bytes([number]) * 32))
         me.approach(branch, 2 * LASTING.hour_slots)
-        assert me.latest_state(branch).checkpoint.hour == 2
+        assert me.latest_state(branch).checkpoint.epoch == 2
     forgotten = replace(cluster.builder.genesis, id=Digest(bytes(32)))
     assert me.latest_state(forgotten) == forgotten
 
@@ -561,11 +563,11 @@ def test_nothing_is_signed_in_start_slot_or_the_next() -> None:
 
 
 @pytest.mark.parametrize("into", [0, 1, 2, 3])
-@pytest.mark.parametrize("hour", [2, 5])
-def test_restart_in_any_slot_restores_state_without_equivocation(hour: int, into: int) -> None:
+@pytest.mark.parametrize("epoch", [2, 5])
+def test_restart_in_any_slot_restores_state_without_equivocation(epoch: int, into: int) -> None:
     cluster = Cluster(3, work=FULL)
     signed: list[SignedVote] = []
-    cluster.run(4 * hour + into, into=3_500)
+    cluster.run(4 * epoch + into, into=3_500)
     old = cluster.up[0]
     signed += old.votes()
     cluster.stop(0)
@@ -573,14 +575,14 @@ def test_restart_in_any_slot_restores_state_without_equivocation(hour: int, into
     assert made.participant.head() == old.participant.head()
     assert made.participant.final == old.participant.head().final  # the old instance would apply this in the next slot
     assert made.participant.final.block == made.participant.tree.root
-    cluster.run(4 * hour + 16)
+    cluster.run(4 * epoch + 16)
     signed += made.votes()
-    hours = [one.vote.target_hour for one in signed]
-    assert hours == sorted({*hours})
+    epochs = [one.vote.target_hour for one in signed]
+    assert epochs == sorted({*epochs})
     assert not made.told(DoubleHeard)
     assert not cluster.up[1].participant.pools.double_votes
     assert not cluster.up[1].participant.pools.double_proposals
-    assert cluster.finals() == {hour + 2}
+    assert cluster.finals() == {epoch + 2}
     assert len(cluster.heads()) == 1
 
 
@@ -622,14 +624,14 @@ def test_restart_resumes_from_last_snapshot(long_running: Cluster, monkeypatch: 
     assert (made.final, made.tree.root, made.tree.justified, len(made.tree)) == (
         *(alone.final, alone.tree.root, alone.tree.justified, len(alone.tree)),
     )
-    assert min(slots) // 4 >= made.final.hour - SNAPSHOT_HOURS
+    assert min(slots) // 4 >= made.final.hour - SNAPSHOT_EPOCHS
     assert made.block_locator() == alone.block_locator()
     fresh = restart_from(long_running, {}).block_locator()
     assert made.serve_blocks(fresh) == alone.serve_blocks(fresh) == me.participant.serve_blocks(fresh)
     credits_kept = {name[0] for table, name in me.rows if table == "credits"}
     assert [name for table, name in me.rows if table == "snapshot"] == [(b"last",)]
     assert credits_kept >= {*alone.tree.parent(alone.tree.root).checkpoint.credit_digests}
-    assert len(credits_kept) <= long_running.params.window_hours + SNAPSHOT_HOURS + 9
+    assert len(credits_kept) <= long_running.params.window_hours + SNAPSHOT_EPOCHS + 9
 
 
 def test_branch_table_holds_only_unfinalised_blocks(long_running: Cluster) -> None:
@@ -687,15 +689,15 @@ def test_stale_copy_of_data_directory_does_not_equivocate() -> None:
     journal = unpack(SigningJournal, made.rows["journal", ("signed", made.node)])
     silence = unpack(SigningJournal, made.rows["journal", SILENCE])
     assert silence.target_hour == 6, "it learns by then whether another one goes on"
-    assert journal.target_hour == max(hour for (hour, node) in made.participant.pools.votes if node == made.node) > 3
+    assert journal.target_hour == max(epoch for (epoch, node) in made.participant.pools.votes if node == made.node) > 3
     for one in before:
         cluster.give(made, Topic.VOTES, pack(one), STRANGER)
     assert (
         unpack(SigningJournal, made.rows["journal", ("signed", made.node)]).target_hour == before[-1].vote.target_hour
     )
     cluster.run(36)
-    hours = [one.vote.target_hour for one in (*before, *made.votes())]
-    assert hours == sorted({*hours})
+    epochs = [one.vote.target_hour for one in (*before, *made.votes())]
+    assert epochs == sorted({*epochs})
     assert not made.told(DoubleHeard)
     assert cluster.finals() == {7}
 
@@ -919,8 +921,8 @@ def test_votes_for_unknown_block_are_held_only_for_voters() -> None:
     assert len(me._unplaced) == 1
     assert {*me.pools.double_votes} == {good.vote.voter}
     assert me.latest == {}
-    for hour in (0, 1 << 40):
-        out = sign_vote(replace(good.vote, source_hour=hour, target_hour=hour + 6), key(1), NETWORK)
+    for epoch in (0, 1 << 40):
+        out = sign_vote(replace(good.vote, source_hour=epoch, target_hour=epoch + 6), key(1), NETWORK)
         assert deliver(cluster, me, Topic.VOTES, out) == (Acceptance.IGNORE, [])
 
 
@@ -1150,8 +1152,8 @@ def test_restart_across_era_boundary_keeps_keys_without_equivocation() -> None:
     assert made.participant.head() == old.participant.head()
     assert made.participant.final == old.participant.final
     cluster.run(50)
-    hours = [one.vote.target_hour for one in (*old.votes(), *made.votes())]
-    assert hours == sorted({*hours})
+    epochs = [one.vote.target_hour for one in (*old.votes(), *made.votes())]
+    assert epochs == sorted({*epochs})
     assert len(cluster.heads()) == 1
     assert min(cluster.finals()) >= 9
 

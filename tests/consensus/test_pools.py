@@ -113,13 +113,13 @@ def test_conflicting_headers_of_same_rank_become_evidence() -> None:
 # ------------------------------------------------------------------ bodies
 
 
-def in_hour_two() -> State:
+def in_epoch_two() -> State:
     """Return the state in the second slot of epoch 2 of a chain with a single block."""
     return WORLD.at(WORLD.after(WORLD.genesis, 7), 9)
 
 
 def test_body_includes_only_records_valid_on_this_branch() -> None:
-    state, pools = in_hour_two(), RecordPools()
+    state, pools = in_epoch_two(), RecordPools()
     good, early = WORLD.vote(state, 0), WORLD.vote(WORLD.at(WORLD.genesis, 2), 1)
     elsewhere = WORLD.vote(WORLD.at(WORLD.genesis, 9), 2)
     report, silent = WORLD.report(state, 1, 0), WORLD.report(state, 1, 1, silent=(0, 1))
@@ -143,7 +143,7 @@ def test_body_includes_only_records_valid_on_this_branch() -> None:
 
 
 def test_body_includes_one_piece_of_evidence_per_offender() -> None:
-    state, pools = in_hour_two(), RecordPools()
+    state, pools = in_epoch_two(), RecordPools()
     first, second = WORLD.vote(state, 1), WORLD.vote(state, 1, head=named(5))
     pools.add_vote(first)
     pools.add_vote(second)
@@ -226,7 +226,7 @@ def test_expired_records_are_dropped() -> None:
         pools.add_header(proposed(slot))
     pools.add_report(WORLD.report(early, 0, 0), 9)
     late = WORLD.at(WORLD.genesis, 41)
-    assert late.recent[0].hour == 4
+    assert late.recent[0].epoch == 4
     pools.add_report(WORLD.report(late, 4, 0), 41)
     era = late.checkpoint.registry.era
     for number in range(era, era + 3):
@@ -234,9 +234,9 @@ def test_expired_records_are_dropped() -> None:
         one = replace(WORLD.registration(late, 7).registration, era=number)
         pools.add_registration(sign_registration(one, key(7)))
     pools.forget(late, 41)
-    hour = late.checkpoint.hour
-    assert [target for target, _ in pools.votes] == [*range(hour - VOTES_KEPT + 1, 9)]
-    assert [report_hour for report_hour, _ in pools.reports] == [4]
+    epoch = late.checkpoint.epoch
+    assert [target for target, _ in pools.votes] == [*range(epoch - VOTES_KEPT + 1, 9)]
+    assert [report_epoch for report_epoch, _ in pools.reports] == [4]
     assert pools.heard_at.keys() == pools.reports.keys()
     assert [slot for slot, _, _ in pools.headers] == [*range(41 - UNCLE_SLOTS, 40)]
     assert [number for number, _ in pools.pools] == [era + 1, era + 2]
@@ -264,7 +264,7 @@ def test_registration_with_stale_or_foreign_checkpoint_is_dropped() -> None:
     on_branch = world.at(world.genesis, 4 * 25)
     pools.forget(on_branch, 100)
     assert len(pools.registrations) == 1
-    assert on_branch.checkpoint.hour == 25
+    assert on_branch.checkpoint.epoch == 25
     pools.forget(world.at(world.genesis, 4 * 26), 104)
     assert not pools.registrations
     assert pools.add_registration(world.registration(world.at(world.genesis, 104), 7))

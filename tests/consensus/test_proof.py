@@ -74,7 +74,7 @@ class SyntheticChain:
     def __init__(
         self,
         size: int,
-        hours: int = 10,
+        epochs: int = 10,
         quiet: Sequence[int] = (),
         weak: Sequence[int] = (),
         network: Network = NETWORK,
@@ -88,8 +88,8 @@ class SyntheticChain:
         self.checkpoints: list[Checkpoint] = []
         self.final = self.source = self.points[0]
         self.era = self.following = self.named = 0
-        for hour in range(hours):
-            self._add_epoch(hour, quiet, weak)
+        for epoch in range(epochs):
+            self._add_epoch(epoch, quiet, weak)
 
     def keys(self, era: int) -> dict[NodeId, KeyPair]:
         """Return the voters of an era with their era keys."""
@@ -116,38 +116,38 @@ class SyntheticChain:
         root = voters_root(self.voters(era if to is None else to), self.network)
         return certify(self.votes(era, source, target, root, [target.block])[who], self.voters(era))
 
-    def _add_epoch(self, hour: int, quiet: Sequence[int], weak: Sequence[int]) -> None:
+    def _add_epoch(self, epoch: int, quiet: Sequence[int], weak: Sequence[int]) -> None:
         if self.final.hour >= self.named:
             self.era = self.following
-        if hour and hour % 3 == 0 and self.era == self.following:
-            self.following, self.named = self.era + 1, hour
+        if epoch and epoch % 3 == 0 and self.era == self.following:
+            self.following, self.named = self.era + 1, epoch
         at = replace(
             self.genesis.checkpoint,
-            hour=hour,
+            epoch=epoch,
             block=self.points[-1].block,
             voters=self.voters(self.era),
             successors=self.voters(self.following),
         )
         self.checkpoints.append(at)
         self._add(at, 1, ())
-        if not hour or hour in quiet:
+        if not epoch or epoch in quiet:
             self._add(at, 2, ())
         else:
             heads = at.block, self.chain[-1][1].id
             root = voters_root(at.successors, self.network)
             cast = self.votes(self.era, self.source, at.point, root, heads)
-            if hour in weak:
+            if epoch in weak:
                 cast = cast[: self.size // 2]
             else:
-                self.final = self.source if hour == self.source.hour + 1 else self.final
+                self.final = self.source if epoch == self.source.hour + 1 else self.final
                 self.source = at.point
             self._add(at, 2, tuple(cast))
-        self.points.append(Point(hour + 1, self.chain[-1][1].id))
+        self.points.append(Point(epoch + 1, self.chain[-1][1].id))
 
     def _add(self, at: Checkpoint, place: int, votes: tuple[SignedVote, ...]) -> None:
         parent = self.chain[-1][1].id if self.chain else self.genesis.id
         nothing = Digest(bytes(32))
-        header = BlockHeader(4 * at.hour + place, 0, parent, self.spec.server, bytes(80), nothing, nothing, nothing)
+        header = BlockHeader(4 * at.epoch + place, 0, parent, self.spec.server, bytes(80), nothing, nothing, nothing)
         block = Block(SignedHeader(header, SignatureList(1, (bytes(64),))), BlockBody(votes))
         self.chain.append(
             (
@@ -236,7 +236,7 @@ def test_block_of_each_simulated_era_is_proved_from_genesis() -> None:
             state.id,
         )
         assert verdict.header == block.header
-        assert verdict.final.hour > state.checkpoint.hour
+        assert verdict.final.hour > state.checkpoint.epoch
         assert verdict.final in [later.checkpoint.point for _, later in chain]
         assert verdict.proven[0] == FROM_GENESIS
         assert len(proof.hand_overs) == era
@@ -249,19 +249,19 @@ def test_trusted_checkpoint_skips_earlier_handovers() -> None:
     at = next(
         state.at_final
         for _, state in chain
-        if state.at_final.hour > 3 and checkpoint_trust(society.spec, state.at_final)
+        if state.at_final.epoch > 3 and checkpoint_trust(society.spec, state.at_final)
     )
     trust = checkpoint_trust(society.spec, at)
     assert trust is not None
     assert unpack(TrustPoint, pack(trust)) == trust
-    wanted = next(state for _, state in chain if state.checkpoint.hour == 7)
+    wanted = next(state for _, state in chain if state.checkpoint.epoch == 7)
     proof = prove(trust, chain, wanted.id)
     assert proof is not None
     assert len(proof.hand_overs) == 1
     verdict = check(proof, trust, society.rules.verify)
     assert (verdict.trust, verdict.trust_point) == ("checkpoint", at.point)
     assert verdict.proven[0] == (
-        f"a history in which the voters of the checkpoint of HOUR {at.hour} and their successors were honest"
+        f"a history in which the voters of the checkpoint of HOUR {at.epoch} and their successors were honest"
         " contains this anchor"
     )
     assert rejection_message(proof, genesis_trust(society.spec)) == "the proof does not start at the trust point"

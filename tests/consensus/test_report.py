@@ -30,7 +30,7 @@ from consensus.records import pack, unpack
 from consensus.signing import KeyPair, verify, verify_as_is
 from tests.consensus.worlds import FULL, NETWORK, key, named
 
-ME, HOUR, ROOT = NodeId(named(7)), 1 << 40, named(8)
+ME, EPOCH, ROOT = NodeId(named(7)), 1 << 40, named(8)
 WITNESS_KEYS = [key(number) for number in range(WITNESSES)]
 PUBLIC = [one.public for one in WITNESS_KEYS]
 LARGEST = Work(MB_MAX, MB_MAX, 1_000)
@@ -41,11 +41,11 @@ works = st.builds(Work, st.integers(0, MB_MAX), st.integers(0, MB_MAX), st.integ
 def report_with(*works_by_place: Work | None) -> HourReport:
     """Return a report with a statement from each witness whose work is not None."""
     stated = {
-        place: sign_statement(WITNESS_KEYS[place], NETWORK, ME, HOUR, ROOT, work)
+        place: sign_statement(WITNESS_KEYS[place], NETWORK, ME, EPOCH, ROOT, work)
         for place, work in enumerate(works_by_place)
         if work is not None
     }
-    return assemble(ME, HOUR, ROOT, stated)
+    return assemble(ME, EPOCH, ROOT, stated)
 
 
 def verified_work(report: HourReport, keys: list[bytes] = PUBLIC) -> Work | Reason:
@@ -62,31 +62,31 @@ def make_nodes(count: int, entities: int) -> tuple[dict[NodeId, bytes], list[Nod
 
 
 @given(st.integers(1, 60), st.integers(1, 60), st.binary(min_size=32, max_size=32), st.integers(0, 1 << 40))
-def test_at_most_nine_witnesses_and_none_from_own_entity(count: int, entities: int, seed: bytes, hour: int) -> None:
+def test_at_most_nine_witnesses_and_none_from_own_entity(count: int, entities: int, seed: bytes, epoch: int) -> None:
     entity_of, nodes = make_nodes(count, entities)
-    drawn = witnesses(NETWORK, Digest(seed), hour, nodes[0], entity_of, nodes)
+    drawn = witnesses(NETWORK, Digest(seed), epoch, nodes[0], entity_of, nodes)
     others = [node for node in nodes if entity_of[node] != entity_of[nodes[0]]]
     assert len({*drawn}) == len(drawn)
     assert {*drawn} <= {*others}
     assert len(drawn) <= WITNESSES
     if count <= 36:  # the selection can reach every node
         assert len(drawn) == min(WITNESSES, len(others))
-    assert drawn == witnesses(NETWORK, Digest(seed), hour, nodes[0], entity_of, nodes)
+    assert drawn == witnesses(NETWORK, Digest(seed), epoch, nodes[0], entity_of, nodes)
 
 
 def test_witness_selection_is_uniform_and_depends_on_node_epoch_and_seed() -> None:
     entity_of, nodes = make_nodes(60, 60)
     counts = Counter(
-        node for hour in range(1_180) for node in witnesses(NETWORK, named(0), hour, nodes[5], entity_of, nodes)
+        node for epoch in range(1_180) for node in witnesses(NETWORK, named(0), epoch, nodes[5], entity_of, nodes)
     )
     assert counts.keys() == {*nodes} - {nodes[5]}
     assert all(125 <= count <= 240 for count in counts.values())  # 180 ± 4.5 σ
-    places = Counter(witnesses(NETWORK, named(0), hour, nodes[5], entity_of, nodes)[0] for hour in range(1_180))
+    places = Counter(witnesses(NETWORK, named(0), epoch, nodes[5], entity_of, nodes)[0] for epoch in range(1_180))
     assert max(places.values()) <= 42  # 20 ± 5 σ
     drawn = {
-        witnesses(NETWORK, seed, hour, node, entity_of, nodes)
+        witnesses(NETWORK, seed, epoch, node, entity_of, nodes)
         for seed in (named(0), named(1))
-        for hour in (0, 1)
+        for epoch in (0, 1)
         for node in nodes[:2]
     }
     assert len(drawn) == 8
@@ -95,14 +95,16 @@ def test_witness_selection_is_uniform_and_depends_on_node_epoch_and_seed() -> No
 def test_witness_order_is_uniform_over_all_permutations() -> None:
     entity_of, nodes = make_nodes(4, 4)
     stranger = NodeId(named(99))
-    drawn = Counter(witnesses(NETWORK, named(3), hour, stranger, entity_of, nodes) for hour in range(2_400))
+    drawn = Counter(witnesses(NETWORK, named(3), epoch, stranger, entity_of, nodes) for epoch in range(2_400))
     assert len(drawn) == 24
     assert all(60 <= count <= 145 for count in drawn.values())
 
 
 def test_nine_witnesses_are_found_when_own_entity_has_half_the_nodes() -> None:
     entity_of, nodes = make_nodes(60, 2)
-    assert all(len(witnesses(NETWORK, named(0), hour, nodes[0], entity_of, nodes)) == WITNESSES for hour in range(500))
+    assert all(
+        len(witnesses(NETWORK, named(0), epoch, nodes[0], entity_of, nodes)) == WITNESSES for epoch in range(500)
+    )
 
 
 def test_witness_selection_terminates_with_single_entity() -> None:
@@ -131,11 +133,11 @@ def test_out_of_range_work_is_rejected(work: Work) -> None:
 
 
 def test_statement_signs_node_epoch_root_and_work() -> None:
-    stated = sign_statement(WITNESS_KEYS[0], NETWORK, ME, HOUR, ROOT, Work(1, 2, 3))
+    stated = sign_statement(WITNESS_KEYS[0], NETWORK, ME, EPOCH, ROOT, Work(1, 2, 3))
     assert stated[:8] == bytes.fromhex("0000010000020003")
-    message = ME + HOUR.to_bytes(8, "big") + ROOT + stated[:8]
+    message = ME + EPOCH.to_bytes(8, "big") + ROOT + stated[:8]
     assert verify(PUBLIC[0], stated[8:], "statement", NETWORK, message)
-    assert statement_signable(NETWORK, ME, HOUR, ROOT, stated[:8]) == b"lucid/statement/v1" + NETWORK + message
+    assert statement_signable(NETWORK, ME, EPOCH, ROOT, stated[:8]) == b"lucid/statement/v1" + NETWORK + message
 
 
 @given(st.lists(st.one_of(st.none(), works), min_size=9, max_size=9))
@@ -159,7 +161,7 @@ def test_statement_without_witness_or_with_wrong_signature_is_rejected() -> None
     assert verified_work(report_with(*[FULL] * 9), [*PUBLIC[:8], PUBLIC[0]]) is Reason.STATEMENT_UNSIGNED
     for other in (
         replace(report_with(*[FULL] * 9), node=NodeId(named(9))),
-        replace(report_with(*[FULL] * 9), hour=HOUR + 1),
+        replace(report_with(*[FULL] * 9), hour=EPOCH + 1),
         replace(report_with(*[FULL] * 9), next=named(9)),
         replace(report_with(*[FULL] * 5), mask=0b111110),
     ):

@@ -12,9 +12,9 @@ from consensus.rewards.revenue import (
     PAYABLE_MIN,
     USDT,
     Books,
-    MonthClose,
     Payment,
-    close_month,
+    PeriodClose,
+    close_period,
     goal,
     rate,
     settle,
@@ -38,35 +38,37 @@ def worth(books: Books) -> int:
     return books.vault + books.dust + sum(books.rolled.values())
 
 
-def spent(month: MonthClose) -> int:
-    return month.split.tax + month.split.management + sum(month.entitlements.values())
+def spent(period: PeriodClose) -> int:
+    return period.split.tax + period.split.management + sum(period.entitlements.values())
 
 
 def test_specification_example_with_goal_reached() -> None:
-    month = close_month(Books(vault=20_000_000 * USDT), 100_000 * USDT, EXAMPLE)
-    assert month.split == (18_000 * USDT, 2_000 * USDT, 40_000 * USDT, 40_000 * USDT)
-    assert month.stimulus == 2_000_000 * USDT
-    assert month.distributable == 2_040_000 * USDT
-    assert rate(month.distributable, 1_000_000 * LUCID) == 2_040_000
-    assert month.entitlements == {HOLDER: 20_400 * USDT, REST: 2_019_600 * USDT}
-    assert month.books == Books(vault=18_040_000 * USDT, goal=2)
-    assert goal(month.books.goal) == 25_000_000 * USDT
+    period = close_period(Books(vault=20_000_000 * USDT), 100_000 * USDT, EXAMPLE)
+    assert period.split == (18_000 * USDT, 2_000 * USDT, 40_000 * USDT, 40_000 * USDT)
+    assert period.stimulus == 2_000_000 * USDT
+    assert period.distributable == 2_040_000 * USDT
+    assert rate(period.distributable, 1_000_000 * LUCID) == 2_040_000
+    assert period.entitlements == {HOLDER: 20_400 * USDT, REST: 2_019_600 * USDT}
+    assert period.books == Books(vault=18_040_000 * USDT, goal=2)
+    assert goal(period.books.goal) == 25_000_000 * USDT
 
 
 def test_specification_example_without_stimulus() -> None:
-    month = close_month(Books(vault=20_000_000 * USDT - 1), 100_000 * USDT, EXAMPLE)
-    assert month.distributable == 40_000 * USDT
-    assert rate(month.distributable, 1_000_000 * LUCID) == 40_000
-    assert month.entitlements[HOLDER] == 400 * USDT
-    assert month.books == Books(vault=20_040_000 * USDT - 1, goal=1), "the month's own part is compared the month after"
+    period = close_period(Books(vault=20_000_000 * USDT - 1), 100_000 * USDT, EXAMPLE)
+    assert period.distributable == 40_000 * USDT
+    assert rate(period.distributable, 1_000_000 * LUCID) == 40_000
+    assert period.entitlements[HOLDER] == 400 * USDT
+    assert period.books == Books(vault=20_040_000 * USDT - 1, goal=1), (
+        "the month's own part is compared the month after"
+    )
 
 
 def test_vault_above_several_goals_pays_one_stimulus_per_period() -> None:
     books, given_up = Books(vault=100_000_000 * USDT), []
     for _ in range(4):
-        month = close_month(books, 0, {})
-        given_up.append(month.stimulus // USDT)
-        books = month.books
+        period = close_period(books, 0, {})
+        given_up.append(period.stimulus // USDT)
+        books = period.books
     assert given_up == [2_000_000, 2_500_000, 3_000_000, 3_500_000]
     assert books == Books(vault=89_000_000 * USDT, goal=5, dust=11_000_000 * USDT)
 
@@ -82,14 +84,14 @@ def test_split_sums_to_income_and_rounds_in_favour_of_holders(income: int) -> No
 
 @given(states, incomes, snapshots)
 def test_every_unit_is_paid_or_carried_in_the_books(books: Books, income: int, snapshot: Mapping[Address, int]) -> None:
-    month = close_month(books, income, snapshot)
-    assert spent(month) + worth(month.books) == income + worth(books)
-    assert sum(month.split) == income
-    assert all(gross >= PAYABLE_MIN for gross in month.entitlements.values())
-    assert all(0 < gross < PAYABLE_MIN for gross in month.books.rolled.values())
-    assert not month.entitlements.keys() & month.books.rolled.keys()
-    assert month.books.vault >= 0
-    assert 0 <= month.books.dust < max(1, len(snapshot)) or not sum(snapshot.values())
+    period = close_period(books, income, snapshot)
+    assert spent(period) + worth(period.books) == income + worth(books)
+    assert sum(period.split) == income
+    assert all(gross >= PAYABLE_MIN for gross in period.entitlements.values())
+    assert all(0 < gross < PAYABLE_MIN for gross in period.books.rolled.values())
+    assert not period.entitlements.keys() & period.books.rolled.keys()
+    assert period.books.vault >= 0
+    assert 0 <= period.books.dust < max(1, len(snapshot)) or not sum(snapshot.values())
 
 
 @given(st.integers(0, 10**13), snapshots)
@@ -108,29 +110,29 @@ def test_shares_are_rounded_down(distributable: int, snapshot: Mapping[Address, 
 def test_result_is_independent_of_holder_order(
     books: Books, income: int, snapshot: Mapping[Address, int], data: st.DataObject
 ) -> None:
-    month = close_month(books, income, snapshot)
+    period = close_period(books, income, snapshot)
     mixed = dict(data.draw(st.permutations(list(snapshot.items()))))
     earlier = books._replace(rolled=dict(data.draw(st.permutations(list(books.rolled.items())))))
-    again = close_month(earlier, income, mixed)
-    assert again == month
-    assert list(again.entitlements.items()) == sorted(month.entitlements.items())
-    assert list(again.books.rolled.items()) == sorted(month.books.rolled.items())
+    again = close_period(earlier, income, mixed)
+    assert again == period
+    assert list(again.entitlements.items()) == sorted(period.entitlements.items())
+    assert list(again.books.rolled.items()) == sorted(period.books.rolled.items())
 
 
 @given(st.lists(st.tuples(st.integers(0, 100 * USDT), snapshots), max_size=6))
 def test_rollover_conserves_each_holders_total_over_six_periods(
-    months: list[tuple[int, Mapping[Address, int]]],
+    periods: list[tuple[int, Mapping[Address, int]]],
 ) -> None:
     books = Books()
     due = {Address(bytes((number,)) * 20): 0 for number in range(8)}
     got = dict(due)
-    for income, snapshot in months:
-        month = close_month(books, income, snapshot)
-        for holder, share in shares(month.distributable, snapshot).items():
+    for income, snapshot in periods:
+        period = close_period(books, income, snapshot)
+        for holder, share in shares(period.distributable, snapshot).items():
             due[holder] += share
-        for holder, gross in month.entitlements.items():
+        for holder, gross in period.entitlements.items():
             got[holder] += gross
-        books = month.books
+        books = period.books
     assert due == {holder: got[holder] + books.rolled.get(holder, 0) for holder in due}
 
 
@@ -138,15 +140,15 @@ def test_entitlement_below_ten_usdt_rolls_over() -> None:
     books = Books()
     seen = []
     for snapshot in ({HOLDER: 1, REST: 9}, {HOLDER: 1}, {REST: 1}):
-        month = close_month(books, 20 * USDT, snapshot)  # 8 USDT to distribute
-        books = month.books
-        seen.append((month.entitlements, books.rolled))
+        period = close_period(books, 20 * USDT, snapshot)  # 8 USDT to distribute
+        books = period.books
+        seen.append((period.entitlements, books.rolled))
     assert seen == [
         ({}, {HOLDER: 800_000, REST: 7_200_000}),
         ({}, {HOLDER: 8_800_000, REST: 7_200_000}),
         ({REST: 15_200_000}, {HOLDER: 8_800_000}),
     ]
-    exact = close_month(books, 3 * USDT, {HOLDER: 1})
+    exact = close_period(books, 3 * USDT, {HOLDER: 1})
     assert exact.entitlements == {HOLDER: 10 * USDT}, "ten itself is paid"
 
 
@@ -164,7 +166,7 @@ def test_negative_amounts_are_rejected() -> None:
     with pytest.raises(ValueError, match="income"):
         split(-1)
     with pytest.raises(ValueError, match="balance"):
-        close_month(Books(), 0, {HOLDER: 2, REST: -1})
+        close_period(Books(), 0, {HOLDER: 2, REST: -1})
     for amounts in ((-1, 0, 0), (0, -1, 0), (0, 0, -1)):
         with pytest.raises(ValueError, match="fee"):
             settle(*amounts)

@@ -12,10 +12,10 @@ from consensus.encoding import MalformedError, decode, encode
 from consensus.machine.intake import validate_record
 from consensus.machine.participant import ConsensusParticipant
 from consensus.machine.pools import RecordPools
-from consensus.members.admission import FRESH_HOURS
+from consensus.members.admission import FRESH_EPOCHS
 from consensus.members.endorsement import Ballot, Endorsement, read_endorsement, sign_endorsement
 from consensus.members.roster import (
-    BALLOT_HOURS,
+    BALLOT_EPOCHS,
     BALLOTS_MAX,
     DECISIONS_MAX,
     Decision,
@@ -38,12 +38,12 @@ VOTERS = {A, B, C}
 ROSTER = first_roster(VOTERS, 0, RULES_2)
 
 
-def endorsed(voter, node=D, hour=0, *, admit=True):
-    return sign_endorsement(Endorsement(V.nodes[voter], node, admit, hour), key(voter), NETWORK)
+def endorsed(voter, node=D, epoch=0, *, admit=True):
+    return sign_endorsement(Endorsement(V.nodes[voter], node, admit, epoch), key(voter), NETWORK)
 
 
-def in_epoch(hour, state=V.genesis, **roster):
-    state = V.at(state, hour * LASTING.hour_slots + 1)
+def in_epoch(epoch, state=V.genesis, **roster):
+    state = V.at(state, epoch * LASTING.hour_slots + 1)
     at = replace(state.checkpoint, roster=replace(state.checkpoint.roster, **roster))
     return replace(state, recent=(*state.recent[:-1], at))
 
@@ -53,7 +53,7 @@ def test_a_quorum_decides_and_one_voter_does_not():
     assert (D in one.decisions, one.ballots) == (False, {Ballot(D, True, A): 0})
     two = count_ballots(one, {Ballot(D, True, B): 5}, VOTERS, 2, 6)
     assert (two.admitted[-1], two.decisions[D], two.ballots) == (D, Decision(True, 6), {})
-    assert D not in count_ballots(one, {Ballot(D, True, B): BALLOT_HOURS - 1}, VOTERS, 2, BALLOT_HOURS).decisions
+    assert D not in count_ballots(one, {Ballot(D, True, B): BALLOT_EPOCHS - 1}, VOTERS, 2, BALLOT_EPOCHS).decisions
 
 
 def test_dismissal_prevails_if_both_requests_have_a_quorum():
@@ -75,31 +75,31 @@ def test_only_finalised_epochs_count_against_a_voter_and_only_signatures_excuse_
     assert {*halted.presence.values()} == {LastSeen()}
     after = record_presence(halted, VOTERS, [(5, A), (4, A)], [(5, B), (5, D)], has_finalised=True)
     assert after.presence == {A: LastSeen(6, 6, 0), B: LastSeen(0, 6, 1), C: LastSeen(0, 0, 1), D: LastSeen(0, 6, 0)}
-    assert [after.is_awake(A, hour) for hour in (9, 10)] == [True, False]
+    assert [after.is_awake(A, epoch) for epoch in (9, 10)] == [True, False]
     assert not after.is_awake(C, 1)
     whole = replace(after, ballots={Ballot(D, False, A): 3})
     assert read_roster(decode(encode(roster_value(whole)))) == whole
 
 
 @pytest.mark.parametrize(
-    ("hour", "signed", "reason"),
+    ("epoch", "signed", "reason"),
     [
-        (FRESH_HOURS, endorsed(0), None),
-        (FRESH_HOURS + 1, endorsed(0), Reason.STALE_ENDORSEMENT),
-        (0, endorsed(0, hour=1), Reason.STALE_ENDORSEMENT),
+        (FRESH_EPOCHS, endorsed(0), None),
+        (FRESH_EPOCHS + 1, endorsed(0), Reason.STALE_ENDORSEMENT),
+        (0, endorsed(0, epoch=1), Reason.STALE_ENDORSEMENT),
         (0, endorsed(3), Reason.ENDORSER_NO_VOTER),
         (0, endorsed(0, B), Reason.DECIDED),
         (0, replace(endorsed(0), signature=endorsed(1).signature), Reason.ENDORSEMENT_UNSIGNED),
     ],
 )
-def test_inclusion(hour, signed, reason):
-    assert check_endorsement(V.rules, in_epoch(hour), signed) is reason
+def test_inclusion(epoch, signed, reason):
+    assert check_endorsement(V.rules, in_epoch(epoch), signed) is reason
 
 
 def test_an_endorsement_cannot_be_replayed_after_a_later_decision():
     dismissed = in_epoch(5, decisions={D: Decision(False, 4)})
-    assert check_endorsement(V.rules, dismissed, endorsed(0, hour=3)) is Reason.STALE_ENDORSEMENT
-    assert check_endorsement(V.rules, dismissed, endorsed(0, hour=4)) is None
+    assert check_endorsement(V.rules, dismissed, endorsed(0, epoch=3)) is Reason.STALE_ENDORSEMENT
+    assert check_endorsement(V.rules, dismissed, endorsed(0, epoch=4)) is None
 
 
 def test_a_voter_has_a_limited_number_of_undecided_endorsements():

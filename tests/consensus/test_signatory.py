@@ -186,11 +186,11 @@ def test_registration_is_retried_each_epoch_until_included() -> None:
 def test_no_registration_in_last_two_epochs_of_era() -> None:
     spec = replace(CLUSTER.spec, params=replace(CLUSTER.spec.params, era_hours=5, month_hours=5))
     tried = []
-    for hour in range(12):
+    for epoch in range(12):
         me = Signatory(spec, CLUSTER.own(1), {}, 0)
-        at = replace(STATE.checkpoint, hour=hour)
-        if me.register(replace(STATE, recent=(*STATE.recent[:-1], at)), hour * 4 + 9, 1):
-            tried.append(hour)
+        at = replace(STATE.checkpoint, epoch=epoch)
+        if me.register(replace(STATE, recent=(*STATE.recent[:-1], at)), epoch * 4 + 9, 1):
+            tried.append(epoch)
     assert tried == [0, 1, 2, 5, 6, 7, 10, 11]
 
 

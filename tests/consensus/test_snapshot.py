@@ -18,14 +18,14 @@ ERAS = replace(DEVNET, hour_slots=4, era_hours=6, month_hours=60)
 
 def row_of(rows: Rows) -> dict[bytes, bytes]:
     """Return the encoded credit rows by digest."""
-    return {name: credits_row(hour) for name, hour in rows.hours.items()}
+    return {name: credits_row(epoch) for name, epoch in rows.epochs.items()}
 
 
 def states(cluster: Cluster) -> list[State]:
     """Return the state at the start of the next epoch for each block up to the first node's head."""
     participant, size = cluster.up[0].participant, cluster.spec.params.hour_slots
     found = participant.tree.ancestors(participant.head().id)
-    return [at_slot(cluster.spec, one, (one.checkpoint.hour + 1) * size) for one in found]
+    return [at_slot(cluster.spec, one, (one.checkpoint.epoch + 1) * size) for one in found]
 
 
 @pytest.fixture(scope="module")

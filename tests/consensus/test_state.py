@@ -24,7 +24,7 @@ from consensus.blocks.state import (
 )
 from consensus.ids import Digest, NodeId
 from consensus.members.schedule import ranks
-from consensus.params import DEVNET, RANKS, SERVER_RANK, STATE_HOURS, settled_hours
+from consensus.params import DEVNET, RANKS, SERVER_RANK, STATE_EPOCHS, settled_epochs
 from tests.consensus.clusters import LASTING, verify, verify_proof
 from tests.consensus.worlds import NETWORK, ChainBuilder, key, named
 
@@ -53,7 +53,7 @@ def test_slot_state_is_independent_of_intermediate_steps(state: State, one: int,
     assert at_slot(V.spec, at_slot(V.spec, state, first), last) == at_slot(V.spec, state, last)
     made = at_slot(V.spec, state, last)
     assert made.slot == (state.slot if last <= state.slot else last - 1)
-    assert made.checkpoint.hour == max(state.checkpoint.hour, last // LASTING.hour_slots)
+    assert made.checkpoint.epoch == max(state.checkpoint.epoch, last // LASTING.hour_slots)
     assert made.id == state.id
     assert made.names[-1] == checkpoint_digest(V.spec, made.checkpoint)
 
@@ -90,7 +90,7 @@ def test_leaders_are_deterministic_and_match_election(state: State, ahead: int) 
     drawn = leaders(V.spec, now, slot)
     assert drawn == leaders(V.spec, V.at(V.at(state, slot - 1), slot), slot)
     assert len({*drawn}) == len(drawn) <= RANKS
-    past = checkpoint_at_epoch(now, max(0, now.checkpoint.hour - STATE_HOURS))
+    past = checkpoint_at_epoch(now, max(0, now.checkpoint.epoch - STATE_EPOCHS))
     assert past is not None
     rest = min(LASTING.cooldown_slots, sum(past.weights.values()) // (8 * max(past.weights.values())))
     tired = {entity for at, entity in now.publishers if at >= slot - rest}
@@ -113,8 +113,8 @@ def test_empty_slot_rehashes_seed_and_block_mixes_in_vrf_output() -> None:
 
 def test_checkpoints_older_than_report_window_are_dropped() -> None:
     late = V.at(V.genesis, 40 * 4)
-    kept = settled_hours(LASTING) + RECENT
-    assert [one.hour for one in late.recent] == [*range(41 - kept, 41)]
+    kept = settled_epochs(LASTING) + RECENT
+    assert [one.epoch for one in late.recent] == [*range(41 - kept, 41)]
     assert checkpoint_at_epoch(late, 40 - kept) is None
     assert checkpoint_at_epoch(late, 40) is late.checkpoint
     assert late.final.hour == 0
@@ -123,13 +123,13 @@ def test_checkpoints_older_than_report_window_are_dropped() -> None:
 
 def test_votes_of_previous_epoch_are_kept_and_older_ones_dropped() -> None:
     voted = V.at(chain()[2], 8)
-    assert {hour for hour, _ in voted.happened.votes} == {1}
+    assert {epoch for epoch, _ in voted.happened.votes} == {1}
     assert {target.hour for _, target in voted.links} == {1}
     later = V.at(chain()[2], 12)
     assert (later.happened.votes, later.links) == ({}, {})
     assert {*voted.checkpoint.reports} == {0}
     assert later.checkpoint.reports == {}  # settled: the inclusion window of epoch 0 has closed
-    assert later.checkpoint.tally.sums[V.nodes[0]].hours == 1
+    assert later.checkpoint.tally.sums[V.nodes[0]].epochs == 1
 
 
 def test_recent_proposer_is_excluded_during_cooldown() -> None:

@@ -19,8 +19,10 @@ SPAN = 24
 
 def proven(stated: list[Work], witnesses: int, past: tuple[int, ...] = (1_000,), rules: int = RULES_2) -> Work | None:
     """Return the work of a node whose earlier epochs had `past` MB, where 0 stands for no report."""
-    hours = (EpochCredits.of(hour, [(NODE, Credit(0, 0, witnessed=mb))] if mb else []) for hour, mb in enumerate(past))
-    return statement_rule(rules, Tally(tuple(hours)), NODE, SPAN)(stated, witnesses)
+    epochs = (
+        EpochCredits.of(epoch, [(NODE, Credit(0, 0, witnessed=mb))] if mb else []) for epoch, mb in enumerate(past)
+    )
+    return statement_rule(rules, Tally(tuple(epochs)), NODE, SPAN)(stated, witnesses)
 
 
 def test_statements_needed_for_each_number_of_witnesses():

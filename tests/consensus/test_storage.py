@@ -28,7 +28,7 @@ from consensus.replicas.session_events import (
 )
 from consensus.replicas.storage import (
     CHUNKS_MAX,
-    FOLLOWED_HOURS,
+    FOLLOWED_EPOCHS,
     NOTHING,
     OWNED_MAX,
     PAID_RANKS,
@@ -40,10 +40,10 @@ from consensus.replicas.storage import (
     settle_sessions,
     storage_value,
 )
-from consensus.rewards.reward import OWNER_HOURS, PAID_SLOTS_MIN, ChainReceipt, ClosedSession, paid_slots
+from consensus.rewards.reward import OWNER_EPOCHS, PAID_SLOTS_MIN, ChainReceipt, ClosedSession, paid_slots
 from tests.consensus.worlds import NETWORK, ChainBuilder, named
 
-HOUR_SLOTS: Final = 4
+EPOCH_SLOTS: Final = 4
 SIZE: Final = 8_000_000
 OWNER: Final = 0
 
@@ -98,15 +98,15 @@ def test_session_with_three_holders_and_passed_challenge_is_paid_once() -> None:
     pays = 10 + PAID_SLOTS_MIN
     storage = with_events(storage, 13, held(1), held(2, replica=1), held(3, replica=2), challenged(1, 2))
     assert holders(storage) == {node(1), node(2), node(3)}
-    (paid,) = payable_sessions(storage, pays, HOUR_SLOTS)
+    (paid,) = payable_sessions(storage, pays, EPOCH_SLOTS)
     receipts = tuple(
         ChainReceipt(chunk.chunk, chunk.size, node(number), placed=True) for chunk in CHUNKS for number in (1, 2, 3)
     )
     assert paid == ClosedSession(SESSION, node(OWNER), receipts, 1)
-    assert payable_sessions(storage, pays - 1, HOUR_SLOTS) == payable_sessions(storage, pays + 1, HOUR_SLOTS) == ()
-    after = settle_sessions(storage, pays, HOUR_SLOTS, [paid])
+    assert payable_sessions(storage, pays - 1, EPOCH_SLOTS) == payable_sessions(storage, pays + 1, EPOCH_SLOTS) == ()
+    after = settle_sessions(storage, pays, EPOCH_SLOTS, [paid])
     assert after == Storage({}, ((10, node(OWNER)),))
-    assert settle_sessions(storage, pays - 1, HOUR_SLOTS, []).sessions == storage.sessions
+    assert settle_sessions(storage, pays - 1, EPOCH_SLOTS, []).sessions == storage.sessions
 
 
 @pytest.mark.parametrize(
@@ -126,7 +126,7 @@ def test_session_with_three_holders_and_passed_challenge_is_paid_once() -> None:
     ],
 )
 def test_session_without_three_holders_and_challenge_is_not_paid(events: list[SessionEvent]) -> None:
-    assert payable_sessions(with_events(committed(10), 13, *events), 10 + PAID_SLOTS_MIN, HOUR_SLOTS) == ()
+    assert payable_sessions(with_events(committed(10), 13, *events), 10 + PAID_SLOTS_MIN, EPOCH_SLOTS) == ()
 
 
 def test_chunk_can_be_committed_before_or_after_session_closes() -> None:
@@ -138,7 +138,7 @@ def test_chunk_can_be_committed_before_or_after_session_closes() -> None:
     assert [bool(one.seed) for one in storage.sessions[SESSION].chunks] == [True, True, False]
     storage = apply_seed(apply_seed(storage, 9, named(50)), 10, named(51))
     assert [one.seed for one in storage.sessions[SESSION].chunks] == [SEED, SEED, named(51)]
-    assert len(payable_sessions(storage, 8 + PAID_SLOTS_MIN, HOUR_SLOTS)) == 1
+    assert len(payable_sessions(storage, 8 + PAID_SLOTS_MIN, EPOCH_SLOTS)) == 1
 
 
 def test_holder_needs_revealed_seed_and_enough_capacity() -> None:
@@ -194,28 +194,28 @@ def test_only_registered_owners_are_tracked_with_up_to_eight_sessions() -> None:
 def test_owner_is_paid_for_two_sessions_per_day() -> None:
     pays, storage = 10 + PAID_SLOTS_MIN, committed(10)
     storage = with_events(storage, 13, held(1), held(2), held(3), challenged(1, 2))
-    day = OWNER_HOURS * HOUR_SLOTS
+    day = OWNER_EPOCHS * EPOCH_SLOTS
     for history, count in (
         (((9, node(OWNER)), (10 - day + 1, node(OWNER))), 0),
         (((9, node(OWNER)), (10 - day, node(OWNER))), 1),
         (((9, node(OWNER)), (9, node(1))), 1),
     ):
         known = Storage(storage.sessions, history)
-        assert len(payable_sessions(known, pays, HOUR_SLOTS)) == count
+        assert len(payable_sessions(known, pays, EPOCH_SLOTS)) == count
     assert settle_sessions(
-        Storage(storage.sessions, ((10 - day, node(1)), (10 - day + 1, node(2)))), pays, HOUR_SLOTS, []
+        Storage(storage.sessions, ((10 - day, node(1)), (10 - day + 1, node(2)))), pays, EPOCH_SLOTS, []
     ) == (Storage({}, ((10 - day + 1, node(2)),)))
 
 
 def test_open_session_is_tracked_for_a_day_after_last_event() -> None:
     storage = with_events(NOTHING, 10, NAMED)
-    last = 10 + FOLLOWED_HOURS * HOUR_SLOTS - 1
-    assert settle_sessions(storage, last, HOUR_SLOTS, []).sessions == storage.sessions
-    assert settle_sessions(storage, last + 1, HOUR_SLOTS, []) is NOTHING
-    assert settle_sessions(NOTHING, 5, HOUR_SLOTS, []) is NOTHING
+    last = 10 + FOLLOWED_EPOCHS * EPOCH_SLOTS - 1
+    assert settle_sessions(storage, last, EPOCH_SLOTS, []).sessions == storage.sessions
+    assert settle_sessions(storage, last + 1, EPOCH_SLOTS, []) is NOTHING
+    assert settle_sessions(NOTHING, 5, EPOCH_SLOTS, []) is NOTHING
     # pays for slot 0, which also marks an open session
-    assert payable_sessions(storage, PAID_SLOTS_MIN, HOUR_SLOTS) == ()
-    assert payable_sessions(storage, 3, HOUR_SLOTS) == ()
+    assert payable_sessions(storage, PAID_SLOTS_MIN, EPOCH_SLOTS) == ()
+    assert payable_sessions(storage, 3, EPOCH_SLOTS) == ()
 
 
 @given(st.integers(0, 2**31), st.integers(1, 60))

@@ -32,7 +32,7 @@ A, B, C = b"a" * 32, b"b" * 32, b"c" * 32
 
 works = st.builds(Work, st.integers(0, 2 * CAP), st.integers(0, 2 * CAP), st.integers(0, 1_000))
 credits_ = st.builds(credit, works, st.integers(0, 1_000), st.just(CAP), st.just(CAP))
-hours = st.lists(st.dictionaries(st.sampled_from([A, B, C]), credits_), max_size=12)
+epochs = st.lists(st.dictionaries(st.sampled_from([A, B, C]), credits_), max_size=12)
 
 
 def test_median_requires_five_of_nine_witnesses() -> None:
@@ -85,10 +85,10 @@ def test_credit_is_capped_at_one_and_a_half_times_baseline() -> None:
     assert credit(Work(100_000, 0, 1_000), 1_000, CAP, 0) == Credit(0, 1, 1, 1_000, 100_000)
 
 
-@given(hours, st.integers(-9, 1 << 40))
-def test_epoch_credits_round_trip(made: list[dict[bytes, Credit]], hour: int) -> None:
+@given(epochs, st.integers(-9, 1 << 40))
+def test_epoch_credits_round_trip(made: list[dict[bytes, Credit]], epoch: int) -> None:
     for one in made:
-        credits_of = sum_credits(hour, one.items())
+        credits_of = sum_credits(epoch, one.items())
         data = encode_credits(credits_of)
         assert decode_credits(data) == credits_of
         assert len(data) == 8 + 60 * len(one)
@@ -109,10 +109,12 @@ def test_baseline_is_median_of_recent_epochs_with_missing_as_zero() -> None:
     def named(name: str) -> bytes:
         return name.encode().rjust(32)
 
-    def hour(at: int, **seen: int) -> EpochCredits:
+    def epoch(at: int, **seen: int) -> EpochCredits:
         return sum_credits(at, [(named(name), Credit(0, 1, 1, 1_000, mb)) for name, mb in seen.items()])
 
-    tally = recompute([hour(0, a=9, b=9, c=9), hour(1, a=10, b=1), hour(2, a=900), hour(3, a=30, b=70), hour(4, c=8)])
+    tally = recompute(
+        [epoch(0, a=9, b=9, c=9), epoch(1, a=10, b=1), epoch(2, a=900), epoch(3, a=30, b=70), epoch(4, c=8)]
+    )
     assert usual_work(tally, 4) == {named("a"): 10}  # b has 0, 0, 1, 70
     assert usual_work(tally, 3) == {named("a"): 30}
     assert usual_work(tally, 1) == {named("c"): 8}
@@ -142,13 +144,13 @@ def test_packed_credits_return_their_entries(plan: dict[bytes, Credit]) -> None:
     assert made.get(b"\x80" * 32) == plan.get(b"\x80" * 32)
 
 
-@given(hours, st.integers(1, 6))
-def test_incremental_window_matches_recomputed_window(plan: list[dict[bytes, Credit]], window_hours: int) -> None:
+@given(epochs, st.integers(1, 6))
+def test_incremental_window_matches_recomputed_window(plan: list[dict[bytes, Credit]], window_epochs: int) -> None:
     tally, made = Tally(), []
-    for hour, entries in enumerate(plan):
-        made.append(sum_credits(hour, entries.items()))
-        tally = advance(tally, made[-1], window_hours)
-        assert tally == recompute(made[-window_hours:])
+    for epoch, entries in enumerate(plan):
+        made.append(sum_credits(epoch, entries.items()))
+        tally = advance(tally, made[-1], window_epochs)
+        assert tally == recompute(made[-window_epochs:])
 
 
 def test_first_miss_is_free_and_liveness_score_has_a_floor() -> None:

@@ -118,8 +118,8 @@ def vote(place: BlockContext, **changes: Any) -> SignedVote:
     return sign_vote(replace(good.vote, **changes), key(6), NETWORK)
 
 
-def report(place: BlockContext, *, hour: int = 1, number: int = 0, **changes: Any) -> SignedReport:
-    made = replace(place.builder.report(place.now, hour, number).report, **changes)
+def report(place: BlockContext, *, epoch: int = 1, number: int = 0, **changes: Any) -> SignedReport:
+    made = replace(place.builder.report(place.now, epoch, number).report, **changes)
     return SignedReport(made, key(number).sign_as_is(report_signable(made, NETWORK)))
 
 
@@ -190,13 +190,13 @@ BROKEN: dict[str, tuple[str, Callable[[BlockContext], Block]]] = {
         lambda p: p.block(votes=(sign_vote(vote(p).vote, key(5), NETWORK),)),
     ),
     # reports
-    "a report too early": ("report is outside its inclusion window", lambda p: p.block(reports=(report(p, hour=2),))),
+    "a report too early": ("report is outside its inclusion window", lambda p: p.block(reports=(report(p, epoch=2),))),
     "a report too late": (
         "report is outside its inclusion window",
         lambda p: p.builder.block(p.parent, 16, BlockBody(reports=(report(p),))),
     ),
     "a report twice": ("duplicate report", lambda p: p.block(reports=(report(p), report(p)))),
-    "a report that is on the chain": ("duplicate report", lambda p: p.block(reports=(report(p, hour=0),))),
+    "a report that is on the chain": ("duplicate report", lambda p: p.block(reports=(report(p, epoch=0),))),
     "a report by a stranger": (
         "report from an unregistered node",
         lambda p: p.block(reports=(report(p, node=NodeId(key(9).public)),)),
@@ -343,7 +343,7 @@ def test_valid_block_with_every_record_type_is_applied(place: BlockContext) -> N
     found = double_vote(place, 5)
     block = place.block(
         votes=(vote(place),),
-        reports=(report(place), report(place, hour=0, number=2)),
+        reports=(report(place), report(place, epoch=0, number=2)),
         registrations=(registration_of(place),),
         pools=(sign_pool(pool()),),
         double_votes=(found,),

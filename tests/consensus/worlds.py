@@ -80,9 +80,11 @@ class ChainBuilder:
     def vote(self, state: State, voter: int, head: Digest | None = None, source: int | None = None) -> SignedVote:
         """Return a founder's vote in the state's epoch, from epoch `source` or the highest justified checkpoint."""
         at, node = state.checkpoint, self.nodes[voter]
-        hour = max(at.justified) if source is None else source
+        epoch = max(at.justified) if source is None else source
         successors = at.successors_root(NETWORK)
-        vote = Vote(node, hour, at.justified[hour], at.hour, at.block, successors, state.id if head is None else head)
+        vote = Vote(
+            node, epoch, at.justified[epoch], at.epoch, at.block, successors, state.id if head is None else head
+        )
         return sign_vote(vote, key(voter), NETWORK)
 
     def votes(self, state: State) -> tuple[SignedVote, ...]:
@@ -90,19 +92,19 @@ class ChainBuilder:
         return tuple(self.vote(state, voter) for voter in range(len(self.nodes)))
 
     def report(
-        self, state: State, hour: int, number: int, work: Work = FULL, silent: Sequence[int] = ()
+        self, state: State, epoch: int, number: int, work: Work = FULL, silent: Sequence[int] = ()
     ) -> SignedReport:
         """Return a founder's report for an epoch, signed by its witnesses except those at the `silent` indices."""
-        at = checkpoint_at_epoch(state, hour)
+        at = checkpoint_at_epoch(state, epoch)
         assert at is not None
         node, root = self.nodes[number], named(0)
-        drawn = witnesses(NETWORK, at.seed, hour, node, at.registry.entities, at.registry.order)
+        drawn = witnesses(NETWORK, at.seed, epoch, node, at.registry.entities, at.registry.order)
         said = {
-            place: sign_statement(self.keys[one], NETWORK, node, hour, root, work)
+            place: sign_statement(self.keys[one], NETWORK, node, epoch, root, work)
             for place, one in enumerate(drawn)
             if place not in silent
         }
-        made = assemble(node, hour, root, said)
+        made = assemble(node, epoch, root, said)
         return SignedReport(made, key(number).sign_as_is(report_signable(made, NETWORK)))
 
     def registration(self, state: State, number: int, pool: bytes | None = None) -> SignedRegistration:
@@ -112,7 +114,7 @@ class ChainBuilder:
             Registration(
                 node=NodeId(keys.public),
                 era=at.registry.era + 1,
-                checkpoint_hour=at.hour,
+                checkpoint_hour=at.epoch,
                 checkpoint=at.block,
                 nonce=bytes(16),
                 era_key=keys.public,

@@ -81,7 +81,7 @@ def _mint_again() -> int:
     return _mint(world, 2)
 
 
-def _commit_hour() -> int:
+def _commit_epoch() -> int:
     world, facts = World(), _facts()
     call = (*facts.credits, world.start_block_with(facts), facts_proof(facts, CREDITS))
     return world.send(OWNER, "WorkCreditsOracle", "commit", *call).gas
@@ -138,7 +138,7 @@ CALLS: Final[Mapping[str, Callable[[], int]]] = {
     ),
     "RewardMinter.mint, to a new account": lambda: _mint(_minted(), 1),
     "RewardMinter.mint, again": _mint_again,
-    "WorkCreditsOracle.commit": _commit_hour,
+    "WorkCreditsOracle.commit": _commit_epoch,
     "WorkCreditsOracle.enrol, 1 of 100 voters": lambda: _enrol(1),
     "WorkCreditsOracle.enrol, 100 voters": lambda: _enrol(100),
     "Governance.propose": lambda: _propose(_elected()).gas,

@@ -169,9 +169,9 @@ def test_total_supply_equals_rewards_of_distinct_minted_slots(steps: list[tuple[
 # ------------------------------------------------------------------ WorkCreditsOracle: credits
 
 
-def credits_facts(hour: int, credited: dict[Address, int]) -> Facts:
+def credits_facts(epoch: int, credited: dict[Address, int]) -> Facts:
     entries = credits_entries(credited)
-    return NOTHING._replace(credits=ListCommitment(hour, list_root(entries), len(entries)))
+    return NOTHING._replace(credits=ListCommitment(epoch, list_root(entries), len(entries)))
 
 
 def commit_call(world: World, facts: Facts) -> tuple[Any, ...]:
@@ -187,7 +187,7 @@ def test_epoch_credits_are_committed_once_and_each_is_provable(world: World) -> 
     call = commit_call(world, facts)
     done = world.send(ANYBODY, *call)
     assert done.events == (ContractEvent("CreditsCommitted", {"hour": 3, "root": root, "count": count}),)
-    assert [world.ask("WorkCreditsOracle", "creditsRoot", hour) for hour in (2, 3)] == [bytes(32), root]
+    assert [world.ask("WorkCreditsOracle", "creditsRoot", epoch) for epoch in (2, 3)] == [bytes(32), root]
     proofs = list_proofs(credits_entries(CREDITED))
     for place, account in enumerate(sorted(CREDITED)):
         said = (3, account, CREDITED[account], place, count, proofs[place])
@@ -211,17 +211,17 @@ def test_epoch_credits_are_committed_once_and_each_is_provable(world: World) -> 
 
 def test_commit_without_valid_proof_reverts(world: World) -> None:
     facts = credits_facts(3, CREDITED)._replace(voters=ListCommitment(4, Digest(b"v" * 32), 5))
-    _, _, hour, root, count, time, proof = commit_call(world, facts)
+    _, _, epoch, root, count, time, proof = commit_call(world, facts)
     for said in (
         (2, root, count, time, proof),
-        (hour, b"v" * 32, count, time, proof),
-        (hour, root, count + 1, time, proof),
-        (hour, root, count, time, proof[::-1]),
+        (epoch, b"v" * 32, count, time, proof),
+        (epoch, root, count + 1, time, proof),
+        (epoch, root, count, time, proof[::-1]),
         (*facts.voters, time, facts_proof(facts, VOTERS)),  # the voter list instead of the credits
         (*facts.voters, time, proof),
     ):
         assert world.refusal(ANYBODY, "WorkCreditsOracle", "commit", *said) == ("NotAFact", (CREDITS, time))
-    unknown = (hour, root, count, time + SLOT_S, proof)
+    unknown = (epoch, root, count, time + SLOT_S, proof)
     assert world.refusal(ANYBODY, "WorkCreditsOracle", "commit", *unknown) == ("NoBlockAt", (time + SLOT_S,))
     rootless = facts._replace(credits=ListCommitment(3, Digest(bytes(32)), 0))
     assert world.refusal(ANYBODY, *commit_call(world, rootless)) == ("NoList", ())

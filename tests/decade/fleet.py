@@ -72,8 +72,8 @@ class AnsweringPeer(Peer):
     def handle(self, now, event):
         return answers(super().handle(now, event))
 
-    def on_seed(self, now, hour, seed):
-        return answers(super().on_seed(now, hour, seed))
+    def on_seed(self, now, epoch, seed):
+        return answers(super().on_seed(now, epoch, seed))
 
 
 def answers(actions: Sequence[Action]) -> list[Action]:

@@ -76,7 +76,7 @@ class History:
         self.me = NodeId(self.identity.public)
         self.keys = {NodeId(keys.public): keys for keys in holders}
         self.registry = [Registrant(node, node, 10**12) for node in self.keys]
-        self.term = term(calendar.hour(now), calendar.hour_slots, calendar.era_hours, 24)
+        self.term = term(calendar.epoch(now), calendar.hour_slots, calendar.era_hours, 24)
         self.rng = random.Random(size.sessions)
         self.rows: dict[NodeId, list[Put]] = {}
         self.checksum = 0

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from consensus.ids import NodeId
-from consensus.params import MAINNET, STATE_HOURS, LeaderRule, settled_hours
+from consensus.params import MAINNET, STATE_EPOCHS, LeaderRule, settled_epochs
 from consensus.rewards.reward import IDLE
 from netsim.__main__ import main
 from netsim.engine.faults import Plan
@@ -61,7 +61,7 @@ def test_work_affects_election_two_epochs_after_settlement() -> None:
     proposer.
     """
     changed = 16
-    first = (changed + settled_hours(MAINNET) + STATE_HOURS) * SIZE
+    first = (changed + settled_epochs(MAINNET) + STATE_EPOCHS) * SIZE
     plain, other = world(12, first + SIZE), world(12, first + SIZE)
     for economy in (plain, other):
         economy.run(changed * SIZE)
@@ -78,7 +78,9 @@ def test_witnessed_work_is_close_to_actual_work() -> None:
     economy = world(20, 30 * SIZE)
     economy.run(30 * SIZE)
     sums = economy.state.checkpoint.tally.sums
-    settled = len([hour for hour in economy.state.checkpoint.tally.hours if any(one.work for _, one in hour.entries())])
+    settled = len(
+        [epoch for epoch in economy.state.checkpoint.tally.epochs if any(one.work for _, one in epoch.entries())]
+    )
     for one in economy.identities:
         true = economy.worked[one.node] / (30 - economy.begins // SIZE + 1)
         assert sums[one.node].work / settled == pytest.approx(true, rel=0.12)  # also contains the inclusion rewards
@@ -158,8 +160,8 @@ def test_no_report_is_lost_to_20_percent_censors() -> None:
 
 def test_wash_sessions_are_capped_at_two_a_day_and_give_no_advantage() -> None:
     row = rows("poot-wash", 30, 2 * DAY, owners=40)[0]
-    hours = 2 * 24 - settled_hours(MAINNET) - STATE_HOURS
-    assert 0 < row.wash_paid <= 40 * 2 * hours / 24 + 40
+    epochs = 2 * 24 - settled_epochs(MAINNET) - STATE_EPOCHS
+    assert 0 < row.wash_paid <= 40 * 2 * epochs / 24 + 40
     assert row.share_lucid <= target(row.share_work)
 
 

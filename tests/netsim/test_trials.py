@@ -19,16 +19,16 @@ from netsim.scenarios import UnknownScenarioError, named
 
 SHORT = {"hour_slots": 10, "report_slots": 24}
 """Epochs and report intervals at a third of mainnet's length; the checks count in epochs."""
-HOUR_MS = epoch_ms(SHORT)
+EPOCH_MS = epoch_ms(SHORT)
 WORDS = [word for name, value in SHORT.items() for word in ("--option", f"{name}={value}")]
 
 pytestmark = pytest.mark.component
 
 
-def simulate(scenario: str, nodes: int, hours: int = 9, seed: int = 1, **options: int) -> AgreementStage:
+def simulate(scenario: str, nodes: int, epochs: int = 9, seed: int = 1, **options: int) -> AgreementStage:
     usual = {**named(scenario).options, **SHORT, **options}
-    made = stage(Recipe(scenario, seed, nodes, hours * HOUR_MS, tuple(sorted(usual.items()))))
-    made.broken = judge(made.world, made.world.now + hours * HOUR_MS, made.checks)
+    made = stage(Recipe(scenario, seed, nodes, epochs * EPOCH_MS, tuple(sorted(usual.items()))))
+    made.broken = judge(made.world, made.world.now + epochs * EPOCH_MS, made.checks)
     return made
 
 
@@ -55,26 +55,26 @@ def test_partitioned_halves_converge_without_conflict() -> None:
 
 
 @pytest.mark.parametrize(
-    ("nodes", "lost", "away_hours"), [(3, (0,), 0), (3, (0,), 9), (7, (0, 3, 5), 9), (11, (0, 1, 2, 3), 0)]
+    ("nodes", "lost", "away_epochs"), [(3, (0,), 0), (3, (0,), 9), (7, (0, 3, 5), 9), (11, (0, 1, 2, 3), 0)]
 )
 def test_finality_resumes_after_voters_are_restored_without_journals(
-    nodes: int, lost: tuple[int, ...], away_hours: int
+    nodes: int, lost: tuple[int, ...], away_epochs: int
 ) -> None:
     """The voters lose their disks one by one within a four-slot epoch and are restored with the keys of every era."""
     options = {"era_hours": 4, "hour_slots": 4, "report_slots": 8}
-    hour, hours = 4 * 120_000, 12 + away_hours + 8
+    epoch, epochs = 4 * 120_000, 12 + away_epochs + 8
     restores = tuple(
-        Restore(number, 12 * hour + place * hour // len(lost) + 47_000, 60_000 + away_hours * hour)
+        Restore(number, 12 * epoch + place * epoch // len(lost) + 47_000, 60_000 + away_epochs * epoch)
         for place, number in enumerate(lost)
     )
-    made = stage(Recipe("agree-steady", 1, nodes, hours * hour, tuple(sorted(options.items())), Plan(restores)))
+    made = stage(Recipe("agree-steady", 1, nodes, epochs * epoch, tuple(sorted(options.items())), Plan(restores)))
     world = made.world
     # these do not hold while the voters are offline
     checks = [one for one in made.checks if not isinstance(one, Filled | Finalises)]
-    broken = judge(world, world.now + hours * hour, checks)
+    broken = judge(world, world.now + epochs * epoch, checks)
     assert broken is None, broken
     assert made.measures.numbers()["expelled"] == []
-    assert made.measures.numbers()["final_hour"] >= hours - 3
+    assert made.measures.numbers()["final_hour"] >= epochs - 3
 
 
 def test_only_equivocators_are_expelled() -> None:

@@ -21,20 +21,20 @@ pytestmark = pytest.mark.component
 SHORT = {"hour_slots": 10, "report_slots": 24}
 """Epochs and report intervals at a third of mainnet's length."""
 PARAMS = replace(params_from_options(SHORT), voter_hours=0)
-NODES, HOURS, HOUR_MS = 12, 60, epoch_ms(SHORT)
+NODES, EPOCHS, EPOCH_MS = 12, 60, epoch_ms(SHORT)
 DEVIATIONS = 4
 """Elections in successive slots are nearly independent, so one share in 15,000 exceeds four standard deviations."""
 
 
 def test_slot_shares_match_between_state_machines_and_economy_model() -> None:
-    made = stage(Recipe("agree-steady", 5, NODES, HOURS * HOUR_MS, tuple(SHORT.items())))
+    made = stage(Recipe("agree-steady", 5, NODES, EPOCHS * EPOCH_MS, tuple(SHORT.items())))
     blocks: dict[int, NewBlock] = {}
 
     def published(_now: int, _node: int, fact: NewBlock) -> None:
         blocks.setdefault(fact.slot, fact)
 
     made.world.on_fact(NewBlock, published)
-    assert judge(made.world, made.world.now + HOURS * HOUR_MS, made.checks) is None
+    assert judge(made.world, made.world.now + EPOCHS * EPOCH_MS, made.checks) is None
     citizens = [node.machine for node in made.world.nodes]
     operators = [
         Operator(f"{number}", (Rig(one.work.storage, 0, PER_MILLE),))
@@ -42,7 +42,7 @@ def test_slot_shares_match_between_state_machines_and_economy_model() -> None:
         if isinstance(one, ConsensusOnlyNode) and one.work is not None
     ]
     assert len(operators) == NODES
-    slots = HOURS * PARAMS.hour_slots
+    slots = EPOCHS * PARAMS.hour_slots
     economy = Economy(5, operators, PARAMS, 4 * slots, 20)
     economy.run(4 * slots)
     assert economy.begins < slots // 3

@@ -25,6 +25,6 @@ def test_save_after_a_stall_names_the_time_from_which_it_works(monkeypatch: pyte
     with pytest.raises(UnavailableError, match=r"pause in finality.*try again after") as refusal:
         checkpoint._verify_own(TERMS, sections(club.up[0].stored) or [])
     promised = int(str(refusal.value).partition("<")[2].partition(">")[0])
-    club.epochs(promised - club.checkpoint().hour)
+    club.epochs(promised - club.checkpoint().epoch)
     offered = checkpoint._verify_own(TERMS, sections(club.up[0].stored) or [])
     assert offered.point.hour == promised - checkpoint.PROOF_EPOCHS

@@ -110,9 +110,9 @@ class Guarantees:
     async def finalised_without(self, absent: int) -> None:
         """Wait until the other nodes have finalised an epoch that starts after this call."""
         others = [number for number in self._nodes if number != absent]
-        hour = (await self.homes.until(others[0], bool))[-1]["hour"]
+        epoch = (await self.homes.until(others[0], bool))[-1]["hour"]
         for number in others:
-            await self.homes.until(number, lambda facts: facts["chain"]["final_hour"] > hour)
+            await self.homes.until(number, lambda facts: facts["chain"]["final_hour"] > epoch)
 
     def checks(self) -> dict[str, Callable[[], Awaitable[list[str] | None]]]:
         """Return the final checks by name, in order. Each returns the violations, or raises AssertionError."""
@@ -200,12 +200,12 @@ class Guarantees:
         known = dict[str, set[str]]()
         for number in self._nodes:
             log = (self.homes.path(number) / "log").read_text()
-            for hour, block in re.findall(r"chain\.final +hour=(\d+) block=(\w+)", log):
-                known.setdefault(hour, set()).add(block)
+            for epoch, block in re.findall(r"chain\.final +hour=(\d+) block=(\w+)", log):
+                known.setdefault(epoch, set()).add(block)
         assert known
         return [
-            f"epoch {hour} was finalised with {' and '.join(blocks)}"
-            for hour, blocks in known.items()
+            f"epoch {epoch} was finalised with {' and '.join(blocks)}"
+            for epoch, blocks in known.items()
             if len(blocks) > 1
         ]
 

@@ -19,8 +19,8 @@ FILM_BYTES = 36_000_000
 async def sent_per_epoch(homes, epochs):
     """Return the mean bytes that a node sends per epoch over the next `epochs`."""
 
-    async def sent_at(hour):
-        while (await homes.until(0, lambda _facts: True))[-1]["hour"] < hour:
+    async def sent_at(epoch):
+        while (await homes.until(0, lambda _facts: True))[-1]["hour"] < epoch:
             await trio.sleep(0.5)
         return sum([(await homes.until(number, lambda _facts: True))[-1]["traffic"]["sent"] for number in NODES])
 

@@ -132,8 +132,8 @@ async def test_stored_network_upgrades_and_outlives_its_founder(folder: Path, mo
         running[0].signal(signal.SIGKILL)
         (folder / "input").write_bytes(bytes(10_000))
         session = (await typed(late, "record", "--input", f"{folder}/input"))["session"]
-        hour = (await homes.until(2, bool))[-1]["hour"]
-        await homes.until(2, lambda facts: facts["chain"]["final_hour"] > hour)
+        epoch = (await homes.until(2, bool))[-1]["hour"]
+        await homes.until(2, lambda facts: facts["chain"]["final_hour"] > epoch)
         verdict: Facts = {}
         with within(lambda: f"the new session is not final: {verdict}", TOGETHER_S):
             while (verdict := await typed(late, "verify", session))["anchored"] != "final":

@@ -51,8 +51,8 @@ async def check_stall_and_resume(homes: Homes, ids: list[str]) -> None:
         2, lambda facts: (facts["chain"]["finality"]["unconfirmed"], facts["chain"]["silent_until_hour"]) == (1, None)
     )
     assert await typed(third, "network", "resume-voting", "--yes") == {"resumed": True}
-    hour = (await homes.until(1, bool))[-1]["hour"]
-    await homes.until(1, lambda facts: facts["chain"]["final_hour"] > hour)
+    epoch = (await homes.until(1, bool))[-1]["hour"]
+    await homes.until(1, lambda facts: facts["chain"]["final_hour"] > epoch)
     assert await typed(third, "network", "resume-voting") == {"resumed": False}
     with within(lambda: "the session's anchors are not final"):
         while (await typed(second, "verify", session))["anchored"] != "final":
@@ -83,8 +83,8 @@ async def test_admitted_voters_outlive_and_dismiss_their_founder() -> None:
             running[0].signal(signal.SIGKILL)
             await running[0].wait()
             assert "lucid-node run" in (await typed(founder, "network", "members", expected=UNAVAILABLE))["error"]
-            hour = (await homes.until(1, bool))[-1]["hour"]
-            await homes.until(1, lambda facts: facts["chain"]["final_hour"] > hour)
+            epoch = (await homes.until(1, bool))[-1]["hour"]
+            await homes.until(1, lambda facts: facts["chain"]["final_hour"] > epoch)
             await poll_until(second, lambda facts: facts["finality"]["missing"] == [ids[0]], "members")
 
             running[2].signal(signal.SIGKILL)

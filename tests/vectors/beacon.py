@@ -62,11 +62,11 @@ def beacon_v1() -> dict[str, Any]:
         "receipt_signature": HOLDER.sign("receipt", NETWORK, pack(RECEIPT)).hex(),
         "challenges": [
             {
-                "hour": hour,
+                "hour": epoch,
                 "size": size,
-                "segments": list(challenge(NETWORK, SEED, receipt_id(RECEIPT), hour, size)),
+                "segments": list(challenge(NETWORK, SEED, receipt_id(RECEIPT), epoch, size)),
             }
-            for hour, size in ((0, 1), (5, 32 * 16384), (5, 32 * 16384 + 1), (1 << 33, 16_000_000), (6, 1 << 25))
+            for epoch, size in ((0, 1), (5, 32 * 16384), (5, 32 * 16384 + 1), (1 << 33, 16_000_000), (6, 1 << 25))
         ],
         "answer": [
             {"number": part.number, "bytes": blake3(part.data).hexdigest(), "proof": [one.hex() for one in part.proof]}

@@ -53,7 +53,7 @@ def snapshot_v4() -> dict[str, Any]:
         },
         "final": [participant.final.hour, participant.final.block.hex()],
         "snapshot": rows.snapshot.hex(),
-        "credits": {name.hex(): credits_row(hour).hex() for name, hour in rows.hours.items()},
+        "credits": {name.hex(): credits_row(epoch).hex() for name, epoch in rows.epochs.items()},
     }
 
 

@@ -38,7 +38,7 @@ def test_current_snapshot_version_matches_stored_vector() -> None:
     assert state.checkpoint.electorate.voters == {ACCOUNTS[0]: True, ACCOUNTS[1]: False}
     again = rows_of(state)
     assert again.snapshot.hex() == STORED["snapshot"]
-    assert {name: credits_row(hour) for name, hour in again.hours.items()} == rows
+    assert {name: credits_row(epoch) for name, epoch in again.epochs.items()} == rows
 
 
 @pytest.mark.parametrize("version", [1, 2, 3])
@@ -55,8 +55,8 @@ def test_row_layout_is_version_hash_and_cbor() -> None:
     assert (row[0], row[1:33]) == (4, blake3(row[33:]).digest())
     name, registries, checkpoints, *_ = loads(row[33:])
     assert name.hex() == STORED["state"]["checkpoint"]
-    (hour, block, *_), *_ = checkpoints[-1]
-    assert [hour, block.hex()] == STORED["final"]
+    (epoch, block, *_), *_ = checkpoints[-1]
+    assert [epoch, block.hex()] == STORED["final"]
     assert len(registries) <= 2
 
 

@@ -29,11 +29,11 @@ from pipeline.sealing.seal import expand, extract
 from tests.vectors.beacon import DEPOSIT, HOLDER, NETWORK, OWNER, RECEIPT, REPLICA
 from tests.vectors.spoken import RECEIPT_SIGNED, SIGNED_DEPOSIT, Entry, text
 
-HOUR: Final = 1 << 33
+EPOCH: Final = 1 << 33
 NAMES: Final = tuple(sorted((RECEIPT.root, Digest(text(0x21)))))
 CLAIM: Final = Claim(b"".join(NAMES), (RECEIPT.size, 1 << 24))
 ROOT: Final = claim_root(CLAIM, NETWORK)
-STATEMENT: Final = sign_statement(OWNER, NETWORK, RECEIPT.holder, HOUR, ROOT, Work(70_000, 3, 666))
+STATEMENT: Final = sign_statement(OWNER, NETWORK, RECEIPT.holder, EPOCH, ROOT, Work(70_000, 3, 666))
 SHOWN: Final = tuple(ShownSegment(*segment) for segment in prove_segments(REPLICA, (0, 2)))
 PROMISED: Final = (pack(RECEIPT), RECEIPT_SIGNED.signature, pack(DEPOSIT), SIGNED_DEPOSIT)
 
@@ -43,13 +43,13 @@ def _frame(thing: Any) -> Entry:
 
 
 WITNESSED: Final = (
-    _frame(ClaimAsked(HOUR)),
+    _frame(ClaimAsked(EPOCH)),
     _frame(CLAIM),
-    _frame(SampleAsked(HOUR, NAMES)),
+    _frame(SampleAsked(EPOCH, NAMES)),
     _frame(WitnessSample((ShownReplica(*PROMISED, SHOWN),))),
-    _frame(NextAsked(HOUR)),
+    _frame(NextAsked(EPOCH)),
     _frame(Next(ROOT)),
-    _frame(Stated(HOUR, 8, STATEMENT)),
+    _frame(Stated(EPOCH, 8, STATEMENT)),
     _frame(Taken()),
 )
 

@@ -36,7 +36,7 @@ def describe_parameters(
     """Add the values in force and pending to the registry's entries, and narrow their bounds to what takes effect."""
     params = spec.params
     at = state.checkpoint
-    governed = schedule(at.governed, state.happened.parameters, at.hour, params)
+    governed = schedule(at.governed, state.happened.parameters, at.epoch, params)
     ranges = parameter_ranges(params)
     rows = []
     for entry in recorded:

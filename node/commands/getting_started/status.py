@@ -284,10 +284,10 @@ def _attention_lines(facts: NodeStatus) -> Iterator[str]:
         )
     for stopped in facts["payout_problems"]:
         yield f"payouts    period {stopped['month']}: {stopped['problem']}"
-    for month in facts["payouts_unattested"]:
-        yield f"payouts    period {month} is waiting for KYC attestation: `lucid-node payout attest --approved FILE`"
-    for month in facts["payouts_unsigned"]:
-        yield f"payouts    period {month} is waiting for a signature: review and sign with `lucid-node payout sign`"
+    for period in facts["payouts_unattested"]:
+        yield f"payouts    period {period} is waiting for KYC attestation: `lucid-node payout attest --approved FILE`"
+    for period in facts["payouts_unsigned"]:
+        yield f"payouts    period {period} is waiting for a signature: review and sign with `lucid-node payout sign`"
 
 
 def define_status(parser: CommandParser) -> None:

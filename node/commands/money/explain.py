@@ -61,8 +61,8 @@ def _format_explanation(facts: CreditBreakdown, when: EpochFormatter, names: Pee
         yield "  no report about this node is on the chain, so it has no credit"
 
 
-def _format_misses(hours: Sequence[int], when: EpochFormatter) -> str:
-    return f" ({', '.join(map(when, hours[-8:]))})" if hours else ""
+def _format_misses(epochs: Sequence[int], when: EpochFormatter) -> str:
+    return f" ({', '.join(map(when, epochs[-8:]))})" if epochs else ""
 
 
 def define_explain(parser: CommandParser) -> None:

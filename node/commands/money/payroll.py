@@ -206,7 +206,7 @@ def _table(rows: list[PayrollRow], rule: FeeRule) -> Iterator[str]:
         yield f"{len(rows) - len(first)} more accounts are due less: `--csv FILE` writes all of them."
 
 
-def _csv(month: int, rows: list[PayrollRow], rule: FeeRule) -> str:
+def _csv(period: int, rows: list[PayrollRow], rule: FeeRule) -> str:
     out = StringIO()
     writer = csv.writer(out)
     writer.writerow(COLUMNS)
@@ -218,7 +218,7 @@ def _csv(month: int, rows: list[PayrollRow], rule: FeeRule) -> str:
             format_amount(row.due, fixed=True),
             ("yes" if is_carried else "no"),
         )
-        writer.writerow([month, "0x" + row.account.hex(), format_address(row.account), lucid, *columns])
+        writer.writerow([period, "0x" + row.account.hex(), format_address(row.account), lucid, *columns])
     return out.getvalue()
 
 

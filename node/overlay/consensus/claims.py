@@ -37,61 +37,61 @@ class Claims:
         """Load a stored row, ignoring it if it is damaged."""
         try:
             match key, read_witness(row):
-                case (int(hour),), Claim() as claim:
-                    self._claims[hour] = claim
-                case (int(hour), int(place)), Stated(statements, where, statement) if (statements, where) == (
-                    hour,
+                case (int(epoch),), Claim() as claim:
+                    self._claims[epoch] = claim
+                case (int(epoch), int(place)), Stated(statements, where, statement) if (statements, where) == (
+                    epoch,
                     place,
                 ):
-                    self._stated.setdefault(hour, {})[place] = statement
+                    self._stated.setdefault(epoch, {})[place] = statement
         except MalformedError:
             pass
 
-    def fix(self, hour: int) -> list[Persist]:
+    def fix(self, epoch: int) -> list[Persist]:
         """Record the replicas held now as an epoch's storage claim, unless it has one. Return the writes needed."""
-        if hour in self._claims:
+        if epoch in self._claims:
             return []
         held = self._inventory.held_replicas(ENTRIES_MAX)
-        self._claims[hour] = Claim(b"".join(replica.root for replica in held), tuple(replica.size for replica in held))
-        return [Persist(CLAIMS, (hour,), write_witness(self._claims[hour]))]
+        self._claims[epoch] = Claim(b"".join(replica.root for replica in held), tuple(replica.size for replica in held))
+        return [Persist(CLAIMS, (epoch,), write_witness(self._claims[epoch]))]
 
-    def of(self, hour: int) -> Claim | None:
+    def of(self, epoch: int) -> Claim | None:
         """Return the list of replicas that this node claims for an epoch, or None if it has not been recorded."""
-        return self._claims.get(hour)
+        return self._claims.get(epoch)
 
-    def root(self, hour: int) -> Digest:
+    def root(self, epoch: int) -> Digest:
         """Return the digest of an epoch's storage claim, for the work report. Raises KeyError if there is no claim."""
-        if hour not in self._roots:
-            self._roots[hour] = claim_root(self._claims[hour], self._network)
-        return self._roots[hour]
+        if epoch not in self._roots:
+            self._roots[epoch] = claim_root(self._claims[epoch], self._network)
+        return self._roots[epoch]
 
-    def find_replicas(self, hour: int, names: tuple[Digest, ...]) -> list[ReplicaEvidence]:
+    def find_replicas(self, epoch: int, names: tuple[Digest, ...]) -> list[ReplicaEvidence]:
         """Return the requested replicas of a claim, omitting any that are no longer stored."""
-        claim = self._claims.get(hour)
+        claim = self._claims.get(epoch)
         claimed = set() if claim is None else {*claim.entries}
         found = [self._inventory.get_evidence(name) for name in names if name in claimed]
         return [replica for replica in found if replica is not None]
 
-    def take(self, hour: int, place: int, statement: bytes) -> list[Persist]:
+    def take(self, epoch: int, place: int, statement: bytes) -> list[Persist]:
         """Store a witness's statement. Only its first statement counts."""
-        if place in (statements := self._stated.setdefault(hour, {})):
+        if place in (statements := self._stated.setdefault(epoch, {})):
             return []
         statements[place] = statement
-        return [Persist(STATEMENTS, (hour, place), write_witness(Stated(hour, place, statement)))]
+        return [Persist(STATEMENTS, (epoch, place), write_witness(Stated(epoch, place, statement)))]
 
-    def get_statements(self, hour: int) -> Mapping[int, bytes]:
+    def get_statements(self, epoch: int) -> Mapping[int, bytes]:
         """Return the witnesses' signed statements about this node's work in an epoch, by witness index."""
-        return self._stated.get(hour, {})
+        return self._stated.get(epoch, {})
 
-    def delete_statements(self, hour: int) -> list[Persist]:
+    def delete_statements(self, epoch: int) -> list[Persist]:
         """Delete an epoch's witness statements, which have been reported or never will be."""
-        return [Persist(STATEMENTS, (hour, place), None) for place in self._stated.pop(hour, {})]
+        return [Persist(STATEMENTS, (epoch, place), None) for place in self._stated.pop(epoch, {})]
 
-    def forget(self, hour: int) -> list[Persist]:
-        """Delete the claims and statements that are obsolete once epoch `hour` has started."""
-        gone = [at for at in self._claims if at < hour]
+    def forget(self, epoch: int) -> list[Persist]:
+        """Delete the claims and statements that are obsolete once epoch `epoch` has started."""
+        gone = [at for at in self._claims if at < epoch]
         for at in gone:
             del self._claims[at]
             self._roots.pop(at, None)
-        old = [row for at in [*self._stated] if at < hour - 1 for row in self.delete_statements(at)]
+        old = [row for at in [*self._stated] if at < epoch - 1 for row in self.delete_statements(at)]
         return [*(Persist(CLAIMS, (at,), None) for at in gone), *old]

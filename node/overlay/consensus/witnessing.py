@@ -113,7 +113,7 @@ class WitnessRequest(NamedTuple):
     """An open request to a node that we are witnessing: the node, epoch, check number and content."""
 
     node: NodeId
-    hour: int
+    epoch: int
     turn: int
     question: ClaimAsked | SampleAsked | NextAsked | Stated
 
@@ -121,7 +121,7 @@ class WitnessRequest(NamedTuple):
 class ReportMade(NamedTuple):
     """Event: this node has submitted its work report for an epoch."""
 
-    hour: int
+    epoch: int
     statements: int
     witnesses: int
 
@@ -130,7 +130,7 @@ class Witnessed(NamedTuple):
     """Event: as a witness, this node has signed a statement about another node's work."""
 
     node: NodeId
-    hour: int
+    epoch: int
     work: Work
 
 
@@ -155,7 +155,7 @@ class WitnessProtocol:
         self._participant = agreement.participant
         self._next_exchange = next_exchange
         self.claims = Claims(self._participant.spec.network, inventory, rows)
-        self._hour = -1
+        self._epoch = -1
         self._targets: dict[NodeId, WitnessObservation] = {}
         self._asked: dict[int, WitnessRequest] = {}
         """Open requests by exchange. A response after the end of its epoch is ignored without penalty."""
@@ -168,17 +168,17 @@ class WitnessProtocol:
 
     def start(self, now: Millis) -> list[Out]:
         """Schedule the next epoch and any outstanding report. Call this once, before anything else."""
-        hour = self._hour = self._hour_at(now)
+        epoch = self._epoch = self._epoch_at(now)
         soon = Millis(now + self._part(REPORTED_PER_MILLE))  # the chain has caught up by then
-        report = [SetTimer(("witness", "report"), soon)] if self.claims.get_statements(hour - 1) else []
-        return [self._at(hour + 1, BEGUN_PER_MILLE, "hour"), *report, *self.claims.forget(hour)]
+        report = [SetTimer(("witness", "report"), soon)] if self.claims.get_statements(epoch - 1) else []
+        return [self._at(epoch + 1, BEGUN_PER_MILLE, "hour"), *report, *self.claims.forget(epoch)]
 
-    def _hour_at(self, now: Millis) -> int:
+    def _epoch_at(self, now: Millis) -> int:
         return self._participant.slot_at(now) // self._participant.params.hour_slots
 
-    def _at(self, hour: int, per_mille: int, *name: str | int | bytes) -> SetTimer:
+    def _at(self, epoch: int, per_mille: int, *name: str | int | bytes) -> SetTimer:
         """Return a timer at `per_mille` thousandths into an epoch."""
-        start = self._participant.start_of(hour * self._participant.params.hour_slots)
+        start = self._participant.start_of(epoch * self._participant.params.hour_slots)
         return SetTimer(("witness", *name), Millis(start + self._part(per_mille)))
 
     def _part(self, per_mille: int) -> int:
@@ -199,44 +199,44 @@ class WitnessProtocol:
 
     def _begin(self, now: Millis) -> list[Out]:
         """Start an epoch, deriving the nodes to witness from its seed."""
-        hour = self._hour = self._hour_at(now)
-        out: list[Out] = [self._at(hour + 1, BEGUN_PER_MILLE, "hour"), self._at(hour, REPORTED_PER_MILLE, "report")]
+        epoch = self._epoch = self._epoch_at(now)
+        out: list[Out] = [self._at(epoch + 1, BEGUN_PER_MILLE, "hour"), self._at(epoch, REPORTED_PER_MILLE, "report")]
         self._targets.clear()
         self._reading.clear()
-        self._asked = {exchange: request for exchange, request in self._asked.items() if request.hour >= hour - 1}
-        out += self.claims.forget(hour)
-        self._served = {key: count for key, count in self._served.items() if key[1] >= hour}
-        at = self._checkpoint(hour)
+        self._asked = {exchange: request for exchange, request in self._asked.items() if request.epoch >= epoch - 1}
+        out += self.claims.forget(epoch)
+        self._served = {key: count for key, count in self._served.items() if key[1] >= epoch}
+        at = self._checkpoint(epoch)
         if at is None or self.me not in at.registry.members:
             return out
         network = self._participant.spec.network
         for node in at.registry.order:
-            drawn = witnesses(network, at.seed, hour, node, at.registry.entities, at.registry.order)
+            drawn = witnesses(network, at.seed, epoch, node, at.registry.entities, at.registry.order)
             if self.me in drawn and len(self._targets) < TARGETS_MAX:
                 self._targets[node] = WitnessObservation(drawn.index(self.me))
-                out += [self._at(hour, self._rng.randint(*WHEN[turn]), "look", turn, node) for turn in range(CHECKS)]
+                out += [self._at(epoch, self._rng.randint(*WHEN[turn]), "look", turn, node) for turn in range(CHECKS)]
         return out
 
-    def _checkpoint(self, hour: int) -> Checkpoint | None:
+    def _checkpoint(self, epoch: int) -> Checkpoint | None:
         """Return the current branch's checkpoint at the start of an epoch, or None if it is unknown."""
-        return checkpoint_at_epoch(self._participant.next()[0], hour)
+        return checkpoint_at_epoch(self._participant.next()[0], epoch)
 
     # ------------------------------------------------------------------ as a witness
 
     def _check(self, turn: int, node: NodeId) -> list[Out]:
         if node not in self._targets:
             return []
-        return self._ask(node, turn, ClaimAsked(self._hour) if turn == 0 else NextAsked(self._hour))
+        return self._ask(node, turn, ClaimAsked(self._epoch) if turn == 0 else NextAsked(self._epoch))
 
     def _ask(self, node: NodeId, turn: int, question: ClaimAsked | SampleAsked | NextAsked | Stated) -> list[Out]:
         exchange = self._next_exchange()
-        self._asked[exchange] = WitnessRequest(node, self._hour, turn, question)
+        self._asked[exchange] = WitnessRequest(node, self._epoch, turn, question)
         return [Send(node, Channel.WITNESS, write_witness(question), exchange)]
 
     def on_failed(self, exchange: int) -> list[Out]:
         """Handle a failed request, which counts as the target being offline."""
         asked = self._asked.pop(exchange, None)
-        if asked is None or asked.turn != LAST or asked.hour != self._hour or asked.node not in self._targets:
+        if asked is None or asked.turn != LAST or asked.epoch != self._epoch or asked.node not in self._targets:
             return []
         return self._issue_statement(asked.node)
 
@@ -252,7 +252,7 @@ class WitnessProtocol:
         if asked is None or asked.node != peer or type(record) is not ANSWERS[type(asked.question)]:
             return [Noted(Rejected(peer, "an unsolicited witness response"))]
         del self._asked[exchange]
-        if asked.hour != self._hour or peer not in self._targets:
+        if asked.epoch != self._epoch or peer not in self._targets:
             return []
         match asked.question, record:
             case _, Claim():
@@ -268,11 +268,11 @@ class WitnessProtocol:
         """Record the replicas that a node claims, and request samples if last epoch's witnesses attested that list."""
         seen = self._targets[peer]
         self._targets[peer] = seen._replace(answered=seen.answered + 1, claim=claim)
-        before = self._participant.pools.reports.get((self._hour - 1, peer))
+        before = self._participant.pools.reports.get((self._epoch - 1, peer))
         root = claim_root(claim, self._participant.spec.network)
         if not sum(claim.sizes) or before is None or before.report.next != root:
             return []
-        return self._ask(peer, LATER, SampleAsked(self._hour, self._choose_sample(claim)))
+        return self._ask(peer, LATER, SampleAsked(self._epoch, self._choose_sample(claim)))
 
     def _choose_sample(self, claim: Claim) -> tuple[Digest, ...]:
         """Sample a claim's replicas at random, weighted by size."""
@@ -300,33 +300,33 @@ class WitnessProtocol:
     def _is_there(self, peer: NodeId, root: Digest, size: int, shown: ShownReplica) -> bool:
         """Return whether a claimed replica is proven to be stored, for an owner other than the storage node itself."""
         spec = self._participant.spec
-        at = self._checkpoint(self._hour)
+        at = self._checkpoint(self._epoch)
         verify = self._participant.rules.verify
         try:
             receipt = read_receipt(shown.receipt, spec.network)
             deposit = read_deposit(shown.deposit, spec.network)
         except MalformedError:
             return False
-        wanted = self._segments_of(self._hour, root, size)
+        wanted = self._segments_of(self._epoch, root, size)
         if at is None or not wanted or tuple(segment.number for segment in shown.segments) != wanted:
             return False
         longest = 2 * spec.params.era_hours * spec.params.hour_slots
         entities = at.registry.entities
         return (
             (receipt.root, receipt.size, receipt.holder) == (root, size, peer)
-            and discrepancy(receipt, deposit, self._hour * spec.params.hour_slots, longest) is None
+            and discrepancy(receipt, deposit, self._epoch * spec.params.hour_slots, longest) is None
             and entities.get(deposit.owner) != entities.get(peer, peer)
             and all(verify_segment(root, size, Segment(*_parts(segment))) for segment in shown.segments)
             and verify(peer, shown.signature, signable(receipt))
             and verify(deposit.owner, shown.deposit_signature, signable(deposit))
         )
 
-    def _segments_of(self, hour: int, root: Digest, size: int) -> tuple[int, ...]:
+    def _segments_of(self, epoch: int, root: Digest, size: int) -> tuple[int, ...]:
         """Return which segments of a replica must be proven in an epoch, or () if its random seed is unknown."""
-        at = self._checkpoint(hour)
+        at = self._checkpoint(epoch)
         if at is None:
             return ()
-        drawn = challenge(self._participant.spec.network, at.seed, root, hour, size)
+        drawn = challenge(self._participant.spec.network, at.seed, root, epoch, size)
         step = -(-len(drawn) // SEGMENTS)
         return drawn[(at.seed[0] + root[0]) % step :: step]
 
@@ -342,36 +342,36 @@ class WitnessProtocol:
     def _issue_statement(self, peer: NodeId) -> list[Out]:
         """Sign our witness statement after the last check, if the node has committed to its next storage claim."""
         seen = self._targets.pop(peer)
-        key = self._key_of(self._hour)
+        key = self._key_of(self._epoch)
         if seen.following is None or key is None:
             return []
         work = Work(seen.storage, seen.shown // MB, PER_MILLE * seen.answered // CHECKS)
-        statement = sign_statement(key, self._participant.spec.network, peer, self._hour, seen.following, work)
-        fact = Noted(Witnessed(peer, self._hour, work))
-        return [fact, *self._ask(peer, LATER, Stated(self._hour, seen.place, statement))]
+        statement = sign_statement(key, self._participant.spec.network, peer, self._epoch, seen.following, work)
+        fact = Noted(Witnessed(peer, self._epoch, work))
+        return [fact, *self._ask(peer, LATER, Stated(self._epoch, seen.place, statement))]
 
     # ------------------------------------------------------------------ as a witnessed node
 
     def _on_request(self, now: Millis, peer: NodeId, record: object, exchange: int) -> list[Out]:
         """Answer a request if it comes from one of this epoch's witnesses."""
-        hour = self._hour_at(now)
-        at = self._checkpoint(hour)
-        if not isinstance(record, ClaimAsked | SampleAsked | NextAsked | Stated) or record.hour != hour or at is None:
+        epoch = self._epoch_at(now)
+        at = self._checkpoint(epoch)
+        if not isinstance(record, ClaimAsked | SampleAsked | NextAsked | Stated) or record.hour != epoch or at is None:
             return [Noted(Rejected(peer, "a witness request that is not valid in this epoch"))]
         drawn = self._witnesses(at)
         if peer not in drawn:
             return [Noted(Rejected(peer, "a request from a node that is not our witness"))]
-        asked = peer, hour, type(record)
+        asked = peer, epoch, type(record)
         if self._served.get(asked, 0) >= SERVED_MAX:
             return [Noted(Rejected(peer, "too many requests from a witness"))]
         self._served[asked] = self._served.get(asked, 0) + 1
         match record:
             case ClaimAsked():
-                return self._answer(peer, hour, exchange, self.claims.of)
+                return self._answer(peer, epoch, exchange, self.claims.of)
             case NextAsked():
-                return self._answer(peer, hour + 1, exchange, lambda following: Next(self.claims.root(following)))
+                return self._answer(peer, epoch + 1, exchange, lambda following: Next(self.claims.root(following)))
             case SampleAsked(_, names):
-                return self._show(peer, hour, names, exchange)
+                return self._show(peer, epoch, names, exchange)
             case Stated(_, place, statement):
                 if drawn[place : place + 1] != (peer,):
                     return [Noted(Rejected(peer, "a statement with the wrong witness index"))]
@@ -383,24 +383,25 @@ class WitnessProtocol:
             return ()
         network = self._participant.spec.network
         registry = at.registry
-        return witnesses(network, at.seed, at.hour, self.me, registry.entities, registry.order)
+        return witnesses(network, at.seed, at.epoch, self.me, registry.entities, registry.order)
 
-    def _answer(self, peer: NodeId, hour: int, exchange: int, build_response: Callable[[int], object]) -> list[Out]:
+    def _answer(self, peer: NodeId, epoch: int, exchange: int, build_response: Callable[[int], object]) -> list[Out]:
         """Respond to a witness about an epoch's storage claim, after recording the claim on disk."""
-        kept = self.claims.fix(hour)
-        return [*kept, Send(peer, Channel.WITNESS, write_witness(build_response(hour)), exchange)]
+        kept = self.claims.fix(epoch)
+        return [*kept, Send(peer, Channel.WITNESS, write_witness(build_response(epoch)), exchange)]
 
-    def _show(self, peer: NodeId, hour: int, names: tuple[Digest, ...], exchange: int) -> list[Out]:
+    def _show(self, peer: NodeId, epoch: int, names: tuple[Digest, ...], exchange: int) -> list[Out]:
         """Have the host read the replica segments that a witness asked for. If a replica is gone, do not respond."""
         if self._shedding() is Shedding.PROOFS:
             return []
-        wanted = self.claims.find_replicas(hour, names)
+        wanted = self.claims.find_replicas(epoch, names)
         if not wanted or len(wanted) != len(names) or len(self._reading) >= READS_MAX:
             return []
         self._ref -= 1
         self._reading[self._ref] = peer, exchange, wanted
         wants = tuple(
-            Want(replica.chunk, replica.root, self._segments_of(hour, replica.root, replica.size)) for replica in wanted
+            Want(replica.chunk, replica.root, self._segments_of(epoch, replica.root, replica.size))
+            for replica in wanted
         )
         return [Noted(ReadSegments(self._ref, wants))]
 
@@ -420,39 +421,39 @@ class WitnessProtocol:
 
     def _take(self, peer: NodeId, at: Checkpoint, place: int, statement: bytes, exchange: int) -> list[Out]:
         """Store a statement about this node, provided that other nodes would accept a report containing it."""
-        if self.claims.of(at.hour + 1) is None or int.from_bytes(statement[6:8], "big") > PER_MILLE:
+        if self.claims.of(at.epoch + 1) is None or int.from_bytes(statement[6:8], "big") > PER_MILLE:
             return [Noted(Rejected(peer, "a statement with an impossible uptime or about an unrequested claim"))]
         network = self._participant.spec.network
-        root = self.claims.root(at.hour + 1)
-        message = statement_signable(network, self.me, at.hour, root, statement[:8])
+        root = self.claims.root(at.epoch + 1)
+        message = statement_signable(network, self.me, at.epoch, root, statement[:8])
         if not self._participant.rules.verify(at.registry.members[peer].era_key, statement[8:], message):
             return [Noted(Rejected(peer, "a statement with an invalid witness signature"))]
         return [
-            *self.claims.take(at.hour, place, statement),
+            *self.claims.take(at.epoch, place, statement),
             Send(peer, Channel.WITNESS, write_witness(Taken()), exchange),
         ]
 
     def _report(self, now: Millis) -> list[Out]:
         """Build and submit our report on the previous epoch from our witnesses' statements."""
-        hour = self._hour - 1
-        statements = dict(self.claims.get_statements(hour))
-        out: list[Out] = [*self.claims.delete_statements(hour)]
-        at = self._checkpoint(hour)
-        key = self._key_of(hour)
+        epoch = self._epoch - 1
+        statements = dict(self.claims.get_statements(epoch))
+        out: list[Out] = [*self.claims.delete_statements(epoch)]
+        at = self._checkpoint(epoch)
+        key = self._key_of(epoch)
         drawn = () if at is None else self._witnesses(at)
         if at is None or key is None or not drawn:
             return out
-        out.append(Noted(ReportMade(hour, len(statements), len(drawn))))
-        if len(statements) < statements_needed(at.rules, len(drawn)) or self.claims.of(self._hour) is None:
+        out.append(Noted(ReportMade(epoch, len(statements), len(drawn))))
+        if len(statements) < statements_needed(at.rules, len(drawn)) or self.claims.of(self._epoch) is None:
             return out
-        report = assemble(self.me, hour, self.claims.root(self._hour), statements)
+        report = assemble(self.me, epoch, self.claims.root(self._epoch), statements)
         signed = SignedReport(report, key.sign_as_is(report_signable(report, self._participant.spec.network)))
         return [*out, *self._agreement.submit(now, signed)]
 
-    def _key_of(self, hour: int) -> KeyPair | None:
+    def _key_of(self, epoch: int) -> KeyPair | None:
         """Return the signing key that this node registered for the era of an epoch, or None."""
         own = self._participant.own
-        at = self._checkpoint(hour)
+        at = self._checkpoint(epoch)
         if own is None or at is None or self.me not in at.registry.members:
             return None
         keys = own.keys_of(at.registry.members[self.me].era_key)

@@ -21,7 +21,7 @@ class Shedding(IntEnum):
 class ReplicateLimits:
     """Replication intervals and limits, with times in ms. The first seven are network-wide, and the rest are local."""
 
-    hour_ms: int = HOUR_MS
+    epoch_ms: int = HOUR_MS
     hour_slots: int = 30
     era_hours: int = 168
     overlap_hours: int = 24
@@ -91,4 +91,4 @@ class ReplicateLimits:
         A holder is challenged at least twice in half the repair time. Two more epochs cover a round's jitter, and one
         that we missed while offline.
         """
-        return min(self.repair_ms // 2 + 2 * self.hour_ms, self.repair_ms)
+        return min(self.repair_ms // 2 + 2 * self.epoch_ms, self.repair_ms)

@@ -94,7 +94,7 @@ class CopyUndone(NamedTuple):
 class SegmentsAsked(NamedTuple):
     """A challenge: its epoch, the receipts being challenged, and the nonce that selects their segments."""
 
-    hour: int
+    epoch: int
     items: tuple[tuple[Digest, Digest], ...]
     """Pairs of chunk and receipt ID."""
     nonce: Digest | None
@@ -104,7 +104,7 @@ class SegmentsAsked(NamedTuple):
 class SampleRequest(NamedTuple):
     """A challenge that names its segments."""
 
-    hour: int
+    epoch: int
     items: tuple[tuple[Digest, Digest, tuple[int, ...]], ...]
     """For each replica: the chunk, the receipt ID, and 1 to CHALLENGED segment numbers in ascending order."""
 
@@ -112,7 +112,7 @@ class SampleRequest(NamedTuple):
 class SegmentsShown(NamedTuple):
     """A response to a storage challenge: some or all of the requested replica segments, by chunk."""
 
-    hour: int
+    epoch: int
     items: tuple[tuple[Digest, tuple[Segment, ...]], ...]
 
 
@@ -188,9 +188,9 @@ def encode_transfer_failed(chunk: Digest, j: int) -> bytes:
     return encode([VERSION, 4, chunk, j])
 
 
-def encode_challenge(hour: int, nonce: Digest, items: list[tuple[Digest, Digest]]) -> bytes:
+def encode_challenge(epoch: int, nonce: Digest, items: list[tuple[Digest, Digest]]) -> bytes:
     """Encode a challenge on at most ITEMS_MAX (chunk, receipt ID) pairs. The nonce selects the segments."""
-    parts = [_ASKED, encode(hour), _DIGEST, nonce, _array(len(items))]
+    parts = [_ASKED, encode(epoch), _DIGEST, nonce, _array(len(items))]
     for chunk, receipt in items:
         parts += (_ITEM, chunk, _DIGEST, receipt)
     return b"".join(parts)
@@ -198,12 +198,12 @@ def encode_challenge(hour: int, nonce: Digest, items: list[tuple[Digest, Digest]
 
 def encode_sample_request(request: SampleRequest) -> bytes:
     """Encode a challenge on named segments of at most ITEMS_MAX replicas."""
-    return encode([VERSION, 11, request.hour, [[chunk, name, [*indexes]] for chunk, name, indexes in request.items]])
+    return encode([VERSION, 11, request.epoch, [[chunk, name, [*indexes]] for chunk, name, indexes in request.items]])
 
 
-def encode_segments(hour: int, items: list[tuple[Digest, tuple[Segment, ...]]]) -> bytes:
+def encode_segments(epoch: int, items: list[tuple[Digest, tuple[Segment, ...]]]) -> bytes:
     """Encode a challenge response, also by hand. The caller must keep it below FRAME_BYTES_MAX."""
-    parts = [_SHOWN, encode(hour), _array(len(items))]
+    parts = [_SHOWN, encode(epoch), _array(len(items))]
     for chunk, segments in items:
         parts += (_ITEM, chunk, _array(len(segments)))
         for number, data, proof in segments:
@@ -296,22 +296,22 @@ def _read_undone(fields: list[Value]) -> ReplicaFrame:
 
 
 def _read_asked(fields: list[Value]) -> ReplicaFrame:
-    hour, nonce, listed = fields
-    return _asked(hour, listed, Digest(_bytes(nonce, 32)))
+    epoch, nonce, listed = fields
+    return _asked(epoch, listed, Digest(_bytes(nonce, 32)))
 
 
 def _read_asked_by_seed(fields: list[Value]) -> ReplicaFrame:
-    hour, listed = fields
-    return _asked(hour, listed, None)
+    epoch, listed = fields
+    return _asked(epoch, listed, None)
 
 
-def _asked(hour: Value, listed: Value, nonce: Digest | None) -> ReplicaFrame:
+def _asked(epoch: Value, listed: Value, nonce: Digest | None) -> ReplicaFrame:
     items = tuple(
         (Digest(_bytes(chunk, 32)), Digest(_bytes(receipt, 32))) for chunk, receipt in _items(listed, ITEMS_MAX, 2)
     )
     if not items or len({chunk for chunk, _ in items}) != len(items):
         raise MalformedError("a storage challenge is empty or repeats a chunk")
-    return SegmentsAsked(_number(hour, (1 << 64) - 1), items, nonce)
+    return SegmentsAsked(_number(epoch, (1 << 64) - 1), items, nonce)
 
 
 def _read_sample_request(fields: list[Value]) -> ReplicaFrame:

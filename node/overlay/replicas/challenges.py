@@ -49,10 +49,10 @@ OWED: Final = ("owed",)
 class _Ask:
     """A storage challenge that we have sent and that awaits its response."""
 
-    __slots__ = ("deadline", "hour", "left", "weight")
+    __slots__ = ("deadline", "epoch", "left", "weight")
 
-    def __init__(self, hour: int, indexes: tuple[int, ...], deadline: Millis) -> None:
-        self.hour = hour
+    def __init__(self, epoch: int, indexes: tuple[int, ...], deadline: Millis) -> None:
+        self.epoch = epoch
         self.deadline = deadline
         self.left = dict.fromkeys(indexes)
         self.weight = len(indexes) * SEGMENT
@@ -62,7 +62,7 @@ class _Read(NamedTuple):
     """A disk read that the host is performing to answer a storage challenge: the challenger and the chunks."""
 
     peer: NodeId
-    hour: int
+    epoch: int
     chunks: tuple[Digest, ...]
 
 
@@ -90,7 +90,7 @@ class ChallengeScheduler:
         self._rng = rng
         self._secret = b""
         self._nonces = 0
-        self._hour = 0
+        self._epoch = 0
         self._queue: dict[NodeId, dict[Digest, int]] = {}
         """The number of segments that this round has yet to request, by holder and chunk."""
         self._turns: dict[NodeId, int] = {}
@@ -118,17 +118,17 @@ class ChallengeScheduler:
         if self._custodies:
             self._returned.add(peer)
 
-    def new_hour(self) -> None:
+    def new_epoch(self) -> None:
         """Reset the per-epoch counters, and drop reads that have been pending for several epochs."""
         self._items.clear()
-        for ref in [ref for ref, read in self._reads.items() if read.hour not in self._seeds]:
+        for ref in [ref for ref, read in self._reads.items() if read.epoch not in self._seeds]:
             del self._reads[ref]
 
-    def begin(self, now: Millis, hour: int) -> list[Action]:
+    def begin(self, now: Millis, epoch: int) -> list[Action]:
         """Challenge the holders whose turn it is, and the single replicas that are due."""
-        if hour not in self._seeds:
+        if epoch not in self._seeds:
             return []
-        self._hour = hour
+        self._epoch = epoch
         self._queue = {}
         shared: dict[NodeId, list[Deposit]] = {}
         failing: set[NodeId] = set()
@@ -152,7 +152,7 @@ class ChallengeScheduler:
         if holding.recall:
             return True
         if not holding.live:
-            return node in self._returned or self._hour % self._limits.sync_hours == 0
+            return node in self._returned or self._epoch % self._limits.sync_hours == 0
         if holding.misses or holding.passed < (self.health.losing_since(now, node) or 0):
             return True
         # A surplus replica is released only by a node that has seen the others pass for this very chunk.
@@ -162,14 +162,14 @@ class ChallengeScheduler:
     def _sample(self, shared: dict[NodeId, list[Deposit]], failing: set[NodeId]) -> None:
         """Queue the samples of the holders that have waited longest for their turn."""
         limits = self._limits
-        last = self._hour - limits.challenge_hours
-        oldest = self._hour - limits.era_hours
-        self._turns = {node: turn for node, turn in self._turns.items() if oldest < turn <= self._hour}
+        last = self._epoch - limits.challenge_hours
+        oldest = self._epoch - limits.era_hours
+        self._turns = {node: turn for node, turn in self._turns.items() if oldest < turn <= self._epoch}
         due = [node for node in shared if self._turns.get(node, last) <= last]
         due.sort(key=lambda node: self._turns.get(node, oldest))
         share = 1 if self._shedding() is Shedding.PROOFS else sampling.segments_per_holder(limits, len(shared))
         for node in due[: sampling.holders_per_epoch(limits, len(shared))]:
-            self._turns[node] = self._hour
+            self._turns[node] = self._epoch
             # A failing holder still owes its last sample, and an earlier release sends 32 segments for each draw.
             draws = share if self._is_current(node) and node not in failing else 1
             self._queue.setdefault(node, {}).update(sampling.draw(self._rng, shared[node], draws))
@@ -189,7 +189,7 @@ class ChallengeScheduler:
     def _pump(self, now: Millis) -> list[Action]:
         """Send queued challenges while the requested bytes in flight are below the limit."""
         actions: list[Action] = []
-        if self._hour not in self._seeds:  # the round took so long that its seed has expired
+        if self._epoch not in self._seeds:  # the round took so long that its seed has expired
             self._queue = {}
         while self._queue and self._asked_bytes < self._limits.asked_bytes:
             node, chunks = next(iter(self._queue.items()))
@@ -210,8 +210,8 @@ class ChallengeScheduler:
 
     def _encode(self, items: list[tuple[Digest, Digest, tuple[int, ...]]], nonce: Digest | None) -> bytes:
         if nonce is None:
-            return frames.encode_sample_request(SampleRequest(self._hour, tuple(items)))
-        return frames.encode_challenge(self._hour, nonce, [(chunk, name) for chunk, name, _ in items])
+            return frames.encode_sample_request(SampleRequest(self._epoch, tuple(items)))
+        return frames.encode_challenge(self._epoch, nonce, [(chunk, name) for chunk, name, _ in items])
 
     def _nonce(self) -> Digest:
         """Return a new nonce for each frame, since holders could share it. It is hashed to hide the RNG's state."""
@@ -232,12 +232,12 @@ class ChallengeScheduler:
             return None
         holding.recall = False
         if nonce is not None:
-            indexes = challenge(self._network, nonce, holding.name, self._hour, custody.deposit.size)
+            indexes = challenge(self._network, nonce, holding.name, self._epoch, custody.deposit.size)
         else:
             total = segment_count(custody.deposit.size)
             drawn = self._owed.get((node, chunk)) or self._rng.sample(range(total), min(count, total, CHALLENGED))
             indexes = tuple(sorted(drawn))
-        ask = _Ask(self._hour, indexes, Millis(now + self._limits.answer_ms))
+        ask = _Ask(self._epoch, indexes, Millis(now + self._limits.answer_ms))
         self._asks[node, chunk] = ask
         self._asked_bytes += ask.weight
         return chunk, holding.name, indexes
@@ -245,7 +245,7 @@ class ChallengeScheduler:
     def on_shown(self, now: Millis, peer: NodeId, frame: SegmentsShown) -> list[Action]:
         """Verify the replica segments that answer our challenge. One invalid segment invalidates the whole message."""
         for chunk, segments in frame.items:
-            fault = self._fault(now, peer, frame.hour, chunk, segments)
+            fault = self._fault(now, peer, frame.epoch, chunk, segments)
             if fault is not None:
                 return [Noted(Rejected(peer, fault))]
         actions: list[Action] = []
@@ -259,9 +259,9 @@ class ChallengeScheduler:
                 actions += self._on_passed(now, peer, chunk)
         return actions + self._pump(now) if self._queue else actions
 
-    def _fault(self, now: Millis, peer: NodeId, hour: int, chunk: Digest, segments: tuple[Segment, ...]) -> str | None:
+    def _fault(self, now: Millis, peer: NodeId, epoch: int, chunk: Digest, segments: tuple[Segment, ...]) -> str | None:
         ask = self._asks.get((peer, chunk))
-        if ask is None or ask.hour != hour or now >= ask.deadline:
+        if ask is None or ask.epoch != epoch or now >= ask.deadline:
             return "a response to no open challenge"
         custody = self._custodies[chunk]
         root = custody.deposit.roots[custody.holders[peer].j]
@@ -304,7 +304,7 @@ class ChallengeScheduler:
         failed: list[tuple[Digest, NodeId]] = []
         limits = self._limits
         # A missed challenge is repeated once per epoch with jitter, so the round nearest the repair time decides.
-        since = now - limits.repair_ms + limits.hour_ms // 2
+        since = now - limits.repair_ms + limits.epoch_ms // 2
         silent = since + limits.repair_ms // 4
         owed = len(self._owed)
         for key in list(self._expired(now)):
@@ -389,7 +389,7 @@ class ChallengeScheduler:
                 continue
             if peer != custody.deposit.owner and peer not in custody.holders:
                 continue  # 512 KiB for any requester would allow amplification; a replaced holder is not at fault
-            custody.asked[peer] = frame.hour
+            custody.asked[peer] = frame.epoch
             if receipt != custody.name:  # the challenger has missed a renewal
                 stale.append(custody.signed)
                 if receipt != custody.before:
@@ -403,16 +403,16 @@ class ChallengeScheduler:
             wants += [(chunk, Want(chunk, root, indexes[i : i + _GROUP])) for i in range(0, len(indexes), _GROUP)]
         if stale:
             actions.append(Send(peer, Channel.REPLICAS, frames.encode_receipts_notice(tuple(stale))))
-        return actions + self._request_reads(peer, frame.hour, wants)
+        return actions + self._request_reads(peer, frame.epoch, wants)
 
     def _requested(self, frame: SegmentsAsked | SampleRequest, at: int, size: int) -> tuple[int, ...]:
         """Return the segments that item `at` of a challenge requests from a replica of this size."""
         if isinstance(frame, SampleRequest):
             return frame.items[at][2]
-        return challenge(self._network, frame.nonce or self._seeds[frame.hour], frame.items[at][1], frame.hour, size)
+        return challenge(self._network, frame.nonce or self._seeds[frame.epoch], frame.items[at][1], frame.epoch, size)
 
     def _refusal(self, peer: NodeId, frame: SegmentsAsked | SampleRequest, spent: int) -> str | None:
-        if frame.hour not in self._seeds:
+        if frame.epoch not in self._seeds:
             return "a challenge for an epoch that is not current"
         if spent > self._limits.items_peer_max:
             return "too many challenges in one epoch"
@@ -421,7 +421,7 @@ class ChallengeScheduler:
             custody = self._custodies.get(frame.items[at][0])
             if custody is None or custody.signed is None:
                 continue
-            if custody.asked.get(peer, -1) >= frame.hour:
+            if custody.asked.get(peer, -1) >= frame.epoch:
                 return "a second challenge in one epoch"
             indexes = self._requested(frame, at, custody.deposit.size)
             if indexes[-1] >= segment_count(custody.deposit.size):  # the host would report the replica as damaged
@@ -431,7 +431,7 @@ class ChallengeScheduler:
             return "a challenge while too many are open"
         return None
 
-    def _request_reads(self, peer: NodeId, hour: int, wants: list[tuple[Digest, Want]]) -> list[Action]:
+    def _request_reads(self, peer: NodeId, epoch: int, wants: list[tuple[Digest, Want]]) -> list[Action]:
         """Request reads of at most _GROUP segments each, combining small replicas."""
         actions: list[Action] = []
         group: list[tuple[Digest, Want]] = []
@@ -439,7 +439,7 @@ class ChallengeScheduler:
         for one in [*wants, None]:
             if group and (one is None or filled + len(one[1].indexes) > _GROUP):
                 self._ref += 1
-                self._reads[self._ref] = _Read(peer, hour, tuple(chunk for chunk, _ in group))
+                self._reads[self._ref] = _Read(peer, epoch, tuple(chunk for chunk, _ in group))
                 actions.append(Noted(ReadSegments(self._ref, tuple(want for _, want in group))))
                 group = []
                 filled = 0
@@ -462,7 +462,7 @@ class ChallengeScheduler:
                 items.append((chunk, segments))
         if not items:
             return [], damaged
-        return [Send(read.peer, Channel.REPLICAS, frames.encode_segments(read.hour, items))], damaged
+        return [Send(read.peer, Channel.REPLICAS, frames.encode_segments(read.epoch, items))], damaged
 
 
 def _read_owed(row: bytes | None) -> dict[tuple[NodeId, Digest], tuple[int, ...]]:

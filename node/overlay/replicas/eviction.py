@@ -49,9 +49,9 @@ class Evictor:
         self._taking.most = min(order.size, self._limits.quota_bytes)
         self._watch_more(now)
         needed = self._release_surplus(lambda custody: _live(custody) >= ENOUGH) if order.at_once else []
-        return [*needed, *self.on_hour(now)]
+        return [*needed, *self.on_epoch(now)]
 
-    def on_hour(self, now: Millis) -> list[Action]:
+    def on_epoch(self, now: Millis) -> list[Action]:
         """Delete the replicas that other nodes have taken over, and look for storage nodes for the remaining excess."""
         fresh = now - self._limits.seen_ms
         actions = self._release_surplus(

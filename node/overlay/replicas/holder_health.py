@@ -53,7 +53,7 @@ class HolderHealth:
     def losing_since(self, now: Millis, node: NodeId) -> Millis | None:
         """Return when a holder was first found to have lost replicas, unless none was found for an era."""
         first, last = self._losses.get(node, (None, 0))
-        return first if now - last < self._limits.era_hours * self._limits.hour_ms else None
+        return first if now - last < self._limits.era_hours * self._limits.epoch_ms else None
 
     def _presume(self, node: NodeId, presumption: Presumption) -> None:
         if self.presumed.get(node) is not presumption:

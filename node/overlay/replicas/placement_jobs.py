@@ -100,7 +100,7 @@ class PlacementJobs:
         self._exchanges: dict[int, JobKey] = {}
         self._cancelled: dict[int, NodeId | None] = {}
         """The unanswered requests that no job awaits any more, with their recipients, whose replies are no offence."""
-        self._queue_ms = max(limits.accept_ms, limits.hour_ms // 4)
+        self._queue_ms = max(limits.accept_ms, limits.epoch_ms // 4)
         """How long a job waits behind others, and so how long a stuck transfer can delay them."""
         self._declined: dict[Digest, None] = {}
         """Chunks being placed whose deposit a candidate has rejected."""
@@ -235,7 +235,7 @@ class PlacementJobs:
             actions.append(Noted(Unplaced(chunk, j)))
             if chunk in self._custodies.watched:
                 self._unplaced[chunk] = None
-            if job.retry and self._retry_ms < self._limits.hour_ms:
+            if job.retry and self._retry_ms < self._limits.epoch_ms:
                 self._retry_at = Millis(min(self._retry_at, now + self._retry_ms))
             if chunk in self._declined and not self.under_way(chunk):
                 del self._declined[chunk]

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.replicas.deposits import Receipt, discrepancy, read_receipt
-from consensus.replicas.placement import REPLICAS, SKEW_HOURS
+from consensus.replicas.placement import REPLICAS, SKEW_EPOCHS
 from node.overlay.machine import Action, Channel, Noted, Send
 from node.overlay.replica_protocol.host_messages import Placed, Uncounted
 from node.overlay.replica_protocol.replica_frames import ITEMS_MAX, SignedReceipt, encode_receipts_notice
@@ -19,9 +19,9 @@ from node.overlay.replicas.register import PlacementRegistry
 def span(limits: ReplicateLimits, receipt: Receipt, slot: int) -> tuple[int, int]:
     """Return the slot at which to validate a storage receipt, and its maximum validity period in slots.
 
-    The signer's or forwarder's clock may be SKEW_HOURS ahead of ours or behind.
+    The signer's or forwarder's clock may be SKEW_EPOCHS ahead of ours or behind.
     """
-    slack = SKEW_HOURS * limits.hour_slots
+    slack = SKEW_EPOCHS * limits.hour_slots
     at = max(slot, min(receipt.since, slot + slack))
     at = min(at, max(receipt.until - 1, at - slack))
     return at, (limits.era_hours + limits.overlap_hours) * limits.hour_slots
@@ -29,7 +29,7 @@ def span(limits: ReplicateLimits, receipt: Receipt, slot: int) -> tuple[int, int
 
 def is_postdated(limits: ReplicateLimits, since: int, slot: int) -> bool:
     """Return whether a receipt or deposit that starts at `since` was signed while its signer's clock was far ahead."""
-    return since > slot + SKEW_HOURS * limits.hour_slots
+    return since > slot + SKEW_EPOCHS * limits.hour_slots
 
 
 def valid_receipts(limits: ReplicateLimits, custody: Custody, me: NodeId, slot: int) -> dict[NodeId, SignedReceipt]:

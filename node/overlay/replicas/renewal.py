@@ -32,7 +32,7 @@ class Renewals:
         self._custodies = custodies
         self._register = register
         self._repairs = repairs
-        self.hour = 0
+        self.epoch = 0
         """The current epoch."""
 
     def sign(self, custody: Custody, j: int) -> None:
@@ -41,15 +41,15 @@ class Renewals:
 
     def current(self, custody: Custody) -> SignedReceipt | None:
         """Return a valid receipt for a replica we hold, even if its turn for renewal has not come; changes nothing."""
-        is_lapsed = 0 < custody.until <= self.hour * self._limits.hour_slots
+        is_lapsed = 0 < custody.until <= self.epoch * self._limits.hour_slots
         return self._receipt(custody, custody.mine)[1] if is_lapsed or self._is_postdated(custody) else custody.signed
 
     def _is_postdated(self, custody: Custody) -> bool:
-        return receipt_rules.is_postdated(self._limits, custody.since, self.hour * self._limits.hour_slots)
+        return receipt_rules.is_postdated(self._limits, custody.since, self.epoch * self._limits.hour_slots)
 
     def renew(self, now: Millis, custodies: Iterable[Custody]) -> list[Action]:
         """Renew the due storage receipts and send them to each chunk's owner and holders. Delete surplus replicas."""
-        slot, (_, until) = self.hour * self._limits.hour_slots, self._term()
+        slot, (_, until) = self.epoch * self._limits.hour_slots, self._term()
         unsent: dict[NodeId, list[SignedReceipt]] = {}
         actions: list[Action] = []
         for custody in [custody for custody in custodies if 0 < custody.until < until or self._is_postdated(custody)]:
@@ -72,7 +72,7 @@ class Renewals:
         return custody.mine >= 0 and receipt_rules.surplus(self._register, self._limits, custody, self._me, now)
 
     def _term(self) -> tuple[int, int]:
-        return term(self.hour, self._limits.hour_slots, self._limits.era_hours, self._limits.overlap_hours)
+        return term(self.epoch, self._limits.hour_slots, self._limits.era_hours, self._limits.overlap_hours)
 
     def _receipt(self, custody: Custody, j: int) -> tuple[Receipt, SignedReceipt]:
         deposit = custody.deposit

@@ -73,13 +73,13 @@ class Repairs:
                 return []
             turns = zip(custody.missing_replicas(), [*vacant, *[None] * REPLICAS], strict=False)
             return [action for j, old in turns for action in self._placing.begin(now, chunk, j, old)]
-        hour = self._placing.slot // self._limits.hour_slots
-        seed = self._seeds.get(hour)
+        epoch = self._placing.slot // self._limits.hour_slots
+        seed = self._seeds.get(epoch)
         if seed is None or now < custody.owner_until or self._placing.under_way(chunk):
             return []
         if now < custody.placing_until and not vacant:
             return []
-        if repairer(lots(self._network, seed, chunk, hour), custody.ring) != self._me:
+        if repairer(lots(self._network, seed, chunk, epoch), custody.ring) != self._me:
             return []
         return self._placing.begin(now, chunk, custody.mine, vacant[0] if vacant else None)
 

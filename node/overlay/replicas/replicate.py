@@ -103,7 +103,7 @@ class Replicator:
         self._keys = keys
         rows = TransientRows(TABLE, kept, derived=[HOLDINGS]) if rows is None else rows
         self._seeds: dict[int, Digest] = {}
-        self._hour = 0
+        self._epoch = 0
         custodies = self._custodies = CustodyTable(me, network, limits, rows)
         register = self._register = PlacementRegistry(network, limits, is_current)
         watch = self._watch = ChallengeScheduler(me, network, limits, custodies, self._seeds, rng, is_current, shedding)
@@ -166,25 +166,25 @@ class Replicator:
                 actions += self._repairs.strike_off(now, custody, node)
         return self._end_step(now, actions)
 
-    def on_seed(self, now: Millis, hour: int, seed: Digest) -> list[Action]:
+    def on_seed(self, now: Millis, epoch: int, seed: Digest) -> list[Action]:
         """Start an epoch: schedule its challenges and repair under-replicated chunks.
 
         Also call this with the current epoch straight after `start`, because receipts cannot be dated until then.
         """
-        self._seeds[hour] = seed
+        self._seeds[epoch] = seed
         while len(self._seeds) > self._limits.seeds_max:
             del self._seeds[next(iter(self._seeds))]
-        self._hour = self._renewals.hour = hour
+        self._epoch = self._renewals.epoch = epoch
         self._custodies.now = now
         self._placing.slot = self._slot()
         self._frames.clear()
-        self._watch.new_hour()
-        actions = self.withdrawals.remind() if hour % self._limits.sync_hours == 0 else []
+        self._watch.new_epoch()
+        actions = self.withdrawals.remind() if epoch % self._limits.sync_hours == 0 else []
         if self._custodies:
             delay = self._rng.randrange(self._limits.jitter_ms + 1)
             actions.append(SetTimer(ROUND, Millis(now + delay)))
         actions += self._reopen_deferred() + self._repairs.repair_watched(now)
-        return self._end_step(now, actions + self._yielding.on_hour(now))
+        return self._end_step(now, actions + self._yielding.on_epoch(now))
 
     def on_peer_up(self, now: Millis, peer: NodeId, _dialled: bool) -> list[Action]:
         """Record a connection. While we have one, missed challenges count against the holder."""
@@ -223,12 +223,12 @@ class Replicator:
     def _round(self, now: Millis) -> list[Action]:
         actions = self._sweep.on_round(now, is_yielding=self._taking.excess() > 0)
         actions += self._renewals.renew(now, self._custodies.watched.values())
-        if self._hour % self._limits.sync_hours == 0:
+        if self._epoch % self._limits.sync_hours == 0:
             for custody in self._custodies.watched.values():
                 if len(custody.ring) != REPLICAS:
                     actions += receipt_rules.introductions(self._limits, custody, self._me, self._slot())
-        actions += self._self_check.begin(now, self._hour, self._seeds[self._hour])
-        return actions + self._watch.begin(now, self._hour)
+        actions += self._self_check.begin(now, self._epoch, self._seeds[self._epoch])
+        return actions + self._watch.begin(now, self._epoch)
 
     def on_frame(self, now: Millis, peer: NodeId, frame: bytes, exchange: int = 0) -> list[Action]:
         """Handle a peer's frame. An invalid one yields a single Rejected and nothing else."""
@@ -306,7 +306,7 @@ class Replicator:
                 raise TypeError(f"{order!r} is not a replication command")
 
     def _slot(self) -> int:
-        return self._hour * self._limits.hour_slots
+        return self._epoch * self._limits.hour_slots
 
     def _end_step(self, now: Millis, actions: list[Action]) -> list[Action]:
         """Bring forward any timers that are now due earlier, and unload the chunk records that this step has read."""

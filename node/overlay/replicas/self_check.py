@@ -18,7 +18,7 @@ from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.rows import RowCursor
 
 SELF_CHECK: Final[TimerKey] = ("replicate", "self check")
-INTERVAL_HOURS: Final = 3
+INTERVAL_EPOCHS: Final = 3
 """Epochs between two checks of a replica."""
 PER_EPOCH: Final = 768
 """Replicas checked in one epoch, which reads 400 MB. A node with more than 2,304 checks each of them less often."""
@@ -39,11 +39,11 @@ class SelfCheck:
         self._ref = FIRST_REF
         self._due = 0
 
-    def begin(self, now: Millis, hour: int, lot: Digest) -> list[Action]:
+    def begin(self, now: Millis, epoch: int, lot: Digest) -> list[Action]:
         """Start an epoch's checks at a replica selected by `lot`, unless the rotation is under way."""
         self._reads.clear()
         self._next.after = self._next.after or ("held", lot)  # a node that restarts daily must not repeat the first
-        self._due = min(PER_EPOCH, (self._custodies.totals.held + hour % INTERVAL_HOURS) // INTERVAL_HOURS)
+        self._due = min(PER_EPOCH, (self._custodies.totals.held + epoch % INTERVAL_EPOCHS) // INTERVAL_EPOCHS)
         return self.on_timer(now)
 
     def on_timer(self, now: Millis) -> list[Action]:
@@ -58,7 +58,7 @@ class SelfCheck:
             self._reads[self._ref] = replica
             want = Want(replica.chunk, replica.root, tuple(range(first, min(count, first + CHALLENGED))))
             actions.append(Noted(ReadSegments(self._ref, (want,))))
-        pause = self._limits.hour_ms * BATCH // (2 * PER_EPOCH)
+        pause = self._limits.epoch_ms * BATCH // (2 * PER_EPOCH)
         return [*actions, SetTimer(SELF_CHECK, Millis(now + pause))] if self._due else actions
 
     def on_read(self, order: SegmentsRead) -> list[Digest]:

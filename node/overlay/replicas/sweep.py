@@ -112,7 +112,7 @@ class Sweep:
             count = len(self._custodies)
             in_overlap = min(limits.renewed, count // max(1, limits.overlap_hours))  # before the old receipts lapse
             per_epoch = max(BATCH, in_overlap, count * 4 // (3 * limits.era_hours))
-            self._review_at = Millis(now + limits.hour_ms * BATCH // per_epoch)
+            self._review_at = Millis(now + limits.epoch_ms * BATCH // per_epoch)
             batch = self._review.take(BATCH)
             self._hurried = max(0, self._hurried - len(batch)) if batch else 0
             actions += self._review_batch(now, self._load(key for key, _ in batch))
@@ -164,7 +164,7 @@ class Sweep:
         if since is None:
             return False
         receipt = read_receipt(custody.holders[node].signed.packed, custody.deposit.network)
-        epochs_ago = -((since - now) // self._limits.hour_ms)
+        epochs_ago = -((since - now) // self._limits.epoch_ms)
         return receipt.since < self._placing.slot - epochs_ago * self._limits.hour_slots
 
     def _is_lapsed(self, until: int) -> bool:
@@ -224,7 +224,7 @@ class Sweep:
         age = now - custody.watched_since
         if age >= 2 * limits.repair_ms and not _is_missing_challenges(custody):
             return True
-        if age < limits.challenge_hours * limits.hour_ms // 2 or (is_yielding and custody.mine >= 0):
+        if age < limits.challenge_hours * limits.epoch_ms // 2 or (is_yielding and custody.mine >= 0):
             return False
         return not any(holder.recall or holder.misses for holder in custody.holders.values() if holder.live)
 

@@ -96,14 +96,14 @@ class RequestApi:
         return await self._describe()
 
     async def _list(self, request: Request[PeriodRequestsArguments]) -> PeriodRequests:
-        month = request.args["month"]
-        accounts = [entitlement.account for entitlement in (await self._payrolls.known(month)).entitlements()]
+        period = request.args["month"]
+        accounts = [entitlement.account for entitlement in (await self._payrolls.known(period)).entitlements()]
         addresses = {
             one.account: one.to for one in (await self._book.addresses(accounts)).values() if one.to != one.account
         }
         shares = await self._book.fee_shares(accounts)
         return {
-            "month": month,
+            "month": period,
             "requests": [
                 {
                     "account": format_address(account),

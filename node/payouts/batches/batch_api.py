@@ -155,10 +155,10 @@ class BatchApi:
 
     async def _prepare(self, request: Request[PrepareBatchArguments]) -> PrepareBatchResult:
         """Build a batch of a payout period's outstanding payments. Nothing is signed or sent."""
-        month = request.args["month"]
+        period = request.args["month"]
         price = request.args["trx_price"]
         overrides = request.args["elsewhere"]
-        if month < 0 or price < 1:
+        if period < 0 or price < 1:
             raise UsageError(
                 "a batch requires the number of a payout period and the price of one TRX in millionths of a USDT"
             )
@@ -167,7 +167,7 @@ class BatchApi:
                 f"the argument elsewhere must be a list of at most {ELSEWHERE_MAX} payout address overrides"
             )
         skip = {*map(parse, request.args.get("skip") or ())}
-        made = await self._preparing.prepare(month, price, self._address_overrides(overrides), skip)
+        made = await self._preparing.prepare(period, price, self._address_overrides(overrides), skip)
         return {
             "batch": b64encode(pack(BatchFile(self._network, made.batch, ()))).decode(),
             "later": made.later,

@@ -174,7 +174,7 @@ async def find_one_off(
     network: Network,
     payouts: Payouts,
     states: Mapping[bool, RouterState],
-    month: int,
+    period: int,
     payments: Sequence[PayrollPayment],
 ) -> OneOffEnergy:
     """Return the extra energy of routers that are not known to have paid before. A router does not say so itself.
@@ -184,10 +184,10 @@ async def find_one_off(
     idle = {is_worker for is_worker, router in states.items() if router.left_today == router.daily_cap}
     if states[False].version > 1:
         return {None: RETIRING_ENERGY} if payouts.former_routers and len(idle) == len(states) else {}
-    if not month:
+    if not period:
         return dict.fromkeys(idle, FIRST_USE_ENERGY)
     reads = [
-        ContractRead(states[is_worker].address, PAID, payment_id(network, month - 1, account))
+        ContractRead(states[is_worker].address, PAID, payment_id(network, period - 1, account))
         for is_worker in idle
         for account in [payment.account for payment in payments if payment.is_worker is is_worker][:SAMPLED]
     ]

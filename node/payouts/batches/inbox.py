@@ -69,7 +69,7 @@ def _read(folder: Path) -> Iterator[tuple[Path, BatchFile]]:
             yield place, read_batch(place.read_bytes())
 
 
-class WaitingMonths(NamedTuple):
+class WaitingPeriods(NamedTuple):
     """The payout periods whose newest batch has not expired and still needs a KYC attestation or a signature."""
 
     unattested: list[int]
@@ -77,15 +77,15 @@ class WaitingMonths(NamedTuple):
     unsigned: list[int]
 
 
-def incomplete_periods(folder: Path, now: Millis) -> WaitingMonths:
+def incomplete_periods(folder: Path, now: Millis) -> WaitingPeriods:
     """Return the periods whose batches need an attestation or a signature."""
     newest = dict[int, BatchFile]()
     for waiting in list_batches(folder):
         newest.setdefault(waiting.file.batch.month, waiting.file)
-    found = WaitingMonths([], [])
-    for month, file in sorted(newest.items()):
+    found = WaitingPeriods([], [])
+    for period, file in sorted(newest.items()):
         if len(file.approvals) < NEEDED and file.batch.expires > now:
-            (found.unsigned if any(map(is_ready, file.batch.payments)) else found.unattested).append(month)
+            (found.unsigned if any(map(is_ready, file.batch.payments)) else found.unattested).append(period)
     return found
 
 

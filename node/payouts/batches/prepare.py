@@ -39,10 +39,10 @@ TRX_PRICE_MAX: Final = 2 * USDT
 """Above this price of one TRX, a fee beyond FEE_MAX is taken for a typing mistake."""
 
 
-class MonthLists(Protocol):
+class PayrollSource(Protocol):
     """The source of this node's payrolls (period_close.py)."""
 
-    async def closed(self, month: int) -> Payroll:
+    async def closed(self, period: int) -> Payroll:
         """Return a period's payroll. Raises UsageError or UnavailableError."""
 
 
@@ -77,7 +77,7 @@ class BatchBuilder:
         self,
         network: Network,
         payouts: Payouts,
-        lists: MonthLists,
+        lists: PayrollSource,
         tron: TronViews,
         now: Callable[[], Millis],
         requests: RequestRules | None = None,
@@ -90,14 +90,14 @@ class BatchBuilder:
         self._requests = requests
 
     async def prepare(
-        self, month: int, trx_price: int, wishes: Mapping[Address, PayoutAddress], skip: Collection[Address] = ()
+        self, period: int, trx_price: int, wishes: Mapping[Address, PayoutAddress], skip: Collection[Address] = ()
     ) -> PreparedBatch:
         """Prepare a batch of a period's unpaid payments. `trx_price` is in µUSDT per TRX. Raises CommandError.
 
         `wishes` are address requests from files, and `skip` names accounts to leave for later.
         """
-        payroll = await self._lists.closed(month)
-        due = await self._unpaid(payroll, month, wishes)
+        payroll = await self._lists.closed(period)
+        due = await self._unpaid(payroll, period, wishes)
         held = list[HeldPayment]()
         if self._requests is not None:
             due, held = await self._requests.address(due, wishes.values(), skip)
@@ -107,11 +107,11 @@ class BatchBuilder:
         if not due:
             raise UnavailableError(routers.frozen(frozen[0].to))
         states = await read_routers(self._tron, self._payouts)
-        one_off = await find_one_off(self._tron, self._network, self._payouts, states, month, due)
+        one_off = await find_one_off(self._tron, self._network, self._payouts, states, period, due)
         costs = await measure_costs(self._tron, self._payouts, states, holders, one_off)
         newest = await self._tron.newest()
         batch = PayrollBatch(
-            month,
+            period,
             payroll_hash(payroll),
             newest.time,
             Millis(newest.time + LASTS_MS),
@@ -139,15 +139,15 @@ class BatchBuilder:
         return PreparedBatch(batch, later, too_large, frozen, sun, tuple(held))
 
     async def _unpaid(
-        self, payroll: Payroll, month: int, wishes: Mapping[Address, PayoutAddress]
+        self, payroll: Payroll, period: int, wishes: Mapping[Address, PayoutAddress]
     ) -> list[PayrollPayment]:
         """Return a payroll's payments that no router has made. Raises CheckFailedError if there is none."""
-        entitled = {payment_id(self._network, month, one.account): one for one in payroll.entitlements()}
+        entitled = {payment_id(self._network, period, one.account): one for one in payroll.entitlements()}
         done = await find_paid(self._tron, self._payouts, entitled)
         if len(done) == len(entitled):
             too_little = "nobody is due 10 USDT or more" if payroll.version < 2 else "every amount is carried over"
             why = f"all {len(done)} payments have been made" if done else too_little
-            raise CheckFailedError(f"payout period {month} has nothing to pay: {why}")
+            raise CheckFailedError(f"payout period {period} has nothing to pay: {why}")
         return [
             PayrollPayment(one.account, one.gross, one.is_worker, wishes.get(one.account))
             for name, one in entitled.items()

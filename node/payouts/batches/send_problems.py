@@ -12,11 +12,11 @@ SHOWN_S: Final = 86_400
 """How long a problem is shown. By then its batch has expired, and another node may have paid the period."""
 
 
-def note_problem(folder: Path, month: int, problem: str) -> bool:
+def note_problem(folder: Path, period: int, problem: str) -> bool:
     """Store a period's problem, or remove it if `problem` is empty; return whether that is a change."""
-    if read_problems(folder).get(month, "") == problem:
+    if read_problems(folder).get(period, "") == problem:
         return False
-    place = folder / f"{month}{SUFFIX}"
+    place = folder / f"{period}{SUFFIX}"
     with suppress(OSError):  # the log and the command report it too
         if problem:
             folder.mkdir(mode=0o700, exist_ok=True)

@@ -24,7 +24,7 @@ from node.payouts.books.income import (
     TronBalances,
     UnreconciledError,
 )
-from node.payouts.payrolls.payroll import MonthSpan
+from node.payouts.payrolls.payroll import PeriodSpan
 from pipeline import durable
 
 
@@ -36,7 +36,7 @@ class Cashbook:
         folder: Path,
         tron: TronBalances,
         payouts: Payouts,
-        span_of: Callable[[int], MonthSpan],
+        span_of: Callable[[int], PeriodSpan],
         progress: CloseProgress,
         scans: FinishedScans,
         horizon: int = 1 << 32,
@@ -52,37 +52,37 @@ class Cashbook:
         self._horizon = horizon
         self._reader = TransferReader(tron, payouts, self._span_of, progress, scans)
 
-    def _span_of(self, month: int) -> MonthSpan:
-        span = self._calendar(month)
-        return span if month <= self._horizon else span._replace(ends=NEVER)
+    def _span_of(self, period: int) -> PeriodSpan:
+        span = self._calendar(period)
+        return span if period <= self._horizon else span._replace(ends=NEVER)
 
-    async def complete(self, month: int) -> CashbookPage:
+    async def complete(self, period: int) -> CashbookPage:
         """Return the page of a period that has ended."""
-        span = self._span_of(month)
-        page = await self._load(month)
+        span = self._span_of(period)
+        page = await self._load(period)
         if page is not None and page.until >= span.ends:
             return page
-        pages = await self._read_on(await self._newest(month), await self._reader.solid_until(span))
-        return next(page for page in pages if page.month == month)
+        pages = await self._read_on(await self._newest(period), await self._reader.solid_until(span))
+        return next(page for page in pages if page.month == period)
 
-    async def since(self, month: int) -> list[CashbookPage]:
+    async def since(self, first: int) -> list[CashbookPage]:
         """Return the pages from a period on, up to TRON's newest solid block."""
         until = await self._reader.solid_until()
         pages = list[CashbookPage]()
-        while (page := await self._load(month + len(pages))) is not None:
+        while (page := await self._load(first + len(pages))) is not None:
             pages.append(page)
             if page.until < self._span_of(page.month).ends:
                 break
-        anchor = pages[-1] if pages else await self._newest(month)
+        anchor = pages[-1] if pages else await self._newest(first)
         if anchor is not None:
             until = max(until, anchor.until)
-        by_month = {page.month: page for page in (*pages, *await self._read_on(anchor, until))}
-        return [page for period, page in sorted(by_month.items()) if period >= month]
+        by_period = {page.month: page for page in (*pages, *await self._read_on(anchor, until))}
+        return [page for period, page in sorted(by_period.items()) if period >= first]
 
-    async def reread(self, month: int) -> None:
+    async def reread(self, period: int) -> None:
         """Read the pages from a period on from TRON again, although they are stored."""
-        until = await self._reader.solid_until(self._span_of(month))
-        await self._read_on(await self._newest(month - 1), until)
+        until = await self._reader.solid_until(self._span_of(period))
+        await self._read_on(await self._newest(period - 1), until)
 
     async def _read_on(self, anchor: CashbookPage | None, until: Millis) -> list[CashbookPage]:
         """Read and store the pages from an anchor on, or from the treasury's creation."""
@@ -96,20 +96,20 @@ class Cashbook:
                 anchor = await self._newest(anchor.month - 1)
         return await self._store(await self._reader.since_creation(until))
 
-    async def _newest(self, month: int) -> CashbookPage | None:
+    async def _newest(self, last: int) -> CashbookPage | None:
         """Return the newest readable page up to a period."""
-        for period in range(month, self._first - 1, -1):
+        for period in range(last, self._first - 1, -1):
             if (page := await self._load(period)) is not None:
                 return page
         return None
 
-    async def _load(self, month: int) -> CashbookPage | None:
+    async def _load(self, period: int) -> CashbookPage | None:
         def read() -> CashbookPage | None:
             try:
-                page = unpack(CashbookPage, (self._folder / f"{month}.page").read_bytes())
+                page = unpack(CashbookPage, (self._folder / f"{period}.page").read_bytes())
             except (OSError, MalformedError):
                 return None  # it will be read from TRON again
-            return page if page.month == month else None
+            return page if page.month == period else None
 
         return await trio.to_thread.run_sync(read)
 

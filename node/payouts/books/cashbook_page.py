@@ -67,6 +67,6 @@ class CashbookPage:
                 balances[transfer.to] += transfer.amount
         return balances
 
-    def carried_to(self, month: int) -> "CashbookPage":
+    def carried_to(self, period: int) -> "CashbookPage":
         """Return an empty page that opens with this page's closing balances."""
-        return CashbookPage(month, self.until, tuple(CashbookAccount(*entry) for entry in self.closing().items()))
+        return CashbookPage(period, self.until, tuple(CashbookAccount(*entry) for entry in self.closing().items()))

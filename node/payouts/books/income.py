@@ -25,7 +25,7 @@ from node.exits import UnavailableError
 from node.net.nursery import run_concurrently
 from node.network_spec.payout_config import Payouts
 from node.payouts.books.cashbook_page import DESTROYED, CashbookAccount, CashbookPage, CashbookTransfer
-from node.payouts.payrolls.payroll import MonthSpan
+from node.payouts.payrolls.payroll import PeriodSpan
 from node.tron import routers
 from node.tron.addresses import format_address
 from node.tron.reader import BALANCE_OF
@@ -92,16 +92,16 @@ class UnreconciledError(UnavailableError):
         )
 
 
-async def income(tron: TronBalances, payouts: Payouts, span: MonthSpan) -> int:
+async def income(tron: TronBalances, payouts: Payouts, span: PeriodSpan) -> int:
     """Return the treasury's reconciled income in a payout period, in µUSDT, without using a cashbook.
 
     Transfers from the treasury itself or from its routers do not count. Raises UnavailableError.
     """
 
-    def span_of(month: int) -> MonthSpan:
-        return span if month == span.month else MonthSpan(month, span.ends, NEVER)
+    def span_of(period: int) -> PeriodSpan:
+        return span if period == span.period else PeriodSpan(period, span.ends, NEVER)
 
-    reader = TransferReader(tron, replace(payouts, first_month=span.month), span_of)
+    reader = TransferReader(tron, replace(payouts, first_month=span.period), span_of)
     return (await reader.since_creation(await reader.solid_until(span)))[0].income
 
 
@@ -112,7 +112,7 @@ class TransferReader:
         self,
         tron: TronBalances,
         payouts: Payouts,
-        span_of: Callable[[int], MonthSpan],
+        span_of: Callable[[int], PeriodSpan],
         progress: CloseProgress = ignore_progress,
         scans: FinishedScans | None = None,
     ) -> None:
@@ -122,13 +122,13 @@ class TransferReader:
         self._span_of = span_of
         self._progress = progress
 
-    async def solid_until(self, needed: MonthSpan | None = None) -> Millis:
+    async def solid_until(self, needed: PeriodSpan | None = None) -> Millis:
         """Return the time before which all blocks are solid, which must include the `needed` period."""
         time = (await self._tron.newest()).time
         if needed is not None and time + 1 < needed.ends:
             raise UnavailableError(
                 f"TRON's blocks are final only up to {format_time(time)}, before the end of payout period "
-                f"{needed.month}: try again in a minute"
+                f"{needed.period}: try again in a minute"
             )
         return Millis(time + 1)
 
@@ -137,12 +137,12 @@ class TransferReader:
         first = self._span_of(self._payouts.first_month)
         created = Millis(min(until, (await self._tron.account(self._payouts.treasury)).created or first.begins))
         try:
-            return await self.continued(CashbookPage(first.month, created, ()), until)
+            return await self.continued(CashbookPage(first.period, created, ()), until)
         except UnreconciledError as error:
             if error.surplus > 0:
                 earlier = Millis(max(0, min(created, first.begins) - BEFORE_CREATION_MS))
                 with suppress(UnavailableError):  # the first error names the cause
-                    return await self.continued(CashbookPage(first.month, earlier, ()), until)
+                    return await self.continued(CashbookPage(first.period, earlier, ()), until)
             raise
 
     async def continued(self, page: CashbookPage, until: Millis) -> list[CashbookPage]:

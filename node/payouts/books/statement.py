@@ -63,7 +63,7 @@ class EntryKind(StrEnum):
 class BookEntry(NamedTuple):
     """One line of a statement."""
 
-    month: int
+    period: int
     kind: EntryKind
     changes: Mapping[Fund, int]
     remark: str = ""
@@ -110,24 +110,24 @@ class Bookkeeper:
 
     def add(self, page: CashbookPage, payroll: Payroll | None) -> None:
         """Add the next period. `payroll` is None if the period is not closed."""
-        month = page.month
+        period = page.month
         opening = sum(account.opening for account in page.accounts)
         if self._balance is None:
-            self._enter(month, EntryKind.OPENING, {Fund.OTHER: opening}, "the balance before the first period")
+            self._enter(period, EntryKind.OPENING, {Fund.OTHER: opening}, "the balance before the first period")
         else:
             remark = "the cashbook's opening balance differs from the previous closing balance"
-            self._enter(month, EntryKind.UNEXPLAINED, {Fund.UNEXPLAINED: opening - self._balance}, remark)
+            self._enter(period, EntryKind.UNEXPLAINED, {Fund.UNEXPLAINED: opening - self._balance}, remark)
         self._balance = sum(page.closing().values())
-        self._enter(month, EntryKind.INCOME, {Fund.UNDIVIDED: page.income})
+        self._enter(period, EntryKind.INCOME, {Fund.UNDIVIDED: page.income})
         deposits = sum(account.received for account in page.accounts[1:])
-        self._enter(month, EntryKind.ROUTER_DEPOSIT, {Fund.OTHER: deposits}, "sent directly to a router")
+        self._enter(period, EntryKind.ROUTER_DEPOSIT, {Fund.OTHER: deposits}, "sent directly to a router")
         self.entries += self._transfers(page)
         if payroll is not None:
             self._split(page, payroll)
 
-    def _enter(self, month: int, kind: EntryKind, changes: Mapping[Fund, int], remark: str = "") -> None:
+    def _enter(self, period: int, kind: EntryKind, changes: Mapping[Fund, int], remark: str = "") -> None:
         if any(changes.values()):
-            self.entries.append(BookEntry(month, kind, changes, remark))
+            self.entries.append(BookEntry(period, kind, changes, remark))
 
     def _transfers(self, page: CashbookPage) -> Iterator[BookEntry]:
         """Yield an entry for each transfer, but only one for all payouts of a payroll."""
@@ -156,20 +156,20 @@ class Bookkeeper:
             changes = {Fund.UNPAID: -gross[period], Fund.FEES: gross[period] - net[period]}
             yield BookEntry(page.month, EntryKind.PAYOUTS, changes, f"{count} for payout period {period}")
 
-    def _outside_payroll(self, month: int, transfer: CashbookTransfer) -> BookEntry:
+    def _outside_payroll(self, period: int, transfer: CashbookTransfer) -> BookEntry:
         """Return the entry of a transfer that no batch of a payroll made."""
         if (purpose := PURPOSE_OF_REASON.get(transfer.reason)) is not None:
-            return BookEntry(month, EntryKind.MOVE, {Fund(purpose): -transfer.amount}, purpose.value, transfer)
+            return BookEntry(period, EntryKind.MOVE, {Fund(purpose): -transfer.amount}, purpose.value, transfer)
         if transfer.reason == PayoutReason.MANUAL and transfer.amount <= self._partly_paid:
             self._partly_paid -= transfer.amount
-            return BookEntry(month, EntryKind.MANUAL_PAYMENT, {Fund.UNPAID: -transfer.amount}, "", transfer)
+            return BookEntry(period, EntryKind.MANUAL_PAYMENT, {Fund.UNPAID: -transfer.amount}, "", transfer)
         if transfer.payment is not None:
             remark = "a router's payment that matches no unpaid amount in this node's payrolls"
         elif transfer.to == DESTROYED:
             remark = "the token's issuer destroyed the balance of a frozen account"
         else:
             remark = "a transfer that bypassed the routers, so its purpose is unknown"
-        return BookEntry(month, EntryKind.UNEXPLAINED, {Fund.UNEXPLAINED: -transfer.amount}, remark, transfer)
+        return BookEntry(period, EntryKind.UNEXPLAINED, {Fund.UNEXPLAINED: -transfer.amount}, remark, transfer)
 
     def _split(self, page: CashbookPage, payroll: Payroll) -> None:
         close = payroll.close()

@@ -53,8 +53,8 @@ class TreasuryBooks:
         payrolls = self._payrolls
         keeper = Bookkeeper()
         with suppress(WrongPayrollError):  # the statement shows it
-            for month in range(payrolls.payouts.first_month, payrolls.last + 1):
-                await payrolls.known(month, progress)
+            for period in range(payrolls.payouts.first_month, payrolls.last + 1):
+                await payrolls.known(period, progress)
         async with payrolls.lock:
             pages = await payrolls.cashbook(progress).since(payrolls.payouts.first_month)
             for page in pages:
@@ -63,19 +63,19 @@ class TreasuryBooks:
 
     async def _statement(self, request: Request[StatementArguments]) -> StatementResult:
         """Return the statement of one payout period, or of all."""
-        month = request.args.get("month")
+        period = request.args.get("month")
         keeper, pages = await self._read(progress_reporter(request))
-        shown = [page for page in pages if month in (None, page.month)]
+        shown = [page for page in pages if period in (None, page.month)]
         if not shown:
             raise UsageError(
-                f"payout period {month} has no statement: choose one from {pages[0].month} to {pages[-1].month}"
+                f"payout period {period} has no statement: choose one from {pages[0].month} to {pages[-1].month}"
             )
         first, last = shown[0], shown[-1]
-        earlier = [entry for entry in keeper.entries if entry.month < first.month or entry.kind is EntryKind.OPENING]
+        earlier = [entry for entry in keeper.entries if entry.period < first.month or entry.kind is EntryKind.OPENING]
         entries = [
             entry
             for entry in keeper.entries
-            if first.month <= entry.month <= last.month and entry.kind is not EntryKind.OPENING
+            if first.month <= entry.period <= last.month and entry.kind is not EntryKind.OPENING
         ]
         closing = funds_after([*earlier, *entries])
         opening = {account.address: account.opening for account in first.accounts}
@@ -103,7 +103,7 @@ def _by_name(funds: Mapping[Fund, int]) -> dict[str, int]:
 def _entry(entry: BookEntry) -> StatementEntry:
     transfer = entry.transfer
     return {
-        "month": entry.month,
+        "month": entry.period,
         "kind": entry.kind.value,
         "amount": entry.amount,
         "changes": _by_name(entry.changes),
@@ -115,7 +115,7 @@ def _entry(entry: BookEntry) -> StatementEntry:
 
 def _problems(entries: Sequence[BookEntry], closing: Mapping[Fund, int]) -> list[str]:
     unexplained = [
-        f"{format_amount(entry.changes[Fund.UNEXPLAINED])} USDT in payout period {entry.month}"
+        f"{format_amount(entry.changes[Fund.UNEXPLAINED])} USDT in payout period {entry.period}"
         f"{'' if entry.transfer is None else f', transaction {entry.transfer.txid.hex()}'}: {entry.remark}"
         for entry in entries
         if entry.kind is EntryKind.UNEXPLAINED

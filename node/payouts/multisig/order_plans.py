@@ -102,8 +102,8 @@ class OrderPlanner:
         match request:
             case {"action": "move", "purpose": str(purpose), "to": str(to)} if purpose in list(Purpose):
                 return await self._move(request, Purpose(purpose), parse_recipient(to))
-            case {"action": "pay", "month": int(month), "account": str(account)} if month >= 0:
-                return await self._pay(request, month, parse(account))
+            case {"action": "pay", "month": int(period), "account": str(account)} if period >= 0:
+                return await self._pay(request, period, parse(account))
             case {"action": "reclaim", "router": str(router)}:
                 return await self._reclaim(request, parse(router))
             case {"action": "propose"}:
@@ -157,18 +157,20 @@ class OrderPlanner:
         calls = [await self._funding(router, amount), *(self._call(router, routers.disburse(one)) for one in payments)]
         return OrderPlan(request | {"amount": amount, "again": bool(warnings)}, calls, summary, warnings, to)
 
-    async def _pay(self, request: TreasuryRequest, month: int, account: Address) -> OrderPlan:
+    async def _pay(self, request: TreasuryRequest, period: int, account: Address) -> OrderPlan:
         who = format_address(account)
-        due = next((one for one in (await self._payroll(month)).entitlements() if one.account == account), None)
+        due = next((one for one in (await self._payroll(period)).entitlements() if one.account == account), None)
         if due is None:
-            raise CheckFailedError(f"{who} is due no payment for period {month}: see `lucid-node payroll show {month}`")
-        name = payment_id(self._network, month, account)
+            raise CheckFailedError(
+                f"{who} is due no payment for period {period}: see `lucid-node payroll show {period}`"
+            )
+        name = payment_id(self._network, period, account)
         made = (await self._books()).payments
         first = next(number for number in count() if part_id(name, number) not in made)
         rest = due.gross - sum(made[part_id(name, number)].amount for number in range(first))
         if rest <= 0 or await self._is_paid(part_id(name, first)):
             raise CheckFailedError(
-                f"{who} has been paid for period {month}, or a payment is under way: "
+                f"{who} has been paid for period {period}, or a payment is under way: "
                 "see `lucid-node treasury statement`"
             )
         to = await self._address_of(account)
@@ -177,7 +179,7 @@ class OrderPlanner:
         cap, room = await self._limits(router, to)
         amount = request.get("amount") or min(rest, room)
         if amount > rest:
-            raise CheckFailedError(f"{who} is due only {format_amount(rest)} USDT for period {month}")
+            raise CheckFailedError(f"{who} is due only {format_amount(rest)} USDT for period {period}")
         if not 0 < amount <= room:
             raise UnavailableError(
                 f"the router's caps allow {format_amount(room)} USDT today: create the order again after midnight UTC"
@@ -191,7 +193,7 @@ class OrderPlanner:
             request, data = await self._attested(request, payments)
         else:
             data = [routers.disburse(payment) for payment in payments]
-        summary = [f"The treasury pays {format_amount(amount)} USDT that {who} is due for payout period {month}."]
+        summary = [f"The treasury pays {format_amount(amount)} USDT that {who} is due for payout period {period}."]
         if to != account:
             summary.append(f"That account has asked to be paid at {format_address(to)}.")
         later = f"{format_amount(rest - amount)} USDT remain due, which no batch will pay: create another order later"

@@ -21,7 +21,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, Millis, Network, keccak256
 from consensus.merkle import leaf, root
 from consensus.records import Added, Most, Size, pack, unpack
-from consensus.rewards.revenue import Books, FeeRule, MonthClose, close_month, split
+from consensus.rewards.revenue import Books, FeeRule, PeriodClose, close_period, split
 from consensus.signing import digest
 from node.amounts import format_amount, format_coins
 
@@ -35,10 +35,10 @@ _LEAF: Final = Struct(">20sQ?")
 _FEE_SHARE: Final = Struct(">20sB")
 
 
-class MonthSpan(NamedTuple):
+class PeriodSpan(NamedTuple):
     """A payout period, from its first millisecond to the first millisecond after it."""
 
-    month: int
+    period: int
     begins: Millis
     ends: Millis
 
@@ -127,17 +127,17 @@ class Payroll:
         payable = (row for row in self.rows() if row.due >= minimum(row.account))
         return [Entitlement(row.account, row.due, row.is_worker) for row in payable]
 
-    def close(self) -> MonthClose:
+    def close(self) -> PeriodClose:
         """Rebuild the period's accounting from this payroll: the income split, the payments and the amounts carried
         over.
 
-        The result is the one that `revenue.close_month` returned.
+        The result is the one that `revenue.close_period` returned.
         """
         due = {row.account: row.due for row in self.rows() if row.due}
         paid = {entitlement.account: entitlement.gross for entitlement in self.entitlements()}
         rolled = {account: gross for account, gross in due.items() if account not in paid}
         books = Books(self.vault, self.goal, self.dust, rolled)
-        return MonthClose(split(self.income), self.stimulus, self.distributable, paid, books)
+        return PeriodClose(split(self.income), self.stimulus, self.distributable, paid, books)
 
 
 def largest_holders(balances: Mapping[Address, int], most: int = HOLDERS_MAX) -> Mapping[Address, int]:
@@ -148,7 +148,7 @@ def largest_holders(balances: Mapping[Address, int], most: int = HOLDERS_MAX) ->
 
 
 def calculate_payroll(
-    network: Network, span: MonthSpan, found: Snapshot, income: int, before: Payroll | None, reference_fee: int = 0
+    network: Network, span: PeriodSpan, found: Snapshot, income: int, before: Payroll | None, reference_fee: int = 0
 ) -> Payroll:
     """Calculate a period's payroll. `before` is the previous one, or None for the first period with payouts.
 
@@ -162,7 +162,7 @@ def calculate_payroll(
         # Otherwise a worker could let earnings roll over, stop working, and collect them without KYC.
         workers |= {row.account for row in before.rows() if row.is_worker and row.account in books.rolled}
     rule = FeeRule(reference_fee, {account: share for account, share in chosen.items() if 1 <= share <= 100})
-    made = close_month(books, income, found.balances, rule)
+    made = close_period(books, income, found.balances, rule)
     due = {**made.entitlements, **made.books.rolled}
     accounts = sorted({*due, *(account for account, lucid in found.balances.items() if lucid)})
     holdings = [
@@ -190,9 +190,9 @@ def calculate_payroll(
     )
 
 
-def payment_id(network: Network, month: int, account: Address) -> Digest:
+def payment_id(network: Network, period: int, account: Address) -> Digest:
     """Return the ID of an account's payment for a period. The routers pay no ID twice."""
-    return digest("payment", network, month.to_bytes(8, "big") + account)
+    return digest("payment", network, period.to_bytes(8, "big") + account)
 
 
 def part_id(payment: Digest, number: int) -> Digest:

@@ -53,14 +53,14 @@ class PayrollApi:
 
     async def _payroll(self, request: Request[PayrollArguments]) -> PayrollResult:
         """Calculate a period's payroll (default: the last finished one); return its totals and its file's path."""
-        month = request.args.get("month")
+        period = request.args.get("month")
         last = self._closing.last
-        if month is None:
-            month = max(last, self._closing.payouts.first_month)
-        if month < 0:
+        if period is None:
+            period = max(last, self._closing.payouts.first_month)
+        if period < 0:
             raise UsageError("the argument month must be the number of a payout period")
-        made = await self._closing.known(month, progress_reporter(request))
-        file, is_proven = self._closing.file_of(month)
+        made = await self._closing.known(period, progress_reporter(request))
+        file, is_proven = self._closing.file_of(period)
         return {**_totals(made), "name": self._closing.name, "last": last, "file": str(file), "proven": is_proven}
 
     async def _check(self, request: Request[NoFields]) -> PayrollCheck:
@@ -72,11 +72,11 @@ class PayrollApi:
     async def _recompute(self, request: Request[RecomputeArguments]) -> RecomputeResult:
         """Return what recomputing a period changes, and make the changes if the caller has confirmed them."""
         recomputer = PayrollRecomputer(self._closing, progress_reporter(request))
-        month = request.args["month"]
+        period = request.args["month"]
         if (confirmed := request.args.get("confirm")) is None:
-            plan, kept = await recomputer.preview(month), None
+            plan, kept = await recomputer.preview(period), None
         else:
-            plan, kept = await recomputer.apply(month, confirmed)
+            plan, kept = await recomputer.apply(period, confirmed)
         return {
             "periods": [_difference(*change) for change in plan.changes],
             "batches": len(plan.batches),
@@ -90,18 +90,18 @@ class PayrollApi:
         closing = self._closing
         progress = progress_reporter(request)
         due = list[PayoutDue]()
-        for month in range(closing.payouts.first_month, closing.last + 1):
-            payroll = await closing.known(month, progress)
+        for period in range(closing.payouts.first_month, closing.last + 1):
+            payroll = await closing.known(period, progress)
             minimum = payroll.fee_rule().minimum
             due += [
                 {
-                    "month": month,
+                    "month": period,
                     "ends": payroll.ends,
                     "account": row.account.hex(),
                     "due": row.due,
                     "rolls_on": row.due < minimum(row.account),
                     "minimum": minimum(row.account),
-                    "id": payment_id(payroll.network, month, row.account).hex(),
+                    "id": payment_id(payroll.network, period, row.account).hex(),
                 }
                 for row in payroll.rows()
                 if row.due and row.account in self._accounts

@@ -13,7 +13,7 @@ from node.tron.routers import PayoutReason
 class PeriodPayment(NamedTuple):
     """A router's payment to an account for a payout period."""
 
-    month: int
+    period: int
     account: Address
     transfer: CashbookTransfer
 
@@ -23,15 +23,15 @@ def is_payment_of(transfer: CashbookTransfer, gross: int) -> bool:
     return 0 <= gross - transfer.amount <= (gross if transfer.reason == PayoutReason.MANUAL else FEE_MAX)
 
 
-def payments_for(months: range, payrolls: Sequence[Payroll], pages: Iterable[CashbookPage]) -> list[PeriodPayment]:
+def payments_for(periods: range, payrolls: Sequence[Payroll], pages: Iterable[CashbookPage]) -> list[PeriodPayment]:
     """Return the payments for some periods to any account in the payrolls, whatever it is due in them."""
     paid = {transfer.payment: transfer for page in pages for transfer in page.transfers if transfer.payment}
     accounts = sorted({row.account for payroll in payrolls for row in payroll.rows()}) if paid else []
     return [
-        PeriodPayment(month, account, transfer)
-        for month in months
+        PeriodPayment(period, account, transfer)
+        for period in periods
         for account in accounts
-        if (transfer := paid.get(payment_id(payrolls[0].network, month, account))) is not None
+        if (transfer := paid.get(payment_id(payrolls[0].network, period, account))) is not None
     ]
 
 
@@ -39,6 +39,6 @@ def contradicts(payments: Iterable[PeriodPayment], payroll: Payroll) -> bool:
     """Return whether a payment for a payroll's period shows that the signers used another payroll."""
     due = {entitlement.account: entitlement.gross for entitlement in payroll.entitlements()}
     return any(
-        payment.month == payroll.month and not is_payment_of(payment.transfer, due.get(payment.account, 0))
+        payment.period == payroll.month and not is_payment_of(payment.transfer, due.get(payment.account, 0))
         for payment in payments
     )

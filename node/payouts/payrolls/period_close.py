@@ -35,8 +35,8 @@ from node.payouts.books.cashbook_page import CashbookPage
 from node.payouts.books.income import CloseProgress, FinishedScans, TronBalances, ignore_progress
 from node.payouts.books.received import PaymentsSeen, TronBlocks, find_payments
 from node.payouts.payrolls.payroll import (
-    MonthSpan,
     Payroll,
+    PeriodSpan,
     Snapshot,
     calculate_payroll,
     first_difference,
@@ -115,56 +115,56 @@ class PayrollCalculator:
         """The last payout period whose end is final; negative if there is none yet."""
         return self._chain.participant.final.hour // self._terms.genesis.timing.month_hours - 1
 
-    def span(self, month: int) -> MonthSpan:
+    def span(self, period: int) -> PeriodSpan:
         """Return the start and end of a payout period."""
-        hours = self._terms.genesis.timing.month_hours
-        return MonthSpan(month, *(self._calendar.starts(at * hours) for at in (month, month + 1)))
+        epochs = self._terms.genesis.timing.month_hours
+        return PeriodSpan(period, *(self._calendar.starts(at * epochs) for at in (period, period + 1)))
 
     def period_of(self, slot: int) -> int:
         """Return the payout period that contains a slot."""
         timing = self._terms.genesis.timing
         return slot // (timing.month_hours * timing.hour_slots)
 
-    def reference_fee(self, month: int) -> int:
+    def reference_fee(self, period: int) -> int:
         """Return the fee per payment that a period's payroll assumes, in µUSDT, or 0 under payroll version 1."""
-        return 0 if payouts_of(self._terms) is None else stage_of(self._terms, month).reference_fee
+        return 0 if payouts_of(self._terms) is None else stage_of(self._terms, period).reference_fee
 
-    def file_of(self, month: int) -> tuple[Path, bool]:
+    def file_of(self, period: int) -> tuple[Path, bool]:
         """Return the path of a period's stored payroll, and whether this node verified all of its inputs."""
-        own, taken = (self.folder / f"{month}.{kind}" for kind in ("payroll", "taken"))
+        own, taken = (self.folder / f"{period}.{kind}" for kind in ("payroll", "taken"))
         return (taken, False) if taken.exists() else (own, True)
 
-    def files_of(self, month: int) -> list[Path]:
+    def files_of(self, period: int) -> list[Path]:
         """Return the files that hold a period's payroll."""
-        return [file for kind in ("payroll", "taken") if (file := self.folder / f"{month}.{kind}").exists()]
+        return [file for kind in ("payroll", "taken") if (file := self.folder / f"{period}.{kind}").exists()]
 
     def cashbook(self, progress: CloseProgress) -> Cashbook:
         """Return the treasury's cashbook. Raises UnavailableError."""
         horizon = max(self.last, self.payouts.first_month) + 2
         return Cashbook(self.folder, self.tron, self.payouts, self.span, progress, self._scans, horizon)
 
-    async def pages_since(self, month: int) -> list[CashbookPage]:
+    async def pages_since(self, period: int) -> list[CashbookPage]:
         """Return the cashbook's pages from a period on, up to TRON's newest solid block. Raises UnavailableError."""
         async with self.lock:
-            return await self.cashbook(ignore_progress).since(month)
+            return await self.cashbook(ignore_progress).since(period)
 
-    async def stored(self, month: int) -> Payroll | None:
+    async def stored(self, period: int) -> Payroll | None:
         """Return a period's stored payroll; None if it is missing or damaged."""
-        return await self._load(month, "taken") or await self._load(month, "payroll")
+        return await self._load(period, "taken") or await self._load(period, "payroll")
 
-    async def closed(self, month: int, progress: CloseProgress = ignore_progress) -> Payroll:
+    async def closed(self, period: int, progress: CloseProgress = ignore_progress) -> Payroll:
         """Return a period's payroll, calculated entirely by this node. Raises UsageError or UnavailableError."""
-        self.check_closed(month)
+        self.check_closed(period)
         async with self.lock:
-            made = await self._closed(month, progress)
-            await self._audit(month, progress)
+            made = await self._closed(period, progress)
+            await self._audit(period, progress)
             return made
 
-    async def known(self, month: int, progress: CloseProgress = ignore_progress) -> Payroll:
+    async def known(self, period: int, progress: CloseProgress = ignore_progress) -> Payroll:
         """Return a period's payroll, even if some of its inputs were taken unverified from another node's payroll."""
-        self.check_closed(month)
+        self.check_closed(period)
         async with self.lock:
-            return await self._known(month, progress)
+            return await self._known(period, progress)
 
     async def catch_up(self) -> None:
         """Calculate the payroll of every finished payout period, if this node takes part in payouts.
@@ -181,8 +181,8 @@ class PayrollCalculator:
         tron = self.tron
         file = self.folder / "received"
         first, until = self.span(payouts.first_month), (await tron.newest()).time
-        over = range(first.month, self._calendar.hour(until) // self._terms.genesis.timing.month_hours)
-        ours = {payment_id(self._terms.network, month, account) for month in over for account in accounts}
+        over = range(first.period, self._calendar.epoch(until) // self._terms.genesis.timing.month_hours)
+        ours = {payment_id(self._terms.network, period, account) for period in over for account in accounts}
         async with self.lock:
             return await find_payments(tron, payouts, file, ours, first.ends, until)
 
@@ -200,51 +200,51 @@ class PayrollCalculator:
                 await self._store(made, "taken" if unseen else "payroll")
             return ListVerdict(difference, unseen)
 
-    def check_closed(self, month: int) -> None:
+    def check_closed(self, period: int) -> None:
         """Raise UsageError or UnavailableError unless a period has payouts and its end is final."""
         first = self.payouts.first_month
-        if month < first and self.payouts.books:
-            raise UsageError(f"payout period {month} had test money, which has lapsed: choose one from {first}")
-        if month < first:
-            raise UsageError(f"payout period {month} has no payouts: they start with period {first}")
-        if month > self.last:
-            span = self.span(month)
+        if period < first and self.payouts.books:
+            raise UsageError(f"payout period {period} had test money, which has lapsed: choose one from {first}")
+        if period < first:
+            raise UsageError(f"payout period {period} has no payouts: they start with period {first}")
+        if period > self.last:
+            span = self.span(period)
             raise UnavailableError(
-                f"payout period {month} is not closed yet: that requires a final block after {format_time(span.ends)}"
+                f"payout period {period} is not closed yet: that requires a final block after {format_time(span.ends)}"
             )
 
     # ------------------------------------------------------------------ closing periods in order
 
-    async def _closed(self, month: int, progress: CloseProgress) -> Payroll:
-        kept = await self._load(month, "payroll")
+    async def _closed(self, period: int, progress: CloseProgress) -> Payroll:
+        kept = await self._load(period, "payroll")
         if kept is None:
-            kept, unseen = await self._calculate(month, progress)
+            kept, unseen = await self._calculate(period, progress)
             if unseen:
                 raise UnavailableError(
-                    f"this node's chain starts after the start of payout period {month}, "
+                    f"this node's chain starts after the start of payout period {period}, "
                     f"so it cannot determine {' and '.join(unseen)}: use a node that has the whole chain"
                 )
             await self._store(kept, "payroll")
         return kept
 
-    async def previous(self, month: int, progress: CloseProgress) -> Payroll | None:
+    async def previous(self, current: int, progress: CloseProgress) -> Payroll | None:
         """Return the previous period's payroll, first closing any earlier periods in order."""
-        earlier = range(self.payouts.first_month, month)
+        earlier = range(self.payouts.first_month, current)
         made = None
         kept = next((period for period in reversed(earlier) if self.file_of(period)[0].exists()), earlier.start)
-        for period in range(kept, month):
+        for period in range(kept, current):
             made = await self._known(period, progress)
-        await self._audit(month - 1, progress)
+        await self._audit(current - 1, progress)
         return made
 
-    async def _audit(self, month: int, progress: CloseProgress) -> None:
+    async def _audit(self, last: int, progress: CloseProgress) -> None:
         """Raise WrongPayrollError if a payroll up to this period has the wrong income and can still be recomputed.
 
         Payrolls of earlier releases were stored without reconciliation. Paying one, or a later one, would make the
         mistake permanent.
         """
         cashbook = self.cashbook(progress)
-        for period in range(max(self.payouts.first_month, min(month, self._audited + 1)), month + 1):
+        for period in range(max(self.payouts.first_month, min(last, self._audited + 1)), last + 1):
             payroll = await self.stored(period)
             if payroll is None or (came := (await cashbook.complete(period)).income) == payroll.income:
                 continue
@@ -257,37 +257,37 @@ class PayrollCalculator:
                     f"{format_amount(payroll.income)} USDT, but the treasury received {format_amount(came)}: "
                     f"run `lucid-node payroll recompute {period}`"
                 )
-        self._audited = max(self._audited, month)
+        self._audited = max(self._audited, last)
 
-    async def _known(self, month: int, progress: CloseProgress) -> Payroll:
-        return await self._load(month, "taken") or await self._closed(month, progress)
+    async def _known(self, period: int, progress: CloseProgress) -> Payroll:
+        return await self._load(period, "taken") or await self._closed(period, progress)
 
     async def _calculate(
-        self, month: int, progress: CloseProgress, listed: Payroll | None = None
+        self, period: int, progress: CloseProgress, listed: Payroll | None = None
     ) -> tuple[Payroll, tuple[str, ...]]:
-        return await self.calculate_after(await self.previous(month, progress), month, progress, listed)
+        return await self.calculate_after(await self.previous(period, progress), period, progress, listed)
 
     async def calculate_after(
-        self, before: Payroll | None, month: int, progress: CloseProgress, listed: Payroll | None
+        self, before: Payroll | None, period: int, progress: CloseProgress, listed: Payroll | None
     ) -> tuple[Payroll, tuple[str, ...]]:
         """Return the payroll that follows `before`, and the inputs that had to be taken from `listed`."""
-        span = self.span(month)
+        span = self.span(period)
         found, unseen = await self._snapshot(span, before, progress, listed)
-        await progress(f"payout period {month}: income")
-        came = (await self.cashbook(progress).complete(month)).income
-        await progress(f"payout period {month}: shares")
-        inputs = self._terms.network, span, found, came, before, self.reference_fee(month)
+        await progress(f"payout period {period}: income")
+        came = (await self.cashbook(progress).complete(period)).income
+        await progress(f"payout period {period}: shares")
+        inputs = self._terms.network, span, found, came, before, self.reference_fee(period)
         return await trio.to_thread.run_sync(calculate_payroll, *inputs), unseen
 
     # ------------------------------------------------------------------ the chain
 
     async def _snapshot(
-        self, span: MonthSpan, before: Payroll | None, progress: CloseProgress, listed: Payroll | None
+        self, span: PeriodSpan, before: Payroll | None, progress: CloseProgress, listed: Payroll | None
     ) -> tuple[Snapshot, tuple[str, ...]]:
         timing = self._terms.genesis.timing
         times = [
             self._chain.executor.spec.time_of(at * timing.month_hours * timing.hour_slots)
-            for at in (span.month, span.month + 1)
+            for at in (span.period, span.period + 1)
         ]
         while self._chain.participant.head().payload != self._chain.head:
             await self._chain.moved()  # query the branch that contains the final block
@@ -304,16 +304,16 @@ class PayrollCalculator:
             last, name = (0, b"") if listed is None else (listed.block, listed.payload)
             if last >= whole:
                 raise CheckFailedError(
-                    f"payout period {span.month} ended before block {last}, which the payroll gives as its last block"
+                    f"payout period {span.period} ended before block {last}, which the payroll gives as its last block"
                 )
         known = {row.account for row in (rows if before is None else [*rows, *before.rows()])}
         for page in _pages(max(whole, 1 if before is None else begin), begin, last):
-            await progress(f"payout period {span.month}: token holders, block {page.start} of {last}")
+            await progress(f"payout period {span.period}: token holders, block {page.start} of {last}")
             given, registered = await self._chain.executor.ask("named_in", page.start, page.stop - 1)
             known |= {*map(Address, given)}
             workers |= {*map(Address, registered)} if page.start >= begin else set()
         balances = await self._balances(span, last, sorted(known), progress)
-        if not self.reference_fee(span.month):
+        if not self.reference_fee(span.period):
             shares = {}
         elif whole <= max(1, begin):
             shares = await self._fee_shares(begin, last, known)
@@ -333,7 +333,7 @@ class PayrollCalculator:
         return shares
 
     async def _balances(
-        self, span: MonthSpan, block: int, accounts: Sequence[Address], progress: CloseProgress
+        self, span: PeriodSpan, block: int, accounts: Sequence[Address], progress: CloseProgress
     ) -> Mapping[Address, int]:
         """Return the LUCID balances after a block of the accounts that share the period's income.
 
@@ -341,7 +341,7 @@ class PayrollCalculator:
         """
         found = dict[Address, int]()
         for at in range(0, len(accounts), PAGE_ACCOUNTS):
-            await progress(f"payout period {span.month}: balances, {at} of {len(accounts)}")
+            await progress(f"payout period {span.period}: balances, {at} of {len(accounts)}")
             page = accounts[at : at + PAGE_ACCOUNTS]
             had = await self._chain.executor.ask("balances", self._chain.head, block, page)
             found |= {account: amount for account, word in zip(page, had, strict=True) if (amount := number_of(word))}
@@ -357,10 +357,10 @@ class PayrollCalculator:
 
     # ------------------------------------------------------------------ storage
 
-    async def _load(self, month: int, kind: str) -> Payroll | None:
+    async def _load(self, period: int, kind: str) -> Payroll | None:
         def read() -> Payroll | None:
             try:
-                return read_payroll((self.folder / f"{month}.{kind}").read_bytes())
+                return read_payroll((self.folder / f"{period}.{kind}").read_bytes())
             except (OSError, MalformedError):
                 return None  # it will be calculated again
 

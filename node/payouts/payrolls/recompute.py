@@ -56,19 +56,19 @@ class PayrollRecomputer:
         self._payrolls = payrolls
         self._progress = progress
 
-    async def preview(self, month: int) -> Recomputation:
+    async def preview(self, period: int) -> Recomputation:
         """Read a period's transfers from TRON again, and return what recomputing it would change."""
         async with self._payrolls.lock:
-            self._check_stored(month)
-            await self._payrolls.cashbook(self._progress).reread(month)
-            return await self._plan(month)
+            self._check_stored(period)
+            await self._payrolls.cashbook(self._progress).reread(period)
+            return await self._plan(period)
 
-    async def apply(self, month: int, confirmed: str) -> tuple[Recomputation, Path | None]:
+    async def apply(self, period: int, confirmed: str) -> tuple[Recomputation, Path | None]:
         """Check everything again and replace the payrolls. Return the changes and the directory with the old files."""
         payrolls = self._payrolls
         async with payrolls.lock:
-            self._check_stored(month)
-            plan = await self._plan(month)
+            self._check_stored(period)
+            plan = await self._plan(period)
             if plan.id != confirmed:
                 raise CheckFailedError("the payrolls have changed since the differences were shown: repeat the command")
             if not plan.changes:
@@ -83,15 +83,15 @@ class PayrollRecomputer:
             except OSError as error:
                 raise UnavailableError(f"cannot write to {payrolls.folder}: {reason(error)}") from error
 
-    def _check_stored(self, month: int) -> None:
-        self._payrolls.check_closed(month)
-        if not self._payrolls.files_of(month):
+    def _check_stored(self, period: int) -> None:
+        self._payrolls.check_closed(period)
+        if not self._payrolls.files_of(period):
             raise UsageError(
-                f"no payroll is stored for payout period {month}: calculate it with `lucid-node payroll show {month}`"
+                f"no payroll is stored for payout period {period}: calculate it with `lucid-node payroll show {period}`"
             )
 
-    async def _plan(self, month: int) -> Recomputation:
-        changes = await self._changes(month)
+    async def _plan(self, period: int) -> Recomputation:
+        changes = await self._changes(period)
         if not changes:
             return Recomputation([], [])
         # A batch that has expired by this block can make no payment that the checks below would miss.
@@ -99,12 +99,12 @@ class PayrollRecomputer:
         payments = await self._check_payments(changes)
         return Recomputation(changes, await trio.to_thread.run_sync(self._outdated_batches, changes, solid), payments)
 
-    async def _changes(self, month: int) -> list[PayrollChange]:
+    async def _changes(self, first: int) -> list[PayrollChange]:
         payrolls = self._payrolls
-        last = max(period for period in range(month, payrolls.last + 1) if payrolls.files_of(period))
-        before = await payrolls.previous(month, self._progress)
+        last = max(period for period in range(first, payrolls.last + 1) if payrolls.files_of(period))
+        before = await payrolls.previous(first, self._progress)
         changes = []
-        for period in range(month, last + 1):
+        for period in range(first, last + 1):
             old = await payrolls.stored(period)
             before, unseen = await payrolls.calculate_after(before, period, self._progress, old)
             # If the blocks are pruned, the old payroll tells who worked, but only for the accounts that it lists.
@@ -121,18 +121,18 @@ class PayrollRecomputer:
         """Refuse if a period was paid other than by its new payroll. Return the number of payments."""
         payrolls = self._payrolls
         first = changes[0]
-        month = first.new.month
-        pages = await payrolls.cashbook(self._progress).since(month)
+        period = first.new.month
+        pages = await payrolls.cashbook(self._progress).since(period)
         both = [payroll for change in changes for payroll in change if payroll is not None]
-        payments = payments_for(range(month, pages[-1].month), both, pages)
+        payments = payments_for(range(period, pages[-1].month), both, pages)
         if not payments:
             await self._check_routers([change.old or change.new for change in changes])
         elif (first.old is not None and not contradicts(payments, first.old)) or any(
             contradicts(payments, change.new) for change in changes
         ):
             raise CheckFailedError(
-                f"payout period {payments[0].month} has already been paid, for example in transaction "
-                f"{payments[0].transfer.txid.hex()}, so period {month} cannot be recomputed: "
+                f"payout period {payments[0].period} has already been paid, for example in transaction "
+                f"{payments[0].transfer.txid.hex()}, so period {period} cannot be recomputed: "
                 "`lucid-node treasury statement` shows the difference"
             )
         return len(payments)

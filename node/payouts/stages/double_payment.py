@@ -23,7 +23,7 @@ from consensus.ids import Address, Millis
 from node.console import format_time
 from node.exits import CheckFailedError, UnavailableError, reason
 from node.network_spec.payout_config import Payouts
-from node.payouts.batches.prepare import MonthLists
+from node.payouts.batches.prepare import PayrollSource
 from node.payouts.books.cashbook_page import CashbookPage
 from node.payouts.payrolls.payroll import Payroll
 from node.payouts.payrolls.payroll_payments import contradicts, payments_for
@@ -78,13 +78,13 @@ def _is_code_of(code: bytes, contract: str, values: Mapping[str, Address]) -> bo
     return code == expected
 
 
-class PaidPayrolls(MonthLists, Protocol):
+class PaidPayrolls(PayrollSource, Protocol):
     """The part of the payroll calculator (period_close.py) that this module uses."""
 
-    async def known(self, month: int) -> Payroll:
+    async def known(self, period: int) -> Payroll:
         """Return a period's payroll, even if this node could not verify all of it."""
 
-    async def pages_since(self, month: int) -> list[CashbookPage]:
+    async def pages_since(self, period: int) -> list[CashbookPage]:
         """Return the treasury's transfers from a period on."""
 
 
@@ -111,9 +111,9 @@ class StageHandover:
         self._now = now
         self._is_verified = False
 
-    async def closed(self, month: int) -> Payroll:
+    async def closed(self, period: int) -> Payroll:
         """Return a period's payroll. Raises CommandError."""
-        payroll = await self._lists.closed(month)
+        payroll = await self._lists.closed(period)
         await self.check_routers(payroll.ends)
         await self._check_fee_followed()
         return payroll
@@ -138,10 +138,10 @@ class StageHandover:
     async def _check_fee_followed(self) -> None:
         """Check the periods that this node once calculated with another fee, also those after the one to be paid."""
         outdated = await trio.to_thread.run_sync(outdated_periods, self._folder)
-        late = [month for month in outdated if month >= self._payouts.first_month]
-        if late and (month := await first_paid_otherwise(self._lists, range(min(late), max(late) + 1))) is not None:
+        late = [period for period in outdated if period >= self._payouts.first_month]
+        if late and (period := await first_paid_otherwise(self._lists, range(min(late), max(late) + 1))) is not None:
             raise CheckFailedError(
-                f"period {month} was paid before the signers had installed the new reference fee, under which some "
+                f"period {period} was paid before the signers had installed the new reference fee, under which some "
                 "amounts would be paid again: ask the network's author to postpone the fee with "
                 "`lucid-node payout upgrade`"
             )

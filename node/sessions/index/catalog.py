@@ -181,7 +181,7 @@ class Catalog:
 
     async def run(self) -> None:
         """Maintain the catalog until cancelled; the host is running."""
-        epoch_s = self._calendar.hour_ms / 1000
+        epoch_s = self._calendar.epoch_ms / 1000
         while True:
             self._stirred = trio.Event()
             is_done = await self._maintain()

@@ -33,9 +33,9 @@ from node.store import Key, Store
 from pipeline.proofs.manifest import Head, Manifest, identity
 
 HEAD_SLOTS: Final = 5
-ABANDONED_HOURS: Final = 24
+ABANDONED_EPOCHS: Final = 24
 """The number of epochs without a head after which an open session counts as abandoned."""
-BEHIND_HOURS: Final = 2
+BEHIND_EPOCHS: Final = 2
 """A node whose newest block is more than this many epochs old has not caught up: votes alone fill a block per epoch."""
 
 
@@ -93,7 +93,9 @@ class SessionAnchorer:
 
     @property
     def _is_behind(self) -> bool:
-        return self._calendar.slot(self._clock.now()) - self._chain.head_slot > BEHIND_HOURS * self._calendar.hour_slots
+        return (
+            self._calendar.slot(self._clock.now()) - self._chain.head_slot > BEHIND_EPOCHS * self._calendar.hour_slots
+        )
 
     async def run(self) -> None:
         """Queue the calls that are due, until cancelled.

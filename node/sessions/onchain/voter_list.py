@@ -23,7 +23,7 @@ _FINGERPRINT: Final = re.compile("[0-9a-fA-F]{64}")
 
 def format_voter_list(sets: Iterable[tuple[int, Digest]], comments: Iterable[str]) -> str:
     """Return the text of a list, given each voter set's first epoch and fingerprint."""
-    lines = [f"{fingerprint.hex()}  # from epoch {hour}" for hour, fingerprint in sets]
+    lines = [f"{fingerprint.hex()}  # from epoch {epoch}" for epoch, fingerprint in sets]
     return "\n".join([HEADER, *(f"# {comment}" for comment in comments), *lines, ""])
 
 

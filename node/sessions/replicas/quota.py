@@ -25,7 +25,7 @@ from node.store.chunks.replicas import RESERVE_BYTES, ReplicaFiles
 
 POLL_S: Final = 60
 """The interval between checks of the free disk space."""
-SETTLING_HOURS: Final = 2
+SETTLING_EPOCHS: Final = 2
 """The number of epochs until a new storage node has been challenged and counts."""
 
 
@@ -103,7 +103,7 @@ class StorageAdvertiser:
         arriving = self._inventory.moves().arriving
         last, scarce = self._inventory.count_scarce()
         done = self.is_leaving and not count + arriving
-        hour = self._calendar.hour(self._host.clock.now())
+        epoch = self._calendar.epoch(self._host.clock.now())
         return {
             "leaving": self.is_leaving,
             "done": done,
@@ -112,5 +112,5 @@ class StorageAdvertiser:
             "last_copies": last,
             "scarce_copies": scarce,
             "untaken": self._inventory.count_unplaceable() if self.is_leaving else 0,
-            "not_before": None if done or not self.is_leaving else self._calendar.starts(hour + SETTLING_HOURS),
+            "not_before": None if done or not self.is_leaving else self._calendar.starts(epoch + SETTLING_EPOCHS),
         }

@@ -20,7 +20,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, SessionId
 from consensus.records import pack, unpack
 from consensus.replicas.deposits import replica_key
-from consensus.replicas.placement import PLACING_HOURS, REPLICAS, REVEALED, SKEW_HOURS
+from consensus.replicas.placement import PLACING_EPOCHS, REPLICAS, REVEALED, SKEW_EPOCHS
 from node.net.host import Host
 from node.net.transfer import Readable
 from node.overlay.replica_protocol.host_messages import Untimely
@@ -105,11 +105,11 @@ class Replication:
 
     def _is_recent(self, placement: Placement) -> bool:
         """Return whether offering a chunk again would reach its storage nodes, because they still rank first for it."""
-        return self._slot() - placement.opened < PLACING_HOURS * self._calendar.hour_slots
+        return self._slot() - placement.opened < PLACING_EPOCHS * self._calendar.hour_slots
 
     def _is_postdated(self, placement: Placement) -> bool:
         """Return whether a placement began while the clock was so far ahead that no storage node accepts it."""
-        return placement.opened > self._slot() + SKEW_HOURS * self._calendar.hour_slots
+        return placement.opened > self._slot() + SKEW_EPOCHS * self._calendar.hour_slots
 
     def mark_surveyed(self) -> None:
         """Record that the storage nodes have listed our replicas; files that they did not list are replicated again."""

@@ -85,8 +85,8 @@ def payouts(home: Home) -> dict[str, Any]:
         newest.setdefault(waiting.file.batch.month, waiting.file)
     problems = read_problems(home.payrolls)
     facts["batches"] = [
-        _describe_batch(home, file, facts["duties"]) | {"problem": problems.get(month, "")}
-        for month, file in newest.items()
+        _describe_batch(home, file, facts["duties"]) | {"problem": problems.get(period, "")}
+        for period, file in newest.items()
     ]
     return facts
 

@@ -39,14 +39,14 @@ class OracleChain(RewardChain):
 
     def __init__(self) -> None:
         super().__init__()
-        self.hour = 3
+        self.epoch = 3
         self.voters: Mapping[Address, bool] = {}
 
     def knowing(self) -> State:
         entries = sorted((bytes(node), Credit(50, 0)) for node in self.builder.nodes)
         checkpoint = replace(
             self.state.checkpoint,
-            tally=Tally((EpochCredits.of(self.hour, entries),), {}),
+            tally=Tally((EpochCredits.of(self.epoch, entries),), {}),
             electorate=Electorate((), frozenset(), self.voters),
         )
         return replace(self.state, recent=(checkpoint,), names=self.state.names[-1:])
@@ -64,7 +64,7 @@ class OracleChain(RewardChain):
         self.engine.verbs["judge"](encode_attributes(terms), name, payload)
         self.state = replace(self.state, payload=Digest(name), payout=None, slot=slot)
         assert terms.root != bytes(32)
-        assert facts_of(at).credits.number == self.hour
+        assert facts_of(at).credits.number == self.epoch
         return orders
 
     def asked(self, contract: str, function: str, argument: Any) -> int:
@@ -88,7 +88,7 @@ def test_epoch_credits_are_committed_once() -> None:
     assert call_names(hall.shown(1)) == ["commit"]
     assert hall.asked("WorkCreditsOracle", "creditsRoot", 3) == number_of(facts_of(hall.knowing()).credits.root)
     assert hall.shown(2) == []
-    hall.hour = 4
+    hall.epoch = 4
     assert call_names(hall.shown(3)) == ["commit"]
 
 

@@ -30,7 +30,7 @@ from node.home.data_directory import Home
 from tests.consensus.clusters import Cluster
 from tests.consensus.worlds import named
 
-HOURS = 8
+EPOCHS = 8
 CALENDAR = Timeline(Millis(0), 120_000, 30, 168)
 UNKNOWN_NODE = NodeId(b"s" * 32)
 
@@ -38,7 +38,7 @@ UNKNOWN_NODE = NodeId(b"s" * 32)
 @pytest.fixture(scope="module")
 def cluster() -> Cluster:
     made = Cluster(3, DEVNET, work=Work(100, 40, 900))  # its usual work per epoch is known after two epochs
-    made.run(HOURS * DEVNET.hour_slots)
+    made.run(EPOCHS * DEVNET.hour_slots)
     return made
 
 
@@ -53,13 +53,13 @@ def test_status_reflects_the_head_and_explains_leader_election(
     facts = json.loads(json.dumps(chain_status(participant, CALENDAR, cluster.now)))
     head = participant.head()
     assert (facts["head"], facts["head_slot"], facts["height"]) == (head.id.hex(), head.slot, head.height)
-    assert facts["final_hour"] == head.final.hour >= HOURS - 3
+    assert facts["final_hour"] == head.final.hour >= EPOCHS - 3
     assert facts["justified_hour"] >= facts["final_hour"]
     assert (facts["registered"], facts["voters"], facts["doubled"]) == (3, 3, False)
     assert facts["leader"] in {node.hex() for node in cluster.builder.nodes}
     assert "selected by sortition with the seed of slot" in facts["why"]
     assert "among 3" in facts["why"]
-    weighed = weights_checkpoint(participant.next()[0]).hour
+    weighed = weights_checkpoint(participant.next()[0]).epoch
     assert facts["why"].endswith(f"of the weight as of 1970-01-01 {weighed:02}:00:00 UTC")
     first, finality, second, third, fourth = _chain(facts)
     assert f"head {head.id.hex()[:8]} of slot {head.slot}" in first
@@ -103,7 +103,7 @@ def test_node_offline_for_days_shows_its_last_24_credited_epochs(
     cluster: Cluster, participant: ConsensusParticipant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node, (state, slot) = cluster.builder.nodes[2], participant.next()
-    earned = [EpochCredits.of(hour, [(node, Credit(7, 0))]) for hour in range(30)]
+    earned = [EpochCredits.of(epoch, [(node, Credit(7, 0))]) for epoch in range(30)]
     tally = Tally((*earned, *map(EpochCredits, range(30, 90))), {})
     known = replace(state, recent=(replace(state.checkpoint, tally=tally),))
     monkeypatch.setattr(participant, "next", lambda: (known, slot))

@@ -22,7 +22,7 @@ def test_registry_precedes_each_eras_first_epoch_without_directory_changes() -> 
     host = SimpleNamespace(on_fact=lambda *_: None, clock=SimpleNamespace(now=now), step=lambda step: step(now()))
     peer = SimpleNamespace(
         logs=SimpleNamespace(directory=SimpleNamespace(chains=list)),
-        on_seed=lambda _now, hour, _seed: told.append(f"HOUR {hour}"),
+        on_seed=lambda _now, epoch, _seed: told.append(f"HOUR {epoch}"),
         on_registry=lambda _now, era, _listed: told.append(f"ERA {era}"),
     )
 

@@ -114,8 +114,8 @@ class Chaos:
     def start(self, host: Host) -> None:
         self.apply(host, host.machine.start(Millis(self.now)))
         self.apply(host, host.machine.on_registry(Millis(self.now), 0, REGISTRY))
-        hour = self.now // 3_600_000
-        self.apply(host, host.machine.on_seed(Millis(self.now), hour, seed_of(hour * 30)))
+        epoch = self.now // 3_600_000
+        self.apply(host, host.machine.on_seed(Millis(self.now), epoch, seed_of(epoch * 30)))
 
     def give(self, host: Host, event: Event) -> None:
         actions = host.machine.handle(Millis(self.now), event)

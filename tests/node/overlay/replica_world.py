@@ -238,11 +238,11 @@ class World:
         self.step(site, "on_command", call, Place(chunk, len(data), roots, opened, seed_of(opened + 2)))
         return chunk
 
-    def run(self, hours: float) -> None:
-        end = int(self.now + hours * HOUR_MS)
+    def run(self, epochs: float) -> None:
+        end = int(self.now + epochs * HOUR_MS)
         while self.now < end:
-            hour = self.now // HOUR_MS
-            boundary = min((hour + 1) * HOUR_MS, end)
+            epoch = self.now // HOUR_MS
+            boundary = min((epoch + 1) * HOUR_MS, end)
             while self.heap and self.heap[0][0] < boundary:
                 at, _, act = heapq.heappop(self.heap)
                 self.now = Millis(max(self.now, at))
@@ -253,9 +253,9 @@ class World:
 
     def strike(self) -> None:
         """Start an epoch by giving every node its seed."""
-        hour = self.now // HOUR_MS
+        epoch = self.now // HOUR_MS
         for site in self.sites.values():
-            self.step(site, "on_seed", hour, seed_of(hour))
+            self.step(site, "on_seed", epoch, seed_of(epoch))
 
     def holders(self, chunk: Digest) -> dict[NodeId, int]:
         """Map each live node that signed for a replica and has its exact bytes to the replica's index."""

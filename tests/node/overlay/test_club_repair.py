@@ -31,8 +31,8 @@ def lose_disk(world, site):
 
 def run_with_clock_ahead(world, site):
     """Let a node renew its receipts with its clock a year ahead, and restart it with the right time."""
-    hour = world.now // FAST.hour_ms + YEAR_HOURS
-    world.step(site, "on_seed", hour, seed_of(hour))
+    epoch = world.now // FAST.epoch_ms + YEAR_HOURS
+    world.step(site, "on_seed", epoch, seed_of(epoch))
     world.step(site, "on_timer", ROUND)
     world.restart(site.node)
 
@@ -46,7 +46,7 @@ def survey(world, owner):
 
 def place_again(world, owner, chunk):
     deposit = custody(owner, chunk).deposit
-    opened = world.now // FAST.hour_ms * FAST.hour_slots
+    opened = world.now // FAST.epoch_ms * FAST.hour_slots
     world.step(owner, "on_command", 0, Place(chunk, deposit.size, deposit.roots, opened, seed_of(opened + 2)))
 
 
@@ -63,7 +63,7 @@ def test_receipt_signed_with_a_clock_far_ahead_is_replaced():
     lose_disk(world, emptied)
     run(world, 14)
     assert is_replicated(world, chunk)
-    assert custody(early, chunk).since <= world.now // FAST.hour_ms * FAST.hour_slots
+    assert custody(early, chunk).since <= world.now // FAST.epoch_ms * FAST.hour_slots
 
 
 def test_postdated_receipt_of_an_earlier_release_does_not_void_offers():
@@ -78,7 +78,7 @@ def test_postdated_receipt_of_an_earlier_release_does_not_void_offers():
 
 
 def test_owner_that_missed_the_renewals_fetches_receipts_to_repair():
-    limits = replace(FAST, era_hours=100, overlap_hours=2, challenge_hours=1_000, repair_ms=4_000 * FAST.hour_ms)
+    limits = replace(FAST, era_hours=100, overlap_hours=2, challenge_hours=1_000, repair_ms=4_000 * FAST.epoch_ms)
     world, chunk = settled(4, limits=limits)
     run(world, 30)
     world.kill(OWNER)
@@ -111,7 +111,7 @@ def test_rejected_node_counts_again_with_a_replica_from_another_holder():
 def test_node_that_returns_without_its_disk_is_filled_again_at_once():
     world, chunk, (emptied, *_) = old_chunk()
     world.kill(emptied.node)
-    run(world, 30 + -(world.now // FAST.hour_ms + 30) % FAST.sync_hours + 1)
+    run(world, 30 + -(world.now // FAST.epoch_ms + 30) % FAST.sync_hours + 1)
     lose_disk(world, emptied)
     world.step(world.sites[OWNER], "on_peer_up", emptied.node, True)
     run(world, 3)
@@ -121,9 +121,9 @@ def test_node_that_returns_without_its_disk_is_filled_again_at_once():
 def test_deposit_from_a_clock_far_ahead_is_replaced_while_jobs_wait():
     world = World(4, limits=SHORT_ERAS)
     owner, *others = world.sites.values()
-    world.now += YEAR_HOURS * FAST.hour_ms
+    world.now += YEAR_HOURS * FAST.epoch_ms
     chunk = world.place(OWNER, DATA)
-    world.now -= YEAR_HOURS * FAST.hour_ms
+    world.now -= YEAR_HOURS * FAST.epoch_ms
     world.heap.clear()
     world.restart(OWNER)
     world.run(0.5)

@@ -13,10 +13,10 @@ def set_quota(world: World, node: NodeId, size: int, *, at_once: bool = False) -
     assert site.finished[-1] == Finished(55, None)
 
 
-def min_replicas(world: World, chunk: Digest, hours: int) -> int:
+def min_replicas(world: World, chunk: Digest, epochs: int) -> int:
     """Run for some hours and return the chunk's lowest replica count."""
     counts = []
-    for _ in range(12 * hours):
+    for _ in range(12 * epochs):
         world.run(1 / 12)
         counts.append(len(world.holders(chunk)))
     return min(counts)

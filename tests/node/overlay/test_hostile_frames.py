@@ -62,7 +62,7 @@ from tests.node.overlay.peer_world import IDS, KEYS, REGISTRY, VERIFY, peer, see
 THEIRS, FORGER, SENDER = KEYS[4], KEYS[5], IDS[4]
 WORK: Final = {"_opening", "_whole", "_root", "_known", "_head"}  # caches
 ACCOUNTS: Final = {"_scores", "_quota", "_frames", "requests", "bytes", "minute", "heard", "_now", "_served"}
-HOUR: Final = START // HOUR_MS
+EPOCH: Final = START // HOUR_MS
 FOUNDERS: Final = tuple(IDS[:5])
 SPEC: Final = ConsensusConfig(NO_NETWORK, DEVNET, FOUNDERS)
 GENESIS: Final = genesis_state(SPEC, genesis_registry(FOUNDERS, {}))
@@ -107,8 +107,8 @@ def target_peer() -> Peer:
     """
     machine = peer(0, 1, {}, consensus=founder)
     machine.start(START)
-    machine.on_registry(START, HOUR // 168, REGISTRY)
-    machine.on_seed(START, HOUR, seed_of(HOUR * 30))
+    machine.on_registry(START, EPOCH // 168, REGISTRY)
+    machine.on_seed(START, EPOCH, seed_of(EPOCH * 30))
     for node in (IDS[1], SENDER, IDS[2]):
         machine.handle(START, PeerUp(node, dialled=False))
     give(machine, Channel.WITNESS, write_witness(NextAsked(0)), -3)
@@ -120,8 +120,8 @@ def request_exchange(channel: Channel) -> int:
     """Return the ID of the exchange in which the peer asks the sender for blocks or for its time."""
     machine = peer(0, 1, {}, consensus=founder)
     machine.start(START)
-    machine.on_registry(START, HOUR // 168, REGISTRY)
-    machine.on_seed(START, HOUR, seed_of(HOUR * 30))
+    machine.on_registry(START, EPOCH // 168, REGISTRY)
+    machine.on_seed(START, EPOCH, seed_of(EPOCH * 30))
     machine.handle(START, PeerUp(IDS[1], dialled=False))
     out = machine.handle(START, PeerUp(SENDER, dialled=False))
     return next(one.exchange for one in out if isinstance(one, Send) and one.channel is channel)
@@ -171,7 +171,7 @@ def put_value_frame(signer: KeyPair = THEIRS, sequence: int = 1) -> bytes:
 
 
 def offer_frame(signer: KeyPair = THEIRS) -> bytes:
-    opened = HOUR * 30
+    opened = EPOCH * 30
     roots = (Digest(b"a" * 32), Digest(b"b" * 32), Digest(b"c" * 32))
     deposit = pack(Deposit(NO_NETWORK, Digest(b"d" * 32), 1000, SENDER, opened, seed_of(opened + 2), roots))
     signature = signer.sign("deposit", NO_NETWORK, deposit)
@@ -232,7 +232,7 @@ CHANNEL_FRAMES: Final = {
             (replica_frames.reply(OfferAnswer.YES), 999),
             (offer_frame(), 0),
             (replica_frames.encode_transfer_failed(Digest(b"d" * 32), 1), 0),
-            (replica_frames.encode_segments(HOUR, []), 0),
+            (replica_frames.encode_segments(EPOCH, []), 0),
         ],
     ),
     Channel.BLOCKS: ChannelFrames(

@@ -28,11 +28,11 @@ def grow(world, size):
 
 def announce(world):
     for site in world.sites.values():
-        world.step(site, "on_registry", world.now // FAST.hour_ms // world.limits.era_hours, world.registry)
+        world.step(site, "on_registry", world.now // FAST.epoch_ms // world.limits.era_hours, world.registry)
 
 
-def run(world, hours):
-    for _ in range(hours):
+def run(world, epochs):
+    for _ in range(epochs):
         announce(world)
         world.run(1)
 
@@ -133,13 +133,13 @@ def test_list_with_forged_or_foreign_entry_is_rejected():
 
 
 def test_new_node_gets_replica_within_a_minute_despite_late_directory():
-    world, chunk = settled(3, hours=2.1)
+    world, chunk = settled(3, epochs=2.1)
     assert len(world.holders(chunk)) == 2
     before = world.registry
     grow(world, 4)
     newcomer = world.sites[node_id(3)]
     newcomer.machine._register._registries = dict.fromkeys(newcomer.machine._register._registries, before)
-    world.step(world.sites[OWNER], "on_registry", world.now // FAST.hour_ms // FAST.era_hours, world.registry)
+    world.step(world.sites[OWNER], "on_registry", world.now // FAST.epoch_ms // FAST.era_hours, world.registry)
     world.run(10 / 3600)
     announce(world)
     world.run(60 / 3600)

@@ -14,9 +14,9 @@ from consensus.merkle import segment_root
 from consensus.records import pack
 from consensus.replicas.deposits import read_deposit
 from consensus.replicas.placement import (
-    PLACING_HOURS,
+    PLACING_EPOCHS,
     REVEALED,
-    SKEW_HOURS,
+    SKEW_EPOCHS,
     accepted_opening_range,
     opening_range,
     order,
@@ -42,8 +42,8 @@ from tests.node.overlay.test_replicate import (
     state,
 )
 
-HOUR_SLOTS = FAST.hour_slots
-FIRST, END = NOW - (PLACING_HOURS + SKEW_HOURS) * HOUR_SLOTS, NOW + (1 + SKEW_HOURS) * HOUR_SLOTS
+EPOCH_SLOTS = FAST.hour_slots
+FIRST, END = NOW - (PLACING_EPOCHS + SKEW_EPOCHS) * EPOCH_SLOTS, NOW + (1 + SKEW_EPOCHS) * EPOCH_SLOTS
 
 
 def assert_refused(site: Site, offer: ReplicaOffer, answer: OfferAnswer) -> None:
@@ -108,40 +108,40 @@ def test_unselected_node_answers_not_placed_for_any_slot() -> None:
 
 
 @given(
-    st.integers(PLACING_HOURS + SKEW_HOURS, 1 << 40),
-    st.integers(-SKEW_HOURS, SKEW_HOURS),
+    st.integers(PLACING_EPOCHS + SKEW_EPOCHS, 1 << 40),
+    st.integers(-SKEW_EPOCHS, SKEW_EPOCHS),
     st.integers(1, 60),
     st.data(),
 )
 def test_locally_timely_slot_is_accepted_by_any_clock_within_skew(
-    hour: int, skew: int, hour_slots: int, data: st.DataObject
+    epoch: int, skew: int, epoch_slots: int, data: st.DataObject
 ) -> None:
-    first, end = opening_range(hour + skew, hour_slots)
+    first, end = opening_range(epoch + skew, epoch_slots)
     opened = data.draw(st.sampled_from([first, end - 1]) | st.integers(first, end - 1))
-    low, high = accepted_opening_range(hour, hour_slots)
+    low, high = accepted_opening_range(epoch, epoch_slots)
     assert low <= opened < high
     assert (low, high) == (
-        opening_range(hour - SKEW_HOURS, hour_slots)[0],
-        opening_range(hour + SKEW_HOURS, hour_slots)[1],
+        opening_range(epoch - SKEW_EPOCHS, epoch_slots)[0],
+        opening_range(epoch + SKEW_EPOCHS, epoch_slots)[1],
     )
 
 
-@given(st.integers(-SKEW_HOURS, SKEW_HOURS), st.integers(0, PLACING_HOURS), st.integers(0, HOUR_SLOTS - 1))
+@given(st.integers(-SKEW_EPOCHS, SKEW_EPOCHS), st.integers(0, PLACING_EPOCHS), st.integers(0, EPOCH_SLOTS - 1))
 def test_honest_deposit_is_accepted_by_every_node_within_clock_skew(skew: int, waited: int, at: int) -> None:
     site = candidate()
-    opened = NOW + (skew - waited) * HOUR_SLOTS + at
+    opened = NOW + (skew - waited) * EPOCH_SLOTS + at
     assert reply_to(site, offer_of(1, opened=opened)) is OfferAnswer.YES
 
 
 def test_repair_of_old_chunk_requires_receipt_of_selected_storage_node() -> None:
-    world, chunk = settled(hours=40)
+    world, chunk = settled(epochs=40)
     one = world.sites[min(world.holders(chunk))]
     new = next(site for node, site in world.sites.items() if node not in {*world.holders(chunk), OWNER})
     known, own = custody(one, chunk), receipt_of(one, chunk)
     liar = node_id(700)  # in no registry
     forged = ReplicaOffer(known.packed, known.signature, 0, (receipt_of(one, chunk, holder=liar),))
     era = world.now // HOUR_MS // FAST.era_hours
-    assert era == NOW // HOUR_SLOTS // FAST.era_hours + 1, "the receipts were renewed"
+    assert era == NOW // EPOCH_SLOTS // FAST.era_hours + 1, "the receipts were renewed"
     assert reply_to(new, forged, liar) is OfferAnswer.UNKNOWN
     world.step(new, "on_registry", era, world.registry)
     assert reply_to(new, forged, liar) is OfferAnswer.LATE
@@ -158,10 +158,10 @@ def late_owner() -> tuple[World, Site, Place]:
     for node in others:
         world.sites[node].alive = False
     chunk = world.place(OWNER, DATA)
-    world.run(PLACING_HOURS + 0.5)
+    world.run(PLACING_EPOCHS + 0.5)
     site = world.sites[OWNER]
-    assert len(site.facts_of(Unplaced)) > PLACING_HOURS
-    world.run(1 + SKEW_HOURS)
+    assert len(site.facts_of(Unplaced)) > PLACING_EPOCHS
+    world.run(1 + SKEW_EPOCHS)
     assert site.facts_of(Untimely) == []  # a new deposit would find no node either
     deposit = custody(site, chunk).deposit
     for node in others:
@@ -181,7 +181,7 @@ def test_late_deposit_is_refused_and_new_deposit_gets_three_replicas() -> None:
     assert set(answers) == {OfferAnswer.LATE}
     assert len(site.facts_of(Untimely)) == 4  # once per epoch, until the host reopens the deposit
     assert world.holders(place.chunk) == {}
-    later = reopened(place, world.now // HOUR_MS * HOUR_SLOTS)
+    later = reopened(place, world.now // HOUR_MS * EPOCH_SLOTS)
     world.step(site, "on_command", 8, later)
     world.run(1)
     assert sorted(world.holders(place.chunk).values()) == [0, 1, 2]
@@ -215,14 +215,14 @@ def test_new_deposit_applies_only_without_replicas_or_pending_offers() -> None:
     assert custody(site, place.chunk).deposit == later.deposit(NETWORK, OWNER)
 
 
-@pytest.mark.parametrize(("hours", "answer"), [(-40, OfferAnswer.LATE), (40, OfferAnswer.EARLY)])
-def test_owner_with_wrong_clock_is_refused_by_all_and_does_not_redeposit(hours: int, answer: OfferAnswer) -> None:
+@pytest.mark.parametrize(("epochs", "answer"), [(-40, OfferAnswer.LATE), (40, OfferAnswer.EARLY)])
+def test_owner_with_wrong_clock_is_refused_by_all_and_does_not_redeposit(epochs: int, answer: OfferAnswer) -> None:
     world = World(12)
     world.strike()
     site = world.sites[OWNER]
-    hour = world.now // HOUR_MS + hours
-    site.machine.on_seed(world.now, hour, seed_of(hour))
-    opened = hour * HOUR_SLOTS
+    epoch = world.now // HOUR_MS + epochs
+    site.machine.on_seed(world.now, epoch, seed_of(epoch))
+    opened = epoch * EPOCH_SLOTS
     roots = tuple(Digest(bytes([j]) * 32) for j in range(3))
     site.own[Digest(bytes(32))] = b"bytes", bytes(32)
     world.step(site, "on_command", 7, Place(Digest(bytes(32)), 5, roots, opened, seed_of(opened + REVEALED)))
@@ -350,7 +350,7 @@ def test_few_storage_nodes_absorb_backlog_at_transfer_speed(away: int) -> None:
 @pytest.mark.parametrize("size", [4, 12])
 def test_restored_owner_finds_old_replicas_without_placing_again(size: int) -> None:
     world, chunks = backlog(size, 4)
-    world.run(PLACING_HOURS + SKEW_HOURS + 2.5)
+    world.run(PLACING_EPOCHS + SKEW_EPOCHS + 2.5)
     wipe(world, OWNER)
     world.run(2)
     assert world.sites[OWNER].facts_of(Untimely) == []
@@ -377,7 +377,7 @@ def test_node_that_lost_disk_is_reused_if_there_is_no_other() -> None:
 def test_no_new_deposit_is_made_if_all_nodes_are_full() -> None:
     world = World(4, limits=replace(FAST, quota_bytes=0))
     world.place(OWNER, DATA)
-    world.run(2 * PLACING_HOURS)
+    world.run(2 * PLACING_EPOCHS)
     assert world.sites[OWNER].facts_of(Untimely) == []
 
 

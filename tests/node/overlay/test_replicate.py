@@ -75,11 +75,11 @@ def state(thing: Any) -> Any:
             return type(thing).__name__, [(name, state(getattr(thing, name))) for name in names if hasattr(thing, name)]
 
 
-def settled(size: int = 12, hours: float = 2, **options: Any) -> tuple[World, Digest]:
+def settled(size: int = 12, epochs: float = 2, **options: Any) -> tuple[World, Digest]:
     world = World(size, **options)
     world.strike()
     chunk = world.place(OWNER, DATA)
-    world.run(hours)
+    world.run(epochs)
     return world, chunk
 
 
@@ -201,7 +201,7 @@ def test_a_node_without_chunks_has_no_timers() -> None:
 
 
 def test_owner_reencodes_two_lost_replicas_within_a_day() -> None:
-    world, chunk = settled(hours=30)
+    world, chunk = settled(epochs=30)
     for node in list(world.holders(chunk))[:2]:
         world.kill(node)
     world.run(28)
@@ -212,7 +212,7 @@ def test_owner_reencodes_two_lost_replicas_within_a_day() -> None:
 
 @pytest.mark.parametrize("killed", [1, 2])
 def test_without_owner_surviving_replica_is_copied_to_next_nodes(killed: int) -> None:
-    world, chunk = settled(hours=30)
+    world, chunk = settled(epochs=30)
     gone = list(world.holders(chunk))[:killed]
     for node in [*gone, OWNER]:
         world.kill(node)
@@ -229,7 +229,7 @@ def test_without_owner_surviving_replica_is_copied_to_next_nodes(killed: int) ->
 
 @pytest.mark.parametrize("killed", [1, 2])
 def test_storage_nodes_repair_if_owner_lost_the_chunk(killed: int) -> None:
-    world, chunk = settled(hours=30)
+    world, chunk = settled(epochs=30)
     owner, gone = world.sites[OWNER], list(world.holders(chunk))[:killed]
     kept = owner.own.pop(chunk)
     for node in gone:
@@ -259,7 +259,7 @@ def test_last_storage_node_restores_all_chunks_to_three_replicas() -> None:
 
 
 def test_returning_nodes_are_rechallenged_and_era_change_trims_to_three() -> None:
-    world, chunk = settled(hours=30)
+    world, chunk = settled(epochs=30)
     gone = [*list(world.holders(chunk))[:2], OWNER]
     for node in gone:
         world.kill(node)
@@ -329,7 +329,7 @@ def test_lost_replica_read_in_several_parts_is_reported_once() -> None:
 
 
 def test_owner_reports_chunk_lost_until_a_storage_node_returns() -> None:
-    world, chunk = settled(4, hours=30)
+    world, chunk = settled(4, epochs=30)
     held = world.holders(chunk)
     for node in held:
         world.kill(node)
@@ -343,7 +343,7 @@ def test_owner_reports_chunk_lost_until_a_storage_node_returns() -> None:
 
 
 def test_isolated_node_starts_no_repair() -> None:
-    world, chunk = settled(hours=30)
+    world, chunk = settled(epochs=30)
     alone = min(world.holders(chunk))
     site = world.sites[alone]
     site.machine.on_peer_lost(world.now, node_id(999))
@@ -368,7 +368,7 @@ def test_three_identities_of_one_entity_get_one_replica() -> None:
 
 
 def test_with_two_entities_third_replica_is_retried_every_epoch() -> None:
-    world, chunk = settled(12, hours=5, entities=lambda number: b"entity %d" % (number % 3))
+    world, chunk = settled(12, epochs=5, entities=lambda number: b"entity %d" % (number % 3))
     assert len(world.holders(chunk)) == 2
     assert world.sites[OWNER].finished == []
     assert 5 <= len(facts(world, Unplaced)) <= 9  # once per epoch, and whenever another replica is placed
@@ -438,7 +438,7 @@ def test_placement_and_challenges_continue_after_restarts() -> None:
 
 
 def test_persisted_state_matches_memory() -> None:
-    world, _chunk = settled(hours=30)
+    world, _chunk = settled(epochs=30)
     for site in world.sites.values():
         again = site.boot()
         again.start(world.now)
@@ -450,7 +450,7 @@ def test_persisted_state_matches_memory() -> None:
 
 
 def test_torn_row_affects_only_its_own_chunk() -> None:
-    world, chunk = settled(hours=2)
+    world, chunk = settled(epochs=2)
     site = next(site for site in world.sites.values() if any(key[0] == "at" for key in site.rows))
     (key,) = [key for key in site.rows if key[0] == "at"]
     whole = site.rows[key]
@@ -500,10 +500,10 @@ def receipt_of(site: Site, chunk: Digest, **change: Any) -> SignedReceipt:
 
 def next_round(site: Site) -> list[Action]:
     """Advance to the site's next round and return its actions without executing them."""
-    hour = site.world.now // HOUR_MS + 1
-    site.world.now = type(site.world.now)(hour * HOUR_MS)
+    epoch = site.world.now // HOUR_MS + 1
+    site.world.now = type(site.world.now)(epoch * HOUR_MS)
     for other in site.world.sites.values():
-        other.machine.on_seed(site.world.now, hour, seed_of(hour))
+        other.machine.on_seed(site.world.now, epoch, seed_of(epoch))
     return site.machine.on_timer(site.world.now, ROUND)
 
 
@@ -541,7 +541,7 @@ def test_response_passes_once_and_not_when_replayed_or_in_other_epoch() -> None:
         again, later = challenged(one, chunk)
         if again == peer:
             break
-    assert later.hour > asked.hour
+    assert later.epoch > asked.epoch
     assert refused(one, peer, frame) == "a response to no open challenge"
     assert refused(one, OWNER, answer(one, peer, later)) == "a response to no open challenge"
 
@@ -571,21 +571,21 @@ def test_wrong_or_unrequested_segments_are_rejected_and_challenge_stays_open() -
         (first._replace(number=1), "not requested|does not match the replica"),
         (first._replace(number=99), "not requested"),
     ]:
-        frame = frames.encode_segments(right.hour, [(chunk, (wrong, *parts[1:]))])
+        frame = frames.encode_segments(right.epoch, [(chunk, (wrong, *parts[1:]))])
         assert any(each in refused(one, peer, frame) for each in reason.split("|"))
-    twice = frames.encode_segments(right.hour, [(chunk, (first, first))])
+    twice = frames.encode_segments(right.epoch, [(chunk, (first, first))])
     assert refused(one, peer, twice) == "a segment that was not requested"
     assert (
-        refused(one, peer, frames.encode_segments(right.hour + 1, [(chunk, parts)]))
+        refused(one, peer, frames.encode_segments(right.epoch + 1, [(chunk, parts)]))
         == "a response to no open challenge"
     )
-    half = one.machine.on_frame(world.now, peer, frames.encode_segments(right.hour, [(chunk, parts[:2])]))
+    half = one.machine.on_frame(world.now, peer, frames.encode_segments(right.epoch, [(chunk, parts[:2])]))
     assert half == []  # a response may span several frames, each segment once
     assert (
-        refused(one, peer, frames.encode_segments(right.hour, [(chunk, parts[1:])]))
+        refused(one, peer, frames.encode_segments(right.epoch, [(chunk, parts[1:])]))
         == "a segment that was not requested"
     )
-    (passed,) = one.machine.on_frame(world.now, peer, frames.encode_segments(right.hour, [(chunk, parts[2:])]))
+    (passed,) = one.machine.on_frame(world.now, peer, frames.encode_segments(right.epoch, [(chunk, parts[2:])]))
     assert isinstance(passed, Noted)
     assert passed.fact.passed  # type: ignore[attr-defined]
 
@@ -609,8 +609,8 @@ def test_challenge_of_earlier_release_is_unpredictable_from_epoch_or_other_chall
                 for chunk, name in asked.items:
                     drawn = tuple(site.machine._watch._asks[action.peer, chunk].left)
                     assert asked.nonce is not None
-                    assert drawn == challenge(NETWORK, asked.nonce, name, asked.hour, len(big) + 1)
-                    assert drawn != challenge(NETWORK, seed_of(asked.hour), name, asked.hour, len(big) + 1)
+                    assert drawn == challenge(NETWORK, asked.nonce, name, asked.epoch, len(big) + 1)
+                    assert drawn != challenge(NETWORK, seed_of(asked.epoch), name, asked.epoch, len(big) + 1)
                     seen[chunk].append(drawn)
     assert len(nonces) == len(set(nonces)) >= 6
     for draws in seen.values():
@@ -619,13 +619,13 @@ def test_challenge_of_earlier_release_is_unpredictable_from_epoch_or_other_chall
 
 def test_legacy_challenge_without_nonce_is_answered() -> None:
     _, chunk, one, *_ = fresh()
-    hour, name = one.world.now // HOUR_MS, custody(one, chunk).name
-    frame = encode([1, 5, hour, [[chunk, name]]])
+    epoch, name = one.world.now // HOUR_MS, custody(one, chunk).name
+    frame = encode([1, 5, epoch, [[chunk, name]]])
     asked = frames.read(frame)
-    assert asked == SegmentsAsked(hour, ((chunk, name),), None)
+    assert asked == SegmentsAsked(epoch, ((chunk, name),), None)
     (order,) = [one.fact for one in one.machine.on_frame(one.world.now, OWNER, frame) if isinstance(one, Noted)]
     assert isinstance(order, ReadSegments)
-    drawn = challenge(NETWORK, seed_of(hour), name, hour, len(DATA))
+    drawn = challenge(NETWORK, seed_of(epoch), name, epoch, len(DATA))
     assert tuple(index for want in order.wants for index in want.indexes) == drawn
 
 
@@ -649,8 +649,8 @@ def test_new_nodes_pass_within_two_epochs_and_false_reports_replace_none(seed: i
     assert facts(world, RepairStarted) == world.rejections() == []
 
 
-@pytest.mark.parametrize("hours", [12, 16])
-def test_node_offline_for_a_night_is_not_replaced(hours: int) -> None:
+@pytest.mark.parametrize("epochs", [12, 16])
+def test_node_offline_for_a_night_is_not_replaced(epochs: int) -> None:
     for seed in range(2):
         world = World(16, seed=seed)
         world.strike()
@@ -659,7 +659,7 @@ def test_node_offline_for_a_night_is_not_replaced(hours: int) -> None:
         held = [world.holders(chunk) for chunk in chunks]
         off = max(world.sites, key=lambda node: sum(node in one for one in held))
         world.kill(off)
-        world.run(hours)
+        world.run(epochs)
         world.restart(off)
         world.run(3)
         assert facts(world, RepairStarted) == world.rejections() == []
@@ -668,28 +668,28 @@ def test_node_offline_for_a_night_is_not_replaced(hours: int) -> None:
 
 def test_only_members_may_challenge_and_once_per_current_epoch() -> None:
     _, chunk, one, two, _ = fresh()
-    hour = one.world.now // HOUR_MS
+    epoch = one.world.now // HOUR_MS
     name = custody(one, chunk).name
     stranger = next(node for node in one.world.sites if node not in {*one.world.holders(chunk), OWNER})
-    assert one.machine.on_frame(one.world.now, stranger, frames.encode_challenge(hour, NONCE, [(chunk, name)])) == []
-    for other in (hour + 1, hour - 10, 0, (1 << 64) - 1):
+    assert one.machine.on_frame(one.world.now, stranger, frames.encode_challenge(epoch, NONCE, [(chunk, name)])) == []
+    for other in (epoch + 1, epoch - 10, 0, (1 << 64) - 1):
         assert "not current" in refused(one, two.node, frames.encode_challenge(other, NONCE, [(chunk, name)]))
-    assert one.machine.on_frame(one.world.now, OWNER, frames.encode_challenge(hour, NONCE, [(chunk, name)]))
+    assert one.machine.on_frame(one.world.now, OWNER, frames.encode_challenge(epoch, NONCE, [(chunk, name)]))
     assert (
-        refused(one, OWNER, frames.encode_challenge(hour, NONCE, [(chunk, name)])) == "a second challenge in one epoch"
+        refused(one, OWNER, frames.encode_challenge(epoch, NONCE, [(chunk, name)])) == "a second challenge in one epoch"
     )
     assert (
-        refused(one, OWNER, frames.encode_challenge(hour - 1, NONCE, [(chunk, name)]))
+        refused(one, OWNER, frames.encode_challenge(epoch - 1, NONCE, [(chunk, name)]))
         == "a second challenge in one epoch"
     )
 
 
 def test_unknown_receipt_gets_current_one_and_unknown_chunk_gets_release() -> None:
     _, chunk, one, *_ = fresh()
-    hour = one.world.now // HOUR_MS
+    epoch = one.world.now // HOUR_MS
     other = Digest(b"o" * 32)
     actions = one.machine.on_frame(
-        one.world.now, OWNER, frames.encode_challenge(hour, NONCE, [(chunk, other), (other, other)])
+        one.world.now, OWNER, frames.encode_challenge(epoch, NONCE, [(chunk, other), (other, other)])
     )
     own = custody(one, chunk).signed
     assert own is not None
@@ -1214,14 +1214,14 @@ def test_every_frame_kind_round_trips() -> None:
     st.integers(0, (1 << 64) - 1), st.integers(1, 64), st.integers(1, 32), st.integers(0, 12), st.binary(max_size=300)
 )
 def test_manual_encoders_match_canonical_encoding(
-    hour: int, count: int, segments: int, siblings: int, data: bytes
+    epoch: int, count: int, segments: int, siblings: int, data: bytes
 ) -> None:
     chunks = [Digest(bytes([number]) * 32) for number in range(count)]
     asked = [(chunk, Digest(bytes(32))) for chunk in chunks]
-    assert frames.encode_challenge(hour, NONCE, asked) == encode([1, 9, hour, NONCE, list(asked)])
+    assert frames.encode_challenge(epoch, NONCE, asked) == encode([1, 9, epoch, NONCE, list(asked)])
     parts = tuple(Segment(number, data, (bytes(32),) * siblings) for number in range(segments))
-    expected = encode([1, 6, hour, [[chunk, list(parts)] for chunk in chunks]])
-    assert frames.encode_segments(hour, [(chunk, parts) for chunk in chunks]) == expected
+    expected = encode([1, 6, epoch, [[chunk, list(parts)] for chunk in chunks]])
+    assert frames.encode_segments(epoch, [(chunk, parts) for chunk in chunks]) == expected
 
 
 @pytest.mark.parametrize(
@@ -1283,13 +1283,13 @@ def sample_frames(chunk: Digest) -> list[bytes]:
     held = SETTLED.holders(chunk)
     known = custody(SETTLED.sites[min(held)], chunk)
     assert known.signed is not None
-    hour = SETTLED.now // HOUR_MS
+    epoch = SETTLED.now // HOUR_MS
     receipts = tuple(holding.signed for holding in known.holders.values())
     return [
         frames.offer(ReplicaOffer(known.packed, known.signature, 1, (*receipts, known.signed))),
         frames.encode_receipts_notice((*receipts, known.signed)),
-        frames.encode_challenge(hour, NONCE, [(chunk, known.name)]),
-        frames.encode_segments(hour, [(chunk, prove_segments(DATA, [0, 3]))]),
+        frames.encode_challenge(epoch, NONCE, [(chunk, known.name)]),
+        frames.encode_segments(epoch, [(chunk, prove_segments(DATA, [0, 3]))]),
         frames.encode_holder_missing(chunk, min(held)),
         frames.encode_released(chunk),
         frames.encode_transfer_failed(chunk, 1),
@@ -1335,7 +1335,7 @@ def test_placing_chunk_again_finishes_second_call_too() -> None:
 
 def test_run_is_determined_by_seed() -> None:
     def digest() -> str:
-        world, chunk = settled(hours=10)
+        world, chunk = settled(epochs=10)
         world.kill(min(world.holders(chunk)))
         world.run(40)
         return repr([(site.facts, state(site.machine)) for site in world.sites.values()])

@@ -163,11 +163,13 @@ def test_node_at_its_traffic_limit_accepts_nothing_but_answers_and_places_its_ow
 def test_request_beyond_the_replica_is_rejected_before_the_disk_is_read():
     world, chunk = settled()
     site = world.sites[min(world.holders(chunk))]
-    hour = world.now // HOUR_MS + 1
-    site.machine.on_seed(world.now, hour, chunk)
+    epoch = world.now // HOUR_MS + 1
+    site.machine.on_seed(world.now, epoch, chunk)
 
     def request(index):
-        return frames.encode_sample_request(frames.SampleRequest(hour, ((chunk, custody(site, chunk).name, (index,)),)))
+        return frames.encode_sample_request(
+            frames.SampleRequest(epoch, ((chunk, custody(site, chunk).name, (index,)),))
+        )
 
     last = len(DATA) // SEGMENT
     assert refused(site, OWNER, request(last + 1)) == "a challenge for a segment that does not exist"

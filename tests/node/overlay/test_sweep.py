@@ -32,11 +32,11 @@ def filled(size):
     return world, chunks
 
 
-def run(world, hours):
+def run(world, epochs):
     """Run for some hours, supplying each era's registry as the daemon does."""
-    for _ in range(hours):
+    for _ in range(epochs):
         for site in world.sites.values():
-            world.step(site, "on_registry", world.now // SMALL.hour_ms // SMALL.era_hours, world.registry)
+            world.step(site, "on_registry", world.now // SMALL.epoch_ms // SMALL.era_hours, world.registry)
         world.run(1)
 
 
@@ -77,7 +77,7 @@ def test_samples_cover_most_chunks_and_every_receipt_is_renewed():
     run(world, CHUNKS + 20)
     passed = {fact.chunk for fact in world.sites[OWNER].facts_of(Challenged) if fact.passed}
     assert len(passed) > CHUNKS // 2 > SMALL.watched_max
-    slot = world.now // SMALL.hour_ms * SMALL.hour_slots
+    slot = world.now // SMALL.epoch_ms * SMALL.hour_slots
     receipts = [one.signed.packed for chunk in chunks for one in custody(world.sites[OWNER], chunk).holders.values()]
     assert min(read_receipt(packed, NETWORK).until for packed in receipts) > slot
     assert world.rejections() == []

@@ -45,7 +45,7 @@ from tests.examples import examples
 pytestmark = pytest.mark.component
 
 NODES = 5
-HOUR_MS = MAINNET.slot_ms * MAINNET.hour_slots
+EPOCH_MS = MAINNET.slot_ms * MAINNET.hour_slots
 SIZE = 1_200_000
 HELD = 2
 
@@ -134,8 +134,8 @@ class Observer(ConsensusOnlyNode):
             case "is there at the last look only", NextAsked():
                 self.asked += 1
                 return asked if self.asked > NODES - 1 else None
-            case "shows what it has in place of what is asked", SampleAsked(hour, names):
-                return SampleAsked(hour, names[:1])
+            case "shows what it has in place of what is asked", SampleAsked(epoch, names):
+                return SampleAsked(epoch, names[:1])
             case "answers what was not asked", ClaimAsked() | SampleAsked():
                 return write_witness(root)
             case "answers what was not asked", NextAsked():
@@ -181,7 +181,7 @@ class Outcome(NamedTuple):
     reports: list[ReportMade]
 
 
-def simulate(lie: str = "", hours: float = 4) -> Outcome:
+def simulate(lie: str = "", epochs: float = 4) -> Outcome:
     """Run a simulation in which only node 4 lies."""
     society = SharedConsensusSetup(5, NODES, NODES, replace(MAINNET, voter_hours=0))
     number = {node: place for place, node in enumerate(society.ids)}
@@ -197,17 +197,17 @@ def simulate(lie: str = "", hours: float = 4) -> Outcome:
     world.on_fact(ReportMade, lambda _now, _index, fact: reports.append(fact))
     for node in society.ids:
         world.add(node)
-    world.run(world.now + int(hours * HOUR_MS))
+    world.run(world.now + int(epochs * EPOCH_MS))
     return Outcome(world, society, works, reports)
 
 
-def settled_work(seen: Outcome, node: int, hour: int) -> Work | None:
+def settled_work(seen: Outcome, node: int, epoch: int) -> Work | None:
     """Return the work proven by a report on the chain."""
     machine = seen.world.nodes[0].machine
     assert isinstance(machine, Observer)
     state = machine.participant.head()
-    known = {**state.checkpoint.reports.get(hour, {})}
-    known |= {name: one for (at, name), one in state.happened.reports.items() if at == hour}
+    known = {**state.checkpoint.reports.get(epoch, {})}
+    known |= {name: one for (at, name), one in state.happened.reports.items() if at == epoch}
     found = known.get(seen.society.ids[node])
     return None if found is None else found.work
 
@@ -240,7 +240,7 @@ def test_damaged_row_is_treated_as_absent() -> None:
 def test_every_node_is_witnessed_by_all_and_credited_for_its_storage() -> None:
     seen = simulate()
     assert seen.reports
-    assert all(report.statements == report.witnesses == NODES - 1 for report in seen.reports if report.hour > 0)
+    assert all(report.statements == report.witnesses == NODES - 1 for report in seen.reports if report.epoch > 0)
     megabytes = HELD * SIZE // 1_000_000
     for node in range(NODES):
         # Storage counts only if it was attested in the previous epoch.
@@ -253,7 +253,7 @@ def test_restarted_node_reports_and_proves_previously_attested_claim() -> None:
     """The node stops after receiving all statements and has one more replica after the restart; the old claim
     applies.
     """
-    seen = simulate(hours=2.9)
+    seen = simulate(epochs=2.9)
     world, node = seen.world, seen.world.nodes[NODES - 1]
     before = node.machine
     assert isinstance(before, Observer)
@@ -267,9 +267,9 @@ def test_restarted_node_reports_and_proves_previously_attested_claim() -> None:
     assert after is not before
     assert (after.witnessing.claims.get_statements(2), after.witnessing.claims.of(3)) == (stated, claim)
     after.shelf.rows.append(after.shelf._row(seen.society, NODES - 1, HELD, 0))
-    world.run(world.now + int(1.3 * HOUR_MS))
-    for hour in (2, 3):
-        found = settled_work(seen, NODES - 1, hour)
+    world.run(world.now + int(1.3 * EPOCH_MS))
+    for epoch in (2, 3):
+        found = settled_work(seen, NODES - 1, epoch)
         assert found is not None
         assert found.storage == HELD * SIZE // 1_000_000
     assert {key[0] for table, key in node.records if table == "statements"} <= {4}
@@ -300,28 +300,28 @@ def test_unprovable_claim_earns_nothing_and_penalises_no_node(lie: str) -> None:
 
 
 def test_answering_one_of_three_checks_gives_one_third_uptime() -> None:
-    seen = simulate("is there at the last look only", hours=2)
+    seen = simulate("is there at the last look only", epochs=2)
     assert seen.works[NODES - 1] == [Work(0, 0, 333)] * (NODES - 1)
 
 
 def test_missing_one_of_three_checks_gives_two_thirds_uptime() -> None:
-    seen = simulate("is silent at first", hours=3)
+    seen = simulate("is silent at first", epochs=3)
     assert {work.uptime for work in seen.works[NODES - 1]} == {666}
     assert {work.storage for work in seen.works[NODES - 1]} == {0}
 
 
 def test_non_witness_frames_and_unsolicited_responses_are_rejected() -> None:
-    seen = simulate(hours=2)
+    seen = simulate(epochs=2)
     one, now = seen.world.nodes[0].machine, Millis(seen.world.now)
     assert isinstance(one, Observer)
-    hour = one.participant.slot_at(now) // MAINNET.hour_slots
+    epoch = one.participant.slot_at(now) // MAINNET.hour_slots
     stranger = NodeId(b"\7" * 32)
     for record, exchange in (
-        (Stated(hour, 0, bytes(72)), -5),
+        (Stated(epoch, 0, bytes(72)), -5),
         (Next(Digest(bytes(32))), 99_999),
         (Claim(b"", ()), 99_999),
-        (ClaimAsked(hour + 5), -5),
-        (NextAsked(hour - 1), -5),
+        (ClaimAsked(epoch + 5), -5),
+        (NextAsked(epoch - 1), -5),
     ):
         out = one.witnessing.on_frame(now, stranger, write_witness(record), exchange)
         assert [type(action) for action in out] == [Noted]
@@ -330,13 +330,13 @@ def test_non_witness_frames_and_unsolicited_responses_are_rejected() -> None:
 
 
 def test_sample_requests_are_limited_to_claim_and_rate_limited() -> None:
-    one, now, hour = at_epoch_start()
+    one, now, epoch = at_epoch_start()
     asker = one.society.ids[1]
-    unknown = write_witness(SampleAsked(hour, (Digest(b"x" * 32),)))
+    unknown = write_witness(SampleAsked(epoch, (Digest(b"x" * 32),)))
     assert one.witnessing.on_frame(now, asker, unknown, -1) == []
-    one.witnessing.claims.fix(hour)
+    one.witnessing.claims.fix(epoch)
     names = tuple(sorted(row.root for row in one.shelf.rows))
-    for question in (SampleAsked(hour, names), ClaimAsked(hour), NextAsked(hour)):
+    for question in (SampleAsked(epoch, names), ClaimAsked(epoch), NextAsked(epoch)):
         for _ in range(SERVED_MAX - isinstance(question, SampleAsked)):
             assert rejection(one.witnessing.on_frame(now, asker, write_witness(question), -1)) is None
         refused = rejection(one.witnessing.on_frame(now, asker, write_witness(question), -1))
@@ -347,7 +347,7 @@ def test_sample_requests_are_limited_to_claim_and_rate_limited() -> None:
 
 def at_epoch_start() -> tuple[Observer, Millis, int]:
     """Return node 0 at the start of the third epoch, before any witness has checked it."""
-    seen = simulate(hours=2.03)
+    seen = simulate(epochs=2.03)
     one = seen.world.nodes[0].machine
     assert isinstance(one, Observer)
     return one, Millis(seen.world.now), 2
@@ -361,37 +361,37 @@ def rejection(out: Sequence[Out]) -> str | None:
 
 
 def test_statement_is_accepted_only_if_valid_in_a_report() -> None:
-    one, now, hour = at_epoch_start()
+    one, now, epoch = at_epoch_start()
     society, me = one.society, one.me
     registry = one.participant.next()[0].checkpoint.registry
-    at = one.witnessing._checkpoint(hour)
+    at = one.witnessing._checkpoint(epoch)
     assert at is not None
-    drawn = witnesses(society.spec.network, at.seed, hour, me, registry.entities, registry.order)
+    drawn = witnesses(society.spec.network, at.seed, epoch, me, registry.entities, registry.order)
     asker, place = drawn[1], 1
     key = society.keys[registry.members[asker].era_key].signing
-    one.witnessing.claims.fix(hour + 1)
-    root = one.witnessing.claims.root(hour + 1)
-    said = sign_statement(key, society.spec.network, me, hour, root, Work(1, 0, 1_000))
+    one.witnessing.claims.fix(epoch + 1)
+    root = one.witnessing.claims.root(epoch + 1)
+    said = sign_statement(key, society.spec.network, me, epoch, root, Work(1, 0, 1_000))
     more = said[:6] + (1_001).to_bytes(2, "big")
-    more += key.sign_as_is(statement_signable(society.spec.network, me, hour, root, more))
-    other = sign_statement(key, society.spec.network, me, hour, Digest(b"o" * 32), Work(1, 0, 1_000))
+    more += key.sign_as_is(statement_signable(society.spec.network, me, epoch, root, more))
+    other = sign_statement(key, society.spec.network, me, epoch, Digest(b"o" * 32), Work(1, 0, 1_000))
 
     def judged(peer: NodeId, place: int, statement: bytes) -> str | None:
         one.witnessing._served.clear()
-        return rejection(one.witnessing.on_frame(now, peer, write_witness(Stated(hour, place, statement)), -1))
+        return rejection(one.witnessing.on_frame(now, peer, write_witness(Stated(epoch, place, statement)), -1))
 
     assert judged(asker, place, more) == "a statement with an impossible uptime or about an unrequested claim"
     assert judged(asker, place, other) == judged(drawn[0], 0, said) == "a statement with an invalid witness signature"
     assert judged(asker, 0, said) == judged(asker, 8, said) == "a statement with the wrong witness index"
-    assert one.witnessing.claims.get_statements(hour) == {}
+    assert one.witnessing.claims.get_statements(epoch) == {}
     assert judged(asker, place, said) is None
-    assert one.witnessing.claims.get_statements(hour) == {place: said}
+    assert one.witnessing.claims.get_statements(epoch) == {place: said}
     one.witnessing.claims = Claims(society.spec.network, one.shelf, {})
     assert judged(asker, place, said) == "a statement with an impossible uptime or about an unrequested claim"
 
 
 def test_response_must_match_request_kind_peer_and_epoch() -> None:
-    one, now, hour = at_epoch_start()
+    one, now, epoch = at_epoch_start()
     me, (peer, other) = one.witnessing, one.society.ids[1:3]
     (send,) = me._check(0, peer)
     assert isinstance(send, Send)
@@ -406,10 +406,10 @@ def test_response_must_match_request_kind_peer_and_epoch() -> None:
     assert rejection(me.on_frame(now, peer, claim, send.exchange)) == "an unsolicited witness response"
     (late,) = me._check(1, peer)
     assert isinstance(late, Send)
-    me.on_timer(Millis(now + HOUR_MS), ("witness", "hour"))
-    assert me._hour == hour + 1
+    me.on_timer(Millis(now + EPOCH_MS), ("witness", "hour"))
+    assert me._epoch == epoch + 1
     before = dict(me._targets)
-    assert me.on_frame(Millis(now + HOUR_MS), peer, write_witness(Next(Digest(bytes(32)))), late.exchange) == []
+    assert me.on_frame(Millis(now + EPOCH_MS), peer, write_witness(Next(Digest(bytes(32)))), late.exchange) == []
     assert me._targets == before
 
 
@@ -429,12 +429,12 @@ def test_failed_last_check_still_sends_statement_of_observed_uptime() -> None:
 @settings(max_examples=examples(60), deadline=None)
 @given(st.data())
 def test_sampling_eventually_covers_every_segment_for_any_size(data: st.DataObject) -> None:
-    one, _, hour = cached_epoch_start()
+    one, _, epoch = cached_epoch_start()
     segments = data.draw(st.integers(1, 40))
     size = (segments - 1) * SEGMENT + 1
     seen: set[int] = set()
     for number in range(200):
-        drawn = one.witnessing._segments_of(hour, Digest(bytes((number,)) * 32), size)
+        drawn = one.witnessing._segments_of(epoch, Digest(bytes((number,)) * 32), size)
         assert 1 <= len(drawn) <= SEGMENTS
         seen |= {*drawn}
     assert seen == {*range(segments)}

@@ -27,7 +27,7 @@ from node.payouts.batches.preflight import BatchChecker
 from node.payouts.batches.prepare import BatchBuilder
 from node.payouts.books.income import ignore_progress
 from node.payouts.multisig.setup import PayoutSetup, PayoutsWanted
-from node.payouts.payrolls.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll
+from node.payouts.payrolls.payroll import Payroll, PeriodSpan, Snapshot, calculate_payroll
 from node.secp256k1 import address_of, sign_digest
 from node.store import Store
 from node.store.lmdb import LmdbStore
@@ -59,14 +59,14 @@ class FixedPayroll:
         income: int = INCOME,
         people: Collection[Address] = PEOPLE,
         workers: Collection[Address] = (),
-        month: int = 0,
+        period: int = 0,
     ) -> None:
         found = Snapshot(9, Digest(b"\x09" * 32), dict.fromkeys(people, 10**18), workers)
-        self.month = month
-        self.made = calculate_payroll(NETWORK, MonthSpan(month, Millis(0), Millis(1)), found, income, None)
+        self.period = period
+        self.made = calculate_payroll(NETWORK, PeriodSpan(period, Millis(0), Millis(1)), found, income, None)
 
-    async def closed(self, month: int) -> Payroll:
-        assert month == self.month
+    async def closed(self, period: int) -> Payroll:
+        assert period == self.period
         return self.made
 
 
@@ -80,7 +80,7 @@ class PayingNetwork:
         return BatchBuilder(NETWORK, self.payouts, lists or FixedPayroll(), self.tron, wall_clock)
 
     async def prepare(self, lists: FixedPayroll | None = None) -> PayrollBatch:
-        return (await self.preparing(lists).prepare(lists.month if lists else 0, 300_000, {})).batch
+        return (await self.preparing(lists).prepare(lists.period if lists else 0, 300_000, {})).batch
 
     def attested(self, batch: PayrollBatch, key: bytes = COMPLIANCE, lasts_s: int = 86_400) -> PayrollBatch:
         seen = {payment.account: "passport" for payment in batch.payments}

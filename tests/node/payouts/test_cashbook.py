@@ -15,7 +15,7 @@ from node.network_spec.payout_config import Payouts
 from node.payouts.books.cashbook import Cashbook
 from node.payouts.books.cashbook_page import CashbookPage
 from node.payouts.books.income import READINGS, UnreconciledError, ignore_progress
-from node.payouts.payrolls.payroll import MonthSpan
+from node.payouts.payrolls.payroll import PeriodSpan
 from node.payouts.payrolls.period_close import PayrollCalculator
 from node.tron.responses import SolidView, TronLog
 from tests.node.payouts.test_month_close import (
@@ -37,8 +37,8 @@ TREASURY = PAYOUTS.treasury
 
 
 def cashbook_of(tron: Any, folder: Path, payouts: Payouts = TERMS.payouts) -> Cashbook:
-    def span(month: int) -> MonthSpan:
-        return MonthSpan(month, Millis(period_end(month - 1)), Millis(period_end(month)))
+    def span(period: int) -> PeriodSpan:
+        return PeriodSpan(period, Millis(period_end(period - 1)), Millis(period_end(period)))
 
     return Cashbook(folder, tron, payouts, span, ignore_progress, {})
 

@@ -37,12 +37,12 @@ async def set_factor(stage: PayingNetwork, factor: int) -> None:
     await stage.box.ask("sandbox/factor", contract=format_address(stage.payouts.usdt), factor=factor)
 
 
-async def check_estimate(stage: PayingNetwork, folder: Path, month: int, people: list[Address]) -> None:
+async def check_estimate(stage: PayingNetwork, folder: Path, period: int, people: list[Address]) -> None:
     """Pay a period from a treasury that has only what `prepare` asks for. Every other account is a node operator."""
-    payroll = FixedPayroll(100 * USDT * len(people), people, [one for one in people if one[1] % 2], month)
+    payroll = FixedPayroll(100 * USDT * len(people), people, [one for one in people if one[1] % 2], period)
     while True:
         try:
-            made = await stage.preparing(payroll).prepare(month, 300_000, {})
+            made = await stage.preparing(payroll).prepare(period, 300_000, {})
             break
         except UnavailableError as error:
             asked = int(str(error).partition("up to ")[2].split()[0]) * TRX
@@ -52,7 +52,7 @@ async def check_estimate(stage: PayingNetwork, folder: Path, month: int, people:
         found = await post.send(stage.signed(stage.attested(made.batch), *SIGNERS[:2]))
     assert {one.sent.state for one in found} == {OutcomeState.SOLID}
     burned = sum(one.sent.fee for one in found)
-    print(f"period {month}: {made.sun} sun estimated, {burned} burned, {made.sun / burned - 1:+.1%}")
+    print(f"period {period}: {made.sun} sun estimated, {burned} burned, {made.sun / burned - 1:+.1%}")
     assert burned <= made.sun <= burned * 115 // 100
 
 
@@ -67,10 +67,10 @@ async def test_estimate_covers_every_mix_of_recipients_and_factors(tmp_path: Pat
     ]
     async with paying(tmp_path / "tron", version, sun=1) as stage:
         await stage.faucet.pay(stage.payouts.usdt, stage.payouts.compliance, USDT)
-        for month, (factor, people) in enumerate(mixes):
+        for period, (factor, people) in enumerate(mixes):
             await set_factor(stage, factor)
             await stage.box.warp(86_400_000)
-            await check_estimate(stage, tmp_path, month, people)
+            await check_estimate(stage, tmp_path, period, people)
 
         old, caps = stage.payouts, Caps(10_000 * USDT, 10_000 * USDT)
         setup = PayoutSetup(stage.tron, stage.faucet.outbox, NETWORK, AUTHOR, ignore_progress)

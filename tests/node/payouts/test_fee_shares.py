@@ -13,14 +13,14 @@ from consensus.ids import Address, Digest, Millis
 from consensus.records import pack
 from consensus.rewards.revenue import FEE_SHARE, USDT, split
 from node.payouts.payrolls.payroll import (
-    MonthSpan,
     Payroll,
+    PeriodSpan,
     Snapshot,
     calculate_payroll,
     first_difference,
     read_payroll,
 )
-from tests.vectors.payroll import NETWORK, months, months_v2
+from tests.vectors.payroll import NETWORK, payrolls, payrolls_v2
 
 FEE = 6_180_000
 ACCOUNTS = [Address(bytes([at]) * 20) for at in range(1, 6)]
@@ -41,7 +41,7 @@ def ann_gets(
     """Calculate a period in which Ann is the only holder and earns `amount`."""
     shares = {} if share is None else {ANN: share}
     found = Snapshot(1, Digest(bytes(32)), {ANN: 1}, {ANN} if works else (), shares)
-    return calculate_payroll(NETWORK, MonthSpan(0, Millis(0), Millis(1)), found, amount * 5 // 2, before, fee)
+    return calculate_payroll(NETWORK, PeriodSpan(0, Millis(0), Millis(1)), found, amount * 5 // 2, before, fee)
 
 
 def test_small_payment_rolls_over_by_default_until_the_fee_is_five_percent() -> None:
@@ -75,9 +75,9 @@ def test_no_money_is_lost_or_paid_twice_across_versions(
     before = None
     received = spent = 0
     earned, paid = dict.fromkeys(ACCOUNTS, 0), dict.fromkeys(ACCOUNTS, 0)
-    for month, (income, balances, workers, shares, fee) in enumerate(history):
-        span = MonthSpan(month, Millis(month), Millis(month + 1))
-        found = Snapshot(month, Digest(bytes(32)), balances, workers, shares)
+    for period, (income, balances, workers, shares, fee) in enumerate(history):
+        span = PeriodSpan(period, Millis(period), Millis(period + 1))
+        found = Snapshot(period, Digest(bytes(32)), balances, workers, shares)
         made = calculate_payroll(NETWORK, span, found, income, before, fee)
         other = found._replace(balances=dict(reversed(balances.items())), fee_shares=dict(reversed(shares.items())))
         assert pack(calculate_payroll(NETWORK, span, other, income, before, fee)) == pack(made)
@@ -95,7 +95,7 @@ def test_no_money_is_lost_or_paid_twice_across_versions(
 
 
 def test_both_versions_match_their_golden_vectors() -> None:
-    for name, made in (("payroll_v1", months()), ("payroll_v2", months_v2())):
+    for name, made in (("payroll_v1", payrolls()), ("payroll_v2", payrolls_v2())):
         stored = json.loads((Path(__file__).parents[2] / "vectors" / f"{name}.json").read_text())["payrolls"]
         assert [pack(one).hex() for one in made] == stored
         assert [read_payroll(bytes.fromhex(one)) for one in stored] == made

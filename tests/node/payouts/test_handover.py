@@ -17,7 +17,7 @@ from node.payouts.batches.prepare import BatchBuilder
 from node.payouts.books.cashbook_page import CashbookPage, CashbookTransfer
 from node.payouts.books.income import ignore_progress
 from node.payouts.multisig.setup import PayoutSetup
-from node.payouts.payrolls.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll, payment_id
+from node.payouts.payrolls.payroll import Payroll, PeriodSpan, Snapshot, calculate_payroll, payment_id
 from node.payouts.stages.double_payment import StageHandover
 from node.payouts.stages.stage_change import APPLIED, OUTDATED, AppliedStages
 from node.payouts.stages.stage_plans import check_elected
@@ -122,25 +122,25 @@ class TwoPayrolls:
         self.made = list[Payroll]()
         self.paid = list[CashbookTransfer]()
         found = Snapshot(9, Digest(b"\x09" * 32), {PEOPLE[0]: 10**18}, ())
-        for month in range(2):
-            span, before = MonthSpan(month, Millis(0), Millis(1)), self.made[-1] if month else None
+        for period in range(2):
+            span, before = PeriodSpan(period, Millis(0), Millis(1)), self.made[-1] if period else None
             self.made.append(calculate_payroll(NETWORK, span, found, 175 * USDT, before, self._fee))
 
-    async def closed(self, month: int) -> Payroll:
-        return self.made[month]
+    async def closed(self, period: int) -> Payroll:
+        return self.made[period]
 
     known = closed
 
-    async def pages_since(self, month: int) -> list[CashbookPage]:
-        return [CashbookPage(month, Millis(1), (), tuple(self.paid))]
+    async def pages_since(self, period: int) -> list[CashbookPage]:
+        return [CashbookPage(period, Millis(1), (), tuple(self.paid))]
 
     def payments(self) -> list[CashbookTransfer]:
         """Return the transfers that pay both payrolls."""
         return [
             CashbookTransfer(
-                PAYOUTS.router, account, gross - USDT, PAYOUTS.tron, 1, payment_id(NETWORK, month, account)
+                PAYOUTS.router, account, gross - USDT, PAYOUTS.tron, 1, payment_id(NETWORK, period, account)
             )
-            for month, payroll in enumerate(self.made)
+            for period, payroll in enumerate(self.made)
             for account, gross, _ in payroll.entitlements()
         ]
 
@@ -150,8 +150,8 @@ async def test_signer_that_paid_without_a_late_reference_fee_signs_no_more(
     old: int, new: int, noticed: int, tmp_path: Path
 ) -> None:
     (tmp_path / OUTDATED / "1").mkdir(parents=True)
-    for month in range(2):
-        (tmp_path / OUTDATED / "1" / f"{month}.payroll").touch()
+    for period in range(2):
+        (tmp_path / OUTDATED / "1" / f"{period}.payroll").touch()
     lists = TwoPayrolls(new)
     payable = StageHandover(lists, replace(PAYOUTS, first_month=0), None, tmp_path, lambda: SINCE)  # type: ignore[arg-type]
     lists.paid = lists.payments()  # the other two signers were in time

@@ -128,9 +128,9 @@ def word(address: bytes) -> bytes:
     return address.rjust(32, b"\0")
 
 
-def period_end(month: int) -> int:
+def period_end(period: int) -> int:
     """Return the first millisecond after a payout period."""
-    return GENESIS.created + (month + 1) * SLOTS * 1_000 * SPEC.slot_s
+    return GENESIS.created + (period + 1) * SLOTS * 1_000 * SPEC.slot_s
 
 
 TRON = Paid(
@@ -164,11 +164,11 @@ def history() -> Hall:
     return hall
 
 
-def calculator_of(hall: Any, folder: Path, hour: int = 12) -> PayrollCalculator:
+def calculator_of(hall: Any, folder: Path, epoch: int = 12) -> PayrollCalculator:
     hall.participant = SimpleNamespace(
-        final=SimpleNamespace(hour=hour), head=lambda: SimpleNamespace(payload=hall.head)
+        final=SimpleNamespace(hour=epoch), head=lambda: SimpleNamespace(payload=hall.head)
     )
-    return PayrollCalculator(hall, TERMS, CALENDAR, folder, Paid(*TRON.paid, now=period_end(hour // 4)))
+    return PayrollCalculator(hall, TERMS, CALENDAR, folder, Paid(*TRON.paid, now=period_end(epoch // 4)))
 
 
 def node_from_checkpoint(hall: Hall, number: int) -> Any:
@@ -312,7 +312,7 @@ async def test_period_closes_after_any_number_of_unclosed_periods(tmp_path: Path
     hall = history()
     hall.slot = 301 * SLOTS
     hall.grant()
-    assert (await calculator_of(hall, tmp_path, hour=4 * 301).closed(300)).month == 300
+    assert (await calculator_of(hall, tmp_path, epoch=4 * 301).closed(300)).month == 300
 
 
 async def test_blocks_are_retained_until_their_periods_are_closed(tmp_path: Path) -> None:
@@ -323,8 +323,8 @@ async def test_blocks_are_retained_until_their_periods_are_closed(tmp_path: Path
     await store.commit([Put("chain", (key_of(height),), bytes([height])) for height in range(31)])
     opened = Mock(store=store, config=Config(chain_keep="1 block"))
     with patch("node.daemon.chain_retention.RewardsApi", autospec=True):
-        months = PayrollCalculator(hall, TERMS, CALENDAR, tmp_path, tron)
-        kept = ChainRetention(opened, TERMS, chain, months, [ME], Mock(), int, EventLog("error"))
+        periods = PayrollCalculator(hall, TERMS, CALENDAR, tmp_path, tron)
+        kept = ChainRetention(opened, TERMS, chain, periods, [ME], Mock(), int, EventLog("error"))
     with patch.object(tron, "logs", side_effect=UnavailableError("TRON is away")):
         await kept.prune()
     assert store.peek("chain", (key_of(0),)) is not None

@@ -14,7 +14,7 @@ from node.payouts.books.cashbook_page import DESTROYED
 from node.payouts.books.income import TransferReader, ignore_progress, income
 from node.payouts.books.received import SeenPayment, find_payments
 from node.payouts.books.statement import Bookkeeper, Fund, funds_after
-from node.payouts.payrolls.payroll import MonthSpan, payment_id
+from node.payouts.payrolls.payroll import PeriodSpan, payment_id
 from node.secp256k1 import sign_digest
 from node.testbed.sandbox.blocks import FAUCET_ADDRESS
 from node.testbed.sandbox.process import RunningSandbox, sandbox
@@ -66,7 +66,7 @@ async def test_only_solid_blocks_count_for_income_and_payments(tmp_path: Path) -
         await pay(TREASURY, 9)
         name = payment_id(PAYOUTS.tron, 0, WORKER)  # type: ignore[arg-type]
         paid = await _call(box, router, routers.disburse(Disbursement(name, WORKER, 58 * USDT)))
-        span = MonthSpan(0, begins, ends)
+        span = PeriodSpan(0, begins, ends)
         assert await income(asked, payouts, span) == 123 * USDT
         with pytest.raises(UnavailableError, match="TRON's blocks are final only up to"):
             await income(asked, payouts, span._replace(ends=Millis(ends + 60_000)))
@@ -81,7 +81,7 @@ async def test_only_solid_blocks_count_for_income_and_payments(tmp_path: Path) -
 async def test_balances_reveal_a_missing_index_and_destroyed_funds(tmp_path: Path) -> None:
     async with paying(tmp_path / "tron") as stage:
         box, payouts, faucet = stage.box, stage.payouts, stage.faucet
-        span = MonthSpan(0, Millis(0), Millis((await stage.tron.newest()).time + 1))
+        span = PeriodSpan(0, Millis(0), Millis((await stage.tron.newest()).time + 1))
         await box.skip(10)
         fronts = [await box.front("full", logs_from=(await stage.tron.newest()).ref.number) for _ in range(2)]
         async with tron([front.url for front in fronts], None, may_be_plain=True) as unindexed:
@@ -90,7 +90,7 @@ async def test_balances_reveal_a_missing_index_and_destroyed_funds(tmp_path: Pat
         await faucet.pay(payouts.usdt, payouts.router, 3)
         for function in ("addBlackList(address)", "destroyBlackFunds(address)"):
             await _call(box, payouts.usdt, routers.call(function, payouts.treasury))
-        reader = TransferReader(stage.tron, payouts, lambda month: MonthSpan(month, Millis(0), Millis(1 << 60)))
+        reader = TransferReader(stage.tron, payouts, lambda period: PeriodSpan(period, Millis(0), Millis(1 << 60)))
         (page,) = await reader.since_creation(await reader.solid_until())
         assert (page.income, [*page.closing().values()]) == (INCOME, [0, 3, 0])
         assert [(transfer.to, transfer.amount) for transfer in page.transfers] == [(DESTROYED, INCOME)]
@@ -105,7 +105,7 @@ async def test_gap_in_which_all_income_left_again_is_refused(tmp_path: Path) -> 
         await stage.tron.send(SignedTransaction(raw, tuple(sign_digest(key, txid(raw)) for key in SIGNERS[:2])))
         await box.skip(20)
         newest = await stage.tron.newest()
-        span = MonthSpan(0, Millis(0), newest.time)
+        span = PeriodSpan(0, Millis(0), newest.time)
         assert (await income(stage.tron, payouts, span), await stage.has(payouts.treasury)) == (INCOME, 0)
         front = await box.front("full", logs_from=newest.ref.number)
         async with tron([front.url], None, may_be_plain=True) as unindexed:
@@ -118,8 +118,8 @@ async def test_books_of_a_payday_continue_on_nodes_that_have_pruned_it(tmp_path:
         box, payouts, lists = stage.box, stage.payouts, FixedPayroll(people=PEOPLE[3:5])
         ends = (await stage.tron.newest()).time + 1
 
-        def span_of(month: int) -> MonthSpan:
-            return MonthSpan(month, Millis(month * ends), Millis((month + 1) * ends))
+        def span_of(period: int) -> PeriodSpan:
+            return PeriodSpan(period, Millis(period * ends), Millis((period + 1) * ends))
 
         batch = await stage.prepare(lists)
         async with sending(stage.tron, stage.store, payouts, tmp_path / "sent") as post:

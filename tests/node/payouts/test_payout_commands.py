@@ -27,14 +27,14 @@ def test_status_lists_periods_whose_newest_batch_needs_signatures(home: Path, ty
         assert "no batch is waiting" in said
     now = Millis(time.time_ns() // 1_000_000)
     once, twice = ([approved(BATCH, key) for key in SIGNERS[:count]] for count in (1, 2))
-    for name, month, made, lasts, approvals in (
+    for name, period, made, lasts, approvals in (
         ("old", 3, now - 9, 1_000_000, ()),
         ("signed", 3, now, 1_000_000, twice),
         ("waits", 4, now, 1_000_000, once),
         ("unseen", 6, now, 1_000_000, ()),
         ("over", 5, now - 9, 1, ()),
     ):
-        batch = replace(BATCH, month=month, made=Millis(made), expires=Millis(made + lasts))
+        batch = replace(BATCH, month=period, made=Millis(made), expires=Millis(made + lasts))
         if name == "unseen":  # only a node operator's payment, without KYC attestation
             batch = replace(batch, payments=batch.payments[1:2])
         place = Home(home).inbox / f"{name}.batch"
@@ -46,8 +46,8 @@ def test_status_lists_periods_whose_newest_batch_needs_signatures(home: Path, ty
 
 def test_status_shows_why_a_period_is_not_being_paid_for_a_day(home: Path, typed: Typed) -> None:
     folder = Home(home).payrolls
-    for month in (3, 4):
-        note_problem(folder, month, "TRON rejects transactions of this batch")
+    for period in (3, 4):
+        note_problem(folder, period, "TRON rejects transactions of this batch")
     os.utime(folder / "3.problem", (0, time.time() - SHOWN_S - 1))
     assert typed("status")[1]["payout_problems"] == [{"month": 4, "problem": "TRON rejects transactions of this batch"}]
     note_problem(folder, 4, "")

@@ -17,8 +17,8 @@ from consensus.rewards.revenue import PAYABLE_MIN, USDT
 from node.payouts.books.received import PaymentsSeen
 from node.payouts.payrolls.payroll import (
     Entitlement,
-    MonthSpan,
     Payroll,
+    PeriodSpan,
     Snapshot,
     calculate_payroll,
     first_difference,
@@ -27,14 +27,14 @@ from node.payouts.payrolls.payroll import (
     read_payroll,
     root_of,
 )
-from tests.vectors.payroll import GONE, LUCID, NETWORK, POOR, RECEIVED, RICH, months
+from tests.vectors.payroll import GONE, LUCID, NETWORK, POOR, RECEIVED, RICH, payrolls
 from tests.vectors.stored import vector
 
-SPAN = MonthSpan(0, Millis(0), Millis(1))
+SPAN = PeriodSpan(0, Millis(0), Millis(1))
 
 
 def test_shares_of_two_periods_match_expected_values() -> None:
-    first, later = months()
+    first, later = payrolls()
     assert [(one.account, one.due, one.is_worker) for one in first.rows()] == [
         (POOR, 8 * USDT, True),
         (GONE, 4 * USDT, False),
@@ -48,8 +48,8 @@ def test_shares_of_two_periods_match_expected_values() -> None:
 
 def test_golden_vectors_round_trip_and_decode_independently() -> None:
     stored = [bytes.fromhex(one) for one in vector("payroll_v1")["payrolls"]]
-    assert [read_payroll(one) for one in stored] == months()
-    assert [pack(one) for one in months()] == stored
+    assert [read_payroll(one) for one in stored] == payrolls()
+    assert [pack(one) for one in payrolls()] == stored
     kept = bytes.fromhex(vector("payroll_v1")["received"])
     assert (unpack(PaymentsSeen, kept), pack(RECEIVED)) == (RECEIVED, kept)
     assert cbor2.loads(kept)["payments"] == [
@@ -98,7 +98,7 @@ def test_dust_accounts_do_not_displace_larger_token_holders() -> None:
 
 
 def test_malformed_or_non_canonical_payroll_is_rejected() -> None:
-    payroll, lots = months()[1], Random(22)
+    payroll, lots = payrolls()[1], Random(22)
     data, refused = pack(payroll), 0
     for _ in range(2_000):
         wrong = bytearray(data)
@@ -124,7 +124,7 @@ def test_malformed_or_non_canonical_payroll_is_rejected() -> None:
 
 
 def test_first_difference_is_reported_in_readable_units() -> None:
-    first, later = months()
+    first, later = payrolls()
     assert first_difference(later, later) is None
     assert first_difference(later, replace(later, income=1)) == (
         "the income is 400.000000 USDT on this node, but 0.000001 USDT in the file"
@@ -135,7 +135,7 @@ def test_first_difference_is_reported_in_readable_units() -> None:
         f"but {payroll_hash(later).hex()} in the file"
     )
     less = Snapshot(180, Digest(b"\x02" * 32), {RICH: 980 * LUCID, POOR: 20 * LUCID}, {RICH, POOR})
-    changed = calculate_payroll(NETWORK, MonthSpan(4, Millis(4_000), Millis(5_000)), less, 400 * USDT, first)
+    changed = calculate_payroll(NETWORK, PeriodSpan(4, Millis(4_000), Millis(5_000)), less, 400 * USDT, first)
     assert first_difference(later, changed) == f"0x{POOR.hex()} is a worker: no on this node, but yes in the file"
     assert first_difference(later, replace(later, network=Network(bytes(32)))).startswith("the network is 0a0a")  # type: ignore[union-attr]
     gone = [one for one in later.rows() if one.account != GONE]

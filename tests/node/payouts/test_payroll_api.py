@@ -42,7 +42,7 @@ from tests.node.payouts.test_month_close import (
     period_end,
 )
 from tests.node.payouts.test_month_close import TERMS as PAYING
-from tests.vectors.payroll import months
+from tests.vectors.payroll import payrolls
 
 pytestmark = pytest.mark.component
 
@@ -118,7 +118,7 @@ def test_invalid_payroll_files_and_periods_are_rejected_with_the_cause(
     for data, sentence in (
         (b"", "is empty"),
         (b"month,account\r\n", "is not a payroll"),
-        (pack(months()[0]), "the payroll of another network"),
+        (pack(payrolls()[0]), "the payroll of another network"),
     ):
         file.write_bytes(data)
         with pytest.raises(CommandError, match=sentence):

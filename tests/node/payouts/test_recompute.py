@@ -83,7 +83,7 @@ def test_wrong_period_is_not_paid_until_it_is_recomputed(shell: Shell, versions:
 
 
 @pytest.mark.parametrize(
-    ("at", "month", "account", "amount", "said"),
+    ("at", "period", "account", "amount", "said"),
     [
         (period_end(2), 1, ME, 19 * USDT, "period 1 has already been paid, for example"),
         (period_end(2), 2, LATE, 20 * USDT, "period 2 has already been paid, for example"),
@@ -91,9 +91,9 @@ def test_wrong_period_is_not_paid_until_it_is_recomputed(shell: Shell, versions:
     ],
 )
 def test_paid_period_is_not_recomputed(
-    shell: Shell, versions: Any, at: int, month: int, account: Any, amount: int, said: str
+    shell: Shell, versions: Any, at: int, period: int, account: Any, amount: int, said: str
 ) -> None:
-    shell.tron.payments = [(at, PAYOUTS.router, payment_id(TERMS.network, month, account), amount)]
+    shell.tron.payments = [(at, PAYOUTS.router, payment_id(TERMS.network, period, account), amount)]
     with pytest.raises(CheckFailedError, match=said):
         shell.run("payroll", "recompute", "1", "--yes")
     assert stored(shell.closing.folder) == versions[0]

@@ -28,7 +28,7 @@ from node.payouts.address_requests.request_slots import address_orders, address_
 from node.payouts.address_requests.requests import RequestBook
 from node.payouts.batches.batch import BatchFile, PayoutAddress, PayrollBatch, PayrollPayment, read_batch
 from node.payouts.batches.prepare import BatchBuilder
-from node.payouts.payrolls.payroll import MonthSpan, Snapshot, calculate_payroll
+from node.payouts.payrolls.payroll import PeriodSpan, Snapshot, calculate_payroll
 from node.payouts.payrolls.period_close import ListVerdict, PayrollCalculator
 from node.secp256k1 import address_of
 from node.testbed.doubles.memory_store import MemoryStore
@@ -210,7 +210,7 @@ class Signer:
         lists = FixedPayroll()
         found = Snapshot(9, Digest(bytes(32)), {ME: 1, FRIEND: 100}, (), {ME: 100})
         lists.made = calculate_payroll(
-            NETWORK, MonthSpan(0, Millis(0), Millis(1)), found, 4_545 * USDT, None, reference_fee
+            NETWORK, PeriodSpan(0, Millis(0), Millis(1)), found, 4_545 * USDT, None, reference_fee
         )
         rules = RequestRules(book_of(hall, folder, stage.payouts), stage.payouts, stage.tron, lambda: NOW)
         self.builder = BatchBuilder(NETWORK, stage.payouts, lists, stage.tron, wall_clock, rules)

@@ -18,7 +18,7 @@ from node.payouts.payrolls.payroll import payment_id
 from node.tron.routers import PayoutReason
 from tests.node.payouts.test_month_close import ME, OTHER, PAYOUTS, TERMS, period_end
 from tests.node.payouts.test_payroll_api import Shell
-from tests.vectors.payroll import NETWORK, RICH, months
+from tests.vectors.payroll import NETWORK, RICH, payrolls
 
 pytestmark = pytest.mark.component
 TREASURY, ROUTER = PAYOUTS.treasury, PAYOUTS.router
@@ -76,7 +76,7 @@ def test_unexplained_transfer_fails_and_never_costs_the_holders(
 
 
 def test_moves_manual_payments_and_double_payments() -> None:
-    payroll, keeper, name = months()[0], Bookkeeper(), payment_id(NETWORK, 3, RICH)
+    payroll, keeper, name = payrolls()[0], Bookkeeper(), payment_id(NETWORK, 3, RICH)
     first = CashbookPage(3, Millis(4_000), (CashbookAccount(TREASURY, 0, payroll.income), CashbookAccount(ROUTER, 0)))
     keeper.add(first, payroll)
 

@@ -30,7 +30,7 @@ from node.payouts.multisig.order_files import ORDER_BYTES_MAX
 from node.payouts.multisig.order_plans import PARTS_MAX, OrderPlanner
 from node.payouts.multisig.router_keys import RouterKeyTracker
 from node.payouts.multisig.setup import PayoutSetup
-from node.payouts.payrolls.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll, payment_id
+from node.payouts.payrolls.payroll import Payroll, PeriodSpan, Snapshot, calculate_payroll, payment_id
 from node.payouts.payrolls.payroll_api import _receipt
 from node.payouts.payrolls.period_close import PayrollCalculator
 from node.payouts.stages.double_payment import check_pair
@@ -57,7 +57,7 @@ CAPS = routers.Caps(400 * USDT, 1_200 * USDT)
 class OnePeriod(PayrollCalculator):
     """A node's payrolls without a chain: period 0 has the whole income and two equal holders, and period 1 is open."""
 
-    def __init__(self, payouts: Payouts, tron: Tron, folder: Path, first: MonthSpan) -> None:
+    def __init__(self, payouts: Payouts, tron: Tron, folder: Path, first: PeriodSpan) -> None:
         super().__init__(None, None, None, folder, tron)  # type: ignore[arg-type]
         self._given = payouts
         self._first = first
@@ -72,13 +72,13 @@ class OnePeriod(PayrollCalculator):
     def last(self) -> int:
         return 0
 
-    def span(self, month: int) -> MonthSpan:
-        return MonthSpan(month, self._first.ends, Millis(1 << 50)) if month else self._first
+    def span(self, period: int) -> PeriodSpan:
+        return PeriodSpan(period, self._first.ends, Millis(1 << 50)) if period else self._first
 
-    async def stored(self, month: int) -> Payroll | None:
-        return None if month else self._payroll
+    async def stored(self, period: int) -> Payroll | None:
+        return None if period else self._payroll
 
-    async def closed(self, month: int, progress: Any = None) -> Payroll:
+    async def closed(self, period: int, progress: Any = None) -> Payroll:
         return self._payroll
 
     known = closed
@@ -121,7 +121,7 @@ class Signers:
 
 @asynccontextmanager
 async def signers_of(
-    stage: PayingNetwork, payouts: Payouts, first: MonthSpan, capfd: pytest.CaptureFixture[str]
+    stage: PayingNetwork, payouts: Payouts, first: PeriodSpan, capfd: pytest.CaptureFixture[str]
 ) -> AsyncIterator[Signers]:
     async def signers() -> Collection[Address]:
         return payouts.signers
@@ -162,9 +162,9 @@ async def signers_of(
         nursery.cancel_scope.cancel()
 
 
-async def close_period(stage: PayingNetwork) -> MonthSpan:
+async def close_period(stage: PayingNetwork) -> PeriodSpan:
     await stage.box.mine()
-    span = MonthSpan(0, (await stage.tron.block(1)).time, (await stage.tron.newest()).time)
+    span = PeriodSpan(0, (await stage.tron.block(1)).time, (await stage.tron.newest()).time)
     await stage.box.mine()
     return span
 

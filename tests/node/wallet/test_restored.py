@@ -21,8 +21,8 @@ from tests.consensus.worlds import NETWORK, key
 
 pytestmark = pytest.mark.component
 
-HOUR = DEVNET.hour_slots
-ERA = DEVNET.era_hours * HOUR
+EPOCH_SLOTS = DEVNET.hour_slots
+ERA = DEVNET.era_hours * EPOCH_SLOTS
 
 
 TWIN = 100
@@ -115,7 +115,7 @@ def test_finality_returns_when_lost_voters_are_restored_from_old_exports(
     exported = {number: cluster.eras(number).secrets for number in lost}
     cluster.run(3 * ERA + 6)
     before = cluster.finals()
-    assert before == {3 * ERA // HOUR - 1}
+    assert before == {3 * ERA // EPOCH_SLOTS - 1}
     cluster.lose(*lost)
     cluster.run(3 * ERA + 8 + eras_away * ERA)
     if eras_away:
@@ -123,7 +123,7 @@ def test_finality_returns_when_lost_voters_are_restored_from_old_exports(
     for number in lost:
         cluster.restore(number, exported[number])
     cluster.run((8 + eras_away) * ERA)
-    assert cluster.finals() == {(8 + eras_away) * ERA // HOUR - 2}
+    assert cluster.finals() == {(8 + eras_away) * ERA // EPOCH_SLOTS - 2}
     assert len(cluster.heads()) == 1
     cluster.check_no_equivocation()
     assert not any(one.told(DoubleHeard) for one in cluster.lives)
@@ -136,7 +136,7 @@ def test_export_of_earlier_release_restores_voter_if_others_have_quorum(tmp_path
     made = cluster.restore(0, EraSecrets(0, bytes(32), (), has_signed=True))
     cluster.run(8 * ERA)
     assert made.votes()
-    assert cluster.finals() == {8 * ERA // HOUR - 2}
+    assert cluster.finals() == {8 * ERA // EPOCH_SLOTS - 2}
     cluster.check_no_equivocation()
 
 
@@ -154,9 +154,11 @@ def test_immediately_restored_voter_never_equivocates(slot: int, into: int, tmp_
     cluster.part(range(3))
     made = cluster.restore(0, exported)
     cluster.run(5 * ERA)
-    assert made.told(Silent) == [Silent((slot + 1) // HOUR + 2)]
-    assert min(signed.vote.target_hour for signed in made.votes()) == (slot + 1) // HOUR + 2, "after a whole HOUR"
-    assert cluster.finals() == {5 * ERA // HOUR - 2}
+    assert made.told(Silent) == [Silent((slot + 1) // EPOCH_SLOTS + 2)]
+    assert min(signed.vote.target_hour for signed in made.votes()) == (slot + 1) // EPOCH_SLOTS + 2, (
+        "after a whole HOUR"
+    )
+    assert cluster.finals() == {5 * ERA // EPOCH_SLOTS - 2}
     cluster.check_no_equivocation()
 
 
@@ -174,7 +176,7 @@ def test_restored_node_without_peers_starts_no_second_chain(tmp_path: Path) -> N
     assert made.told(Silent) == [Silent(0)]
     cluster.part(range(2))
     cluster.run(9 * ERA)
-    assert cluster.finals() == {9 * ERA // HOUR - 2}
+    assert cluster.finals() == {9 * ERA // EPOCH_SLOTS - 2}
     cluster.check_no_equivocation()
 
 
@@ -190,11 +192,11 @@ def test_restored_node_signs_nothing_while_the_old_machine_runs(tmp_path: Path) 
         twin = cluster.twin(0, twin.rows)
     cluster.run(6 * ERA)
     assert not [one for one in cluster.lives if one.number == TWIN and one.sent]
-    assert cluster.finals() == {6 * ERA // HOUR - 2}
+    assert cluster.finals() == {6 * ERA // EPOCH_SLOTS - 2}
     cluster.stop(0)
     twin = cluster.twin(0, twin.rows)
     cluster.run(8 * ERA)
-    assert cluster.finals() == {8 * ERA // HOUR - 2}
+    assert cluster.finals() == {8 * ERA // EPOCH_SLOTS - 2}
     cluster.check_no_equivocation()
 
 
@@ -210,5 +212,5 @@ def test_old_machine_that_returns_detects_the_restored_one(tmp_path: Path) -> No
     cluster.run(8 * ERA)
     assert twin.participant.is_doubled
     assert not made.participant.is_doubled
-    assert cluster.finals() == {8 * ERA // HOUR - 2}
+    assert cluster.finals() == {8 * ERA // EPOCH_SLOTS - 2}
     cluster.check_no_equivocation()
