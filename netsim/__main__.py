@@ -264,9 +264,9 @@ def replay(args: argparse.Namespace) -> int:
     if out is not None:
         _run_and_report(kept.recipe, command, out, Instrumentation(counts_cpu=True))
     broken = kept.broken
-    facts = {"scenario": kept.recipe.scenario, "seed": kept.recipe.seed, "digest": world.digest(), **broken._asdict()}
+    result = {"scenario": kept.recipe.scenario, "seed": kept.recipe.seed, "digest": world.digest(), **broken._asdict()}
     if args.json:
-        print(json.dumps(facts))
+        print(json.dumps(result))
     else:
         print(f"{kept.recipe.scenario}, seed {kept.recipe.seed}: reproduced the same violation at {broken.now}:")
         print(f"  {broken.check}: {broken.sentence}")

@@ -56,7 +56,7 @@ class Console:
             self._note_suggestion(sentence)
             self._print(_escape_controls(sentence))
 
-    def report(self, sentence: str, **_facts: object) -> None:
+    def report(self, sentence: str, **_data: object) -> None:
         """Print an event that matters without a terminal too. The web UI gets its facts, or else the sentence."""
         self.say(sentence)
 
@@ -67,13 +67,13 @@ class Console:
     def _note_suggestion(self, sentence: str) -> None:
         self.has_suggested |= _SUGGESTION.search(sentence) is not None
 
-    def result(self, facts: Mapping[str, object]) -> None:
+    def result(self, data: Mapping[str, object]) -> None:
         """Print the result as one line of JSON, if that was requested. Bytes are encoded as lowercase hex."""
-        self.last_result = facts
+        self.last_result = data
         if self.as_json:
             # Use JSON's own escapes unless the stream is UTF-8: Python's backslashreplace escapes are not valid JSON.
             is_whole = (getattr(self.out, "encoding", None) or "utf-8").lower().replace("-", "") == "utf8"
-            self._print(json.dumps(facts, default=_json_default, ensure_ascii=not is_whole))
+            self._print(json.dumps(data, default=_json_default, ensure_ascii=not is_whole))
 
     def _print(self, text: str) -> None:
         try:

@@ -65,14 +65,14 @@ def payload_attributes(state: State, slot: int, entity: bytes) -> PayloadAttribu
 
     `state` is the state at the start of `slot`.
     """
-    facts = facts_of(state)
-    siblings = () if state.payout is None else facts_proof(facts, REWARD)
+    summary = facts_of(state)
+    siblings = () if state.payout is None else facts_proof(summary, REWARD)
     return PayloadAttributes(
         state.payload,
         slot,
         state.seed,
         recipient_of(state, entity),
-        facts_root(facts),
+        facts_root(summary),
         state.granted,
         state.payout,
         siblings,

@@ -53,34 +53,34 @@ class Facts(NamedTuple):
 
 
 @lru_cache(maxsize=256)
-def facts_leaves(facts: Facts) -> tuple[Digest, ...]:
+def facts_leaves(summary: Facts) -> tuple[Digest, ...]:
     """Return the four Merkle leaves that contracts can verify: block ID, reward, work credits and voters.
 
     Raise ValueError for a hash or address of the wrong length, or a number outside uint256.
     """
     return (
-        _leaf(_hash(facts.block)),
-        _leaf(_number(facts.reward.slot), _account(facts.reward.payee), _number(facts.reward.amount)),
-        *(_leaf(_number(one.number), _hash(one.root), _number(one.size)) for one in (facts.credits, facts.voters)),
+        _leaf(_hash(summary.block)),
+        _leaf(_number(summary.reward.slot), _account(summary.reward.payee), _number(summary.reward.amount)),
+        *(_leaf(_number(one.number), _hash(one.root), _number(one.size)) for one in (summary.credits, summary.voters)),
     )
 
 
 @lru_cache(maxsize=256)
-def facts_root(facts: Facts) -> Digest:
+def facts_root(summary: Facts) -> Digest:
     """Return the Merkle root against which contracts verify a block's ID, reward, work credits and voters.
 
     Raise ValueError for a hash or address of the wrong length, or a number outside uint256.
     """
-    leaves = facts_leaves(facts)
+    leaves = facts_leaves(summary)
     return _node(_node(*leaves[:2]), _node(*leaves[2:]))
 
 
-def facts_proof(facts: Facts, place: int) -> tuple[Digest, Digest]:
+def facts_proof(summary: Facts, place: int) -> tuple[Digest, Digest]:
     """Return the Merkle proof for one leaf of a block's data: `place` is BLOCK, REWARD, CREDITS or VOTERS.
 
     Raise IndexError for a bad index, and ValueError as `facts_leaves` does.
     """
-    leaves = facts_leaves(facts)
+    leaves = facts_leaves(summary)
     if not 0 <= place < len(leaves):
         raise IndexError(f"leaf index {place} is out of range: use BLOCK, REWARD, CREDITS or VOTERS")
     other = place & 2 ^ 2

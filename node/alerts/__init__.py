@@ -99,9 +99,9 @@ def load_alerts(home: Home, which: str = "*") -> list[StoredAlert]:
 
 def store_alert(stored: StoredAlert) -> None:
     """Store an alert's delivery state. Raises OSError."""
-    facts = {**asdict(stored.alert), "told": stored.told, "taken": stored.taken}
+    record = {**asdict(stored.alert), "told": stored.told, "taken": stored.taken}
     file = stored.file.with_suffix(".told") if stored.told else stored.file
-    durable.replace(file, json.dumps(facts, ensure_ascii=False).encode("utf-8", "replace"))
+    durable.replace(file, json.dumps(record, ensure_ascii=False).encode("utf-8", "replace"))
     if stored.told:
         stored.file.unlink(missing_ok=True)
 
@@ -129,9 +129,9 @@ def _folder(home: Home) -> Path:
 
 
 def _read(file: Path) -> StoredAlert:
-    facts: Mapping[str, Any] = json.loads(file.read_bytes())
-    severity = Severity(facts["severity"])
-    state = AlertState(facts["state"])
-    since, until = (Millis(int(facts[name])) for name in ("since", "until"))
-    alert = Alert(str(facts["alert"]), str(facts["says"]), severity, state, since, until)
-    return StoredAlert(file, alert, Millis(int(facts["told"])), tuple(map(str, facts["taken"])))
+    record: Mapping[str, Any] = json.loads(file.read_bytes())
+    severity = Severity(record["severity"])
+    state = AlertState(record["state"])
+    since, until = (Millis(int(record[name])) for name in ("since", "until"))
+    alert = Alert(str(record["alert"]), str(record["says"]), severity, state, since, until)
+    return StoredAlert(file, alert, Millis(int(record["told"])), tuple(map(str, record["taken"])))

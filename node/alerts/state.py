@@ -34,21 +34,21 @@ class HealthState:
 def load_health_state(home: Home) -> HealthState:
     """Load the last result; an empty one if there is none or its file is invalid."""
     with suppress(OSError, *UNREADABLE):
-        facts: Mapping[str, Any] = json.loads((home.alerts / "watched").read_bytes())
-        found = {str(code): str(message) for code, message in facts["found"].items()}
+        record: Mapping[str, Any] = json.loads((home.alerts / "watched").read_bytes())
+        found = {str(code): str(message) for code, message in record["found"].items()}
         held = {
             str(name): HeldAlert(
                 Millis(int(fields["since"])), Millis(int(fields["seen"])), str(fields["says"]), fields["told"] is True
             )
-            for name, fields in facts["held"].items()
+            for name, fields in record["held"].items()
         }
-        figures = {str(name): int(value) for name, value in facts["figures"].items()}
-        return HealthState(Millis(int(facts["looked"])), found, held, figures)
+        figures = {str(name): int(value) for name, value in record["figures"].items()}
+        return HealthState(Millis(int(record["looked"])), found, held, figures)
     return HealthState()
 
 
 def store_health_state(home: Home, state: HealthState) -> None:
     """Store a result for the next check. Raises OSError."""
     home.alerts.mkdir(mode=0o700, exist_ok=True)
-    facts = {**asdict(state), "held": {name: held._asdict() for name, held in state.held.items()}}
-    durable.replace(home.alerts / "watched", json.dumps(facts, ensure_ascii=False).encode("utf-8", "replace"))
+    record = {**asdict(state), "held": {name: held._asdict() for name, held in state.held.items()}}
+    durable.replace(home.alerts / "watched", json.dumps(record, ensure_ascii=False).encode("utf-8", "replace"))

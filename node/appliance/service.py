@@ -31,7 +31,7 @@ VERSION_MIN: Final = 250
 
 _HOME: Final = re.compile(r'"--home" "((?:[^"\\]|\\.)*)"')
 _HERE: Final = re.compile(r"(?i)https?://(?:127\.0\.0\.1|localhost|\[::1\])(?:[:/]|$)")
-_FACTS: Final = ("LoadState", "UnitFileState", "ActiveState", "SubState", "Result", "NRestarts", "MainPID", "Job")
+_PROPERTIES: Final = ("LoadState", "UnitFileState", "ActiveState", "SubState", "Result", "NRestarts", "MainPID", "Job")
 
 
 class Account(NamedTuple):
@@ -194,7 +194,7 @@ def state() -> dict[str, str]:
         raise UnavailableError(
             "this machine does not run systemd, so there is no service: query the daemon with `lucid-node status`"
         )
-    said = run("systemctl", "show", NAME, "--property", ",".join(_FACTS))
+    said = run("systemctl", "show", NAME, "--property", ",".join(_PROPERTIES))
     return dict(line.partition("=")[::2] for line in said.splitlines() if line)
 
 

@@ -41,22 +41,22 @@ async def orders(executor: Views, terms: PayloadAttributes, state: State) -> lis
     """Return the calls needed to bring the contracts' work credits and voter list up to date with the consensus
     `state`, as of the slot's start.
     """
-    facts = facts_of(state)
+    summary = facts_of(state)
     time_s = executor.spec.time_of(terms.slot)
     made = []
-    if facts.credits.size:
-        (known,) = await _call_each(executor, terms, "WorkCreditsOracle", "creditsRoot", [facts.credits.number])
+    if summary.credits.size:
+        (known,) = await _call_each(executor, terms, "WorkCreditsOracle", "creditsRoot", [summary.credits.number])
         if not known:
-            made.append(commit_credits(facts.credits, time_s, facts_proof(facts, CREDITS)))
-    if facts.voters.size:
-        entries = await _outdated_voters(executor, terms, facts, state.checkpoint.electorate.voters)
+            made.append(commit_credits(summary.credits, time_s, facts_proof(summary, CREDITS)))
+    if summary.voters.size:
+        entries = await _outdated_voters(executor, terms, summary, state.checkpoint.electorate.voters)
         if entries:
             proofs = list_proofs(voters_entries(state.checkpoint.electorate.voters))
             made.append(
                 enrol_voters(
-                    facts.voters,
+                    summary.voters,
                     time_s,
-                    facts_proof(facts, VOTERS),
+                    facts_proof(summary, VOTERS),
                     entries,
                     [proofs[entry.place] for entry in entries],
                 )
@@ -65,7 +65,7 @@ async def orders(executor: Views, terms: PayloadAttributes, state: State) -> lis
 
 
 async def _outdated_voters(
-    executor: Views, terms: PayloadAttributes, facts: Facts, voters: Mapping[Address, bool]
+    executor: Views, terms: PayloadAttributes, summary: Facts, voters: Mapping[Address, bool]
 ) -> list[VoterEntry]:
     """Return the voters, of the batch checked in this slot, whose right to vote must be updated for this era."""
     accounts = sorted(voters)
@@ -77,7 +77,7 @@ async def _outdated_voters(
     return [
         VoterEntry(place, account, voters[account])
         for place, account, has, era in zip(places, looked, votes, taken, strict=True)
-        if bool(has) is not voters[account] and era <= facts.voters.number
+        if bool(has) is not voters[account] and era <= summary.voters.number
     ][:ENROLLED_MOST]
 
 

@@ -42,30 +42,30 @@ class JobConsole(Console):
         self._folder = folder
         self._main_thread = threading.get_ident()
         self._lock = threading.Lock()
-        self._facts = dict[str, object]()
+        self._status = dict[str, object]()
         self._warnings = deque[str](maxlen=MESSAGES_KEPT)
         self._messages = deque[str](maxlen=MESSAGES_KEPT)
         self._message_count = 0
         self.was_stopped = False
         self.error = ""
 
-    def report(self, sentence: str, **facts: object) -> None:
+    def report(self, sentence: str, **data: object) -> None:
         """Keep the facts, or the sentence if there are none."""
-        self.result(facts)
-        if not facts:
+        self.result(data)
+        if not data:
             with self._lock:
                 self._messages.append(sentence)
                 self._message_count += 1
-        elif isinstance(session := facts.get("session"), bytes):
+        elif isinstance(session := data.get("session"), bytes):
             update_record(self._folder, session=session.hex())
 
-    def result(self, facts: Mapping[str, object]) -> None:
+    def result(self, data: Mapping[str, object]) -> None:
         """Keep the facts that the web UI shows."""
         with self._lock:
-            self._facts |= {name: value for name, value in facts.items() if name in _SERVED}
-            if "complete" in facts:  # the session is closed
-                self._facts["is_ending"] = True
-                self.error = "" if facts["complete"] else f"the recording ended early: {facts['reason']}"
+            self._status |= {name: value for name, value in data.items() if name in _SERVED}
+            if "complete" in data:  # the session is closed
+                self._status["is_ending"] = True
+                self.error = "" if data["complete"] else f"the recording ended early: {data['reason']}"
 
     def warn(self, sentence: str) -> None:
         """Keep a warning."""
@@ -99,7 +99,7 @@ class JobConsole(Console):
         with self._lock:
             dropped = self._message_count - len(self._messages)
             lists = {"warnings": [*self._warnings], "messages": [*self._messages], "messages_dropped": dropped}
-            return {"is_ending": self.was_stopped, **self._facts, **lists}
+            return {"is_ending": self.was_stopped, **self._status, **lists}
 
     async def _stop(self, _request: Request[Any]) -> Mapping[str, object]:
         if not self.was_stopped:  # a second signal would abandon the sealing of the session

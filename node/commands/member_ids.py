@@ -26,9 +26,9 @@ def id_prefix(text: str) -> str:
     return digits
 
 
-def find_member(facts: MemberList, prefix: str) -> MemberRow:
+def find_member(members: MemberList, prefix: str) -> MemberRow:
     """Return the one known node whose ID starts with a prefix, or raise UsageError."""
-    found = [row for row in facts["members"] if row["node"].startswith(prefix)]
+    found = [row for row in members["members"] if row["node"].startswith(prefix)]
     if not found:
         raise UsageError(
             f"no known node has the ID {prefix}: check it for typos, and that the node is running and "

@@ -171,7 +171,7 @@ def ask(
     call: str | DaemonCall[Any, Any],
     args: Mapping[str, object] | None = None,
     *,
-    progress: Callable[[dict[str, Any]], None] = lambda _facts: None,
+    progress: Callable[[dict[str, Any]], None] = lambda _update: None,
     fd: int | None = None,
     patience_s: float | None = None,
 ) -> Any:

@@ -148,9 +148,9 @@ class ControlServer:
                 await self._handle_request(stream.socket)
 
     async def _handle_request(self, connection: trio.socket.SocketType) -> None:
-        async def progress(facts: Mapping[str, object]) -> None:
+        async def progress(data: Mapping[str, object]) -> None:
             with suppress(*HANG_UPS):  # the call is about to be cancelled, and must not take this for its own failure
-                await _send(connection, _encode_line({"progress": facts}))
+                await _send(connection, _encode_line({"progress": data}))
 
         line = b""
         fd = None
@@ -261,8 +261,8 @@ async def _read_request(connection: trio.socket.SocketType) -> tuple[bytes, int 
             os.close(fd)
 
 
-def _encode_line(facts: Mapping[str, object]) -> bytes:
-    return json.dumps(facts, default=_encode_bytes, ensure_ascii=False).encode() + b"\n"
+def _encode_line(data: Mapping[str, object]) -> bytes:
+    return json.dumps(data, default=_encode_bytes, ensure_ascii=False).encode() + b"\n"
 
 
 async def _send(connection: trio.socket.SocketType, data: bytes) -> None:

@@ -60,7 +60,7 @@ def machine_checks() -> dict[str, Check]:
 def check_daemon(home: Home) -> Iterator[Finding]:
     """Check that the daemon responds, that its tor is up, and that none of its sockets bypasses tor."""
     try:
-        facts = ask(home.path, STATUS, patience_s=PATIENCE_S)
+        status = ask(home.path, STATUS, patience_s=PATIENCE_S)
         pid = _daemon_pid(home)
     except NoDaemonError as error:
         yield Finding("daemon.absent", str(error))
@@ -78,8 +78,8 @@ def check_daemon(home: Home) -> Iterator[Finding]:
         yield Finding("daemon.refuses", str(error), stops=True)
         return
     else:
-        yield from status_findings(facts, is_isolated=reaches_no_member(home, facts))
-        yield from adoption_findings(home, facts)
+        yield from status_findings(status, is_isolated=reaches_no_member(home, status))
+        yield from adoption_findings(home, status)
     yield from _leaks(home, pid)
 
 
@@ -95,22 +95,22 @@ def _leaks(home: Home, pid: int) -> list[Finding]:
     return found
 
 
-def status_findings(facts: DaemonStatus, *, is_isolated: bool = False) -> Iterator[Finding]:
+def status_findings(status: DaemonStatus, *, is_isolated: bool = False) -> Iterator[Finding]:
     """Yield the problems that a daemon's status shows."""
-    yield from _tor(facts.get("tor"))
+    yield from _tor(status.get("tor"))
     if is_isolated:
         yield Finding("peers.none", ISOLATED)
-    yield from finality_findings(facts, is_isolated=is_isolated)
-    if facts.get("identity_twice"):
+    yield from finality_findings(status, is_isolated=is_isolated)
+    if status.get("identity_twice"):
         yield Finding("identity.twice", DUPLICATE_IDENTITY, stops=True)
-    if "traffic" in facts and (traffic := facts["traffic"])["shedding"] != "none":
+    if "traffic" in status and (traffic := status["traffic"])["shedding"] != "none":
         yield Finding(
             "traffic.limited",
             f"this node has used {size(traffic['received'] + traffic['sent'])} of its monthly traffic limit of "
             f"{size(traffic['limit'])} and accepts no replicas, because storage checks and consensus need the rest: "
             f"{TRAFFIC_REMEDY}",
         )
-    if (chain := facts.get("chain")) is not None and is_clock_suspect(chain):
+    if (chain := status.get("chain")) is not None and is_clock_suspect(chain):
         yield Finding("clock.off", describe_clock(chain))
 
 
@@ -120,7 +120,7 @@ def _daemon_pid(home: Home) -> int:
         return peer_pid(sock)
 
 
-def _tor(facts: TorSummary | None) -> Iterator[Finding]:
-    if facts is not None and facts["state"] != "up":
-        why = facts["reason"] or "it is still connecting; try again in a minute"
-        yield Finding(f"tor.{facts['state']}", f"the daemon's tor is {facts['state']}: {why}")
+def _tor(summary: TorSummary | None) -> Iterator[Finding]:
+    if summary is not None and summary["state"] != "up":
+        why = summary["reason"] or "it is still connecting; try again in a minute"
+        yield Finding(f"tor.{summary['state']}", f"the daemon's tor is {summary['state']}: {why}")

@@ -46,97 +46,97 @@ def describe_tolerance(voters: int) -> str:
     return f"finality tolerates {format_count(offline, 'offline voter')}; {safety}"
 
 
-def is_waiting(facts: FinalityStatus) -> bool:
+def is_waiting(status: FinalityStatus) -> bool:
     """Return whether the voters that have voted recently are too few for a quorum."""
-    return facts["indispensable"] in facts["missing"] or facts["voters"] - len(facts["missing"]) < facts["quorum"]
+    return status["indispensable"] in status["missing"] or status["voters"] - len(status["missing"]) < status["quorum"]
 
 
-def describe_finality(facts: FinalityStatus, *, is_isolated: bool = False) -> Iterator[str]:
+def describe_finality(status: FinalityStatus, *, is_isolated: bool = False) -> Iterator[str]:
     """Describe the rules and the quorum, and either what it tolerates or what it is waiting for."""
-    yield f"rules {facts['rules']}: {format_count(facts['voters'], 'voter')}, quorum {facts['quorum']}"
-    if is_waiting(facts):
-        yield describe_wait(facts, is_isolated=is_isolated)
+    yield f"rules {status['rules']}: {format_count(status['voters'], 'voter')}, quorum {status['quorum']}"
+    if is_waiting(status):
+        yield describe_wait(status, is_isolated=is_isolated)
         return
-    if facts["rules"] == RULES_1:
-        yield _describe_rules_1(facts)
+    if status["rules"] == RULES_1:
+        yield _describe_rules_1(status)
     else:
-        yield describe_tolerance(facts["voters"])
-        if facts["joining"]:
-            yield f"{format_count(facts['joining'], 'admitted node is', 'admitted nodes are')} about to vote"
-        elif facts["voters"] == 1 and not is_isolated:
+        yield describe_tolerance(status["voters"])
+        if status["joining"]:
+            yield f"{format_count(status['joining'], 'admitted node is', 'admitted nodes are')} about to vote"
+        elif status["voters"] == 1 and not is_isolated:
             yield _SINGLE
-    if facts["missing"]:
-        yield f"not voting at present: {_name(facts['missing'])}"
-    if facts["unconfirmed"]:
-        yield _describe_restore_wait(facts)
+    if status["missing"]:
+        yield f"not voting at present: {_name(status['missing'])}"
+    if status["unconfirmed"]:
+        yield _describe_restore_wait(status)
 
 
-def describe_wait(facts: FinalityStatus, *, is_isolated: bool = False) -> str:
+def describe_wait(status: FinalityStatus, *, is_isolated: bool = False) -> str:
     """State that finality waits, for whom, and what to do about it."""
     if is_isolated:
-        return f"finality waits for {_name(facts['missing'])}, as far as this node can tell without peers"
-    return f"finality waits: {explain_stall(facts)}"
+        return f"finality waits for {_name(status['missing'])}, as far as this node can tell without peers"
+    return f"finality waits: {explain_stall(status)}"
 
 
-def _describe_rules_1(facts: FinalityStatus) -> str:
-    founder = facts["indispensable"]
+def _describe_rules_1(status: FinalityStatus) -> str:
+    founder = status["indispensable"]
     risk = (
         "only the founder fills the slots that no leader fills"
         if founder is None
         else f"nothing becomes final without the founder, {founder[:ID_DIGITS]}"
     )
-    if facts["adoption"] is None:
+    if status["adoption"] is None:
         return f"{risk}: the founder can change that with `lucid-node network upgrade`"
-    return f"{risk}, until the first handover of voters after {format_time(facts['adoption'])} brings rules 2"
+    return f"{risk}, until the first handover of voters after {format_time(status['adoption'])} brings rules 2"
 
 
-def _describe_restore_wait(facts: FinalityStatus) -> str:
+def _describe_restore_wait(status: FinalityStatus) -> str:
     """Describe why a restored voter does not vote yet."""
-    voters = format_count(facts["unconfirmed"], "more voter has", "more voters have")
+    voters = format_count(status["unconfirmed"], "more voter has", "more voters have")
     return (
         f"this node was restored, and votes again once {voters} signed on its chain: "
         "if they will never return, see `lucid-node network resume-voting --help`"
     )
 
 
-def explain_stall(facts: FinalityStatus | None, *, is_isolated: bool = False) -> str:
-    """Describe what a stalled chain is waiting for. A daemon of an earlier release reports no `facts`."""
+def explain_stall(status: FinalityStatus | None, *, is_isolated: bool = False) -> str:
+    """Describe what a stalled chain is waiting for. A daemon of an earlier release reports no `status`."""
     if is_isolated:
         return ISOLATED
     check = "check your node's peers and clock with `lucid-node status`"
-    if facts is None:
+    if status is None:
         return check
-    if facts["indispensable"] in facts["missing"]:
+    if status["indispensable"] in status["missing"]:
         return (
-            f"under rules 1 nothing becomes final without the founder, {_name([facts['indispensable'] or ''])}: "
+            f"under rules 1 nothing becomes final without the founder, {_name([status['indispensable'] or ''])}: "
             f"ask its operator to start it and to run `lucid-node network upgrade`. If it is running, {check}, "
             "and ask whether it has published a new network file"
         )
-    restored = _describe_restore_wait(facts) if facts["unconfirmed"] else None
-    if not facts["missing"]:
+    restored = _describe_restore_wait(status) if status["unconfirmed"] else None
+    if not status["missing"]:
         return restored or f"all voters have voted recently, so it may resume by itself; if not, {check}"
     remedy = "" if restored is None else f"; {restored}"
     return (
-        f"it resumes once {facts['quorum']} of its {format_count(facts['voters'], 'voter')} vote, and these do not: "
-        f"{_name(facts['missing'])}. Ask their operators to start or restore them"
+        f"it resumes once {status['quorum']} of its {format_count(status['voters'], 'voter')} vote, and these do not: "
+        f"{_name(status['missing'])}. Ask their operators to start or restore them"
     ) + (remedy or f". If they are running, {check}")
 
 
 def finality_findings(status: DaemonStatus, *, is_isolated: bool = False) -> Iterator[Finding]:
     """Warn if finality lacks a quorum, needlessly depends on one node, or waits for this restored node."""
     chain = status.get("chain")
-    facts = None if chain is None else chain.get("finality")
-    if facts is None:
+    finality = None if chain is None else chain.get("finality")
+    if finality is None:
         return
-    if facts["unconfirmed"]:
-        yield Finding("finality.restored", _describe_restore_wait(facts))
-    elif is_waiting(facts):
-        yield Finding("finality.waiting", describe_wait(facts, is_isolated=is_isolated))
+    if finality["unconfirmed"]:
+        yield Finding("finality.restored", _describe_restore_wait(finality))
+    elif is_waiting(finality):
+        yield Finding("finality.waiting", describe_wait(finality, is_isolated=is_isolated))
     if status["directory"] < _CLUB_NODES:
         return
-    if facts["rules"] == RULES_1 and facts["indispensable"] and facts["adoption"] is None:
-        yield Finding("finality.founder", _describe_rules_1(facts))
-    elif facts["rules"] != RULES_1 and facts["voters"] == 1 and not facts["joining"]:
+    if finality["rules"] == RULES_1 and finality["indispensable"] and finality["adoption"] is None:
+        yield Finding("finality.founder", _describe_rules_1(finality))
+    elif finality["rules"] != RULES_1 and finality["voters"] == 1 and not finality["joining"]:
         yield Finding("finality.single", f"finality ends if one machine is lost, because there is {_SINGLE}")
 
 
@@ -148,8 +148,8 @@ def adoption_findings(home: Home, status: DaemonStatus) -> Iterator[Finding]:
         if chain is None or terms is None or not terms.adoption_era:
             return
         adoption = era_start(terms, terms.adoption_era)
-        facts: FinalityStatus | None = chain.get("finality")  # absent from a daemon of an earlier release
-        if facts is None or facts["adoption"] != adoption:
+        finality: FinalityStatus | None = chain.get("finality")  # absent from a daemon of an earlier release
+        if finality is None or finality["adoption"] != adoption:
             yield Finding(
                 "upgrade.missed",
                 f"the network file adopts rules 2 at {format_time(adoption)}, but the running node does not: restart "

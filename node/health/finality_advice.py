@@ -17,9 +17,9 @@ def finality_obstacle(home: Home) -> str | None:
     except (CommandError, TimeoutError):
         return None
     chain = status["chain"]
-    facts = None if chain is None else chain.get("finality")  # absent from a daemon of an earlier release
-    if facts is None or not is_waiting(facts):
+    finality = None if chain is None else chain.get("finality")  # absent from a daemon of an earlier release
+    if finality is None or not is_waiting(finality):
         return None
     if reaches_no_member(home, status):
-        return f"{describe_wait(facts, is_isolated=True)}; {ISOLATED}"
-    return describe_wait(facts)
+        return f"{describe_wait(finality, is_isolated=True)}; {ISOLATED}"
+    return describe_wait(finality)

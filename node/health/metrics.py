@@ -18,24 +18,24 @@ from node.network_spec.calls import FinalityStatus
 _ChainFigure = Literal["clock_offset_ms", "final_hour", "head_slot", "slot", "voters"]
 
 
-def _of_chain(facts: DaemonStatus, name: _ChainFigure) -> int | None:
-    chain = facts.get("chain")
+def _of_chain(status: DaemonStatus, name: _ChainFigure) -> int | None:
+    chain = status.get("chain")
     return None if chain is None else chain[name]
 
 
-def _of_finality(facts: DaemonStatus, figure: Callable[[FinalityStatus], int]) -> int | None:
-    chain = facts.get("chain")
+def _of_finality(status: DaemonStatus, figure: Callable[[FinalityStatus], int]) -> int | None:
+    chain = status.get("chain")
     finality = None if chain is None else chain.get("finality")
     return None if finality is None else figure(finality)
 
 
-def _offset_s(facts: DaemonStatus) -> float | None:
-    offset = _of_chain(facts, "clock_offset_ms")
+def _offset_s(status: DaemonStatus) -> float | None:
+    offset = _of_chain(status, "clock_offset_ms")
     return None if offset is None else offset / 1_000
 
 
-def _failures(facts: DaemonStatus) -> int | None:
-    failures: dict[str, int] | None = facts.get("failures")  # absent from a daemon of an earlier release
+def _failures(status: DaemonStatus) -> int | None:
+    failures: dict[str, int] | None = status.get("failures")  # absent from a daemon of an earlier release
     return None if failures is None else sum(failures.values())
 
 
@@ -48,116 +48,116 @@ groups:
 FORMER: Final = ("lucid_clock_offset_ms",)
 _METRICS: Final[tuple[tuple[str, str, str, Callable[[DaemonStatus], float | None]], ...]] = (
     # name, type, help text, function that reads the value from a status
-    ("lucid_peers", "gauge", "Connected peers.", lambda facts: len(facts["peers"])),
-    ("lucid_mesh_peers", "gauge", "Peers in the gossip mesh of the peer directory.", lambda facts: facts["mesh"]),
-    ("lucid_contacts", "gauge", "Contacts in the DHT routing table.", lambda facts: facts["contacts"]),
-    ("lucid_directory_nodes", "gauge", "Nodes in the peer directory.", lambda facts: facts["directory"]),
-    ("lucid_holder_nodes", "gauge", "Storage nodes in the peer directory.", lambda facts: facts["holders"]),
+    ("lucid_peers", "gauge", "Connected peers.", lambda status: len(status["peers"])),
+    ("lucid_mesh_peers", "gauge", "Peers in the gossip mesh of the peer directory.", lambda status: status["mesh"]),
+    ("lucid_contacts", "gauge", "Contacts in the DHT routing table.", lambda status: status["contacts"]),
+    ("lucid_directory_nodes", "gauge", "Nodes in the peer directory.", lambda status: status["directory"]),
+    ("lucid_holder_nodes", "gauge", "Storage nodes in the peer directory.", lambda status: status["holders"]),
     (
         "lucid_received_bytes",
         "gauge",
         "Bytes received on open connections.",
-        lambda facts: facts["bytes_in"],
+        lambda status: status["bytes_in"],
     ),
-    ("lucid_sent_bytes", "gauge", "Bytes sent on open connections.", lambda facts: facts["bytes_out"]),
+    ("lucid_sent_bytes", "gauge", "Bytes sent on open connections.", lambda status: status["bytes_out"]),
     (
         "lucid_month_traffic_bytes",
         "gauge",
         "Bytes received and sent in this calendar month.",
-        lambda facts: facts["traffic"]["received"] + facts["traffic"]["sent"] if "traffic" in facts else None,
+        lambda status: status["traffic"]["received"] + status["traffic"]["sent"] if "traffic" in status else None,
     ),
     (
         "lucid_month_traffic_expected_bytes",
         "gauge",
         "Bytes that the node is expected to receive and send in a month.",
-        lambda facts: facts["traffic"]["expected"] if "traffic" in facts else None,
+        lambda status: status["traffic"]["expected"] if "traffic" in status else None,
     ),
     (
         "lucid_month_traffic_limit_bytes",
         "gauge",
         "The monthly traffic limit, or 0 for none.",
-        lambda facts: facts["traffic"]["limit"] if "traffic" in facts else None,
+        lambda status: status["traffic"]["limit"] if "traffic" in status else None,
     ),
-    ("lucid_replicas_held", "gauge", "Replicas stored for other nodes.", lambda facts: facts["replicas_held"]),
+    ("lucid_replicas_held", "gauge", "Replicas stored for other nodes.", lambda status: status["replicas_held"]),
     (
         "lucid_replicas_held_bytes",
         "gauge",
         "Bytes of replicas stored for other nodes.",
-        lambda facts: facts["replica_bytes"],
+        lambda status: status["replica_bytes"],
     ),
-    ("lucid_replicas_room_bytes", "gauge", "Bytes offered for replicas.", lambda facts: facts["replica_bytes_most"]),
-    ("lucid_sessions", "gauge", "The owner's sessions on this disk.", lambda facts: facts["sessions"]),
+    ("lucid_replicas_room_bytes", "gauge", "Bytes offered for replicas.", lambda status: status["replica_bytes_most"]),
+    ("lucid_sessions", "gauge", "The owner's sessions on this disk.", lambda status: status["sessions"]),
     (
         "lucid_sessions_replicated",
         "gauge",
         "Sessions that are fully replicated.",
-        lambda facts: facts["sessions_replicated"],
+        lambda status: status["sessions_replicated"],
     ),
     (
         "lucid_sessions_missing",
         "gauge",
         "Sessions that have not been restored yet.",
-        lambda facts: facts["sessions_missing"],
+        lambda status: status["sessions_missing"],
     ),
-    ("lucid_copies_wanted", "gauge", "Copies that make a session replicated.", lambda facts: facts["copies_wanted"]),
-    ("lucid_chunks_owed", "gauge", "Under-replicated chunks.", lambda facts: facts["chunks_owed"]),
+    ("lucid_copies_wanted", "gauge", "Copies that make a session replicated.", lambda status: status["copies_wanted"]),
+    ("lucid_chunks_owed", "gauge", "Under-replicated chunks.", lambda status: status["chunks_owed"]),
     (
         "lucid_replicas_owed",
         "gauge",
         "Replicas missing from under-replicated chunks.",
-        lambda facts: facts["replicas_owed"],
+        lambda status: status["replicas_owed"],
     ),
-    ("lucid_disk_free_bytes", "gauge", "Free space on the data directory's disk.", lambda facts: facts["disk_free"]),
-    ("lucid_steps_total", "counter", "Steps of the peer state machine.", lambda facts: facts["steps"]),
+    ("lucid_disk_free_bytes", "gauge", "Free space on the data directory's disk.", lambda status: status["disk_free"]),
+    ("lucid_steps_total", "counter", "Steps of the peer state machine.", lambda status: status["steps"]),
     (
         "lucid_failures_total",
         "counter",
         "Components and requests that failed with an unexpected error.",
         _failures,
     ),
-    ("lucid_slot", "gauge", "The current slot.", lambda facts: _of_chain(facts, "slot")),
-    ("lucid_head_slot", "gauge", "The slot of the head block.", lambda facts: _of_chain(facts, "head_slot")),
-    ("lucid_final_hour", "gauge", "The last finalised epoch.", lambda facts: _of_chain(facts, "final_hour")),
+    ("lucid_slot", "gauge", "The current slot.", lambda status: _of_chain(status, "slot")),
+    ("lucid_head_slot", "gauge", "The slot of the head block.", lambda status: _of_chain(status, "head_slot")),
+    ("lucid_final_hour", "gauge", "The last finalised epoch.", lambda status: _of_chain(status, "final_hour")),
     ("lucid_clock_offset_seconds", "gauge", "How far the peers' clocks are ahead of this node's.", _offset_s),
     (
         "lucid_clock_offset_ms",
         "gauge",
         "The former name of lucid_clock_offset_seconds.",
-        lambda facts: _of_chain(facts, "clock_offset_ms"),
+        lambda status: _of_chain(status, "clock_offset_ms"),
     ),
-    ("lucid_voters", "gauge", "Current voters.", lambda facts: _of_chain(facts, "voters")),
+    ("lucid_voters", "gauge", "Current voters.", lambda status: _of_chain(status, "voters")),
     (
         "lucid_voters_quorum",
         "gauge",
         "Votes that finality needs.",
-        lambda facts: _of_finality(facts, lambda finality: finality["quorum"]),
+        lambda status: _of_finality(status, lambda finality: finality["quorum"]),
     ),
     (
         "lucid_voters_missing",
         "gauge",
         "Voters without a vote in this epoch or the two before it.",
-        lambda facts: _of_finality(facts, lambda finality: len(finality["missing"])),
+        lambda status: _of_finality(status, lambda finality: len(finality["missing"])),
     ),
     (
         "lucid_consensus_rules",
         "gauge",
         "The version of the consensus rules by which votes are counted.",
-        lambda facts: _of_finality(facts, lambda finality: finality["rules"]),
+        lambda status: _of_finality(status, lambda finality: finality["rules"]),
     ),
-    ("lucid_hour", "gauge", "The network's current epoch.", lambda facts: facts["hour"]),
+    ("lucid_hour", "gauge", "The network's current epoch.", lambda status: status["hour"]),
     (
         "lucid_tor_up",
         "gauge",
         "Whether tor is up and the onion service is published.",
-        lambda facts: _tor_up(facts["tor"]),
+        lambda status: _tor_up(status["tor"]),
     ),
 )
 
 
-def format_metrics(facts: DaemonStatus, last: HealthState | None = None) -> str:
+def format_metrics(status: DaemonStatus, last: HealthState | None = None) -> str:
     """Format a status and the last health check in the Prometheus text format."""
-    node = facts["node"]
-    labels = f'node="{node}",network="{_escape(facts["network"])}"'
+    node = status["node"]
+    labels = f'node="{node}",network="{_escape(status["network"])}"'
     label = f"{{{labels}}}"
     lines = list[str]()
     lines += _series(
@@ -174,7 +174,7 @@ def format_metrics(facts: DaemonStatus, last: HealthState | None = None) -> str:
             "lucid_finding", "gauge", "Whether the problem with this `lucid-node doctor` code is present.", found
         )
     for name, kind, help_text, figure in _METRICS:
-        value = figure(facts)
+        value = figure(status)
         if value is not None:
             lines += _series(name, kind, help_text, {label: value})
     return "\n".join(lines) + "\n"

@@ -10,13 +10,13 @@ from node.home.peer_names import ID_DIGITS
 from node.network_spec.calls import MemberList, MemberRow
 
 
-def endorsement_warnings(facts: MemberList, rows: Sequence[MemberRow], *, admit: bool) -> tuple[list[str], bool]:
+def endorsement_warnings(known: MemberList, rows: Sequence[MemberRow], *, admit: bool) -> tuple[list[str], bool]:
     """Return the warnings about an endorsement, and whether they are grave enough to need a confirmation.
 
     Raises CheckFailedError if no voter would be left.
     """
-    weakening = _weakening(facts, rows, admit=admit)
-    absent = [row for row in _undecided(facts, rows, admit=admit) if admit and not row["connected"]]
+    weakening = _weakening(known, rows, admit=admit)
+    absent = [row for row in _undecided(known, rows, admit=admit) if admit and not row["connected"]]
     warnings = [*map(_describe_absence, absent), *([weakening] if weakening else [])]
     return warnings, weakening is not None or any(row["admitted"] is False for row in absent)
 
@@ -26,12 +26,12 @@ def describe_last_seen(row: MemberRow) -> str:
     return "unknown" if row["last_seen"] is None else format_time(row["last_seen"])
 
 
-def _undecided(facts: MemberList, rows: Sequence[MemberRow], *, admit: bool) -> list[MemberRow]:
+def _undecided(known: MemberList, rows: Sequence[MemberRow], *, admit: bool) -> list[MemberRow]:
     """Return the nodes for which an endorsement would be new. There are none if the daemon will refuse it."""
-    if facts["finality"]["rules"] == RULES_1 or not facts["finality"]["is_voter"]:
+    if known["finality"]["rules"] == RULES_1 or not known["finality"]["is_voter"]:
         return []
     return [
-        row for row in rows if row["admitted"] != admit and facts["node"] not in row["admit" if admit else "dismiss"]
+        row for row in rows if row["admitted"] != admit and known["node"] not in row["admit" if admit else "dismiss"]
     ]
 
 
@@ -43,13 +43,13 @@ def _describe_absence(row: MemberRow) -> str:
     )
 
 
-def _weakening(facts: MemberList, rows: Sequence[MemberRow], *, admit: bool) -> str | None:
+def _weakening(known: MemberList, rows: Sequence[MemberRow], *, admit: bool) -> str | None:
     """Describe how a request would weaken the network, or return None. Raise CheckFailedError if no voter is left."""
-    new = {row["node"] for row in _undecided(facts, rows, admit=admit)}
+    new = {row["node"] for row in _undecided(known, rows, admit=admit)}
     if not new:
         return None
     before = {
-        row["node"] for row in facts["members"] if row["role"] in {"voter", "admitted"} and row["admitted"] is not False
+        row["node"] for row in known["members"] if row["role"] in {"voter", "admitted"} and row["admitted"] is not False
     }
     after = len(before | new if admit else before - new)
     if not after:

@@ -45,13 +45,13 @@ class Club:
         self._began = time.monotonic()
         self._ids: dict[str, str] = {}
         self.running: dict[str, DevNode] = {}
-        self.facts: dict[str, object] = {}
+        self.shown: dict[str, object] = {}
 
     async def demonstrate(self) -> None:
         """Run all steps. Raises UnavailableError if a claim does not hold."""
         await self._found()
         await self._admit(["alice"], ["bob", "carol"])
-        self.facts["old_session"] = await self._record("bob")
+        self.shown["old_session"] = await self._record("bob")
         await self._lose_founder()
         await self._take_in_dave()
 
@@ -60,7 +60,7 @@ class Club:
         transport = ("--transport", self._carrier.name.lower())
         file = ("--out", str(self._folder / "club.network"), "--replicas-gb", "1")
         created = await self._run("alice", "network", "create", "club", "--mode", "devnet", *transport, *file)
-        self.facts["network"] = created["network"]
+        self.shown["network"] = created["network"]
         await self._start("alice")
         self._say("Alice has created the network and started her node (`network create`, `run`).")
         link = (await self._run("alice", "network", "invite"))["invitation"]
@@ -75,9 +75,9 @@ class Club:
         founder = self.running.pop("alice").running
         founder.signal(signal.SIGKILL)
         await founder.wait()
-        left = self.facts["founder_left_epoch"] = (await self._status("bob"))["hour"]
+        left = self.shown["founder_left_epoch"] = (await self._status("bob"))["hour"]
         self._say(f"Alice's node is switched off for good, in epoch {left}.")
-        self.facts["new_session"] = await self._record("carol")
+        self.shown["new_session"] = await self._record("carol")
         final = await self._wait_final_after(left)
         self._say(f"Bob and Carol have finalised epoch {final} without her.")
 
@@ -92,11 +92,11 @@ class Club:
         self._say("Dave has joined and is connected to both, although the network file names only Alice.")
         signer = ("--signer", self._ids["bob"], "--network", str(self._home("dave").network))
         verdict = await self._run("dave", "verify", str(self._bundle("bob")), *signer, "--require", "final")
-        _check(verdict["valid"] and verdict["session"] == self.facts["old_session"], "Dave should verify Bob's session")
-        self.facts["verified"] = verdict["anchored"]
+        _check(verdict["valid"] and verdict["session"] == self.shown["old_session"], "Dave should verify Bob's session")
+        self.shown["verified"] = verdict["anchored"]
         self._say("Dave has verified the session that Bob recorded before Alice left: intact and final (`verify`).")
         await self._admit(["bob", "carol"], ["dave"])
-        final = self.facts["final_epoch"] = await self._wait_final_after((await self._status("dave"))["hour"])
+        final = self.shown["final_epoch"] = await self._wait_final_after((await self._status("dave"))["hour"])
         self._say(f"Bob, Carol and Dave have finalised epoch {final}. The network has outlived its founder.")
 
     async def _admit(self, voters: Sequence[str], newcomers: Sequence[str]) -> None:
@@ -180,7 +180,7 @@ class Club:
     async def _join(self, name: str, link: str) -> None:
         await self._init(name)
         joined = await self._run(name, "network", "join", link)
-        _check(joined["network"] == self.facts["network"], f"{name} should have joined Alice's network")
+        _check(joined["network"] == self.shown["network"], f"{name} should have joined Alice's network")
 
     async def _start(self, name: str) -> None:
         home = self._home(name)
@@ -219,7 +219,7 @@ async def club(folder: Path, carrier: Carrier, console: Console) -> AsyncIterato
         members = Club(folder, carrier, torrc, daemons, console)
         try:
             await members.demonstrate()
-            yield Devnet(folder, list(members.running.values())), members.facts
+            yield Devnet(folder, list(members.running.values())), members.shown
         finally:
             for node in members.running.values():  # signal all of them before waiting for any
                 node.running.signal(signal.SIGTERM)

@@ -91,10 +91,10 @@ class Devnet:
         count = len(self.nodes)
         enough = min(ENOUGH, count - 1)
         return len(self.said) == count and all(
-            len(facts["peers"]) >= enough and facts["directory"] >= count for facts in self.said.values()
+            len(status["peers"]) >= enough and status["directory"] >= count for status in self.said.values()
         )
 
-    def facts(self) -> dict[str, object]:
+    def status(self) -> dict[str, object]:
         """Return the devnet's state, for JSON output."""
         nodes = [
             {
@@ -109,11 +109,11 @@ class Devnet:
         return {"folder": str(self.folder), "connected_s": self.connected_s, "nodes": nodes}
 
     def _of(self, node: DevNode) -> dict[str, object]:
-        facts = self.said.get(node.number)
+        status = self.said.get(node.number)
         return (
             {}
-            if facts is None
-            else {"addresses": facts["addresses"], "peers": len(facts["peers"]), "chain": facts["chain"]}
+            if status is None
+            else {"addresses": status["addresses"], "peers": len(status["peers"]), "chain": status["chain"]}
         )
 
     def screen(self) -> list[str]:
@@ -122,23 +122,23 @@ class Devnet:
             f"{'node':<12}{'peers':>6}{'known':>7}{'held':>6}{'sessions':>10}{'head':>7}{'final':>7}{'tor':>14}  home"
         ]
         for node in self.nodes:
-            facts = self.said.get(node.number)
-            if facts is None:
+            status = self.said.get(node.number)
+            if status is None:
                 lines.append(f"{node.node.hex()[:8]:<12}{'starting':>13}{'':>44}  {node.home.path}")
                 continue
-            tor = facts["tor"]["state"] if facts["tor"] else "–"
-            sessions = f"{facts['sessions_replicated']}/{facts['sessions']}"
+            tor = status["tor"]["state"] if status["tor"] else "–"
+            sessions = f"{status['sessions_replicated']}/{status['sessions']}"
             counts = (
-                f"{len(facts['peers']):>6}{facts['directory']:>7}{facts['replicas_held']:>6}"
-                f"{sessions:>10}{_slots(facts)}{tor:>14}"
+                f"{len(status['peers']):>6}{status['directory']:>7}{status['replicas_held']:>6}"
+                f"{sessions:>10}{_slots(status)}{tor:>14}"
             )
             lines.append(f"{node.node.hex()[:8]:<12}{counts}  {node.home.path}")
         return lines
 
 
-def _slots(facts: DaemonStatus) -> str:
+def _slots(status: DaemonStatus) -> str:
     """Format a node's head slot and last final epoch."""
-    chain = facts["chain"]
+    chain = status["chain"]
     return f"{'–':>7}{'–':>7}" if chain is None else f"{chain['head_slot']:>7}{chain['final_hour']:>7}"
 
 

@@ -227,20 +227,20 @@ class UpkeepDrill:
         opened = ("--passphrase-file", PHRASE)
         self.run_command("backup", "restore", HOME, "--from", BACKUP, *opened)
         self._machine.run("systemctl", "start", NAME)
-        facts = self.wait_for_tor()
+        status = self.wait_for_tor()
         self.run_command("verify", session)
         self.run_command("play", session, "--out", PLAYED, *opened)
         self._machine.run("cmp", SAMPLE, PLAYED)
-        return facts
+        return status
 
-    def expect(self, facts: Mapping[str, Any], version: str) -> None:
+    def expect(self, status: Mapping[str, Any], version: str) -> None:
         """Raise CheckFailedError unless the expected version is running."""
         main = self._machine.show(NAME)["MainPID"]
-        if facts["running"] != version or f"/versions/{version}/" not in self._machine.run(
+        if status["running"] != version or f"/versions/{version}/" not in self._machine.run(
             "cat", f"/proc/{main}/cmdline"
         ):
             raise CheckFailedError(
-                f"version {facts['running']} is running instead of {version}: {facts['history'] or facts['trouble']}"
+                f"version {status['running']} is running instead of {version}: {status['history'] or status['trouble']}"
             )
 
     def wait_for_alerts(self, *names: str) -> None:
@@ -367,8 +367,8 @@ def _play(
 
     began = time.monotonic()
     publisher.publish(good, copy_as_version(own, good), packages)
-    facts, killed = drill.update_with_crash()
-    drill.expect(facts, good)
+    status, killed = drill.update_with_crash()
+    drill.expect(status, good)
     drill.took["release_to_running_s"] = round(time.monotonic() - began, 1)
     drill.done(
         "updated_s",

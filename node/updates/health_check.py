@@ -71,13 +71,13 @@ def watch_service(
     up = well = None
     while True:
         sleep(POLL_S)
-        facts = state()
+        properties = state()
         # with a queued job, the unit is only waiting to start
-        is_down = facts.get("ActiveState") in {"failed", "inactive"} and not facts.get("Job")
-        if is_down or int(facts.get("NRestarts") or 0):
-            result = facts.get("Result", "success")  # a restarted unit has no result yet
+        is_down = properties.get("ActiveState") in {"failed", "inactive"} and not properties.get("Job")
+        if is_down or int(properties.get("NRestarts") or 0):
+            result = properties.get("Result", "success")  # a restarted unit has no result yet
             return "the node exited unexpectedly" + (f": {result}" if result != "success" else "")
-        if facts.get("ActiveState") != "active":
+        if properties.get("ActiveState") != "active":
             up = well = None  # still starting; systemd enforces the timeout
             continue
         up = up or now()

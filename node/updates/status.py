@@ -75,14 +75,14 @@ def update_status(home: Home, versions: Versions) -> UpdateStatus:
 
 def updates(home: Home) -> Iterator[Finding]:
     """Report a failed update, a failed check for updates, and an update that is waiting."""
-    facts = update_status(home, Versions.ours())
-    last = next(iter(facts["history"]), None)
+    status = update_status(home, Versions.ours())
+    last = next(iter(status["history"]), None)
     if last is not None and last["why"] and wall_ms() - last["at"] < REPORTED_MS:
         failed = ", ".join(last["failed"]) or "a release"
         yield Finding(
             "update.failed", f"{failed} failed its health check and was rolled back to {last['after']}: {last['why']}"
         )
-    if facts["trouble"]:
-        yield Finding("update.unseen", facts["trouble"])
-    if facts["waits"]:
-        yield Finding("update.waits", f"the update to {facts['newest']} is waiting: {facts['waits']}")
+    if status["trouble"]:
+        yield Finding("update.unseen", status["trouble"])
+    if status["waits"]:
+        yield Finding("update.waits", f"the update to {status['newest']} is waiting: {status['waits']}")

@@ -131,10 +131,10 @@ class Accounts:
 
     def change_passphrase(self, name: str, current: bytes, new: bytes) -> None:
         """Replace an account's passphrase and end its logins. Raises CheckFailedError."""
-        facts = self._with_passphrase(name, current)
-        if facts is None:
+        record = self._with_passphrase(name, current)
+        if record is None:
             raise CheckFailedError("the current passphrase is wrong: nothing was changed")
-        self._write("accounts", name, facts | {"passphrase": _hash_passphrase(new)})
+        self._write("accounts", name, record | {"passphrase": _hash_passphrase(new)})
         self._forget("logins", name)
 
     def replace_authenticator(self, name: str, passphrase: bytes, code: str, secret: str) -> None:
@@ -159,7 +159,7 @@ class Accounts:
 
     def recovery_codes_left(self, name: str) -> int:
         """Return the number of an account's unused recovery codes."""
-        return sum(facts["name"] == name for _, facts in self._entries("recovery"))
+        return sum(record["name"] == name for _, record in self._entries("recovery"))
 
     def operators(self) -> list[str]:
         """Return the names of the accounts that can manage the others."""
@@ -174,7 +174,7 @@ class Accounts:
 
     def all(self) -> list[dict[str, str]]:
         """Return the name and role of each account."""
-        return [{"name": name, "role": facts["role"]} for name, facts in self._entries("accounts")]
+        return [{"name": name, "role": record["role"]} for name, record in self._entries("accounts")]
 
     def create_link(self, role: str) -> str:
         """Create the secret of a link that signs in one browser, once, within 15 minutes."""
@@ -191,13 +191,13 @@ class Accounts:
 
     def redeem_link(self, link: str) -> str:
         """Use up a one-time sign-in link, and return the new login's secret. Raises CheckFailedError."""
-        facts = self._read("links", _digest(link))
+        record = self._read("links", _digest(link))
         with suppress(FileNotFoundError):
             (self._folder / "links" / _digest(link)).unlink()
-            if facts is not None and facts["until"] > self._now():
-                if "name" in facts:
-                    return self.login_for(facts["name"])
-                return self._issue("logins", {"name": "", "role": facts["role"], "until": self._now() + LOGIN_S})
+            if record is not None and record["until"] > self._now():
+                if "name" in record:
+                    return self.login_for(record["name"])
+                return self._issue("logins", {"name": "", "role": record["role"], "until": self._now() + LOGIN_S})
         raise CheckFailedError(
             "this link was already used or is over 15 minutes old: create another with `lucid-node web link`"
         )
@@ -208,10 +208,10 @@ class Accounts:
 
     def session_of_link(self, link: str) -> str:
         """Return the session that a proof link belongs to. Raises CheckFailedError."""
-        facts = self._read("proofs", _digest(link))
-        if facts is None or facts["until"] <= self._now():
+        record = self._read("proofs", _digest(link))
+        if record is None or record["until"] <= self._now():
             raise CheckFailedError("this link is over a week old or was revoked: ask its sender for a new one")
-        return str(facts["session"])
+        return str(record["session"])
 
     def proof_links(self, session: str) -> list[str]:
         """Return the hashes of a session's valid proof links."""
@@ -234,42 +234,42 @@ class Accounts:
 
     def login_for(self, name: str) -> str:
         """Return a login for an account whose owner has just set its credentials. Raises UsageError."""
-        if (facts := self._read("accounts", name)) is None:
+        if (record := self._read("accounts", name)) is None:
             raise UsageError(_no_account(name))
-        return self._issue_login(name, facts)
+        return self._issue_login(name, record)
 
-    def _issue_login(self, name: str, facts: StoredCredential) -> str:
-        return self._issue("logins", {"name": name, "of": _digest(facts["secret"]), "until": self._now() + LOGIN_S})
+    def _issue_login(self, name: str, record: StoredCredential) -> str:
+        return self._issue("logins", {"name": name, "of": _digest(record["secret"]), "until": self._now() + LOGIN_S})
 
     def _authenticate(self, name: str, passphrase: bytes, code: str) -> StoredCredential:
         """Return an account after checking both factors. Only the right passphrase uses up the code."""
-        facts = self._with_passphrase(name, passphrase)
-        if facts is None or not (
-            self._consume_code(name, facts["secret"], code) or self._consume_recovery_code(name, code)
+        record = self._with_passphrase(name, passphrase)
+        if record is None or not (
+            self._consume_code(name, record["secret"], code) or self._consume_recovery_code(name, code)
         ):
             raise CheckFailedError("wrong name, passphrase or TOTP code; each code works only once")
-        return facts
+        return record
 
     def _with_passphrase(self, name: str, passphrase: bytes) -> StoredCredential | None:
         """Return an account if it exists and has this passphrase."""
-        facts = self._read("accounts", name) if NAME.fullmatch(name) else None
+        record = self._read("accounts", name) if NAME.fullmatch(name) else None
         # so that an unknown name takes as long as a known one
         self._nobody = self._nobody or _hash_passphrase(secrets.token_bytes())
         try:
-            pwhash.verify((self._nobody if facts is None else facts["passphrase"]).encode(), passphrase)
+            pwhash.verify((self._nobody if record is None else record["passphrase"]).encode(), passphrase)
         except nacl.exceptions.InvalidkeyError:
             return None
-        return facts
+        return record
 
     def confirm(self, visitor: Visitor, code: str) -> None:
         """Require a new TOTP code before an irreversible action. Raises CheckFailedError."""
-        facts = self._read("accounts", visitor.name) if visitor.name else None
-        if facts is None:
+        record = self._read("accounts", visitor.name) if visitor.name else None
+        if record is None:
             raise CheckFailedError(
                 "this action requires a TOTP code, and therefore an account: "
                 "create one under Settings, or with `lucid-node web account add NAME`"
             )
-        if not self._consume_code(visitor.name, facts["secret"], code):
+        if not self._consume_code(visitor.name, record["secret"], code):
             raise CheckFailedError(
                 "this TOTP code is wrong or was already used: enter the next code that your app shows"
             )
@@ -281,12 +281,12 @@ class Accounts:
 
     def visitor(self, login: str) -> Visitor | None:
         """Return the user of a login, or None if the login is no longer valid."""
-        facts = self._read("logins", _digest(login))
-        if facts is None or facts["until"] <= self._now():
+        record = self._read("logins", _digest(login))
+        if record is None or record["until"] <= self._now():
             return None
-        name = facts["name"]
-        account = self._read("accounts", name) if name else facts
-        if account is None or (name and _digest(account["secret"]) != facts["of"]):
+        name = record["name"]
+        account = self._read("accounts", name) if name else record
+        if account is None or (name and _digest(account["secret"]) != record["of"]):
             return None  # the account was removed; a new one may have the same name
         return Visitor(name, ROLES[account["role"]], _digest(f"csrf {login}"))
 
@@ -303,23 +303,23 @@ class Accounts:
     def check_unused_token(self, name: str) -> str:
         """Return the normalised name for a new token. Raises UsageError if it is invalid or taken."""
         name = _validate_name(name)
-        if any(facts["name"] == name for _, facts in self._entries("tokens")):
+        if any(record["name"] == name for _, record in self._entries("tokens")):
             raise UsageError(f"token {name} already exists: choose another name, or revoke it first")
         return name
 
     def revoke(self, name: str) -> None:
         """Revoke an API token. Raises UsageError."""
-        found = next((key for key, facts in self._entries("tokens") if facts["name"] == _validate_name(name)), "-")
+        found = next((key for key, record in self._entries("tokens") if record["name"] == _validate_name(name)), "-")
         self._remove("tokens", found, f"there is no token {name}: list the tokens with `lucid-node web token list`")
 
     def tokens(self) -> list[StoredCredential]:
         """Return the name, scopes and creation time of each token."""
-        return [facts for _, facts in self._entries("tokens")]
+        return [record for _, record in self._entries("tokens")]
 
     def program(self, token: str) -> Visitor | None:
         """Return the API client that a token identifies, or None if the token is invalid."""
-        facts = self._read("tokens", _digest(token))
-        return None if facts is None else Visitor(facts["name"], frozenset(map(Scope, facts["scopes"])))
+        record = self._read("tokens", _digest(token))
+        return None if record is None else Visitor(record["name"], frozenset(map(Scope, record["scopes"])))
 
     def _matching_steps(self, secret: str, code: str) -> list[int]:
         """Return the steps around the current time that have this TOTP code."""
@@ -352,23 +352,23 @@ class Accounts:
 
     def _forget(self, kind: str, name: str) -> None:
         """Delete an account's entries of one kind, such as its logins."""
-        for key, facts in self._entries(kind):
-            if facts.get("name") == name:
+        for key, record in self._entries(kind):
+            if record.get("name") == name:
                 (self._folder / kind / key).unlink(missing_ok=True)
 
-    def _issue(self, kind: str, facts: StoredCredential) -> str:
+    def _issue(self, kind: str, record: StoredCredential) -> str:
         secret = secrets.token_urlsafe(32)
         for old, known in self._entries(kind):
             if known.get("until", math.inf) < self._now():
                 (self._folder / kind / old).unlink(missing_ok=True)
-        self._write(kind, _digest(secret), facts)
+        self._write(kind, _digest(secret), record)
         return secret
 
-    def _write(self, kind: str, key: str, facts: StoredCredential) -> None:
+    def _write(self, kind: str, key: str, record: StoredCredential) -> None:
         folder = self._folder / kind
         try:
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            durable.replace(folder / key, json.dumps(facts).encode(), 0o600)
+            durable.replace(folder / key, json.dumps(record).encode(), 0o600)
         except OSError as error:
             raise UnavailableError(f"cannot write to {folder}: {reason(error)}") from error
 
@@ -382,8 +382,8 @@ class Accounts:
     def _entries(self, kind: str) -> Iterator[tuple[str, StoredCredential]]:
         """Yield the key and content of each stored entry. Hidden files are skipped: they are still being written."""
         for path in sorted((self._folder / kind).glob("[!.]*")):
-            if (facts := self._read(kind, path.name)) is not None:
-                yield path.name, facts
+            if (record := self._read(kind, path.name)) is not None:
+                yield path.name, record
 
     def _remove(self, kind: str, key: str, otherwise: str) -> None:
         try:

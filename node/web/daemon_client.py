@@ -72,9 +72,9 @@ class DaemonClient:
 
         return await trio.to_thread.run_sync(send, abandon_on_cancel=True, limiter=self._limit)
 
-    async def run_in_thread(self, facts: Callable[..., _Found], *arguments: Any) -> _Found:
+    async def run_in_thread(self, read: Callable[..., _Found], *arguments: Any) -> _Found:
         """Run a blocking function in a thread, passing it the data directory, and return its result."""
-        return await trio.to_thread.run_sync(partial(facts, self.home, *arguments), abandon_on_cancel=True)
+        return await trio.to_thread.run_sync(partial(read, self.home, *arguments), abandon_on_cancel=True)
 
 
 async def _daemon_client(request: Request) -> DaemonClient:

@@ -110,12 +110,12 @@ class ChangeFeed:
                     listed = dropped
             is_listed = "session" not in kinds or max(listed, seen) >= self._dropped
             found = sorted(
-                (at, kind, facts)
-                for (kind, _), (at, facts) in self._latest.items()
+                (at, kind, data)
+                for (kind, _), (at, data) in self._latest.items()
                 if is_listed and at > seen and kind in kinds
             )
-            for seen, kind, facts in found:
-                yield self._event(seen, kind, facts)
+            for seen, kind, data in found:
+                yield self._event(seen, kind, data)
             if found:
                 quiet_since = trio.current_time()
             elif trio.current_time() - quiet_since > KEEPALIVE_S:
@@ -124,8 +124,8 @@ class ChangeFeed:
             await trio.sleep(self._look_s / 2 if "desk" in kinds else self._look_s)
             await self._poll(kinds)
 
-    def _event(self, number: int, kind: str, facts: Any) -> str:
-        return f"id: {self._life}-{number}\nevent: {kind}\ndata: {json.dumps(facts, ensure_ascii=False)}\n\n"
+    def _event(self, number: int, kind: str, data: Any) -> str:
+        return f"id: {self._life}-{number}\nevent: {kind}\ndata: {json.dumps(data, ensure_ascii=False)}\n\n"
 
     async def _unchanged(self, may: Callable[[], bool]) -> AsyncIterator[SessionRow]:
         """Yield the sessions that have no entry in the cache of recent changes, newest first."""
@@ -210,12 +210,12 @@ class ChangeFeed:
             if known == kind and session not in rows:
                 self._note(kind, session, {"session": session, "state": "gone"})
 
-    def _note(self, kind: str, name: str, facts: Any) -> None:
+    def _note(self, kind: str, name: str, data: Any) -> None:
         _, known = self._latest.get((kind, name), (0, None))
-        if known != facts:
+        if known != data:
             self._number += 1
             self._latest.pop((kind, name), None)  # keeps the dict ordered by change number
-            self._latest[kind, name] = self._number, facts
+            self._latest[kind, name] = self._number, data
 
 
 def _node_fields(status: Mapping[str, object]) -> dict[str, object]:

@@ -40,7 +40,7 @@ def page(
     /,
     *,
     status: int = 200,
-    **facts: object,
+    **arguments: object,
 ) -> Response:
     """Render a template with the given values and keyword arguments.
 
@@ -55,12 +55,12 @@ def page(
     known["unapplied"] = getattr(request.state, "unapplied", None)  # for the offer to restart
     localizer = Localizer(request.headers.get("accept-language", ""))
     known |= {"w": localizer, "_": localizer.gettext, "ngettext": localizer.ngettext}
-    return HTMLResponse(TEMPLATES.get_template(template).render({**known, **(values or {}), **facts}), status)
+    return HTMLResponse(TEMPLATES.get_template(template).render({**known, **(values or {}), **arguments}), status)
 
 
-def restart_page(request: Request, path: str, **facts: Any) -> Response:
+def restart_page(request: Request, path: str, **values: Any) -> Response:
     """Render a page that redirects once the node has restarted: by script, or after a delay without one."""
-    answer = page(request, "starting.html", {"joined": "", "next": path, **facts})
+    answer = page(request, "starting.html", {"joined": "", "next": path, **values})
     answer.headers["refresh"] = f"45; url={path}"
     return answer
 

@@ -84,9 +84,9 @@ class SharpExport:
         source.keep(samples.key_before(since - _LEAD_MS), end)
         source.lengthen(end)  # FFmpeg drops reordered frames that are shown after the track's end
         arguments = [str(source.time_of(0)), str(since), str(until), *["--blank"] * starts_in_gap(samples, since, gaps)]
-        facts = json.loads(self._encode(arguments, mux(source), sum(source.sizes)))
-        listed = [Disagreement(*fields) for fields in facts.pop("disagreements")]
-        self.report = TileReport(disagreements=listed, **facts)
+        report = json.loads(self._encode(arguments, mux(source), sum(source.sizes)))
+        listed = [Disagreement(*fields) for fields in report.pop("disagreements")]
+        self.report = TileReport(disagreements=listed, **report)
         converted = read(self.parts(), {})
         if not converted.sizes:
             raise MalformedVideoError("none of its frames can be decoded")

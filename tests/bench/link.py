@@ -122,15 +122,15 @@ async def _share(place: Path, torrc: str, display: str) -> AsyncIterator[tuple[s
     async with trio.lowlevel.FdStream(reading) as out, sharing:
         os.close(writing)
         output = b""
-        facts = dict[str, Any]()
+        results = dict[str, Any]()
         with within(lambda: f"the link is not reachable: {output.decode()}"):
-            while not facts.get("reachable"):
+            while not results.get("reachable"):
                 if not (more := await out.receive_some()):
                     raise RuntimeError(f"`lucid-node share` exited: {output.decode()}")
                 output += more
                 for line in output.split(b"\n")[:-1]:
-                    facts |= json.loads(line)
-        yield facts["link"], round(time.monotonic() - started, 2)
+                    results |= json.loads(line)
+        yield results["link"], round(time.monotonic() - started, 2)
 
 
 async def _visit(browser: TorBrowser, url: str, *, asks_consent: bool) -> tuple[float, int, int, int]:

@@ -176,8 +176,10 @@ class Office:
                 yield from (window for _ in self._steps(0.08, 0.25))
             for line in range(rng.randint(5, 60)):
                 _scroll_up(window, _TERMINAL)
-                facts = f"-rw-r--r-- 1 ann staff {rng.randrange(10**6):7} Mar {rng.randint(1, 31):2} "
-                _write(window, 0, y, [(facts, _GREY), (f"{self._word()}_{self._word()}", rng.choice(_LISTING))], _MONO)
+                details = f"-rw-r--r-- 1 ann staff {rng.randrange(10**6):7} Mar {rng.randint(1, 31):2} "
+                _write(
+                    window, 0, y, [(details, _GREY), (f"{self._word()}_{self._word()}", rng.choice(_LISTING))], _MONO
+                )
                 if line % 12 == 11:
                     yield window
             yield from (window for _ in self._steps(2, 6))

@@ -129,7 +129,7 @@ async def _daemon_with_web_ui(homes: Homes, more: str = "") -> AsyncIterator[int
     port, settings = free_port(), homes.path(0) / "config.toml"
     settings.write_text(f'{settings.read_text()}\n[web]\nlisten = "127.0.0.1:{port}"\n{more}')
     async with homes.daemon(0):
-        await homes.until(0, lambda facts: facts["web"] is not None)
+        await homes.until(0, lambda status: status["web"] is not None)
         yield port
 
 
@@ -271,7 +271,7 @@ async def _over_tor(place: Path, rounds: int) -> list[dict[str, float]]:
         homes = Homes(place, net.torrc)
         _create_home(homes)
         async with _daemon_with_web_ui(homes, f'reader = "{reader_key(secret)}"\n'):
-            statuses = await homes.until(0, lambda facts: facts["web"]["onion"] is not None)
+            statuses = await homes.until(0, lambda status: status["web"]["onion"] is not None)
             onion = parse_onion(statuses[-1]["web"]["onion"])
             await reader.add_reader(onion, secret)
             for _ in range(rounds):

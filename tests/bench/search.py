@@ -129,7 +129,7 @@ async def _time_searches(home: Home, queries: Mapping[str, Sequence[str]]) -> li
     """Return the daemon's mean CPU time for each group of queries, and its memory afterwards."""
     rows = []
     async with child(lucid_command(home, "run", "--standalone"), ending=signal.SIGTERM) as daemon:
-        await poll_until(home.path, lambda _facts: True)
+        await poll_until(home.path, lambda _status: True)
         before_mb = after_mb = _resident_mb(daemon.pid)
         for name, group in queries.items():
             if name == AFTER_CHANGE:

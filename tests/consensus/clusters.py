@@ -77,13 +77,13 @@ class ClusterNode:
             cluster.rules, cluster.builder.genesis, BEGAN, cluster.own(number), read, self.stored
         )
         self.timers: dict[tuple[str | int, ...], Millis] = {}
-        self.facts: list[Any] = []
+        self.events: list[Any] = []
         self.sent: list[Spread] = []
         self.proving: list[Prove] = []
 
     def told(self, kind: type) -> list[Any]:
         """Return the node's events of the given type."""
-        return [fact for fact in self.facts if isinstance(fact, kind)]
+        return [fact for fact in self.events if isinstance(fact, kind)]
 
     def spread(self, topic: Topic) -> list[bytes]:
         """Return the records that the node broadcast on a topic."""
@@ -210,7 +210,7 @@ class Cluster:
                 case Wake(name, at):
                     member.timers[name] = at
                 case Notify(fact):
-                    member.facts.append(fact)
+                    member.events.append(fact)
                 case ExecutePayload(call, block, _):
                     valid = payload_matches_header(block)
                     self._queue.appendleft(

@@ -48,11 +48,11 @@ def hashed(prefix: int, *parts: bytes) -> Digest:
     return Digest(keccak256(bytes([prefix]) + b"".join(parts)))
 
 
-def abi_encoded_leaves(facts: Facts) -> list[bytes]:
+def abi_encoded_leaves(summary: Facts) -> list[bytes]:
     """Return the leaf data as encoded by eth-abi."""
-    lists = [encode(["uint256", "bytes32", "uint256"], list(one)) for one in (facts.credits, facts.voters)]
-    reward = encode(["uint256", "address", "uint256"], list(facts.reward))
-    return [encode(["bytes32"], [facts.block]), reward, *lists]
+    lists = [encode(["uint256", "bytes32", "uint256"], list(one)) for one in (summary.credits, summary.voters)]
+    reward = encode(["uint256", "address", "uint256"], list(summary.reward))
+    return [encode(["bytes32"], [summary.block]), reward, *lists]
 
 
 def top(entries: Sequence[bytes]) -> bytes:
@@ -68,10 +68,10 @@ def entries(count: int) -> list[Digest]:
 
 
 @given(FACTS)
-def test_root_commits_to_four_abi_encoded_leaves(facts: Facts) -> None:
-    leaves = [hashed(0, data) for data in abi_encoded_leaves(facts)]
-    assert list(facts_leaves(facts)) == leaves
-    assert facts_root(facts) == top(leaves)
+def test_root_commits_to_four_abi_encoded_leaves(summary: Facts) -> None:
+    leaves = [hashed(0, data) for data in abi_encoded_leaves(summary)]
+    assert list(facts_leaves(summary)) == leaves
+    assert facts_root(summary) == top(leaves)
 
 
 def test_root_matches_pinned_value() -> None:
@@ -79,10 +79,10 @@ def test_root_matches_pinned_value() -> None:
 
 
 @given(FACTS, st.sampled_from([BLOCK, REWARD, CREDITS, VOTERS]), st.data())
-def test_fact_proof_verifies_only_for_its_index_leaf_and_root(facts: Facts, place: int, data: st.DataObject) -> None:
-    leaves = facts_leaves(facts)
+def test_fact_proof_verifies_only_for_its_index_leaf_and_root(summary: Facts, place: int, data: st.DataObject) -> None:
+    leaves = facts_leaves(summary)
     assume(len({*leaves}) == 4)  # identical lists would verify at both indices
-    root, leaf, proof = facts_root(facts), leaves[place], facts_proof(facts, place)
+    root, leaf, proof = facts_root(summary), leaves[place], facts_proof(summary, place)
     assert is_fact(root, place, leaf, proof)
     for other in {-1, 0, 1, 2, 3, 4, 5, place + 4, place - 4} - {place}:
         assert not is_fact(root, other, leaf, proof)
@@ -126,8 +126,8 @@ def test_value_that_does_not_fit_its_abi_type_is_rejected(wrong: Facts) -> None:
 
 def test_maximum_integers_and_zero_address_are_accepted() -> None:
     most = (1 << 256) - 1
-    facts = SAMPLE_FACTS._replace(reward=BlockReward(most, NOBODY, most))
-    assert facts_root(facts) == top([hashed(0, data) for data in abi_encoded_leaves(facts)])
+    summary = SAMPLE_FACTS._replace(reward=BlockReward(most, NOBODY, most))
+    assert facts_root(summary) == top([hashed(0, data) for data in abi_encoded_leaves(summary)])
 
 
 @given(st.dictionaries(ADDRESSES, NUMBERS, max_size=9), st.dictionaries(ADDRESSES, st.booleans(), max_size=9))

@@ -1289,7 +1289,7 @@ def test_leader_crash_during_payload_build_does_not_lose_the_slot() -> None:
     leader = NodeId(cluster.up[0].participant.leaders(state, slot)[0])
     cluster.dying = {leader}
     cluster.run(17, into=100)
-    slots = {fact.slot: fact for fact in cluster.up[0].facts if isinstance(fact, NewBlock)}
+    slots = {fact.slot: fact for fact in cluster.up[0].events if isinstance(fact, NewBlock)}
     assert {*range(slot, 17)} <= {*slots}
     assert slots[slot].rank > 0
     assert leader not in {slots[at].entity for at in range(slot, 17)}

@@ -70,8 +70,8 @@ def _committed(count: int) -> World:
 
 
 def _mint(world: World, slot: int) -> int:
-    facts = _facts(slot)
-    call = (*facts.reward, world.start_block_with(facts), facts_proof(facts, REWARD))
+    summary = _facts(slot)
+    call = (*summary.reward, world.start_block_with(summary), facts_proof(summary, REWARD))
     return world.send(OWNER, "RewardMinter", "mint", *call).gas
 
 
@@ -82,15 +82,21 @@ def _mint_again() -> int:
 
 
 def _commit_epoch() -> int:
-    world, facts = World(), _facts()
-    call = (*facts.credits, world.start_block_with(facts), facts_proof(facts, CREDITS))
+    world, summary = World(), _facts()
+    call = (*summary.credits, world.start_block_with(summary), facts_proof(summary, CREDITS))
     return world.send(OWNER, "WorkCreditsOracle", "commit", *call).gas
 
 
 def _enrol(count: int) -> int:
-    world, facts = World(), _facts()
+    world, summary = World(), _facts()
     entries = [(place, account, True) for place, account in enumerate(NODES[:count])]
-    call = (*facts.voters, world.start_block_with(facts), facts_proof(facts, VOTERS), entries, VOTER_PROOFS[:count])
+    call = (
+        *summary.voters,
+        world.start_block_with(summary),
+        facts_proof(summary, VOTERS),
+        entries,
+        VOTER_PROOFS[:count],
+    )
     return world.send(OWNER, "WorkCreditsOracle", "enrol", *call).gas
 
 

@@ -55,9 +55,9 @@ def reward_facts(slot: int, payee: Address = PAYEES[0], amount: int = 7) -> Fact
     return NOTHING._replace(reward=BlockReward(slot, payee, amount))
 
 
-def mint_call(world: World, facts: Facts) -> tuple[Any, ...]:
-    """Start a block with `facts` and return the call that mints their reward."""
-    return "RewardMinter", "mint", *facts.reward, world.start_block_with(facts), facts_proof(facts, REWARD)
+def mint_call(world: World, summary: Facts) -> tuple[Any, ...]:
+    """Start a block with `summary` and return the call that mints their reward."""
+    return "RewardMinter", "mint", *summary.reward, world.start_block_with(summary), facts_proof(summary, REWARD)
 
 
 def test_minter_slot_maximum_matches_consensus(world: World) -> None:
@@ -96,8 +96,8 @@ def test_slot_is_minted_only_once(world: World) -> None:
 
 
 def test_mint_without_valid_proof_reverts(world: World) -> None:
-    facts = reward_facts(9, PAYEES[0], 7)
-    _, _, slot, payee, amount, time, proof = mint_call(world, facts)
+    summary = reward_facts(9, PAYEES[0], 7)
+    _, _, slot, payee, amount, time, proof = mint_call(world, summary)
     other = world.start_block_with(reward_facts(10, PAYEES[0], 7))
     turned, zeros = proof[::-1], (bytes(32), bytes(32))
     refused: list[tuple[Any, ...]] = [
@@ -109,7 +109,7 @@ def test_mint_without_valid_proof_reverts(world: World) -> None:
         (slot, payee, amount, time, zeros),
         (slot, payee, amount, time, (proof[0], bytes(32))),
         (slot, payee, amount, time, (bytes(32), proof[1])),
-        *((slot, payee, amount, time, facts_proof(facts, place)) for place in (0, CREDITS, VOTERS)),
+        *((slot, payee, amount, time, facts_proof(summary, place)) for place in (0, CREDITS, VOTERS)),
     ]
     for said in refused:
         assert world.refusal(ANYBODY, "RewardMinter", "mint", *said) == ("NotAFact", (REWARD, said[3]))
@@ -127,8 +127,8 @@ def test_proof_expires_when_its_root_is_overwritten(world: World) -> None:
 
 
 def test_zero_payee_zero_amount_or_excess_amount_reverts_despite_proof(world: World) -> None:
-    for facts in (reward_facts(9, NOBODY, 7), reward_facts(9, PAYEES[0], 0), reward_facts(9, NOBODY, 0)):
-        assert world.refusal(ANYBODY, *mint_call(world, facts)) == ("NothingToMint", (9,))
+    for summary in (reward_facts(9, NOBODY, 7), reward_facts(9, PAYEES[0], 0), reward_facts(9, NOBODY, 0)):
+        assert world.refusal(ANYBODY, *mint_call(world, summary)) == ("NothingToMint", (9,))
     for amount in (51, 2**256 - 1):
         assert world.refusal(ANYBODY, *mint_call(world, reward_facts(9, PAYEES[0], amount))) == (
             "AboveSlotMax",
@@ -174,17 +174,23 @@ def credits_facts(epoch: int, credited: dict[Address, int]) -> Facts:
     return NOTHING._replace(credits=ListCommitment(epoch, list_root(entries), len(entries)))
 
 
-def commit_call(world: World, facts: Facts) -> tuple[Any, ...]:
-    return "WorkCreditsOracle", "commit", *facts.credits, world.start_block_with(facts), facts_proof(facts, CREDITS)
+def commit_call(world: World, summary: Facts) -> tuple[Any, ...]:
+    return (
+        "WorkCreditsOracle",
+        "commit",
+        *summary.credits,
+        world.start_block_with(summary),
+        facts_proof(summary, CREDITS),
+    )
 
 
 CREDITED: Final = {account: 1_000 * at for at, account in enumerate(PAYEES)}
 
 
 def test_epoch_credits_are_committed_once_and_each_is_provable(world: World) -> None:
-    facts = credits_facts(3, CREDITED)
-    root, count = facts.credits.root, len(PAYEES)
-    call = commit_call(world, facts)
+    summary = credits_facts(3, CREDITED)
+    root, count = summary.credits.root, len(PAYEES)
+    call = commit_call(world, summary)
     done = world.send(ANYBODY, *call)
     assert done.events == (ContractEvent("CreditsCommitted", {"hour": 3, "root": root, "count": count}),)
     assert [world.ask("WorkCreditsOracle", "creditsRoot", epoch) for epoch in (2, 3)] == [bytes(32), root]
@@ -210,20 +216,20 @@ def test_epoch_credits_are_committed_once_and_each_is_provable(world: World) -> 
 
 
 def test_commit_without_valid_proof_reverts(world: World) -> None:
-    facts = credits_facts(3, CREDITED)._replace(voters=ListCommitment(4, Digest(b"v" * 32), 5))
-    _, _, epoch, root, count, time, proof = commit_call(world, facts)
+    summary = credits_facts(3, CREDITED)._replace(voters=ListCommitment(4, Digest(b"v" * 32), 5))
+    _, _, epoch, root, count, time, proof = commit_call(world, summary)
     for said in (
         (2, root, count, time, proof),
         (epoch, b"v" * 32, count, time, proof),
         (epoch, root, count + 1, time, proof),
         (epoch, root, count, time, proof[::-1]),
-        (*facts.voters, time, facts_proof(facts, VOTERS)),  # the voter list instead of the credits
-        (*facts.voters, time, proof),
+        (*summary.voters, time, facts_proof(summary, VOTERS)),  # the voter list instead of the credits
+        (*summary.voters, time, proof),
     ):
         assert world.refusal(ANYBODY, "WorkCreditsOracle", "commit", *said) == ("NotAFact", (CREDITS, time))
     unknown = (epoch, root, count, time + SLOT_S, proof)
     assert world.refusal(ANYBODY, "WorkCreditsOracle", "commit", *unknown) == ("NoBlockAt", (time + SLOT_S,))
-    rootless = facts._replace(credits=ListCommitment(3, Digest(bytes(32)), 0))
+    rootless = summary._replace(credits=ListCommitment(3, Digest(bytes(32)), 0))
     assert world.refusal(ANYBODY, *commit_call(world, rootless)) == ("NoList", ())
     world.send(ANYBODY, *commit_call(world, credits_facts(3, {})))  # an epoch without credits can be committed
     assert not world.ask("WorkCreditsOracle", "hasCredits", 3, PAYEES[0], 0, 0, 0, [])
@@ -234,9 +240,9 @@ def test_commit_without_valid_proof_reverts(world: World) -> None:
 def test_contract_accepts_same_proofs_as_reference(count: int, data: st.DataObject) -> None:
     """Try valid and corrupt proofs, with the correct index and count and with others."""
     credited = {Address(keccak256(bytes([number]))[:20]): number for number in range(count)}
-    facts, entries = credits_facts(1, credited), credits_entries(credited)
+    summary, entries = credits_facts(1, credited), credits_entries(credited)
     world = World()
-    world.send(ANYBODY, *commit_call(world, facts))
+    world.send(ANYBODY, *commit_call(world, summary))
     number = data.draw(st.integers(0, count - 1))
     account = sorted(credited)[number]
     proof = list(list_proofs(entries)[number])
@@ -245,7 +251,7 @@ def test_contract_accepts_same_proofs_as_reference(count: int, data: st.DataObje
         place, claimed = data.draw(st.integers(0, count)), data.draw(st.integers(0, 2 * count))
         parts = st.sampled_from([bytes(32), *proof]).map(Digest)
         proof = data.draw(st.sampled_from([proof, proof[1:], proof[:-1], proof[::-1], [*proof, data.draw(parts)]]))
-    expected = is_listed(facts.credits.root, claimed, place, entries[number], proof)
+    expected = is_listed(summary.credits.root, claimed, place, entries[number], proof)
     assert expected or not is_whole
     said = (1, account, credited[account], place, claimed, proof)
     assert world.ask("WorkCreditsOracle", "hasCredits", *said) == expected
@@ -261,12 +267,12 @@ def voters_facts(era: int, eligible: dict[Address, bool]) -> Facts:
 
 def enrol_call(world: World, era: int, eligible: dict[Address, bool], accounts: Sequence[Address]) -> tuple[Any, ...]:
     """Start a block with the voter list and return the call that enrols `accounts` in the given order."""
-    facts, ordered = voters_facts(era, eligible), sorted(eligible)
+    summary, ordered = voters_facts(era, eligible), sorted(eligible)
     proofs = list_proofs(voters_entries(eligible))
     places = [ordered.index(account) for account in accounts]
     entries = [(place, ordered[place], eligible[ordered[place]]) for place in places]
-    time, proof = world.start_block_with(facts), facts_proof(facts, VOTERS)
-    return "WorkCreditsOracle", "enrol", *facts.voters, time, proof, entries, [proofs[place] for place in places]
+    time, proof = world.start_block_with(summary), facts_proof(summary, VOTERS)
+    return "WorkCreditsOracle", "enrol", *summary.voters, time, proof, entries, [proofs[place] for place in places]
 
 
 def votes(world: World) -> list[int]:

@@ -136,9 +136,9 @@ class World:
         self._vm = PragueVM(later, self._chain.chaindb, self._chain, self._chain.consensus_context)
         self._vm.block_preprocessing(self._vm.get_block())
 
-    def start_block_with(self, facts: Facts) -> int:
-        """Start a block whose beacon root commits to `facts`; return its timestamp, which proofs refer to."""
-        self.pass_blocks(1, facts_root(facts))
+    def start_block_with(self, summary: Facts) -> int:
+        """Start a block whose beacon root commits to `summary`; return its timestamp, which proofs refer to."""
+        self.pass_blocks(1, facts_root(summary))
         return self.time
 
     def send(self, who: Account, contract: str, function: str, *said: Any) -> CallResult:

@@ -135,7 +135,7 @@ async def decade(folder: Path, size: Size, report: Report) -> AsyncIterator[Rest
         command = [sys.executable, "-m", "tests.decade.chainless", "--home", str(new), "run", *map(str, secret)]
         owner_stack = await stack.enter_async_context(AsyncExitStack())
         daemon = await owner_stack.enter_async_context(child(command, stderr=errors.fileno(), ending=signal.SIGTERM))
-        await poll_until(new, lambda _facts: True)
+        await poll_until(new, lambda _update: True)
         report("restoring")
         with within(lambda: "`restore --all` has not finished", 4 * patience_s):
             result = await typed(new, "restore", "--all")

@@ -239,9 +239,9 @@ def test_failure_is_shrunk_saved_and_replays_exactly(
     kept = replay.read(path, COMMAND_TYPES)
     assert [fault.name for fault in kept.recipe.plan.faults] == ["forever"]  # type: ignore[union-attr]
     assert main(["replay", str(path), "--json"]) == 1
-    facts = json.loads(capsys.readouterr().out)
-    assert facts["digest"] == kept.digest
-    assert facts["sentence"] == kept.broken.sentence
+    result = json.loads(capsys.readouterr().out)
+    assert result["digest"] == kept.digest
+    assert result["sentence"] == kept.broken.sentence
 
 
 @pytest.mark.component
@@ -252,13 +252,13 @@ def test_unshrunk_replay_file_reproduces_original_run(
     assert main(["run", str(scenario_file), "--json"]) == 1
     numbers = json.loads(capsys.readouterr().out.splitlines()[-1])
     assert main(["replay", "bootstrap-1.tape", "--json", "--out", "seen"]) == 1
-    facts = json.loads(capsys.readouterr().out)
-    assert facts["digest"] == numbers["digest"]
-    assert (facts["check"], facts["now"], facts["node"]) == tuple(
+    result = json.loads(capsys.readouterr().out)
+    assert result["digest"] == numbers["digest"]
+    assert (result["check"], result["now"], result["node"]) == tuple(
         numbers["broken"][key] for key in ("check", "now", "node")
     )
     again = json.loads(Path("seen/result.json").read_text())
-    assert (again["digest"], again["command"]) == (facts["digest"], "lucid-netsim replay bootstrap-1.tape")
+    assert (again["digest"], again["command"]) == (result["digest"], "lucid-netsim replay bootstrap-1.tape")
     assert 'class="player"' in Path("seen/report.html").read_text()
 
     head, _, body = Path("bootstrap-1.tape").read_bytes().partition(b"\n")

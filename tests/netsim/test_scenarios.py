@@ -138,9 +138,9 @@ def test_permanently_partitioned_node_fails_directory_check() -> None:
 def test_10_percent_frame_loss_loses_no_entry_and_penalises_no_node(seed: int) -> None:
     made, broken = play("lossy", nodes=20, seed=seed)
     assert broken is None
-    counts, facts = made.world.counts, made.world.facts
+    counts, events = made.world.counts, made.world.facts
     assert min(counts["frames lost"], counts["frames doubled"], counts["frames overtaken"]) > 100
-    assert facts[Graylisted] == facts[Blocked] == facts[Rejected] == 0
+    assert events[Graylisted] == events[Blocked] == events[Rejected] == 0
     assert made.measures.missing() == []
     assert set(made.measures.delivered.values()) == {20}
 

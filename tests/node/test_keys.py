@@ -161,8 +161,8 @@ def test_import_update_adds_keys_from_newer_export(machine: Machine, tmp_path: P
     assert (code, "--update" in stderr) == (2, True)
     before = tmp_path / "before"
     before.write_bytes(outdated.home.vault.read_bytes())
-    assert outdated.run("keys", "import", "--update", machine.home.vault).facts["added"] == 2
-    assert outdated.run("keys", "import", "--update", before).facts["added"] == 0
+    assert outdated.run("keys", "import", "--update", machine.home.vault).result["added"] == 2
+    assert outdated.run("keys", "import", "--update", before).result["added"] == 0
     assert outdated.secrets == machine.secrets
 
 
@@ -218,14 +218,14 @@ def test_missing_index_key_is_reported_and_blocks_rotation(machine: Machine) -> 
             await store.commit([Put(CATALOG, ("unreadable", b"key"), b"body")])
 
     machine.record()
-    assert machine.run("status").facts["keys_missing"] is False
+    assert machine.run("status").result["keys_missing"] is False
     trio.run(note_unreadable)
-    assert machine.run("status").facts["keys_missing"] is True
-    assert "vault.outdated" in [one["code"] for one in machine.run("doctor").facts["findings"]]
-    assert "import --update" in machine.run("keys", "drill", "--from", machine.home.vault).facts["drill"]["faults"][0]
+    assert machine.run("status").result["keys_missing"] is True
+    assert "vault.outdated" in [one["code"] for one in machine.run("doctor").result["findings"]]
+    assert "import --update" in machine.run("keys", "drill", "--from", machine.home.vault).result["drill"]["faults"][0]
     code, _, stderr = machine.run("keys", "rotate")
     assert (code, "import --update" in stderr, len(machine.secrets.masters)) == (3, True, 1)
-    assert machine.run("keys", "rotate", "--force").facts["generations"] == 2
+    assert machine.run("keys", "rotate", "--force").result["generations"] == 2
 
 
 def test_changing_the_passphrase_keeps_the_keys(recorded, typed, home, passphrase, tmp_path):
@@ -255,9 +255,9 @@ def test_refused_passphrase_change_leaves_the_vault_unchanged(typed, home, passp
         (("--passphrase-file", passphrase, "--new-passphrase-file", short), 2, "too short"),
         (("--passphrase-file", passphrase), 2, "--new-passphrase-file"),
     ]:
-        result, facts, _ = typed("keys", "change-passphrase", *options)
+        result, output, _ = typed("keys", "change-passphrase", *options)
         assert result == code
-        assert message in facts["error"]
+        assert message in output["error"]
         assert (home / "vault").read_bytes() == before
 
 

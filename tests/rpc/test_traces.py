@@ -30,9 +30,9 @@ def chain() -> tuple[Engine, list[bytes]]:
     """Build a block that opens a session, opens it again (which reverts), and mints a reward."""
     engine = Engine(Evm(MemoryRows(), SPEC), SPEC)
     payout = BlockReward(1, ME, 7)
-    facts = Facts(named(1), payout, EMPTY_LIST, EMPTY_LIST)
-    siblings = facts_proof(facts, REWARD)
-    terms = PayloadAttributes(GENESIS_PAYLOAD, 2, named(2), ME, facts_root(facts), (), None, ())
+    summary = Facts(named(1), payout, EMPTY_LIST, EMPTY_LIST)
+    siblings = facts_proof(summary, REWARD)
+    terms = PayloadAttributes(GENESIS_PAYLOAD, 2, named(2), ME, facts_root(summary), (), None, ())
     orders: list[Order] = [
         open_session(b"u" * 16, bytes(32), bytes(32)),
         open_session(b"u" * 16, bytes(32), bytes(32)),

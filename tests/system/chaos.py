@@ -45,7 +45,7 @@ from pipeline.child import Child
 from tests.reservations import free_port
 from tests.system.breaking import NodeDisk, lossy, namespace_error, within_namespaces
 from tests.system.exchanges import ROOT, CheckedDaemon, Releases
-from tests.system.homes import Facts, Homes
+from tests.system.homes import Homes, Reply
 from tests.system.promises import PATIENCE_S, Guarantees, run_patiently
 from tests.system.waiting import awaited
 
@@ -182,7 +182,7 @@ class Chaos:
             has_room = what != "disk full" or owner != number
             nursery.start_soon(self.attempt, f"recording {count}", partial(self._record, owner, has_room))
             await self.faults[what](number)
-        await self.homes.until(number, lambda facts: bool(facts["peers"]))
+        await self.homes.until(number, lambda status: bool(status["peers"]))
 
     async def _record(self, number: int, has_room: bool = True) -> None:
         """Record a session on a node. Without disk space the command may fail as unavailable."""
@@ -242,8 +242,8 @@ class Chaos:
         await self._restart(other)
         await self.promises.finalised_without(number)
 
-        def is_removed(facts: Facts) -> bool:
-            return bool(facts["chain"]["voters"] < NODES)
+        def is_removed(status: Reply) -> bool:
+            return bool(status["chain"]["voters"] < NODES)
 
         if number == FOUNDER:
             await self.homes.until(other, is_removed)

@@ -22,7 +22,7 @@ from tests.reservations import free_port
 from tests.system.enclosed import enclosed
 from tests.system.waiting import within
 
-Facts = dict[str, Any]
+Reply = dict[str, Any]
 TOGETHER_S = 240
 """The deadline for things that nodes do together, some of which take many epochs."""
 
@@ -92,16 +92,16 @@ class Homes:
                 async with child(whole, stderr=log.fileno(), ending=signal.SIGTERM) as running:
                     yield running
 
-    async def until(self, number: int, holds: Callable[[Facts], bool]) -> list[Facts]:
+    async def until(self, number: int, holds: Callable[[Reply], bool]) -> list[Reply]:
         """Poll a daemon's status until it meets the condition, and return all distinct responses."""
         return await poll_until(self.path(number), holds, seconds=self._patience_s)
 
     async def met(self, numbers: Sequence[int]) -> None:
         """Wait until these nodes are all connected to each other."""
-        ids = {number: (await self.until(number, lambda facts: True))[-1]["node"] for number in numbers}
+        ids = {number: (await self.until(number, lambda status: True))[-1]["node"] for number in numbers}
         for number in numbers:
             others = {ids[other] for other in numbers if other != number}
-            await self.until(number, lambda facts, others=others: others <= set(facts["peers"]))  # type: ignore[misc]
+            await self.until(number, lambda status, others=others: others <= set(status["peers"]))  # type: ignore[misc]
 
     async def tor_pid(self, number: int) -> int:
         async with open_control(self.path(number) / "tor" / "control") as control:
@@ -109,10 +109,10 @@ class Homes:
 
 
 async def poll_until(
-    home: Path, holds: Callable[[Facts], bool], call: str = "status", seconds: float = TOGETHER_S
-) -> list[Facts]:
+    home: Path, holds: Callable[[Reply], bool], call: str = "status", seconds: float = TOGETHER_S
+) -> list[Reply]:
     """Repeat a daemon call until its response meets the condition, and return all distinct responses."""
-    responses = list[Facts]()
+    responses = list[Reply]()
 
     def describe() -> str:
         log = (home / "log").read_text().splitlines()[-20:] if (home / "log").exists() else []
@@ -121,8 +121,8 @@ async def poll_until(
     with within(describe, seconds):
         while not responses or not holds(responses[-1]):
             with suppress(NoDaemonError, CommandError):
-                facts = await trio.to_thread.run_sync(ask, home, call)
-                responses += [facts] if not responses or facts != responses[-1] else []
+                reply = await trio.to_thread.run_sync(ask, home, call)
+                responses += [reply] if not responses or reply != responses[-1] else []
             await trio.sleep(0.1)
     return responses
 
@@ -139,10 +139,10 @@ async def connected(net: Devnet) -> None:
             await trio.sleep(0.3)
 
 
-async def typed(home: Path, *words: str, expected: int = 0, seconds: float = TOGETHER_S) -> Facts:
+async def typed(home: Path, *words: str, expected: int = 0, seconds: float = TOGETHER_S) -> Reply:
     """Run lucid-node in a data directory, check its exit code, and return its JSON result."""
     with within(lambda: f"`lucid-node {' '.join(words)}` has not finished", seconds):
         done = await trio.run_process(command(home, words), capture_stdout=True, capture_stderr=True, check=False)
     assert done.returncode == expected, done.stderr.decode()
-    answer: Facts = json.loads(done.stdout.splitlines()[-1])
+    answer: Reply = json.loads(done.stdout.splitlines()[-1])
     return answer

@@ -18,7 +18,7 @@ import trio
 from node.control.client import DaemonStartingError, DaemonUnresponsiveError, ask
 from node.exits import DONE
 from node.testbed.cli_runner import command
-from tests.system.homes import Facts, Homes
+from tests.system.homes import Homes, Reply
 from tests.system.waiting import within
 
 PATIENCE_S: Final = 900
@@ -45,7 +45,7 @@ class Transfer:
     """A transfer of one wei to an account that receives nothing else."""
 
     sender: int
-    asked: Facts
+    asked: Reply
     is_remembered: bool = True
     """Whether the sender still has the disk on which the transfer was recorded."""
 
@@ -87,21 +87,21 @@ class Guarantees:
                 await trio.sleep(1)
                 found = await finals()
 
-    async def typed(self, number: int, *words: str) -> Facts:
+    async def typed(self, number: int, *words: str) -> Reply:
         """Run a command that must succeed on a node, and return its JSON result."""
         done = await run_patiently(command(self.homes.path(number), words), self._report)
         assert done.returncode == DONE, f"`{' '.join(words)}` on node {number}: {done.stderr or done.stdout!r}"
-        answer: Facts = json.loads(done.stdout.splitlines()[-1])
+        answer: Reply = json.loads(done.stdout.splitlines()[-1])
         return answer
 
     async def all_voting(self) -> None:
         """Wait until every node votes, so that any one of them can be taken away."""
 
-        def is_voting(facts: Facts) -> bool:
-            chain = facts["chain"]
+        def is_voting(status: Reply) -> bool:
+            chain = status["chain"]
             finality = chain["finality"]
             is_waiting = finality["unconfirmed"] or chain["silent_until_hour"] is not None or chain["doubled"]
-            is_missing = facts["node"] in finality["missing"]
+            is_missing = status["node"] in finality["missing"]
             return finality["voters"] == len(self._nodes) and not is_waiting and not is_missing
 
         for number in self._nodes:
@@ -112,7 +112,7 @@ class Guarantees:
         others = [number for number in self._nodes if number != absent]
         epoch = (await self.homes.until(others[0], bool))[-1]["hour"]
         for number in others:
-            await self.homes.until(number, lambda facts: facts["chain"]["final_hour"] > epoch)
+            await self.homes.until(number, lambda status: status["chain"]["final_hour"] > epoch)
 
     def checks(self) -> dict[str, Callable[[], Awaitable[list[str] | None]]]:
         """Return the final checks by name, in order. Each returns the violations, or raises AssertionError."""
@@ -226,7 +226,7 @@ class Guarantees:
             broken.append(f"slots earned {earned} LUCID, but the supply is {int(all_of_it['supply']) / 10**18}")
         return broken
 
-    async def _asked(self, number: int, call: str, args: Facts) -> Facts:
+    async def _asked(self, number: int, call: str, args: Reply) -> Reply:
         with within(lambda: f"node {number} has not responded to `{call}`", PATIENCE_S):
             while True:
                 with suppress(DaemonStartingError, DaemonUnresponsiveError):

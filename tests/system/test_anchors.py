@@ -13,13 +13,13 @@ from web3 import HTTPProvider, Web3
 
 from pipeline.proofs.archive import entries
 from tests.reservations import free_port
-from tests.system.homes import Facts, Homes, poll_until, typed
+from tests.system.homes import Homes, Reply, poll_until, typed
 from tests.system.waiting import awaited, within
 
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
 
 
-async def anchors(home: Path, holds: Callable[[Facts], bool]) -> Facts:
+async def anchors(home: Path, holds: Callable[[Reply], bool]) -> Reply:
     """Wait until the daemon's `anchors` response meets the condition, and return it."""
     return (await poll_until(home, holds, "anchors"))[-1]
 
@@ -51,21 +51,21 @@ async def test_anchoring_survives_kills_and_verifies_with_network_file() -> None
         async with homes.daemon(0):
             async with homes.daemon(1) as running:
                 await homes.met([0, 1])
-                await anchors(home, lambda facts: int(facts["wei"] or 0) > 0)
+                await anchors(home, lambda reply: int(reply["wei"] or 0) > 0)
                 made = await typed(home, "record", "--input", str(source))
                 session = made["session"]
                 await awaited("a process that executes", lambda: workers(running.pid))  # the worker may be restarting
                 (worker,) = workers(running.pid)
                 os.kill(worker, signal.SIGKILL)
                 await anchors(
-                    home, lambda facts: facts["sessions"].get(session, {}).get("state") in {"anchored", "final"}
+                    home, lambda reply: reply["sessions"].get(session, {}).get("state") in {"anchored", "final"}
                 )
                 running.signal(signal.SIGKILL)
                 await running.wait()
             await awaited("end of its worker", lambda: not workers(running.pid))
             shutil.rmtree(home / "chain")  # simulate losing the chain data
             async with homes.daemon(1):
-                final = await anchors(home, lambda facts: facts["sessions"].get(session, {}).get("state") == "final")
+                final = await anchors(home, lambda reply: reply["sessions"].get(session, {}).get("state") == "final")
                 assert "chain.replayed" in (home / "log").read_text()
                 opened = final["sessions"][session]["opened"]["block"]
                 assert opened <= final["sessions"][session]["closed"]["block"]
@@ -85,7 +85,7 @@ async def test_anchoring_survives_kills_and_verifies_with_network_file() -> None
             shutil.rmtree(home / "store")  # records are rebuilt from `redo`, the anchor calls only from the chain
             shutil.rmtree(home / "chain")
             async with homes.daemon(1):
-                await anchors(home, lambda facts: facts["sessions"].get(session, {}).get("state") == "final")
+                await anchors(home, lambda reply: reply["sessions"].get(session, {}).get("state") == "final")
                 with within(lambda: "the anchors that were found are not final for `verify`"):
                     while (await typed(home, "verify", session))["anchored"] != "final":
                         await trio.sleep(0.5)

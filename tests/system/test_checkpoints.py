@@ -12,7 +12,7 @@ from node.home.data_directory import Home
 from node.sessions.storage.store_location import engine
 from node.store import Delete
 from tests.system.crash import answer, lucid
-from tests.system.homes import Facts, Homes, poll_until, typed
+from tests.system.homes import Homes, Reply, poll_until, typed
 from tests.system.waiting import awaited
 
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
@@ -32,7 +32,7 @@ async def test_new_node_syncs_from_checkpoint_file() -> None:
             recorded = await typed(first, "record", "--input", str(first / "config.toml"))
             session = recorded["session"]
             closed = await poll_until(
-                first, lambda facts: facts["sessions"].get(session, {}).get("state") == "final", "anchors"
+                first, lambda reply: reply["sessions"].get(session, {}).get("state") == "final", "anchors"
             )
             last = closed[-1]["sessions"][session]["closed"]["block"]
             await awaited(
@@ -52,8 +52,8 @@ async def test_new_node_syncs_from_checkpoint_file() -> None:
 
         (first / "config.toml").write_text(settings)  # otherwise pruning could overtake a slow new node
         async with homes.daemon(0) as running:
-            await homes.until(0, lambda _facts: True)  # it holds the store from here on
-            tried = list[Facts]()
+            await homes.until(0, lambda _reply: True)  # it holds the store from here on
+            tried = list[Reply]()
 
             def saves() -> bool:
                 """Try to save a checkpoint. If an epoch missed its votes, a later one has a final checkpoint."""
@@ -84,7 +84,7 @@ async def test_new_node_syncs_from_checkpoint_file() -> None:
             async with homes.daemon(1):
                 wanted = saved["hour"] + 6
                 statuses = [
-                    (await homes.until(number, lambda facts: facts["chain"]["final_hour"] >= wanted))[-1]
+                    (await homes.until(number, lambda reply: reply["chain"]["final_hour"] >= wanted))[-1]
                     for number in (1, 0)
                 ]
             assert statuses[0]["chain"]["height"] > saved["height"]

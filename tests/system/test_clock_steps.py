@@ -27,19 +27,19 @@ async def test_founder_with_a_wrong_clock_is_blamed_and_recovers(tmp_path: Path,
         await stack.enter_async_context(homes.daemon(0, ["env", f"PYTHONPATH={tmp_path}"]))
         for number in (1, 2):
             await stack.enter_async_context(homes.daemon(number))
-        founder = (await homes.until(0, lambda facts: facts["chain"]["registered"] == 3))[-1]["node"]
+        founder = (await homes.until(0, lambda status: status["chain"]["registered"] == 3))[-1]["node"]
         await homes.met([0, 1, 2])
         recorder = stack.enter_context(Recorder(homes.path(0)))
         for step in steps:
             seconds.write_text(str(step))
             recorder.give(200_000)
-            await homes.until(0, lambda facts: facts["chain"]["clock_verdict"] == "outvoted")
-            seen = await homes.until(1, lambda facts: founder in facts["chain"]["clock_dissenters"])
+            await homes.until(0, lambda status: status["chain"]["clock_verdict"] == "outvoted")
+            seen = await homes.until(1, lambda status: founder in status["chain"]["clock_dissenters"])
             assert seen[-1]["chain"]["on_time"]
             seconds.write_text("0")
-            now = (await homes.until(0, lambda facts: facts["chain"]["on_time"]))[-1]["hour"]
+            now = (await homes.until(0, lambda status: status["chain"]["on_time"]))[-1]["hour"]
             # The founder is the only voter, so finality shows that its journal holds no future vote.
-            await homes.until(1, lambda facts, now=now: facts["chain"]["final_hour"] >= now)  # type: ignore[misc]
+            await homes.until(1, lambda status, now=now: status["chain"]["final_hour"] >= now)  # type: ignore[misc]
         assert recorder.end() == 0
         assert (await typed(homes.path(0), "verify", recorder.session))["complete"]
-        assert (await homes.until(0, lambda facts: True))[-1]["failures"] == {}
+        assert (await homes.until(0, lambda status: True))[-1]["failures"] == {}

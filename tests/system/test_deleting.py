@@ -35,17 +35,17 @@ async def test_deleted_session_is_removed_from_replicas_and_not_restored(folder:
         home = net.nodes[1].home.path
         record = ("record", "--input", str(source))
         going, staying = (await typed(home, *record))["session"], (await typed(home, *record))["session"]
-        await poll_until(home, lambda facts: facts["sessions_replicated"] == 2)
+        await poll_until(home, lambda status: status["sessions_replicated"] == 2)
         before = replica_files(folder)
         assert len(before) >= 12  # one chunk and one metadata archive per session, with three replicas each
         done = await typed(home, "delete", going, "--yes", "--reason", "asked for")
         assert [one["session"] for one in done["deleted"]] == [going]
         for node in net.nodes:
             if node.home.path != home:
-                await poll_until(node.home.path, lambda facts: facts["replicas_held"] == 2)
+                await poll_until(node.home.path, lambda status: status["replicas_held"] == 2)
         await awaited("removal of six replica files", lambda: len(before - replica_files(folder)) >= 6)
-        facts = (await poll_until(home, lambda facts: facts["replicas_leaving"] == 0))[-1]
-        assert {row["session"]: row["state"] for row in facts["newest"]} == {going: "deleted", staying: "replicated"}
+        status = (await poll_until(home, lambda status: status["replicas_leaving"] == 0))[-1]
+        assert {row["session"]: row["state"] for row in status["newest"]} == {going: "deleted", staying: "replicated"}
         verdict = await typed(home, "verify", going)
         assert (verdict["valid"], verdict["deletion"]["reason"]) == (True, "asked for")
         restored = await typed(home, "restore", "--all")

@@ -35,7 +35,7 @@ async def test_recording_plays_from_replicas_after_machine_is_lost(folder: Path)
         lost = net.nodes[1]
         home = lost.home.path
         made = await typed(home, "record", "--input", str(source), "--chunk-bytes", "2000000:4000000")
-        await poll_until(home, lambda facts: facts["sessions_replicated"] == 1)
+        await poll_until(home, lambda status: status["sessions_replicated"] == 1)
 
         # Only the key export and the network configuration survive.
         lost.running.signal(signal.SIGKILL)
@@ -53,7 +53,7 @@ async def test_recording_plays_from_replicas_after_machine_is_lost(folder: Path)
 
         command = [sys.executable, "-P", "-m", "node", "run", "--home", str(home), *phrase]
         async with child(command, ending=signal.SIGTERM):
-            await poll_until(home, lambda facts: facts["sessions"] == 1)
+            await poll_until(home, lambda status: status["sessions"] == 1)
             assert (await typed(home, "verify", made["session"], expected=1))["faults"], "its chunks are not here yet"
             trusted = ("--signer", made["signer"], "--require", "signer")
             verdict = await typed(home, "verify", made["session"], *trusted, "--from-network")
@@ -103,7 +103,7 @@ async def test_second_daemon_in_data_directory_is_refused(folder: Path) -> None:
         await connected(net)
         result = await typed(net.nodes[0].home.path, "run", expected=3)
         assert "only one daemon can run per data directory" in result["error"]
-        await poll_until(net.nodes[0].home.path, lambda facts: len(facts["peers"]) == 1)
+        await poll_until(net.nodes[0].home.path, lambda status: len(status["peers"]) == 1)
 
 
 async def test_run_without_network_suggests_network_join(folder: Path) -> None:

@@ -139,7 +139,7 @@ async def test_generated_client_calls_every_route(tmp_path: Path, monkeypatch: p
         accounts = Accounts(home.web)
         headers = {"authorization": f"Bearer {accounts.issue_token('plain', frozenset(Scope))}"}
         async with homes.daemon(0):
-            await homes.until(0, lambda facts: facts["chain"]["height"] > 0)
+            await homes.until(0, lambda status: status["chain"]["height"] > 0)
             session = (await typed(home.path, "record", "--input", str(tmp_path / "input")))["session"]
             with httpx.Client(base_url=url, headers=headers, timeout=120) as plain:
                 document = plain.get("/openapi.json").json()

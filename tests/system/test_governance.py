@@ -17,7 +17,7 @@ from node.network_spec.timeline import calendar_of
 from node.store.lmdb import LmdbStore
 from node.testbed.cli_runner import ask_in_thread
 from node.testbed.devnet import devnet
-from tests.system.homes import Facts, connected, poll_until, typed
+from tests.system.homes import Reply, connected, poll_until, typed
 
 pytestmark = [pytest.mark.long, pytest.mark.wall_clock]
 
@@ -27,7 +27,7 @@ OBSERVED_SLOTS = 24
 """Enough slots for the stopped member to be the first leader of some. The founder then publishes at the next rank."""
 
 
-def timeout_of(overview: Facts) -> Facts:
+def timeout_of(overview: Reply) -> Reply:
     (row,) = (row for row in overview["parameters"] if row["name"] == KEY)
     return row
 
@@ -55,14 +55,18 @@ async def change_timeout(founder: Path, member: Path) -> int:
     made = await typed(founder, "governance", "propose", KEY, str(AFTER_MS), "--why", "our connections are slow")
     proposal = made["proposal"][:8]
     await typed(founder, "governance", "vote", proposal, "for")
-    await poll_until(member, lambda facts: [row["state"] for row in facts["proposals"]] == ["ready"], "governance")
+    await poll_until(
+        member, lambda overview: [row["state"] for row in overview["proposals"]] == ["ready"], "governance"
+    )
     async with trio.open_nursery() as nursery:  # the value may be in force by the time that `execute` is final
         nursery.start_soon(typed, member, "governance", "execute", proposal)
-        pending = timeout_of((await poll_until(founder, lambda facts: timeout_of(facts)["pending"], "governance"))[-1])
+        pending = timeout_of(
+            (await poll_until(founder, lambda overview: timeout_of(overview)["pending"], "governance"))[-1]
+        )
     assert (pending["in_force"], pending["pending"]) == (BEFORE_MS, AFTER_MS)
 
     for home in (founder, member):
-        await poll_until(home, lambda facts: timeout_of(facts)["in_force"] == AFTER_MS, "governance")
+        await poll_until(home, lambda overview: timeout_of(overview)["in_force"] == AFTER_MS, "governance")
         overview = await typed(home, "governance", "list")
         assert (overview["proposals"][0]["state"], timeout_of(overview)["pending"]) == ("executed", None)
     return pending["pending_from"]
@@ -76,12 +80,12 @@ async def test_executed_proposal_delays_the_later_ranks_from_its_era_on() -> Non
             await connected(net)
             founder, member = (node.home for node in net.nodes)
             calendar = calendar_of(load(founder.network)[1])
-            await poll_until(founder.path, lambda facts: facts["may_vote"], "governance")
+            await poll_until(founder.path, lambda overview: overview["may_vote"], "governance")
             first_slot = calendar.slot(await change_timeout(founder.path, member.path) + calendar.slot_ms // 2)
             net.nodes[1].running.signal(signal.SIGTERM)
             nursery.start_soon(note_heads, founder.path, first_seen)
             last_epoch = (first_slot + OBSERVED_SLOTS) // calendar.hour_slots
-            await poll_until(founder.path, lambda facts: facts["chain"]["final_hour"] >= last_epoch)
+            await poll_until(founder.path, lambda status: status["chain"]["final_hour"] >= last_epoch)
             nursery.cancel_scope.cancel()
         headers = await stored_headers(founder)
 

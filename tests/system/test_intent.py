@@ -272,7 +272,7 @@ async def test_share_applies_frame_rate_and_audit_settings(folder):
     homes.make([0])
     homes.set(0, "[record]\nfps = 15\naudit = false\n")
     async with homes.daemon(0), virtual_display(320, 200) as display, child(["xterm", "-display", display]):
-        await homes.until(0, lambda _facts: True)
+        await homes.until(0, lambda _reply: True)
         async with program(homes.path(0), "share", "--display", display) as sharing:
             await sharing.until("Guests see this desktop")
             await xdotool(display, "mousemove", 50, 50, "type", "secret")

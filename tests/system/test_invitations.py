@@ -81,7 +81,7 @@ def test_club_outlives_its_founder(tmp_path: Path) -> None:
         [sys.executable, "-P", "-m", "node", *words], capture_output=True, text=True, check=False, timeout=1800
     )
     assert done.returncode == 0, done.stderr
-    facts = json.loads(done.stdout.splitlines()[-1])
-    assert [Path(node["home"]).name for node in facts["nodes"]] == ["bob", "carol", "dave"]
-    assert facts["verified"] == "final"
-    assert all(node["chain"]["final_hour"] > facts["founder_left_epoch"] for node in facts["nodes"])
+    result = json.loads(done.stdout.splitlines()[-1])
+    assert [Path(node["home"]).name for node in result["nodes"]] == ["bob", "carol", "dave"]
+    assert result["verified"] == "final"
+    assert all(node["chain"]["final_hour"] > result["founder_left_epoch"] for node in result["nodes"])

@@ -72,7 +72,7 @@ async def daemon(home: Home, display: str) -> AsyncIterator[Child]:
     with home.log.open("ab") as log:
         command = ["env", f"DISPLAY={display}", sys.executable, "-P", "-m", "node", *words]
         async with child(command, stderr=log.fileno(), ending=signal.SIGTERM) as running:
-            await poll_until(home.path, lambda facts: facts["web"] is not None)
+            await poll_until(home.path, lambda status: status["web"] is not None)
             yield running
 
 

@@ -40,13 +40,13 @@ async def test_dishonest_storage_node_cannot_corrupt_restore_and_is_replaced(hom
         await homes.met([OWNER, *HONEST, LIAR])
         words = ["record", "--input", str(source), "--chunk-bytes", "65536:131072"]
         recorded = await typed(homes.path(OWNER), *words)
-        await homes.until(OWNER, lambda facts: facts["sessions_replicated"] == 1)
+        await homes.until(OWNER, lambda status: status["sessions_replicated"] == 1)
 
         shutil.rmtree(homes.path(OWNER) / "chunks")
         await typed(homes.path(OWNER), "play", recorded["session"], "--from-network", "--out", str(out))
         assert out.read_bytes() == source.read_bytes()
 
         for number in HONEST:
-            await homes.until(number, lambda facts: facts["replicas_held"] == recorded["chunks"] + 1)
-        await homes.until(OWNER, lambda facts: facts["sessions_replicated"] == 1 and facts["replicas_owed"] == 0)
+            await homes.until(number, lambda status: status["replicas_held"] == recorded["chunks"] + 1)
+        await homes.until(OWNER, lambda status: status["sessions_replicated"] == 1 and status["replicas_owed"] == 0)
     assert "showed" in (homes.path(LIAR) / "log").read_text(), "it was asked, and lied"

@@ -93,11 +93,11 @@ async def test_link_uses_the_daemons_tor_and_outlives_the_daemon(folder, private
             return False
 
     async with virtual_display(320, 240) as display, homes.daemon(0) as daemon:
-        await homes.until(0, lambda facts: facts["tor"]["onions"] == 1)
+        await homes.until(0, lambda status: status["tor"]["onions"] == 1)
         async with program(homes.path(0), "share", "--link", "--display", display) as share:
             link = read_link(await share.until("http://"))
             await share.until("The link is reachable now")
-            await homes.until(0, lambda facts: facts["tor"]["onions"] == 2)
+            await homes.until(0, lambda status: status["tor"]["onions"] == 2)
             assert not (homes.path(0) / "tor-commands").exists()
             daemon.signal(signal.SIGKILL)
             await share.until("The link is reachable now")

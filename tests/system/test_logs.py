@@ -15,7 +15,7 @@ from node.wallet.vault import open_vault
 from pipeline.child import child
 from tests.node.tor.road import no_network
 from tests.system import homes
-from tests.system.homes import Facts
+from tests.system.homes import Reply
 
 __all__ = ["no_network"]
 pytestmark = pytest.mark.system
@@ -32,7 +32,7 @@ def folder() -> Iterator[Path]:
         yield Path(name)
 
 
-async def typed(folder: Path, *words: str | Path) -> Facts:
+async def typed(folder: Path, *words: str | Path) -> Reply:
     return await homes.typed(folder / "home", *map(str, words), "--passphrase-file", str(folder / "phrase"))
 
 
@@ -74,10 +74,10 @@ async def test_log_contains_no_secrets(folder: Path, form: str, torrc: str, no_n
     command += ["--log-level", "debug", *(["--log-json"] if form == "json" else [])]
     with log.open("wb") as out:
         async with child(command, stdout=out.fileno(), stderr=out.fileno(), ending=signal.SIGTERM):
-            await homes.poll_until(home, lambda facts: True)
+            await homes.poll_until(home, lambda reply: True)
             made = await typed(folder, "record", "--input", folder / "input")
             await typed(folder, "label", made["session"], TITLE)
-            await homes.poll_until(home, lambda facts: True)
+            await homes.poll_until(home, lambda reply: True)
     secrets = open_vault((home / "vault").read_bytes(), PHRASE.encode())
     keys = (secrets.identity_seed, secrets.account_key, *secrets.masters, (home / "onion").read_bytes())
     canaries = {PHRASE, TITLE, BRIDGE, BRIDGE.split(maxsplit=1)[0], BRIDGE.split()[1]}.union(*map(encodings, keys))

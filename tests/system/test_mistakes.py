@@ -28,21 +28,21 @@ async def test_frozen_daemon_blocks_neither_status_nor_recording(tmp_path: Path)
     home, source = homes.path(0), tmp_path / "source"
     source.write_bytes(os.urandom(300_000))
     async with homes.daemon(0) as running:
-        await homes.until(0, lambda facts: True)
+        await homes.until(0, lambda reply: True)
         running.signal(signal.SIGSTOP)
         try:
             asleep = lucid(home, "status")
             assert asleep.returncode == 3
-            facts = answer(asleep)
-            assert (facts["running"], facts["daemon"]) == (False, "frozen")
-            assert f"`kill -KILL {running.pid}`" in str(facts["reason"])
+            status = answer(asleep)
+            assert (status["running"], status["daemon"]) == (False, "frozen")
+            assert f"`kill -KILL {running.pid}`" in str(status["reason"])
             done = lucid(home, "record", "--input", str(source), "--chunk-bytes", "65536:131072")
             assert done.returncode == 0, done.stderr
             assert "recording continues without the node" in done.stderr
             assert lucid(home, "sessions").returncode == 0
         finally:
             running.signal(signal.SIGCONT)
-        await homes.until(0, lambda facts: facts["sessions"] == 1)
+        await homes.until(0, lambda reply: reply["sessions"] == 1)
         made = answer(done)
         assert made["complete"]
         assert answer(lucid(home, "verify", str(made["session"])))["valid"]
@@ -120,24 +120,24 @@ async def test_unexpected_exception_restarts_component_and_recording_survives(tm
     homes = Homes(tmp_path, programs={0: (*program, str(tmp_path)), 1: (*program, str(unharmed))})
     homes.make([0, 1])
     async with homes.daemon(0) as running, homes.daemon(1):
-        (other,) = (await homes.until(0, lambda facts: facts["peers"]))[-1]["peers"]
+        (other,) = (await homes.until(0, lambda status: status["peers"]))[-1]["peers"]
         with Recorder(homes.path(0)) as recorder:
             recorder.give(200_000)
             for part in ("presence", "node"):
                 (tmp_path / part).touch()
-                await homes.until(0, lambda facts, part=part: facts["failures"].get(part) == 1)  # type: ignore[misc]
+                await homes.until(0, lambda status, part=part: status["failures"].get(part) == 1)  # type: ignore[misc]
                 recorder.give(200_000)
             assert recorder.end() == 0
-        await homes.until(0, lambda facts: facts["peers"] == [other])
+        await homes.until(0, lambda status: status["peers"] == [other])
         (tmp_path / "dropped").unlink(missing_ok=True)
         (tmp_path / "poison.new").write_text(other)
         (tmp_path / "poison.new").rename(tmp_path / "poison")
-        await homes.until(0, lambda facts: facts["failures"].get("node") == 2)
+        await homes.until(0, lambda status: status["failures"].get("node") == 2)
         await awaited("refusal of the peer that reconnects", (tmp_path / "dropped").exists)
-        facts = (await homes.until(0, lambda facts: True))[-1]
-        assert (facts["failures"]["node"], facts["peers"]) == (2, []), "who sent it is refused from then on"
+        status = (await homes.until(0, lambda status: True))[-1]
+        assert (status["failures"]["node"], status["peers"]) == (2, []), "who sent it is refused from then on"
         assert running.process.poll() is None
-        await homes.until(0, lambda facts: facts["sessions"] == 1)
+        await homes.until(0, lambda status: status["sessions"] == 1)
         assert answer(lucid(homes.path(0), "verify", recorder.session))["complete"]
     log = (homes.path(0) / "log").read_text()
     assert "part.failed part=presence" in log
@@ -150,12 +150,12 @@ async def test_copy_that_starts_later_and_the_original_both_notice_through_a_thi
     shutil.copytree(homes.path(1), homes.path(2))
     async with homes.daemon(0), homes.daemon(1):
         await homes.met([0, 1])
-        first = (await homes.until(1, lambda facts: True))[-1]["chain"]["slot"]
-        await homes.until(1, lambda facts: facts["chain"]["slot"] > first + TWIN_MS // 1000)
+        first = (await homes.until(1, lambda reply: True))[-1]["chain"]["slot"]
+        await homes.until(1, lambda reply: reply["chain"]["slot"] > first + TWIN_MS // 1000)
         async with homes.daemon(2):
             for number in (1, 2):
-                facts = (await homes.until(number, lambda facts: facts["identity_twice"]))[-1]
-                assert facts["chain"]["voters"] == 1
+                status = (await homes.until(number, lambda reply: reply["identity_twice"]))[-1]
+                assert status["chain"]["voters"] == 1
 
 
 async def test_duplicate_identity_is_reported_by_both_nodes(tmp_path: Path) -> None:
@@ -164,11 +164,11 @@ async def test_duplicate_identity_is_reported_by_both_nodes(tmp_path: Path) -> N
     shutil.copytree(homes.path(1), homes.path(2))
     async with homes.daemon(0), homes.daemon(1), homes.daemon(2):
         for number in (1, 2):
-            await homes.until(number, lambda facts: facts["identity_twice"])
+            await homes.until(number, lambda status: status["identity_twice"])
             words = [sys.executable, "-m", "node", "status", "--home", str(homes.path(number))]
             result = subprocess.run(words, capture_output=True, text=True, check=False)
             assert "another process is running with this node's keys" in result.stdout
-            assert (await homes.until(number, lambda facts: True))[-1]["chain"]["doubled"]
+            assert (await homes.until(number, lambda status: True))[-1]["chain"]["doubled"]
             found = answer(lucid(homes.path(number), "doctor"))["findings"]
             assert "identity.twice" in [one["code"] for one in found]  # type: ignore[attr-defined]
             assert "identity.twice" in (homes.path(number) / "log").read_text()

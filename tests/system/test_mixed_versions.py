@@ -57,13 +57,13 @@ async def test_old_and_new_versions_replicate_and_restore_mutually(tmp_path, rel
     async with homes.daemon(0), homes.daemon(OLD_HOLDER):
         async with homes.daemon(OLD_OWNER), homes.daemon(NEW_OWNER):
             for number in (OLD_OWNER, NEW_OWNER):
-                await homes.until(number, lambda facts: facts["holders"] == 4)
+                await homes.until(number, lambda status: status["holders"] == 4)
                 await as_owner(number, "record", "--input", f"{tmp_path}/film{number}")
                 await as_owner(number, "label", "last", f"film {number}")
-            old = (await homes.until(OLD_OWNER, lambda facts: facts["sessions_replicated"] == 1))[-1]
+            old = (await homes.until(OLD_OWNER, lambda status: status["sessions_replicated"] == 1))[-1]
             new = (
                 await homes.until(
-                    NEW_OWNER, lambda facts: facts["sessions_replicated"] == 1 and facts["index"]["copies"] == 3
+                    NEW_OWNER, lambda status: status["sessions_replicated"] == 1 and status["index"]["copies"] == 3
                 )
             )[-1]
             assert "index" not in old, "it is the release"
@@ -74,10 +74,10 @@ async def test_old_and_new_versions_replicate_and_restore_mutually(tmp_path, rel
             )
             assert b"2 of 3 other storage nodes run an older version" in status.stdout
             logs = [
-                (await homes.until(number, lambda _facts: True))[-1]["offsets"]["index"]["bytes"]
+                (await homes.until(number, lambda _reply: True))[-1]["offsets"]["index"]["bytes"]
                 for number in (OLD_OWNER, NEW_OWNER)
             ]
-            await homes.until(OLD_HOLDER, lambda facts: facts["offsets"]["index"]["bytes"] >= max(logs))
+            await homes.until(OLD_HOLDER, lambda status: status["offsets"]["index"]["bytes"] >= max(logs))
 
         if not lose_disks:
             return
@@ -89,7 +89,7 @@ async def test_old_and_new_versions_replicate_and_restore_mutually(tmp_path, rel
             await as_owner(number, "network", "join", str(tmp_path / "file"))
             homes.set(number, "")
             async with homes.daemon(number, before=("env", f"LUCID_PASSPHRASE_FILE={passphrase}")):
-                await homes.until(number, lambda facts: facts["sessions"] == 1)
+                await homes.until(number, lambda reply: reply["sessions"] == 1)
                 await as_owner(number, "restore", "--all")
                 await as_owner(number, "play", "last", "--out", f"{tmp_path}/out{number}", *secret)
                 assert (tmp_path / f"out{number}").read_bytes() == (tmp_path / f"film{number}").read_bytes()
@@ -106,5 +106,5 @@ async def test_old_and_new_versions_replicate_and_restore_mutually(tmp_path, rel
             await stack.enter_async_context(homes.daemon(number))
         await lose_disk_and_restore(NEW_OWNER)
         async with homes.daemon(OLD_OWNER, before=("env", f"LUCID_PASSPHRASE_FILE={passphrase}")):
-            upgraded = (await homes.until(OLD_OWNER, lambda facts: facts["index"]["copies"] >= 2))[-1]
+            upgraded = (await homes.until(OLD_OWNER, lambda status: status["index"]["copies"] >= 2))[-1]
             assert (upgraded["sessions"], upgraded["failures"]) == (1, {})

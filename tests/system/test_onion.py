@@ -20,9 +20,9 @@ async def test_old_and_new_onion_addresses_are_reachable_after_rotation(private_
         async with homes.daemon(0):
             async with homes.daemon(1) as running:
                 await homes.met(range(2))
-                (first,) = (await homes.until(1, lambda facts: facts["tor"]["onions"] == 1))[-1]["addresses"]
+                (first,) = (await homes.until(1, lambda status: status["tor"]["onions"] == 1))[-1]["addresses"]
                 await typed(homes.path(1), "onion", "rotate")
-                moved = (await homes.until(1, lambda facts: len(facts["addresses"]) == 2))[-1]["addresses"]
+                moved = (await homes.until(1, lambda status: len(status["addresses"]) == 2))[-1]["addresses"]
                 assert moved[1] == first != moved[0]
                 for address in moved:
                     await check_onion_responds(private_tor, address)
@@ -30,6 +30,6 @@ async def test_old_and_new_onion_addresses_are_reachable_after_rotation(private_
                 await running.wait()
             async with homes.daemon(1):
                 await homes.met(range(2))
-                assert (await homes.until(1, lambda facts: facts["tor"]["onions"] == 2))[-1]["addresses"] == moved
+                assert (await homes.until(1, lambda status: status["tor"]["onions"] == 2))[-1]["addresses"] == moved
                 for address in moved:
                     await check_onion_responds(private_tor, address)

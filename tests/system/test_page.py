@@ -27,7 +27,7 @@ async def test_web_api_lists_labels_and_exports_recording(tmp_path: Path) -> Non
         settings.write(f'[web]\nlisten = "127.0.0.1:{port}"\n')
     home = homes.path(0)
     async with homes.daemon(0):
-        statuses = await homes.until(0, lambda facts: True)
+        statuses = await homes.until(0, lambda reply: True)
         assert statuses[-1]["web"] == {"address": f"http://127.0.0.1:{port}/", "onion": None}
         session = (await typed(home, "record", "--input", str(source)))["session"]
         token = (await typed(home, "web", "token", "add", "t", "--scope", "read:sessions", "--scope", "read:proofs"))[

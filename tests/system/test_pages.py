@@ -81,7 +81,7 @@ async def test_every_page_loads_is_accessible_and_its_forms_work(folder: Path) -
     (homes.path(0) / "config.toml").write_text(f'{settings}\n[web]\nlisten = "127.0.0.1:{port}"\n')
     (folder / "input").write_bytes(bytes(1000))
     async with homes.daemon(0):
-        made_by = (await homes.until(0, lambda facts: facts["chain"]["height"] > 0))[-1]["account"]["address"]
+        made_by = (await homes.until(0, lambda status: status["chain"]["height"] > 0))[-1]["account"]["address"]
         made = await typed(homes.path(0), "record", "--input", str(folder / "input"))
         await _take_sample(Home(homes.path(0)))
         place, where = f"/sessions/{made['session']}", f"http://127.0.0.1:{port}"
@@ -111,7 +111,7 @@ async def test_every_page_loads_is_accessible_and_its_forms_work(folder: Path) -
             assert (await typed(homes.path(0), "verify", str(folder / "proof.tar")))["valid"]
             assert (await person.post(place, data={"do": "label", "text": "of another page"})).status_code == 403
             await _check_in_browser(where, [*PAGES, place], Home(homes.path(0)), folder)
-        await homes.until(0, lambda facts: facts["account"]["address"] != made_by)
+        await homes.until(0, lambda status: status["account"]["address"] != made_by)
 
 
 async def test_recording_plays_and_seeks_in_browser(folder: Path) -> None:
@@ -120,7 +120,7 @@ async def test_recording_plays_and_seeks_in_browser(folder: Path) -> None:
     settings = (homes.path(0) / "config.toml").read_text()
     (homes.path(0) / "config.toml").write_text(f'{settings}\n[web]\nlisten = "127.0.0.1:{port}"\n')
     async with homes.daemon(0), virtual_display(640, 480) as display:
-        await homes.until(0, lambda facts: facts["chain"] is not None)
+        await homes.until(0, lambda status: status["chain"] is not None)
         async with card(display):
             made = await typed(homes.path(0), "record", "--display", display, "--duration", "6s")
         where = f"http://127.0.0.1:{port}"
@@ -140,7 +140,7 @@ async def test_recording_plays_and_seeks_in_browser(folder: Path) -> None:
             assert (await person.get(video)).status_code == 403
     async with browser("chromium") as tab:
         async with homes.daemon(0):
-            await homes.until(0, lambda facts: facts["web"] is not None)
+            await homes.until(0, lambda status: status["web"] is not None)
             await _sign_in(tab, where, Home(homes.path(0)))
             await _check_player(tab, f"{where}/play/{made['session']}")
         await tab.run("video.dispatchEvent(new Event('error'))")  # as when loading a long video fails midway

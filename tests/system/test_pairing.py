@@ -9,7 +9,7 @@ import pytest
 from node.home.data_directory import Home
 from node.testbed.devnet import run_daemon
 from tests.reservations import free_port
-from tests.system.homes import Facts, poll_until, typed
+from tests.system.homes import Reply, poll_until, typed
 from tests.system.test_devnet import folder
 
 __all__ = ["folder"]
@@ -24,10 +24,10 @@ async def running(*homes: Path) -> AsyncIterator[None]:
         yield
 
 
-async def wait_for_annotations(home: Path, holds: Callable[[Facts], bool]) -> Facts:
+async def wait_for_annotations(home: Path, holds: Callable[[Reply], bool]) -> Reply:
     """Wait until the only session's annotations meet the condition, and return them."""
-    facts = await poll_until(home, lambda facts: any(map(holds, facts["sessions"])), "annotations")
-    (row,) = facts[-1]["sessions"]
+    reply = await poll_until(home, lambda reply: any(map(holds, reply["sessions"])), "annotations")
+    (row,) = reply[-1]["sessions"]
     return dict(row)
 
 

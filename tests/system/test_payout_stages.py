@@ -106,7 +106,7 @@ async def test_author_changes_the_payouts_and_a_member_follows(tmp_path: Path) -
                 migrate = ("payout", "migrate", "--compliance", own, "--out", f"{folder}/3")
                 assert "--yes" in (await typed(founder, *migrate, expected=USAGE))["error"]
                 made = await typed(founder, *migrate, "--yes")
-                await homes.until(0, lambda _facts: (founder / "log").read_text().count("node.up") > 1)
+                await homes.until(0, lambda _reply: (founder / "log").read_text().count("node.up") > 1)
                 await homes.until(0, bool)
                 migrated = stages_of(load(folder / "3")[1])[-1].payouts
                 assert (made["router"], migrated.former_routers) == (migrated.router.hex(), old.payouts.all_routers)
@@ -129,7 +129,7 @@ async def test_author_changes_the_payouts_and_a_member_follows(tmp_path: Path) -
                 async with operator(founder) as (ann, csrf):
                     change = {"csrf": csrf, "change": "go-live", "usdt": format_address(new.payouts.usdt)}
                     review = await go_live(homes, ann, change)
-                    await poll_until(founder, lambda facts: facts["sun"] > 0, "tron_account")
+                    await poll_until(founder, lambda reply: reply["sun"] > 0, "tron_account")
                     assert "start again" in (await ann.confirm(review, "/payouts/stages/add")).text
                     newest = (await ann.client.get("/payouts/stages/file")).content
                     assert "which does not carry over" in (await ann.client.get("/payouts")).text

@@ -40,7 +40,7 @@ async def test_surviving_nodes_detect_failures_and_re_replicate(homes: Homes) ->
         nodes = {number: await until.enter_async_context(homes.daemon(number)) for number in (*STAY, *GO)}
         await homes.met(list(nodes))
         await typed(homes.path(OWNER), "record", "--input", str(source))
-        await homes.until(OWNER, lambda facts: facts["sessions_replicated"] == 1)
+        await homes.until(OWNER, lambda status: status["sessions_replicated"] == 1)
         held = sum([(await homes.until(number, bool))[-1]["replicas_held"] for number in nodes])
         files = held // 3
         assert held == 3 * files > 0
@@ -48,11 +48,11 @@ async def test_surviving_nodes_detect_failures_and_re_replicate(homes: Homes) ->
         for number, how in GO.items():
             nodes[number].signal(how)
         for number in STAY:
-            await homes.until(number, lambda facts: not gone & set(facts["peers"]))
+            await homes.until(number, lambda status: not gone & set(status["peers"]))
         await homes.met(STAY)
         await until.enter_async_context(homes.daemon(NEW))
         for number in STAY:  # the new node's directory entry reaches them all
-            await homes.until(number, lambda facts: facts["directory"] == 7)
+            await homes.until(number, lambda status: status["directory"] == 7)
         for number in {*STAY, NEW} - {OWNER}:
-            await homes.until(number, lambda facts: facts["replicas_held"] == files)
-        await homes.until(OWNER, lambda facts: facts["sessions_replicated"] == 1 and facts["chunks_owed"] == 0)
+            await homes.until(number, lambda status: status["replicas_held"] == files)
+        await homes.until(OWNER, lambda status: status["sessions_replicated"] == 1 and status["chunks_owed"] == 0)

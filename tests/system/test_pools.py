@@ -24,13 +24,13 @@ async def test_pool_publishes_blocks_and_is_paid_until_a_signer_leaves(tmp_path:
             assert "--yes" in (await typed(friend, "pool", "join", pool["code"], expected=2))["error"]
             await typed(friend, "pool", "join", pool["code"], "--yes")
         async with homes.daemon(2):  # the membership survives a restart
-            await poll_until(outsider, lambda facts: any(row["blocks"] >= 3 for row in facts["pools"]), "pools")
+            await poll_until(outsider, lambda overview: any(row["blocks"] >= 3 for row in overview["pools"]), "pools")
             (listed,) = (await typed(outsider, "pool", "list"))["pools"]
             assert (listed["members"], listed["threshold"], listed["expelled"]) == (pool["members"], 2, False)
             assert (await typed(friend, "pool", "show"))["works_for"] == pool["pool"]
             assert (await typed(friend, "pool", "leave"))["joined"] is None
-            await poll_until(creator, lambda facts: facts["works_for"] is None and not facts["pools"], "pools")
-            (earned,) = await poll_until(creator, lambda _facts: True, "rewards")
+            await poll_until(creator, lambda overview: overview["works_for"] is None and not overview["pools"], "pools")
+            (earned,) = await poll_until(creator, lambda _reply: True, "rewards")
     async with LmdbStore.open(Home(outsider).store) as store:
         blocks = [read_block(data) async for _, data in store.scan("blocks")]
     pooled = [block for block in blocks if block.header.entity.hex() == pool["pool"]]

@@ -61,7 +61,7 @@ async def test_example_output_matches_its_comments(tmp_path: Path, private_tor) 
     (tmp_path / ".lucid").symlink_to(homes.path(0))
     environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT), "HOME": str(tmp_path)}
     async with homes.daemon(0):
-        await homes.until(0, lambda facts: True)
+        await homes.until(0, lambda reply: True)
         for example in EXAMPLES:
             (tmp_path / "example.py").write_text(example)
             with within(lambda: example):  # noqa: B023

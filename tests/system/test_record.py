@@ -74,10 +74,10 @@ async def test_desktop_is_recorded_until_sigterm_and_plays_back(home: Path, disp
         await awaited("four chunks", lambda: _chunks(home) >= 4)
         asked = time.time_ns() // 1_000_000
         recorder.send_signal(signal.SIGTERM)
-        code, facts, _ = await _wait_for_exit(recorder)
+        code, result, _ = await _wait_for_exit(recorder)
     ended = time.time_ns() // 1_000_000
-    assert (code, facts["complete"], _real_gaps(facts["gap_notes"])) == (0, True, [])
-    session = str(facts["session"])
+    assert (code, result["complete"], _real_gaps(result["gap_notes"])) == (0, True, [])
+    session = str(result["session"])
     assert answer(lucid(home, "verify", session))["valid"]
     video, trail = home / "video.mp4", home / "audit.jsonl"
     assert lucid(home, "play", session, "--out", str(video)).returncode == 0
@@ -109,11 +109,11 @@ async def test_killed_encoder_leaves_gap_and_recording_continues(home: Path, dis
         before = _chunks(home)
         await awaited("two more chunks", lambda: _chunks(home) >= before + 2)
         recorder.send_signal(signal.SIGTERM)
-        code, facts, _ = await _wait_for_exit(recorder)
-    assert (code, facts["complete"], len(_real_gaps(facts["gap_notes"]))) == (0, True, 1)
-    session = str(facts["session"])
+        code, result, _ = await _wait_for_exit(recorder)
+    assert (code, result["complete"], len(_real_gaps(result["gap_notes"]))) == (0, True, 1)
+    session = str(result["session"])
     verdict = answer(lucid(home, "verify", session))
-    assert (verdict["valid"], verdict["gaps"]) == (True, facts["gaps"])
+    assert (verdict["valid"], verdict["gaps"]) == (True, result["gaps"])
     video, trail = home / "video.mp4", home / "audit.jsonl"
     assert lucid(home, "play", session, "--out", str(video)).returncode == 0
     assert lucid(home, "play", session, "--stream", "audit", "--out", str(trail)).returncode == 0
@@ -220,8 +220,8 @@ async def test_pause_stops_capture_and_marks_gap_in_each_stream(home: Path, disp
         await awaited("picture after the pause", lambda: _children(recorder))
         assert lucid(home, "pause").returncode == 0
         recorder.send_signal(signal.SIGTERM)
-        code, facts, _ = await _wait_for_exit(recorder)
-    assert (code, facts["complete"], len(_real_gaps(facts["gap_notes"]))) == (0, True, 6)
+        code, result, _ = await _wait_for_exit(recorder)
+    assert (code, result["complete"], len(_real_gaps(result["gap_notes"]))) == (0, True, 6)
     assert not (home / "journals" / session).exists()
     assert answer(lucid(home, "verify", session))["valid"]
     trail = home / "audit.jsonl"

@@ -72,8 +72,8 @@ async def test_stop_button_seals_a_paused_recording_whose_trail_names_its_blind_
             await awaited("frame", lambda: list(home.rglob("0-*.journal")), 60)
             await run(home, "pause")
             await desktop.owner.press_stop()
-            facts = await outcome(home, recorder, 0)
-    assert (facts["complete"], facts["incidents"], len(dialogs)) == (True, [STOPPED], 1)
+            result = await outcome(home, recorder, 0)
+    assert (result["complete"], result["incidents"], len(dialogs)) == (True, [STOPPED], 1)
     assert "waiting for the desktop's dialog" in (home.parent / "err").read_text()
     picture = await last_frame(home)
     assert picture.size == SMALL
@@ -117,10 +117,10 @@ async def test_messages_name_the_lock_and_the_missing_consent(home: Path, monkey
             await awaited("video", lambda: not list(home.rglob("missing")))
             assert "is being recorded, and was not paused" in await printed("resume")
             recorder.signal(signal.SIGINT)
-            facts = await outcome(home, recorder, 0)
+            result = await outcome(home, recorder, 0)
         assert "will ask for your consent when you run `share`" in await printed("doctor")
-    gap = max(facts["gap_notes"], key=lambda gap: gap["last"] - gap["first"])
-    middle = ((gap["first"] + gap["last"]) / 2 - facts["started"]) / 1000
+    gap = max(result["gap_notes"], key=lambda gap: gap["last"] - gap["first"])
+    middle = ((gap["first"] + gap["last"]) / 2 - result["started"]) / 1000
     for number, options in enumerate(([], ["--sharp"])):
         span = "--from", f"{middle - 1:.1f}s", "--to", f"{middle:.1f}s"
         text = await printed("play", "last", *span, *options, "--out", str(home.parent / f"{number}.mp4"))

@@ -21,7 +21,7 @@ async def test_export_and_play_repair_bit_rot_from_a_replica() -> None:
             await connected(net)
             home = net.nodes[1].home.path
             session = (await typed(home, "record", "--input", str(folder / "input")))["session"]
-            await poll_until(home, lambda facts: facts["sessions_replicated"] == 1)
+            await poll_until(home, lambda status: status["sessions_replicated"] == 1)
             chunk = max(home.glob("chunks/??/*"), key=lambda file: file.stat().st_size)
             intact = chunk.read_bytes()
             for words in (["export", "--with-chunks"], ["play"]):

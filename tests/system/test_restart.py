@@ -24,7 +24,7 @@ async def test_restart_applies_settings_and_falls_back() -> None:
         homes.make([0])
         home = Home(homes.path(0))
         async with homes.daemon(0):
-            await homes.until(0, lambda facts: True)
+            await homes.until(0, lambda reply: True)
             (folder / "disk").mkdir()
             home.write_settings({"backup_to": str(folder / "disk"), "alerts_file": str(folder / "alerts.jsonl")})
             assert ask(home.path, "pending_settings")["pending"] == []
@@ -40,13 +40,13 @@ async def test_restart_applies_settings_and_falls_back() -> None:
 
             home.write_settings({"stripes": 3, "replicas_gb": 2})
             assert ask(home.path, "restart")["pending"] == ["store.replicas_gb"]
-            await homes.until(0, lambda facts: facts["replica_bytes_most"] == 2 * 10**9)
+            await homes.until(0, lambda reply: reply["replica_bytes_most"] == 2 * 10**9)
 
             working = home.config()
             home.write_settings({"web_listen": f"unix:{folder}/missing/web"})
             ask(home.path, "restart")
-            state = (await poll_until(home.path, lambda facts: facts["failure"], "pending_settings"))[-1]
+            state = (await poll_until(home.path, lambda reply: reply["failure"], "pending_settings"))[-1]
             assert "the web UI cannot listen" in state["failure"]
             assert (state["pending"], home.config()) == ([], working)
             assert "missing/web" in await trio.Path(home.rejected_settings).read_text()
-            await homes.until(0, lambda facts: facts["replica_bytes_most"] == 2 * 10**9)
+            await homes.until(0, lambda reply: reply["replica_bytes_most"] == 2 * 10**9)

@@ -56,7 +56,7 @@ async def test_a_word_that_was_on_screen_leads_to_its_moment(kind: str, tmp_path
         home.write_settings({"web_listen": f"127.0.0.1:{port}"})
         made = await add_session(home, "one", video({0: "good morning", 12: "Invoice 4711 is overdue", 30: "goodbye"}))
         async with child([*homes.command(0), "--standalone"], ending=signal.SIGTERM), browser(kind, tmp_path) as tab:
-            await poll_until(home.path, lambda facts: facts["web"] is not None)
+            await poll_until(home.path, lambda status: status["web"] is not None)
             await tab.show(f"http://127.0.0.1:{port}/link/{Accounts(home.web).create_link('operator')}")
             await tab.press("main button")
             await tab.says("Sign out")

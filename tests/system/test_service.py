@@ -103,8 +103,8 @@ def _main_pid(machine: SystemdContainer) -> str:
 
 
 def _replaced(machine: SystemdContainer, old: str) -> bool:
-    facts = machine.show(NAME)
-    return facts["ActiveState"] == "active" and facts["MainPID"] not in {"0", old}
+    properties = machine.show(NAME)
+    return properties["ActiveState"] == "active" and properties["MainPID"] not in {"0", old}
 
 
 @pytest.fixture
@@ -183,8 +183,8 @@ def test_node_starts_at_boot(machine: SystemdContainer, confined: Path) -> None:
     machine.run("systemctl", "stop", "multi-user.target")
     machine.run("systemctl", "start", "multi-user.target")  # simulate a boot
     machine.until(lambda: _active(machine))
-    facts = json.loads(machine.lucid("service", "status"))
-    assert (facts["active"], facts["enabled"]) == (True, True)
+    status = json.loads(machine.lucid("service", "status"))
+    assert (status["active"], status["enabled"]) == (True, True)
 
 
 def test_service_uninstall_keeps_data_directory(machine: SystemdContainer, confined: Path) -> None:
@@ -202,8 +202,8 @@ def test_node_using_system_tor_has_only_loopback(machine: SystemdContainer, conf
     assert [line.split(":")[0].strip() for line in interfaces] == ["lo"]
     own, outer = (machine.run("readlink", f"/proc/{pid}/ns/net") for pid in (_main_pid(machine), "1"))
     assert own != outer
-    facts = _status(machine, confined)["tor"]
-    assert (facts["state"], facts["onions"]) == ("up", 1)
+    tor = _status(machine, confined)["tor"]
+    assert (tor["state"], tor["onions"]) == ("up", 1)
 
 
 _TRIED = """
@@ -309,7 +309,9 @@ def test_health_check_ignores_earlier_crashes_and_queued_start(
     _write(machine, units / NAME, f"[Unit]\nWants=slow.service\nAfter=slow.service\n{crashes}")
     machine.run("systemctl", "add-wants", "multi-user.target", NAME)  # systemd unloads a unit that no other unit wants
     assert "exited unexpectedly" in machine.run(sys.executable, "-P", "-c", _SWITCHED)
-    machine.until(lambda: (facts := machine.show(NAME))["NRestarts"] != "0" and facts["SubState"] == "auto-restart")
+    machine.until(
+        lambda: (properties := machine.show(NAME))["NRestarts"] != "0" and properties["SubState"] == "auto-restart"
+    )
     machine.run("touch", "/run/good")
     assert machine.run(sys.executable, "-P", "-c", _SWITCHED) == "well\n"
     machine.lucid("service", "uninstall")

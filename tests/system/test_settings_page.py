@@ -48,7 +48,7 @@ async def test_node_is_set_up_in_a_browser(kind: str, homes: Homes) -> None:
     home.write_settings({"web_listen": f"127.0.0.1:{port}"})
     where = f"http://127.0.0.1:{port}"
     async with homes.daemon(0), browser(kind) as tab:
-        await homes.until(0, lambda facts: True)
+        await homes.until(0, lambda reply: True)
         await tab.show(f"{where}/link/{Accounts(home.web).create_link('operator')}")
         await tab.press("main button")
         await tab.says("Sign out")
@@ -78,7 +78,7 @@ async def test_node_is_set_up_in_a_browser(kind: str, homes: Homes) -> None:
         await check_page(tab, "take effect after a restart: store.replicas_gb")
         await tab.press("aside button")
         await tab.says("The node is restarting")
-        await poll_until(home.path, lambda facts: not facts["pending"], "pending_settings")
+        await poll_until(home.path, lambda reply: not reply["pending"], "pending_settings")
         await tab.says("These are the settings")
         assert not await tab.run("return !!document.querySelector('aside')")
 
@@ -94,8 +94,8 @@ async def test_node_is_set_up_in_a_browser(kind: str, homes: Homes) -> None:
         assert (await tab.run("return String(getSelection())")).startswith("lucid-join:")
         await typed(homes.path(1), "network", "join", await tab.run("return invitation.textContent"))
         async with homes.daemon(1):
-            other = (await homes.until(1, lambda facts: facts["peers"]))[-1]["node"]
-            await poll_until(home.path, lambda facts: len(facts["members"]) == 2, "members")
+            other = (await homes.until(1, lambda reply: reply["peers"]))[-1]["node"]
+            await poll_until(home.path, lambda reply: len(reply["members"]) == 2, "members")
             await tab.show(f"{where}/settings/network")
             await tab.press(f"[value='{other}']")
             await tab.press("[value=admit]")
@@ -104,8 +104,8 @@ async def test_node_is_set_up_in_a_browser(kind: str, homes: Homes) -> None:
             await tab.says("Your endorsement was sent")
             await poll_until(
                 home.path,
-                lambda facts: any(
-                    row["node"] == other and (row["admit"] or row["admitted"]) for row in facts["members"]
+                lambda reply: any(
+                    row["node"] == other and (row["admit"] or row["admitted"]) for row in reply["members"]
                 ),
                 "members",
             )

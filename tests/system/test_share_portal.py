@@ -60,17 +60,17 @@ class SocketGuest:
         await self.send(Kind.CHAT, b"done")
         await self.expect(Kind.CHAT)
 
-    async def expect(self, kind: Kind, holds: Callable[[Any], object] = lambda _facts: True) -> Any:
+    async def expect(self, kind: Kind, holds: Callable[[Any], object] = lambda _fields: True) -> Any:
         with within(lambda: f"the newest {kind.name} is {self.newest.get(kind)!r}"):
-            while kind not in self.newest or not holds(facts := json.loads(self.newest[kind])):
+            while kind not in self.newest or not holds(fields := json.loads(self.newest[kind])):
                 await trio.sleep(0.02)
-        return facts
+        return fields
 
     async def may_use(self, *rights: str) -> None:
-        await self.expect(Kind.RIGHTS, lambda facts: facts["allowed"] == sorted(rights))
+        await self.expect(Kind.RIGHTS, lambda fields: fields["allowed"] == sorted(rights))
 
     async def is_blocked(self, reason: str) -> None:
-        await self.expect(Kind.RIGHTS, lambda facts: reason in facts.get("suspended", ""))
+        await self.expect(Kind.RIGHTS, lambda fields: reason in fields.get("suspended", ""))
 
     async def receive(self) -> None:
         async for kind, content in SharingMessageReader(self._stream.receive_some, 1 << 24):
@@ -145,7 +145,7 @@ async def check_prompt(desktop: Desktop, guest: SocketGuest) -> None:
     await guest.send(Kind.ASK, b"copy")
     await desktop.owner.find_button("Deny")
     await desktop.owner.dismiss_notifications()
-    await guest.expect(Kind.RIGHTS, lambda facts: not facts["asked"] and "suspended" not in facts)
+    await guest.expect(Kind.RIGHTS, lambda fields: not fields["asked"] and "suspended" not in fields)
     await guest.may_use("keyboard", "mouse", "paste")
 
 
@@ -163,7 +163,7 @@ async def test_guest_works_only_while_the_owner_consents_and_the_picture_is_live
         await check_consent_without_input(desktop, share, guest, home)
 
         await guest.play(["m", 300, 400], *CLICK, ["t", "Helloä"])
-        await guest.expect(Kind.RIGHTS, lambda facts: facts["lost_keys"] == {"total": 1, "reason": NOT_IN_LAYOUT})
+        await guest.expect(Kind.RIGHTS, lambda fields: fields["lost_keys"] == {"total": 1, "reason": NOT_IN_LAYOUT})
         await awaited("text", lambda: desktop.typed() == "Hello")
         assert desktop.clicks() == [(1, True, 300, 400, 0), (1, False, 300, 400, 0)]
         await check_prompt(desktop, guest)
@@ -214,7 +214,7 @@ async def check_request_across_lock_and_dialog(desktop: Desktop, share: Program,
     await guest.is_blocked(EXTENDING)
     await owner.cancel()
     assert (await share.until("Revoked")).endswith("keyboard. Guests may use: nothing.")
-    await guest.expect(Kind.RIGHTS, lambda facts: not {"suspended", "refused"} & facts.keys())
+    await guest.expect(Kind.RIGHTS, lambda fields: not {"suspended", "refused"} & fields.keys())
     await share.type("allow keyboard")
     await owner.agree()
     assert (await share.until("Your desktop has allowed it")).endswith("Guests may use: keyboard.")
@@ -226,7 +226,7 @@ async def check_empty_clipboard(desktop: Desktop, share: Program, guest: SocketG
     await share.type("allow paste copy once")
     await guest.may_use("copy", "keyboard", "paste")
     await desktop.owner.copy(b"")
-    await guest.expect(Kind.RIGHTS, lambda facts: facts["copies"])
+    await guest.expect(Kind.RIGHTS, lambda fields: fields["copies"])
     await guest.play()
     await desktop.owner.copy(b"kept")
     assert await guest.expect(Kind.COPIED) == "kept"

@@ -25,7 +25,7 @@ from node.tron.transactions import TrxTransfer
 from node.tron.worker_client import Tron, tron
 from node.wallet.vault import open_vault
 from tests.node.payouts.payer import PEOPLE, wall_clock
-from tests.system.homes import Facts, poll_until, typed
+from tests.system.homes import Reply, poll_until, typed
 from tests.system.waiting import awaited
 
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock, pytest.mark.long, pytest.mark.timeout(1200)]
@@ -74,7 +74,7 @@ class Club:
     def period(self) -> int:
         return period_at(load(self.homes[0].network)[1], wall_clock())
 
-    async def run(self, at: int, *words: object, expected: int = 0) -> Facts:
+    async def run(self, at: int, *words: object, expected: int = 0) -> Reply:
         return await typed(self.homes[at].path, *map(str, words), expected=expected)
 
     async def start(self, at: int, chain: TronChain) -> None:
@@ -119,7 +119,7 @@ class Club:
         begins = period_start(load(self.homes[0].network)[1], period)
         await awaited(f"period {period}", lambda: wall_clock() > begins)
 
-    async def payroll(self, period: int) -> Facts:
+    async def payroll(self, period: int) -> Reply:
         """Wait until a period is closed, and return the payroll on which all nodes agree."""
         for home in self.homes:
             await poll_until(home.path, lambda found: found["month"] >= period, "payroll")
@@ -127,7 +127,7 @@ class Club:
         assert len({one["hash"] for one in shown}) == 1
         return shown[0]
 
-    async def earn(self, chain: TronChain, amount: int) -> Facts:
+    async def earn(self, chain: TronChain, amount: int) -> Reply:
         """Pay an income into the treasury, and return the payroll of the period in which it arrived."""
         period = self.period
         await chain.faucet.pay(chain.usdt, self.payouts.treasury, amount)
@@ -151,7 +151,7 @@ class Club:
     async def balances(self, chain: TronChain, payouts: Payouts) -> list[int]:
         return [await read_balance(chain.client, payouts.usdt, account) for account in self.accounts]
 
-    def due(self, payroll: Facts) -> list[int]:
+    def due(self, payroll: Reply) -> list[int]:
         """Return what a payroll owes each node, including an amount that it carries over."""
         rows = {row["account"]: row["due"] for row in payroll["accounts"]}
         return [rows[account.hex()] for account in self.accounts]

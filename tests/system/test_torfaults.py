@@ -23,7 +23,7 @@ from node.tor.supervisor import open_tor
 from tests.node.tor.conftest import PrivateTor
 from tests.node.tor.road import road
 from tests.system.enclosed import UNSHARE, relays_of
-from tests.system.homes import Facts, Homes, typed
+from tests.system.homes import Homes, Reply, typed
 from tests.system.waiting import within
 
 pytestmark = pytest.mark.system
@@ -84,8 +84,8 @@ async def test_replication_uses_only_tor_even_without_network_interface(homes: H
         await until.enter_async_context(homes.daemon(3, shared=()))
         await homes.met(range(4))
         await typed(homes.path(1), "record", "--input", str(source))
-        await homes.until(1, lambda facts: facts["sessions_replicated"] == 1)
-        sealed = (await homes.until(3, lambda facts: facts["tor"]["state"] == "up"))[-1]
+        await homes.until(1, lambda status: status["sessions_replicated"] == 1)
+        sealed = (await homes.until(3, lambda status: status["tor"]["state"] == "up"))[-1]
         assert sealed["replicas_held"] > 0
         assert sealed["tor"]["onions"] == 1
         await check_onion_responds(private_tor, sealed["addresses"][0])
@@ -132,8 +132,8 @@ async def test_killed_or_frozen_tor_is_restarted_and_reported(homes: Homes) -> N
 
 async def wait_for_recovery(homes: Homes, number: int, reason: str) -> None:
     """Wait until the onion service is served again, and assert that the outage was reported with its reason."""
-    lost = await homes.until(number, lambda facts: facts["tor"]["state"] != "up")
-    states = [lost[-1]["tor"], *(facts["tor"] for facts in await homes.until(number, is_served))]
+    lost = await homes.until(number, lambda status: status["tor"]["state"] != "up")
+    states = [lost[-1]["tor"], *(status["tor"] for status in await homes.until(number, is_served))]
     assert any(reason in tor["reason"] for tor in states), states
     assert all(tor["reason"] for tor in states if tor["state"] not in {"up", "publishing"}), states
 
@@ -147,14 +147,14 @@ async def test_node_detects_network_change_and_reconnects(homes: Homes) -> None:
             await until.enter_async_context(homes.daemon(number))
         await homes.met(range(3))
         way.leave()
-        alone = await homes.until(1, lambda facts: facts["tor"]["state"] != "up" and not facts["peers"])
+        alone = await homes.until(1, lambda status: status["tor"]["state"] != "up" and not status["peers"])
         assert "no relay responds to tor" in alone[-1]["tor"]["reason"]
         await homes.met(range(3))
         await homes.until(1, is_served)
 
 
-def is_served(facts: Facts) -> bool:
-    return (facts["tor"]["state"], facts["tor"]["onions"]) == ("up", 1)
+def is_served(status: Reply) -> bool:
+    return (status["tor"]["state"], status["tor"]["onions"]) == ("up", 1)
 
 
 @pytest.mark.usefixtures("namespaces")

@@ -20,11 +20,11 @@ async def sent_per_epoch(homes, epochs):
     """Return the mean bytes that a node sends per epoch over the next `epochs`."""
 
     async def sent_at(epoch):
-        while (await homes.until(0, lambda _facts: True))[-1]["hour"] < epoch:
+        while (await homes.until(0, lambda _reply: True))[-1]["hour"] < epoch:
             await trio.sleep(0.5)
-        return sum([(await homes.until(number, lambda _facts: True))[-1]["traffic"]["sent"] for number in NODES])
+        return sum([(await homes.until(number, lambda _reply: True))[-1]["traffic"]["sent"] for number in NODES])
 
-    first = (await homes.until(0, lambda _facts: True))[-1]["hour"] + 2
+    first = (await homes.until(0, lambda _reply: True))[-1]["hour"] + 2
     before = await sent_at(first)
     return (await sent_at(first + epochs) - before) / epochs / len(NODES)
 
@@ -35,14 +35,14 @@ async def test_audit_traffic_of_a_club_matches_the_estimate(tmp_path):
     async with AsyncExitStack() as stack:
         for number in NODES:
             await stack.enter_async_context(homes.daemon(number))
-        await homes.until(0, lambda facts: facts["holders"] == facts["chain"]["registered"] == len(NODES))
+        await homes.until(0, lambda status: status["holders"] == status["chain"]["registered"] == len(NODES))
         idle = await sent_per_epoch(homes, 3)
         for number in NODES:
             (film := tmp_path / f"film{number}").write_bytes(Random(number).randbytes(FILM_BYTES))
             home = str(homes.path(number))
             await trio.run_process([sys.executable, "-P", "-m", "node", "--home", home, "record", "--input", film])
         for number in NODES:
-            await homes.until(number, lambda facts: facts["replica_bytes"] >= 2 * FILM_BYTES)
+            await homes.until(number, lambda status: status["replica_bytes"] >= 2 * FILM_BYTES)
         measured = await sent_per_epoch(homes, 24) - idle
     estimate = audit_traffic(ReplicateLimits(), len(NODES), replicas=6, arriving=0)
     print(f"per node and epoch: {measured:,.0f} bytes beyond {idle:,.0f} when idle; {sum(estimate):,.0f} = {estimate}")

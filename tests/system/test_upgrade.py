@@ -19,7 +19,7 @@ from node.network_spec.timeline import calendar_of, era_start
 from node.wallet.vault import open_vault
 from tests.released.archives import CLOCK_SHIFT, unpack_data, unpack_program
 from tests.reservations import free_port
-from tests.system.homes import TOGETHER_S, Facts, Homes, typed
+from tests.system.homes import TOGETHER_S, Homes, Reply, typed
 from tests.system.waiting import within
 
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
@@ -34,8 +34,8 @@ def folder() -> Iterator[Path]:
         yield Path(name)
 
 
-def finality(facts: Facts) -> Facts:
-    found: Facts = facts["chain"]["finality"]
+def finality(status: Reply) -> Reply:
+    found: Reply = status["chain"]["finality"]
     return found
 
 
@@ -54,7 +54,7 @@ async def test_missed_upgrade_keeps_the_final_chain_and_can_be_repeated(folder: 
     async with homes.daemon(0):  # the old release does not reload its file, and nobody restarts it
         await homes.until(0, bool)
         missed = await typed(founder, *upgrade, f"{folder}/missed")
-        before = (await homes.until(0, lambda facts: facts["chain"]["final_hour"] >= 3 * missed["era"]))[-1]
+        before = (await homes.until(0, lambda status: status["chain"]["final_hour"] >= 3 * missed["era"]))[-1]
     await typed(member, "network", "update", f"{folder}/missed")
 
     homes.programs = {}
@@ -67,7 +67,7 @@ async def test_missed_upgrade_keeps_the_final_chain_and_can_be_repeated(folder: 
 
         await typed(founder, *upgrade, f"{folder}/second")
         await typed(member, "network", "update", f"{folder}/second")
-        await homes.until(0, lambda facts: finality(facts)["rules"] == 2)
+        await homes.until(0, lambda status: finality(status)["rules"] == 2)
         assert "upgrade.missed" not in await findings(founder)
         assert "nothing to upgrade" in (await typed(founder, *upgrade, f"{folder}/no", expected=NO))["error"]
 
@@ -108,7 +108,7 @@ async def test_stored_network_upgrades_and_outlives_its_founder(folder: Path, mo
     async with AsyncExitStack() as until:
         running = [await until.enter_async_context(homes.daemon(number)) for number in range(3)]
         await homes.met(range(3))
-        await homes.until(1, lambda facts: facts["directory"] == 3)
+        await homes.until(1, lambda status: status["directory"] == 3)
         ids = [(await homes.until(number, bool))[-1]["node"] for number in range(3)]
         assert "finality.founder" in await findings(prompt)
         await typed(founder, "network", "upgrade", "--yes", "--era", str(era), "--out", upgraded)
@@ -117,7 +117,7 @@ async def test_stored_network_upgrades_and_outlives_its_founder(folder: Path, mo
         refused = await trio.run_process(words, capture_stderr=True, check=False)
         assert (refused.returncode, b"lucid-network 1" in refused.stderr) == (USAGE, True)
 
-        await homes.until(1, lambda facts: finality(facts)["rules"] == 2)
+        await homes.until(1, lambda status: finality(status)["rules"] == 2)
         left_behind = (await homes.until(2, bool))[-1]
         assert left_behind["chain"]["final_hour"] < era * terms.genesis.timing.era_hours
         running[2].signal(signal.SIGTERM)
@@ -125,16 +125,16 @@ async def test_stored_network_upgrades_and_outlives_its_founder(folder: Path, mo
         await typed(late, "network", "update", upgraded)
         homes.programs = {}
         await until.enter_async_context(homes.daemon(2))
-        await homes.until(2, lambda facts: finality(facts)["rules"] == 2)
+        await homes.until(2, lambda status: finality(status)["rules"] == 2)
 
         await typed(founder, "network", "admit", ids[1], ids[2])
-        await homes.until(1, lambda facts: finality(facts)["voters"] == 3)
+        await homes.until(1, lambda status: finality(status)["voters"] == 3)
         running[0].signal(signal.SIGKILL)
         (folder / "input").write_bytes(bytes(10_000))
         session = (await typed(late, "record", "--input", f"{folder}/input"))["session"]
         epoch = (await homes.until(2, bool))[-1]["hour"]
-        await homes.until(2, lambda facts: facts["chain"]["final_hour"] > epoch)
-        verdict: Facts = {}
+        await homes.until(2, lambda status: status["chain"]["final_hour"] > epoch)
+        verdict: Reply = {}
         with within(lambda: f"the new session is not final: {verdict}", TOGETHER_S):
             while (verdict := await typed(late, "verify", session))["anchored"] != "final":
                 await trio.sleep(5)

@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from node.exits import NO, UNAVAILABLE, USAGE
-from tests.system.homes import Facts, Homes, poll_until, typed
+from tests.system.homes import Homes, Reply, poll_until, typed
 from tests.system.waiting import within
 
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
@@ -20,8 +20,8 @@ TIMING = ("slot_s=1", "hour_slots=4", "era_hours=100", "month_hours=100", "rank_
 """Epochs of 4 s. An era is so long that no voter is removed for absence."""
 
 
-def roles(facts: Facts) -> dict[str, str]:
-    return {row["node"]: row["role"] for row in facts["members"]}
+def roles(status: Reply) -> dict[str, str]:
+    return {row["node"]: row["role"] for row in status["members"]}
 
 
 async def printed(home: Path, *words: str) -> str:
@@ -36,7 +36,7 @@ async def check_stall_and_resume(homes: Homes, ids: list[str]) -> None:
     """Check what node 1 says while node 0 is gone and the restored node 2 waits for it, then end that wait."""
     second, third = homes.path(1), homes.path(2)
     silent = {ids[0], ids[2]}
-    await poll_until(second, lambda facts: {*facts["finality"]["missing"]} == silent, "members")
+    await poll_until(second, lambda status: {*status["finality"]["missing"]} == silent, "members")
     session = (await typed(second, "record", "--input", str(homes.folder / "file")))["session"]
     export = ("export", session, "--out", str(homes.folder / "proof.tar"), "--anchored")
     with within(lambda: "the session's opening is in no block"):
@@ -48,11 +48,12 @@ async def check_stall_and_resume(homes: Homes, ids: list[str]) -> None:
         assert "start or restore them" in line
 
     await homes.until(
-        2, lambda facts: (facts["chain"]["finality"]["unconfirmed"], facts["chain"]["silent_until_hour"]) == (1, None)
+        2,
+        lambda status: (status["chain"]["finality"]["unconfirmed"], status["chain"]["silent_until_hour"]) == (1, None),
     )
     assert await typed(third, "network", "resume-voting", "--yes") == {"resumed": True}
     epoch = (await homes.until(1, bool))[-1]["hour"]
-    await homes.until(1, lambda facts: facts["chain"]["final_hour"] > epoch)
+    await homes.until(1, lambda status: status["chain"]["final_hour"] > epoch)
     assert await typed(third, "network", "resume-voting") == {"resumed": False}
     with within(lambda: "the session's anchors are not final"):
         while (await typed(second, "verify", session))["anchored"] != "final":
@@ -78,14 +79,14 @@ async def test_admitted_voters_outlive_and_dismiss_their_founder() -> None:
             assert "--yes" in (await typed(founder, "network", "admit", ids[1], expected=USAGE))["error"]
             sent = await typed(founder, "network", "admit", ids[1][:12], ids[2].upper())
             assert [(one["node"], one["needed"]) for one in sent["endorsements"]] == [(ids[1], 0), (ids[2], 0)]
-            await poll_until(second, lambda facts: facts["finality"]["voters"] == 3, "members")
+            await poll_until(second, lambda status: status["finality"]["voters"] == 3, "members")
 
             running[0].signal(signal.SIGKILL)
             await running[0].wait()
             assert "lucid-node run" in (await typed(founder, "network", "members", expected=UNAVAILABLE))["error"]
             epoch = (await homes.until(1, bool))[-1]["hour"]
-            await homes.until(1, lambda facts: facts["chain"]["final_hour"] > epoch)
-            await poll_until(second, lambda facts: facts["finality"]["missing"] == [ids[0]], "members")
+            await homes.until(1, lambda status: status["chain"]["final_hour"] > epoch)
+            await poll_until(second, lambda status: status["finality"]["missing"] == [ids[0]], "members")
 
             running[2].signal(signal.SIGKILL)
             await running[2].wait()
@@ -98,12 +99,12 @@ async def test_admitted_voters_outlive_and_dismiss_their_founder() -> None:
                 first = await typed(second, "network", "dismiss", ids[0], "--yes")
                 assert first["endorsements"] == [{"node": ids[0], "state": "included", "needed": 1}]
             await typed(third, "network", "dismiss", ids[0], "--yes")
-            after = (await poll_until(second, lambda facts: facts["finality"]["voters"] == 2, "members"))[-1]
+            after = (await poll_until(second, lambda status: status["finality"]["voters"] == 2, "members"))[-1]
             assert roles(after) == dict(zip(ids, ("member", "voter", "voter"), strict=True))
-            gone = await poll_until(second, lambda facts: facts["members"][-1]["last_seen"] is not None, "members")
+            gone = await poll_until(second, lambda status: status["members"][-1]["last_seen"] is not None, "members")
             assert gone[-1]["members"][-1]["node"] == ids[0]
 
             running[2].signal(signal.SIGKILL)
-            await homes.until(1, lambda facts: not facts["peers"])
+            await homes.until(1, lambda status: not status["peers"])
             for words in (("status",), ("network", "members"), ("doctor",)):
                 assert "reaches no other member" in await printed(second, *words)

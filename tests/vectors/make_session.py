@@ -62,7 +62,7 @@ def main() -> int:
     session = disk.ledger.made(of, disk.chunks)
     bundle = archived(session.parts())
     assert verify_bundle(memoryview(bundle)).valid
-    facts = {
+    vector = {
         "origin": "tests/vectors/make_session.py",
         "secret": of.secret.hex(),
         "session": of.opening.session.hex(),
@@ -76,8 +76,8 @@ def main() -> int:
     }
     FOLDER.mkdir(exist_ok=True)
     (FOLDER / "bundle.tar").write_bytes(bundle)
-    (FOLDER / "session.json").write_text(json.dumps(facts, indent=1) + "\n")
-    print(f"{len(bundle)} bytes, root {facts['root']}")
+    (FOLDER / "session.json").write_text(json.dumps(vector, indent=1) + "\n")
+    print(f"{len(bundle)} bytes, root {vector['root']}")
     return 0
 
 

@@ -170,7 +170,7 @@ class GovernanceApi:
         if status is not None and status.state in (CallState.FINAL, CallState.FAILED):
             await self._outbox.delete_finished(key)  # check the request against the contracts' current state
             status = None
-        facts: GovernResult = {
+        result: GovernResult = {
             "proposal": call.proposal.name.hex(),
             "account": account.hex(),
             "takes": None,
@@ -180,10 +180,10 @@ class GovernanceApi:
         }
         if status is None:
             order = await self._dry_run(call)
-            facts["takes"] = str(order.gas * FEE_WEI)
-            await request.progress(facts)
+            result["takes"] = str(order.gas * FEE_WEI)
+            await request.progress(result)
             if request.args.get("look") is True:
-                return facts
+                return result
             await self._outbox.want(key, order, self._now())
         for states in (IN_BLOCK, (CallState.FINAL, CallState.FAILED)):
             status = await self._outbox.reach(key, states)
@@ -192,11 +192,11 @@ class GovernanceApi:
                     "the contracts rejected the transaction in its block: "
                     "run `lucid-node governance list` to see what has changed"
                 )
-            facts |= {"block": status.block, "final": status.state is CallState.FINAL}
-            await request.progress(facts)
-            if facts["final"]:
+            result |= {"block": status.block, "final": status.state is CallState.FINAL}
+            await request.progress(result)
+            if result["final"]:
                 break
-        return facts
+        return result
 
     async def _build_call(self, request: Request[GovernArguments]) -> _GovernanceCall:
         """Return the contract call for a request. Raises UsageError."""

@@ -41,13 +41,13 @@ def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
         for finding in findings
     ]
     stopped = any(one["stops"] for one in listed)
-    facts = {
+    result = {
         "ok": not stopped,
         "findings": listed,
         "checked": [name for name, _ in found],
         "drill": tried and asdict(tried),
     }
-    console.result(facts)
+    console.result(result)
     return NO if stopped else DONE
 
 

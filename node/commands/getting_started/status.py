@@ -34,49 +34,49 @@ LEDGER: Final = {
 
 def status(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the status. Exit with 3 if no daemon is running or it is not taking part in its network."""
-    facts = status_of(home)
-    if facts["running"] and not facts["network"]:
-        lines = _standalone_lines(facts)
-    elif facts["running"]:
-        lines = _running_lines(facts, joined_epoch_formatter(home), is_isolated=reaches_no_member(home, facts))
+    status = status_of(home)
+    if status["running"] and not status["network"]:
+        lines = _standalone_lines(status)
+    elif status["running"]:
+        lines = _running_lines(status, joined_epoch_formatter(home), is_isolated=reaches_no_member(home, status))
     else:
-        lines = _stopped_lines(facts)
+        lines = _stopped_lines(status)
     for line in lines:
         console.say(line)
-    console.result(facts if facts["network"] else {**facts, "network": None, "network_id": None})
-    return DONE if facts["running"] else UNAVAILABLE
+    console.result(status if status["network"] else {**status, "network": None, "network_id": None})
+    return DONE if status["running"] else UNAVAILABLE
 
 
-def _running_lines(facts: RunningStatus, when: EpochFormatter, *, is_isolated: bool = False) -> Iterator[str]:
-    yield f"node       {facts['node']}"
-    yield f"network    {facts['network']} ({facts['mode']})"
-    yield f"currency   {LEDGER[facts['ledger']]}"
-    yield from (f"           {line}" for line in describe_spans(facts["ledgers"]))
-    yield from _address_lines(facts)
+def _running_lines(status: RunningStatus, when: EpochFormatter, *, is_isolated: bool = False) -> Iterator[str]:
+    yield f"node       {status['node']}"
+    yield f"network    {status['network']} ({status['mode']})"
+    yield f"currency   {LEDGER[status['ledger']]}"
+    yield from (f"           {line}" for line in describe_spans(status["ledgers"]))
+    yield from _address_lines(status)
     yield (
-        f"peers      {len(facts['peers'])} connected, {facts['mesh']} in the mesh, "
-        f"{facts['contacts']} in the routing table"
+        f"peers      {len(status['peers'])} connected, {status['mesh']} in the mesh, "
+        f"{status['contacts']} in the routing table"
     )
     if is_isolated:
         yield f"           {ISOLATED}"
-    yield f"directory  {format_count(facts['directory'], 'node')}, {facts['holders']} of them offering storage"
-    if (chain := facts["chain"]) is not None:
+    yield f"directory  {format_count(status['directory'], 'node')}, {status['holders']} of them offering storage"
+    if (chain := status["chain"]) is not None:
         yield from _chain(chain, when)
         if (finality := chain.get("finality")) is not None:  # absent from a daemon of an earlier release
             for index, line in enumerate(describe_finality(finality, is_isolated=is_isolated)):
                 yield f"{'' if index else 'finality':<11}{line}"
-    if facts.get("identity_twice"):
+    if status.get("identity_twice"):
         yield f"DUPLICATE  {DUPLICATE_IDENTITY}"
-    if (account := facts.get("account")) is not None:
+    if (account := status.get("account")) is not None:
         yield (
             f"account    0x{account['address']}: {format_coins(account['lucid'], 2)} LUCID, coins for gas "
-            f"{format_coins(account['wei'], 6)}; {format_count(facts['transactions_waiting'], 'transaction')} pending"
+            f"{format_coins(account['wei'], 6)}; {format_count(status['transactions_waiting'], 'transaction')} pending"
         )
-    yield f"traffic    {size(facts['bytes_in'])} in, {size(facts['bytes_out'])} out on open connections"
-    if "traffic" in facts:  # a daemon that was started before an update does not report this
-        yield from traffic_lines(facts["traffic"])
-    queues = facts["queues"]
-    offsets = facts["offsets"]
+    yield f"traffic    {size(status['bytes_in'])} in, {size(status['bytes_out'])} out on open connections"
+    if "traffic" in status:  # a daemon that was started before an update does not report this
+        yield from traffic_lines(status["traffic"])
+    queues = status["queues"]
+    offsets = status["offsets"]
     yield (
         f"queues     gossip {queues['gossip_ours']} + {queues['gossip_others']} relayed, disk {queues['disk']}, "
         f"replicas {queues['sought']} sought + {queues['waiting']} waiting, {queues['arriving']} in, "
@@ -90,37 +90,37 @@ def _running_lines(facts: RunningStatus, when: EpochFormatter, *, is_isolated: b
         for name, log in offsets.items()
     ]
     yield f"logs       {'; '.join(each)}"
-    yield from _replica_lines(facts)
-    yield from _sessions(facts)
-    yield from _index(facts)
-    yield from _attention_lines(facts)
-    yield from _failure_lines(facts)
+    yield from _replica_lines(status)
+    yield from _sessions(status)
+    yield from _index(status)
+    yield from _attention_lines(status)
+    yield from _failure_lines(status)
 
 
-def _standalone_lines(facts: RunningStatus) -> Iterator[str]:
-    yield f"node       {facts['node']}"
+def _standalone_lines(status: RunningStatus) -> Iterator[str]:
+    yield f"node       {status['node']}"
     yield f"network    {NO_NETWORK}"
-    yield from _address_lines(facts)
-    yield from _disk_lines(facts)
-    yield from _sessions(facts)
-    yield from _attention_lines(facts)
-    yield from _failure_lines(facts)
+    yield from _address_lines(status)
+    yield from _disk_lines(status)
+    yield from _sessions(status)
+    yield from _attention_lines(status)
+    yield from _failure_lines(status)
 
 
-def _address_lines(facts: RunningStatus) -> Iterator[str]:
-    if (tor := facts["tor"]) is not None:
+def _address_lines(status: RunningStatus) -> Iterator[str]:
+    if (tor := status["tor"]) is not None:
         reason = f": {tor['reason']}" if tor["reason"] else ""
         yield f"tor        {tor['state']}, version {tor['version'] or 'unknown'}{reason}"
-    for address in facts["addresses"]:
+    for address in status["addresses"]:
         yield f"address    {address}"
-    if (rpc := facts.get("rpc")) is not None:
+    if (rpc := status.get("rpc")) is not None:
         yield f"rpc        {rpc['address']}{' and ' + rpc['onion'] + ':8545' if rpc['onion'] else ''}"
-    if (web := facts.get("web")) is not None:
+    if (web := status.get("web")) is not None:
         yield f"web UI     {web['address']}{' and http://' + web['onion'] + '/' if web['onion'] else ''}"
 
 
-def _failure_lines(facts: RunningStatus) -> Iterator[str]:
-    if failures := facts.get("failures"):
+def _failure_lines(status: RunningStatus) -> Iterator[str]:
+    if failures := status.get("failures"):
         parts = ", ".join(f"{part} {count}" for part, count in failures.items())
         yield f"failed     {parts}: restarted each time; see `part.failed` or `request.failed` in the node's log"
 
@@ -150,70 +150,70 @@ def _chain(chain: ChainStatus, when: EpochFormatter = epoch_number) -> Iterator[
     yield f"clock      {describe_clock(chain)}"
 
 
-def _stopped_lines(facts: StoppedStatus) -> Iterator[str]:
-    yield f"node       {facts['reason']}"
-    yield f"network    {facts['network'] or NO_NETWORK}"
-    yield from _replica_lines(facts)
-    yield from _sessions(facts)
-    yield from _attention_lines(facts)
+def _stopped_lines(status: StoppedStatus) -> Iterator[str]:
+    yield f"node       {status['reason']}"
+    yield f"network    {status['network'] or NO_NETWORK}"
+    yield from _replica_lines(status)
+    yield from _sessions(status)
+    yield from _attention_lines(status)
 
 
-def _disk_lines(facts: NodeStatus) -> Iterator[str]:
-    if facts["disk_free"] < LOW_BYTES:
-        taken = "" if facts["replica_room"] or not facts["replica_bytes_most"] else "; no more replicas are accepted"
+def _disk_lines(status: NodeStatus) -> Iterator[str]:
+    if status["disk_free"] < LOW_BYTES:
+        taken = "" if status["replica_room"] or not status["replica_bytes_most"] else "; no more replicas are accepted"
         yield (
-            f"disk       {size(facts['disk_free'])} free{taken}: free some space, "
+            f"disk       {size(status['disk_free'])} free{taken}: free some space, "
             "or remove sessions with `lucid-node delete`"
         )
 
 
-def _replica_lines(facts: NodeStatus) -> Iterator[str]:
-    room = f" of {size(facts['replica_bytes_most'])}" if facts["replica_bytes_most"] else ""
-    replicas = format_count(facts["replicas_held"], "replica")
-    yield f"storing    {replicas} for others, {size(facts['replica_bytes'])}{room}"
-    yield from _disk_lines(facts)
-    if not facts["running"]:
+def _replica_lines(status: NodeStatus) -> Iterator[str]:
+    room = f" of {size(status['replica_bytes_most'])}" if status["replica_bytes_most"] else ""
+    replicas = format_count(status["replicas_held"], "replica")
+    yield f"storing    {replicas} for others, {size(status['replica_bytes'])}{room}"
+    yield from _disk_lines(status)
+    if not status["running"]:
         return
-    if facts.get("leaving"):
+    if status.get("leaving"):
         may = (
             "it no longer stores anything for others, and can be switched off"
-            if not facts["replicas_held"]
+            if not status["replicas_held"]
             else "do not switch it off yet"
         )
         yield f"leave      this node is leaving the network; {may}: `lucid-node leave` shows details, --stay cancels"
-    if facts.get("replicas_leaving"):
+    if status.get("replicas_leaving"):
         yield (
-            f"deleting   {format_count(facts['replicas_leaving'], 'replica')} of deleted sessions still on storage "
+            f"deleting   {format_count(status['replicas_leaving'], 'replica')} of deleted sessions still on storage "
             "nodes "
             "that have not been reached"
         )
 
 
-def _sessions(facts: NodeStatus) -> Iterator[str]:
-    missing = f", {facts['sessions_missing']} not restored yet" if facts["sessions_missing"] else ""
-    yield f"sessions   {facts['sessions']}, {facts['sessions_replicated']} of them replicated{missing}"
-    wanted = facts.get("copies_wanted", REPLICAS)  # a daemon that was started before an update does not report it
+def _sessions(status: NodeStatus) -> Iterator[str]:
+    missing = f", {status['sessions_missing']} not restored yet" if status["sessions_missing"] else ""
+    yield f"sessions   {status['sessions']}, {status['sessions_replicated']} of them replicated{missing}"
+    wanted = status.get("copies_wanted", REPLICAS)  # a daemon that was started before an update does not report it
     if wanted < REPLICAS:
         yield (
             f"copies     {wanted} of each session, one on each other member that offers disk space; "
             f"up to {REPLICAS} as more members join"
         )
-    if facts["replicas_owed"]:
+    if status["replicas_owed"]:
         yield (
-            f"pending    {format_count(facts['replicas_owed'], 'replica')} of "
-            f"{format_count(facts['chunks_owed'], 'chunk')} "
+            f"pending    {format_count(status['replicas_owed'], 'replica')} of "
+            f"{format_count(status['chunks_owed'], 'chunk')} "
             "waiting for storage nodes"
         )
-    for row in facts["newest"]:
+    for row in status["newest"]:
         yield f"  {row['session'][:12]}  {format_time(row['started'])}  {row['state']:<10}  {safety(row)}"
 
 
-def _index(facts: RunningStatus) -> Iterator[str]:
+def _index(status: RunningStatus) -> Iterator[str]:
     """Describe the session index's replication.
 
     Warn if too few storage nodes run a version that can list the index's pages for a restore.
     """
-    index: IndexSummary | None = facts.get("index")
+    index: IndexSummary | None = status.get("index")
     if index is None:  # a daemon that was started before an update
         return
     if index["pages"]:
@@ -221,8 +221,8 @@ def _index(facts: RunningStatus) -> Iterator[str]:
             f"index      {format_count(index['pages'], 'page')} ({size(index['bytes'])}), "
             f"{index['copies']} of {index['copies_wanted']} copies"
         )
-    current = facts["holders_current"]
-    outdated = facts["holders_outdated"]
+    current = status["holders_current"]
+    outdated = status["holders_outdated"]
     if outdated and (current < index["copies_wanted"] or index["durable_copies"] < index["copies"]):
         yield (
             f"upgrade    {outdated} of {format_count(current + outdated, 'other storage node')} run an older version "
@@ -247,46 +247,46 @@ def safety(row: SessionRow) -> str:
     return f"{row['copies']} of {row['copies_wanted']} copies, {format_count(row['chunks'], 'chunk')}{gone}{pending}"
 
 
-def _disk_usage_lines(facts: StoredStatus) -> Iterator[str]:
+def _disk_usage_lines(status: StoredStatus) -> Iterator[str]:
     """Describe the disk usage of the record store and the chain, which grow over the years."""
-    first = facts.get("chain_first") or 1
-    free = facts["store_free"]
-    chain = facts["chain_bytes"]
-    if should_compact(facts["store_bytes"], free):
+    first = status.get("chain_first") or 1
+    free = status["store_free"]
+    chain = status["chain_bytes"]
+    if should_compact(status["store_bytes"], free):
         yield (
-            f"files      {size(free)} of the record store's {size(facts['store_bytes'])} are unused and will be "
+            f"files      {size(free)} of the record store's {size(status['store_bytes'])} are unused and will be "
             "reclaimed when the node starts"
         )
     if chain:
         since = "complete" if first == 1 else f"from block {first:,}"
-        yield f"files      chain {size(chain)} ({since}), record store {size(facts['store_bytes'])}"
+        yield f"files      chain {size(chain)} ({since}), record store {size(status['store_bytes'])}"
 
 
-def _attention_lines(facts: NodeStatus) -> Iterator[str]:
-    yield from _disk_usage_lines(facts)
-    if facts["alerts"]:
-        yield f"alerts     {', '.join(facts['alerts'])}: `lucid-node alerts` shows details"
-    if facts["records_behind"] and not facts["running"]:
+def _attention_lines(status: NodeStatus) -> Iterator[str]:
+    yield from _disk_usage_lines(status)
+    if status["alerts"]:
+        yield f"alerts     {', '.join(status['alerts'])}: `lucid-node alerts` shows details"
+    if status["records_behind"] and not status["running"]:
         yield "records    the store is out of date: run `lucid-node recover`"
-    if facts["keys_missing"]:
+    if status["keys_missing"]:
         yield f"keys       {KEYS_MISSING}"
-    if facts["unknown_files"]:
-        files = f"{format_count(facts['unknown_files'], 'sealed file')} ({size(facts['unknown_bytes'])})"
+    if status["unknown_files"]:
+        files = f"{format_count(status['unknown_files'], 'sealed file')} ({size(status['unknown_bytes'])})"
         yield f"unknown    {files} kept without a record: `lucid-node recover` shows details"
-    if (backup := facts["backup"]) is not None:
+    if (backup := status["backup"]) is not None:
         made = f"{format_time(backup['made'])} at {backup['place']}" if backup["made"] else "none yet"
         failed = f"; the last attempt failed: {backup['trouble']}" if backup["trouble"] else ""
         yield f"backup     {backup['late'] or made + failed}"
-    if facts["retention_due"]:
+    if status["retention_due"]:
         yield (
-            f"retention  {format_count(facts['retention_due'], 'session')} will be deleted within a day: "
+            f"retention  {format_count(status['retention_due'], 'session')} will be deleted within a day: "
             "`lucid-node hold SESSION` keeps one"
         )
-    for stopped in facts["payout_problems"]:
+    for stopped in status["payout_problems"]:
         yield f"payouts    period {stopped['month']}: {stopped['problem']}"
-    for period in facts["payouts_unattested"]:
+    for period in status["payouts_unattested"]:
         yield f"payouts    period {period} is waiting for KYC attestation: `lucid-node payout attest --approved FILE`"
-    for period in facts["payouts_unsigned"]:
+    for period in status["payouts_unsigned"]:
         yield f"payouts    period {period} is waiting for a signature: review and sign with `lucid-node payout sign`"
 
 

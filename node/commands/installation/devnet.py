@@ -55,9 +55,9 @@ async def _run(args: argparse.Namespace, folder: Path, console: Console) -> int:
             if args.drill:
                 with TemporaryDirectory(prefix="drill-") as place:
                     reported = await drill(net, Path(place), console)
-                console.result({**net.facts(), **reported})
+                console.result({**net.status(), **reported})
             elif args.once:
-                console.result(net.facts())
+                console.result(net.status())
             is_unfinished = False
         nursery.cancel_scope.cancel()
     return _finish(console, is_unfinished=is_unfinished)
@@ -73,7 +73,7 @@ async def _run_club(args: argparse.Namespace, folder: Path, console: Console) ->
         async with club(folder, Carrier[args.transport.upper()], console) as (net, results):
             is_unfinished = False
             await net.refresh()
-            console.result({**net.facts(), **results})
+            console.result({**net.status(), **results})
             if not args.once:
                 _advise(net, console)
                 await _watch(net, console, once=False, reported=True)
@@ -102,7 +102,7 @@ async def _watch(net: Devnet, console: Console, *, once: bool, reported: bool = 
                 return
             if not console.is_live:
                 _advise(net, console)
-            console.result(net.facts())
+            console.result(net.status())
         await trio.sleep(POLL_S)
 
 

@@ -164,7 +164,7 @@ def _print_repository(folder: ReleaseRepository, console: Console, **more: Seque
         console.say(f"PENDING      {what}: `lucid-node release sign {shell_word(folder.path)} --key FILE`")
     if not missing:
         console.say("All changes are signed and visible to nodes.")
-    facts = {
+    result = {
         "releases": [
             {"version": release.version, "number": release.number, "published": release.published}
             for release in releases
@@ -174,7 +174,7 @@ def _print_repository(folder: ReleaseRepository, console: Console, **more: Seque
         "expires": {role: round(1000 * one.timestamp()) for role, one in until.items()},
         "keys": {role: held.keyids for role, held in root.roles.items()},
     }
-    console.result({**facts, **more})
+    console.result({**result, **more})
     return DONE
 
 

@@ -21,19 +21,19 @@ from node.sessions.local_fallback import ask_or_run_locally
 
 def label(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Set or remove a session's label."""
-    facts = ask_or_run_locally(
+    change = ask_or_run_locally(
         home, LABEL, SessionTextArguments(session=args.session, text=args.text), args.passphrase_file
     )
-    words = f"is labelled {facts['label']}" if facts["label"] else "has no label"
-    return _print_result(console, facts, words)
+    words = f"is labelled {change['label']}" if change["label"] else "has no label"
+    return _print_result(console, change, words)
 
 
 def note(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Add a note to a session."""
-    facts = ask_or_run_locally(
+    change = ask_or_run_locally(
         home, NOTE, SessionTextArguments(session=args.session, text=args.text), args.passphrase_file
     )
-    return _print_result(console, facts, f"has {format_count(len(facts['notes']), 'note')}")
+    return _print_result(console, change, f"has {format_count(len(change['notes']), 'note')}")
 
 
 def hold(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -41,19 +41,19 @@ def hold(args: argparse.Namespace, home: Home, console: Console) -> int:
     if args.release:
         reason = console.ask_reason("Why is the hold released?") if args.reason is None else args.reason
         release = ReleaseArguments(session=args.session, reason=reason, actor=args.actor)
-        facts = ask_or_run_locally(home, RELEASE, release, args.passphrase_file)
+        change = ask_or_run_locally(home, RELEASE, release, args.passphrase_file)
     else:
-        facts = ask_or_run_locally(
+        change = ask_or_run_locally(
             home, HOLD, HoldArguments(session=args.session, reason=args.reason or ""), args.passphrase_file
         )
     return _print_result(
-        console, facts, "is on hold and cannot be deleted" if facts["legal_hold"] else "is not on hold"
+        console, change, "is on hold and cannot be deleted" if change["legal_hold"] else "is not on hold"
     )
 
 
-def _print_result(console: Console, facts: AnnotationChange, words: str) -> int:
-    console.say(f"Session {facts['session'][:12]} {words}.")
-    console.result(facts)
+def _print_result(console: Console, change: AnnotationChange, words: str) -> int:
+    console.say(f"Session {change['session'][:12]} {words}.")
+    console.result(change)
     return DONE
 
 

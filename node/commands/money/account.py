@@ -23,14 +23,14 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
     phrase = new_passphrase(args.export_passphrase_file or args.passphrase_file, "the new account")
     address = create_account(args.out, phrase)
     console.say(f"Wrote the account 0x{address.hex()} to {args.out}. Wallets can import it with its passphrase.")
-    facts: dict[str, object] = {"account": address, "file": args.out, "block": None}
+    result: dict[str, object] = {"account": address, "file": args.out, "block": None}
     if args.coins and home.network.exists() and answers(home.path):
-        facts |= {"block": _send_coins(home, console, address.hex(), args.coins, is_lucid=False)}
+        result |= {"block": _send_coins(home, console, address.hex(), args.coins, is_lucid=False)}
     elif args.coins:
         console.say(
             f"It has no coins yet. With the node running, use `lucid-node account send 0x{address.hex()} 0.01`."
         )
-    console.result(facts)
+    console.result(result)
     return DONE
 
 
@@ -49,26 +49,26 @@ def collect(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Move the balances of accounts that `keys rotate --account` replaced to the current account."""
     home.check()
 
-    def show_progress(facts: Mapping[str, Any]) -> None:
-        for account in facts["accounts"]:
+    def show_progress(update: Mapping[str, Any]) -> None:
+        for account in update["accounts"]:
             console.say(
                 f"0x{account['account']} has {format_coins(account['lucid'])} LUCID and "
                 f"{format_coins(account['wei'])} coins."
             )
-        if facts["accounts"] and not args.dry_run:
-            console.say(f"Moving the balances to 0x{facts['to']}. Each transfer waits for the next block …")
+        if update["accounts"] and not args.dry_run:
+            console.say(f"Moving the balances to 0x{update['to']}. Each transfer waits for the next block …")
 
-    facts = ask(home.path, COLLECT, CollectArguments(look=args.dry_run), progress=show_progress)
-    if not facts["accounts"]:
+    result = ask(home.path, COLLECT, CollectArguments(look=args.dry_run), progress=show_progress)
+    if not result["accounts"]:
         console.say("This node has no former account. Only `lucid-node keys rotate --account` creates one.")
-    elif facts["block"] is not None:
+    elif result["block"] is not None:
         console.say(
-            f"Moved in block {facts['block']}. A few coins remain, "
+            f"Moved in block {result['block']}. A few coins remain, "
             "so that the account can close the sessions that it opened."
         )
     elif not args.dry_run:
         console.say("There was nothing to move.")
-    console.result(facts)
+    console.result(result)
     return DONE
 
 

@@ -20,44 +20,44 @@ def explain(args: argparse.Namespace, home: Home, console: Console) -> int:
     node = args.node
     if node is not None and len(node) < 64:  # a whole ID may name a node that is no longer known
         node = find_member(ask(home.path, MEMBERS), node)["node"]
-    facts = ask(home.path, EXPLAIN, None if node is None else ExplainArguments(node=node))
-    for line in _format_explanation(facts, joined_epoch_formatter(home), PeerNames(home.names)):
+    score = ask(home.path, EXPLAIN, None if node is None else ExplainArguments(node=node))
+    for line in _format_explanation(score, joined_epoch_formatter(home), PeerNames(home.names)):
         console.say(line)
-    console.result(facts)
-    return DONE if facts["registered"] else NO
+    console.result(score)
+    return DONE if score["registered"] else NO
 
 
-def _format_explanation(facts: CreditBreakdown, when: EpochFormatter, names: PeerNames) -> Iterator[str]:
-    first = facts["since_hour"]
-    since = f"since {when(first)}" if facts["registered"] and first is not None else "not in this era"
-    following = "yes" if facts["registered_next"] else "not yet"
-    yield f"node        {names.title(facts['node'], 64)}"
-    if facts["entity"] != facts["node"]:
-        yield f"pool        {facts['entity']}"
+def _format_explanation(score: CreditBreakdown, when: EpochFormatter, names: PeerNames) -> Iterator[str]:
+    first = score["since_hour"]
+    since = f"since {when(first)}" if score["registered"] and first is not None else "not in this era"
+    following = "yes" if score["registered_next"] else "not yet"
+    yield f"node        {names.title(score['node'], 64)}"
+    if score["entity"] != score["node"]:
+        yield f"pool        {score['entity']}"
     yield f"registered  {since}; for the next era: {following}"
-    if facts["expelled_hour"] is not None:
-        yield f"expelled    at {when(facts['expelled_hour'])}: it signed two conflicting messages"
-    voter = f"{facts['votes_per_mille']} ‰ of the votes due in the last 24 epochs" if facts["voter"] else "not a voter"
+    if score["expelled_hour"] is not None:
+        yield f"expelled    at {when(score['expelled_hour'])}: it signed two conflicting messages"
+    voter = f"{score['votes_per_mille']} ‰ of the votes due in the last 24 epochs" if score["voter"] else "not a voter"
     yield f"votes       {voter}"
     yield (
-        f"work        {facts['work_mb']} MB in {facts['window_hours']} epochs (hours on mainnet), "
-        f"at most {facts['cap_mb']} per epoch; {facts['floors']} epochs without work"
+        f"work        {score['work_mb']} MB in {score['window_hours']} epochs (hours on mainnet), "
+        f"at most {score['cap_mb']} per epoch; {score['floors']} epochs without work"
     )
-    yield f"usual       {facts['usual_mb']} MB per epoch: at most 1.5 times this amount counts"
+    yield f"usual       {score['usual_mb']} MB per epoch: at most 1.5 times this amount counts"
     yield (
-        f"liveScore   {facts['live_ppm'] / 10_000:g} %, {facts['led']} slots led, "
-        f"{len(facts['misses'])} missed{_format_misses(facts['misses'], when)}"
+        f"liveScore   {score['live_ppm'] / 10_000:g} %, {score['led']} slots led, "
+        f"{len(score['misses'])} missed{_format_misses(score['misses'], when)}"
     )
-    share = 100 * facts["weight"] / facts["weight_of_all"] if facts["weight_of_all"] else 0
+    share = 100 * score["weight"] / score["weight_of_all"] if score["weight_of_all"] else 0
     yield f"weight      {share:.2f} % in leader election, two epochs from now"
-    for row in facts["hours"]:
+    for row in score["hours"]:
         yield f"  {when(row['hour'])} {row['work']:>12} MB of {row['witnessed']} witnessed, uptime {row['uptime']} ‰"
-    for work in facts["not_settled"]:
+    for work in score["not_settled"]:
         yield (
             f"  {when(work['hour'])} {work['storage']:>12} MB stored, {work['relay']} relayed, "
             f"uptime {work['uptime']} ‰: not settled yet"
         )
-    if not facts["hours"] and not facts["not_settled"]:
+    if not score["hours"] and not score["not_settled"]:
         yield "  no report about this node is on the chain, so it has no credit"
 
 

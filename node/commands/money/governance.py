@@ -53,10 +53,10 @@ def list_all(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the proposals, the parameters and the payout signers."""
     del args
     home.check()
-    facts = ask(home.path, GOVERNANCE)
-    for line in _format_overview(facts):
+    overview = ask(home.path, GOVERNANCE)
+    for line in _format_overview(overview):
         console.say(line)
-    console.result(facts)
+    console.result(overview)
     return DONE
 
 
@@ -108,44 +108,44 @@ def _submit(args: argparse.Namespace, home: Home, console: Console, action: Gove
     """Submit a governance transaction through the daemon, and print its progress until it is final."""
     home.check()
 
-    def show_progress(facts: Mapping[str, Any]) -> None:
-        if facts["final"]:
-            console.say(f"Block {facts['block']} is final: the transaction is confirmed.")
-        elif facts["block"] is not None:
+    def show_progress(update: Mapping[str, Any]) -> None:
+        if update["final"]:
+            console.say(f"Block {update['block']} is final: the transaction is confirmed.")
+        elif update["block"] is not None:
             console.say(
-                f"Included in block {facts['block']}, which becomes final in an hour or two on mainnet. "
+                f"Included in block {update['block']}, which becomes final in an hour or two on mainnet. "
                 "Ctrl-C only stops the wait."
             )
         else:
             console.say(
-                f"{_ACTIONS[action['do']]} proposal {facts['proposal'][:8]} costs at most "
-                f"{format_coins(facts['takes'])} coins, paid by this node's account 0x{facts['account']}."
+                f"{_ACTIONS[action['do']]} proposal {update['proposal'][:8]} costs at most "
+                f"{format_coins(update['takes'])} coins, paid by this node's account 0x{update['account']}."
             )
-            if facts.get("problem"):
-                console.warn(f"warning: this proposal will have no effect: {facts['problem']}")
+            if update.get("problem"):
+                console.warn(f"warning: this proposal will have no effect: {update['problem']}")
 
-    facts = ask(home.path, GOVERN, action | {"look": args.dry_run}, progress=show_progress)
-    if remark and not facts.get("problem"):
+    result = ask(home.path, GOVERN, action | {"look": args.dry_run}, progress=show_progress)
+    if remark and not result.get("problem"):
         console.say(remark)
     if args.dry_run:
         console.say("The contracts would accept this. Nothing was sent.")
-    console.result(facts)
+    console.result(result)
     return DONE
 
 
-def _format_overview(facts: GovernanceOverview) -> Iterator[str]:
-    may = "this node's account is eligible" if facts["may_vote"] else "this node's account is not eligible yet"
-    yield f"Accounts that may propose and vote: {facts['eligible']}; {may} (0x{facts['account']})."
+def _format_overview(overview: GovernanceOverview) -> Iterator[str]:
+    may = "this node's account is eligible" if overview["may_vote"] else "this node's account is not eligible yet"
+    yield f"Accounts that may propose and vote: {overview['eligible']}; {may} (0x{overview['account']})."
     yield ""
-    for proposal in facts["proposals"]:
-        yield from _proposal(proposal, {row["name"]: row["in_force"] for row in facts["parameters"]})
-    if not facts["proposals"]:
+    for proposal in overview["proposals"]:
+        yield from _proposal(proposal, {row["name"]: row["in_force"] for row in overview["parameters"]})
+    if not overview["proposals"]:
         yield "There are no proposals."
     yield ""
-    yield from _format_parameters(facts["parameters"])
+    yield from _format_parameters(overview["parameters"])
     yield ""
     signers = (
-        ", ".join([f"0x{signer}" for signer in facts["signers"]])
+        ", ".join([f"0x{signer}" for signer in overview["signers"]])
         or "those in the network file, because no vote has replaced them"
     )
     yield f"Payout signers (2-of-3 multisig): {signers}."

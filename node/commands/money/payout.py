@@ -58,14 +58,14 @@ class SendingDisplay:
         self._shown = ""
         progress.show("checking the batch on TRON")
 
-    def update(self, facts: Mapping[str, Any]) -> None:
+    def update(self, update: Mapping[str, Any]) -> None:
         """Display a progress event of the daemon."""
-        _count, _, reason = facts.get("problem", "").partition(": ")
+        _count, _, reason = update.get("problem", "").partition(": ")
         if reason and reason != self._shown:
             self._shown = reason
             self._progress.end()
-            self._console.warn(facts["problem"])
-        self._progress.show(f"{facts['done']} of {facts['of']} transactions finished")
+            self._console.warn(update["problem"])
+        self._progress.show(f"{update['done']} of {update['of']} transactions finished")
 
 
 def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -103,8 +103,8 @@ def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
             f"`lucid-node payout attest {shell_word(out)} --approved FILE`"
         )
     console.say(f"  Then two of the three signers run `lucid-node payout sign {shell_word(out)}`")
-    facts = {"file": out, "month": args.month, "payments": len(batch.payments), "to_attest": workers, "fee": batch.fee}
-    console.result(facts | {name: fact for name, fact in made.items() if name != "batch"})
+    result = {"file": out, "month": args.month, "payments": len(batch.payments), "to_attest": workers, "fee": batch.fee}
+    console.result(result | {name: fact for name, fact in made.items() if name != "batch"})
     return DONE
 
 

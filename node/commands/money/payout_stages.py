@@ -50,8 +50,8 @@ def add_stage(args: argparse.Namespace, home: Home, console: Console) -> int:
     console.say(f"  lucid-node network update {shell_word(out)}")
     payouts = stages_of(terms)[-1].payouts
     accounts = {"treasury": payouts.treasury, "router": payouts.router, "kyc_router": payouts.kyc_router}
-    facts = {"out": str(out), "sequence": terms.sequence, "period": understood["period"], "begins": review["begins"]}
-    console.result(facts | accounts | {"real": review["real"]})
+    result = {"out": str(out), "sequence": terms.sequence, "period": understood["period"], "begins": review["begins"]}
+    console.result(result | accounts | {"real": review["real"]})
     return DONE
 
 

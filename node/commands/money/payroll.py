@@ -95,28 +95,28 @@ def define_recompute(parser: CommandParser) -> None:
 
 def show(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print a period's payroll, and optionally write it to a CSV file."""
-    facts, made = _close_period(args, home, console)
+    result, made = _close_period(args, home, console)
     rows = made.rows()
-    for line in (*_summary(facts), *_table(rows, made.fee_rule())):
+    for line in (*_summary(result), *_table(rows, made.fee_rule())):
         console.say(line)
     if args.csv is not None:
         write_new_file(Path(args.csv), _csv(made.month, rows, made.fee_rule()).encode())
         console.say(f"Wrote {len(rows)} accounts to {args.csv}, one per line.")
     accounts = [row._asdict() | {"lucid": str(row.lucid)} for row in rows]
-    console.result({**facts, "accounts": accounts, "csv": args.csv})
+    console.result({**result, "accounts": accounts, "csv": args.csv})
     return DONE
 
 
 def export(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write a period's payroll to a file for other nodes to check."""
-    facts, made = _close_period(args, home, console)
-    out = args.out or f"{facts['name']}-{made.month}.payroll"
-    write_new_file(Path(out), Path(facts["file"]).read_bytes())
+    result, made = _close_period(args, home, console)
+    out = args.out or f"{result['name']}-{made.month}.payroll"
+    write_new_file(Path(out), Path(result["file"]).read_bytes())
     console.say(
         f"Wrote the payroll of payout period {made.month} to {out}. "
         "Other nodes can compare it with `lucid-node payroll check FILE`."
     )
-    console.result({**facts, "file": out})
+    console.result({**result, "file": out})
     return DONE
 
 
@@ -149,43 +149,43 @@ def _close_period(args: argparse.Namespace, home: Home, console: Console) -> tup
     """Ask the daemon to calculate a payout period's payroll, and return its summary and the stored payroll."""
     home.check()
     progress = console.progress("Payroll")
-    facts = ask(
+    result = ask(
         home.path, PAYROLL, PayrollArguments(month=args.month), progress=lambda update: progress.show(update["doing"])
     )
     progress.end()
-    return facts, read_payroll(read_input(facts["file"], PAYROLL_BYTES_MAX, "payroll"))
+    return result, read_payroll(read_input(result["file"], PAYROLL_BYTES_MAX, "payroll"))
 
 
-def _summary(facts: PayrollResult) -> Iterator[str]:
+def _summary(result: PayrollResult) -> Iterator[str]:
     yield (
-        f"Payout period {facts['month']}, {format_time(facts['begins'])} to {format_time(facts['ends'])}; "
-        f"LUCID balances after block {facts['block']}"
+        f"Payout period {result['month']}, {format_time(result['begins'])} to {format_time(result['ends'])}; "
+        f"LUCID balances after block {result['block']}"
     )
     among = (
-        f"among {facts['holders']} accounts with LUCID"
-        if facts["holders"]
+        f"among {result['holders']} accounts with LUCID"
+        if result["holders"]
         else "in the next period, because no account has LUCID"
     )
-    goes = f"the vault then has {format_amount(facts['vault_after'])} of {format_amount(facts['goal'])}"
-    fee = facts["reference_fee"]
+    goes = f"the vault then has {format_amount(result['vault_after'])} of {format_amount(result['goal'])}"
+    fee = result["reference_fee"]
     fee_rule = "" if fee is None else f", or too little for a fee of {format_amount(fee)} at their fee share"
     for what, amount, remark in (
-        ("income", facts["income"], "paid into the treasury, in USDT"),
-        ("taxes", facts["tax"], "18 %"),
-        ("management", facts["management"], "2 %"),
-        ("vault", facts["vault"], f"40 %; {goes}"),
-        ("from the vault", facts["stimulus"], "a tenth of its goal, once that is reached"),
-        ("shared", facts["shared"], among),
-        ("due", facts["due"], f"to {facts['paid']} accounts, including amounts carried over"),
+        ("income", result["income"], "paid into the treasury, in USDT"),
+        ("taxes", result["tax"], "18 %"),
+        ("management", result["management"], "2 %"),
+        ("vault", result["vault"], f"40 %; {goes}"),
+        ("from the vault", result["stimulus"], "a tenth of its goal, once that is reached"),
+        ("shared", result["shared"], among),
+        ("due", result["due"], f"to {result['paid']} accounts, including amounts carried over"),
         (
             "carried over",
-            facts["rolled_due"],
-            f"for {facts['rolled']} accounts that are due less than {PAYABLE_MIN // USDT} USDT{fee_rule}",
+            result["rolled_due"],
+            f"for {result['rolled']} accounts that are due less than {PAYABLE_MIN // USDT} USDT{fee_rule}",
         ),
     ):
         yield f"  {what:<15}{format_amount(amount, fixed=True):>22}  {remark}"
-    yield f"  {'hash':<15}{facts['hash']}: the same on every node that agrees"
-    if not facts["proven"]:
+    yield f"  {'hash':<15}{result['hash']}: the same on every node that agrees"
+    if not result["proven"]:
         yield (
             "This node's chain starts later: the node operators and the last block are taken from the payroll that it "
             "checked."

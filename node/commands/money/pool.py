@@ -71,25 +71,25 @@ def join(args: argparse.Namespace, home: Home, console: Console) -> int:
 def leave(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Leave the pool."""
     home.check()
-    facts = ask(home.path, LEAVE_POOL)
-    for line in _format_own_state(facts):
+    pools = ask(home.path, LEAVE_POOL)
+    for line in _format_own_state(pools):
         console.say(line)
-    console.result(facts)
+    console.result(pools)
     return DONE
 
 
 def show(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the terms and the state of this node's pool."""
     home.check()
-    facts = ask(home.path, POOLS)
-    pool = facts["joined"]
-    lines = [*_format_own_state(facts)]
+    pools = ask(home.path, POOLS)
+    pool = pools["joined"]
+    lines = [*_format_own_state(pools)]
     if pool is not None:
         names = PeerNames(home.names)
-        lines = [*_format_terms(pool, names), *_format_pool_state(facts, pool, names), *lines, "", *_format_code(pool)]
+        lines = [*_format_terms(pool, names), *_format_pool_state(pools, pool, names), *lines, "", *_format_code(pool)]
     for line in lines:
         console.say(line)
-    console.result(facts)
+    console.result(pools)
     return DONE
 
 
@@ -121,12 +121,12 @@ def _format_code(pool: JoinedPool) -> Iterator[str]:
     yield f"  lucid-node pool join {pool['code']}"
 
 
-def _format_pool_state(facts: PoolOverview, pool: JoinedPool, names: PeerNames) -> Iterator[str]:
+def _format_pool_state(pools: PoolOverview, pool: JoinedPool, names: PeerNames) -> Iterator[str]:
     if pool["expelled"]:
         yield "The pool was expelled for signing two blocks for one slot. Leave it with `lucid-node pool leave`."
         return
-    start = format_time(facts["next_era"])
-    is_active = any(one["pool"] == pool["pool"] for one in facts["pools"])
+    start = format_time(pools["next_era"])
+    is_active = any(one["pool"] == pool["pool"] for one in pools["pools"])
     enough = f"{pool['threshold']} of its signers"
     if is_active and pool["registered_next"]:
         yield f"The pool is active, and is renewed for the era that starts at {start}."
@@ -136,20 +136,20 @@ def _format_pool_state(facts: PoolOverview, pool: JoinedPool, names: PeerNames) 
         yield f"The pool becomes active at {start}."
     else:
         yield f"The pool is not active. Once {enough} have joined and are online, it starts at {start} or an era later."
-    if facts["node"] in pool["signers"]:
+    if pools["node"] in pool["signers"]:
         ready = ", ".join(names.title(node, ID_DIGITS) for node in pool["on_standby"]) or "none"
         yield f"Signers that can sign now: {ready} ({pool['threshold']} needed)."
 
 
-def _format_own_state(facts: PoolOverview) -> Iterator[str]:
+def _format_own_state(pools: PoolOverview) -> Iterator[str]:
     """Describe for whom this node's work counts in this era, and when a change takes effect."""
-    joined = facts["joined"] and facts["joined"]["pool"]
-    current = facts["works_for"]
-    following = facts["names_next"] if facts["has_registered"] else joined
+    joined = pools["joined"] and pools["joined"]["pool"]
+    current = pools["works_for"]
+    following = pools["names_next"] if pools["has_registered"] else joined
     if not (joined or current or following):
         yield "This node is not in a pool: it earns its own rewards."
         return
-    start = format_time(facts["next_era"])
+    start = format_time(pools["next_era"])
     if current == following == joined:
         yield f"This node works for {_name(current)}."
     elif current == following:

@@ -89,37 +89,37 @@ def _define_keys_new(parser: CommandParser) -> None:
 def wallet(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the TRON account's balances and current fees."""
     home.check()
-    facts = ask(home.path, TRON_ACCOUNT)
-    for line in _format_account(facts):
+    summary = ask(home.path, TRON_ACCOUNT)
+    for line in _format_account(summary):
         console.say(line)
     explain_requests(home, console)
-    console.result(facts)
+    console.result(summary)
     return DONE
 
 
-def _format_account(facts: TronAccountSummary) -> Iterator[str]:
-    bandwidth, energy = facts["staked"]
-    yield f"This node's account on TRON is {facts['address']}."
-    yield f"  USDT       {format_amount(facts['usdt'])}"
+def _format_account(summary: TronAccountSummary) -> Iterator[str]:
+    bandwidth, energy = summary["staked"]
+    yield f"This node's account on TRON is {summary['address']}."
+    yield f"  USDT       {format_amount(summary['usdt'])}"
     yield (
-        f"  TRX        {format_amount(facts['sun'])}, and {format_amount(energy + bandwidth)} staked, "
-        f"{format_amount(sum(facts['lent']))} lent"
+        f"  TRX        {format_amount(summary['sun'])}, and {format_amount(energy + bandwidth)} staked, "
+        f"{format_amount(sum(summary['lent']))} lent"
     )
-    yield f"  energy     {facts['energy']} left now"
-    yield f"  bandwidth  {facts['bandwidth'] + facts['free_bandwidth']} bytes left today"
-    for sun, at in facts["unfreezing"]:
+    yield f"  energy     {summary['energy']} left now"
+    yield f"  bandwidth  {summary['bandwidth'] + summary['free_bandwidth']} bytes left today"
+    for sun, at in summary["unfreezing"]:
         yield f"  {format_amount(sun)} TRX can be claimed after {format_time(at)}"
-    for name in facts["waiting"]:
+    for name in summary["waiting"]:
         yield f"  transaction {name} is pending"
-    holder = facts["payment"]["holder"]
-    stranger = facts["payment"]["stranger"]
+    holder = summary["payment"]["holder"]
+    stranger = summary["payment"]["stranger"]
     if holder is not None and stranger is not None:
         yield (
             f"Sending USDT costs {format_amount(holder['sun'])} TRX now, "
             f"or {format_amount(stranger['sun'])} TRX to an account that "
             "has no USDT yet."
         )
-    for one in facts["former"]:
+    for one in summary["former"]:
         has = (
             f"{format_amount(one['usdt'])} USDT, {format_amount(one['sun'])} TRX and {format_amount(one['staked'])} "
             "staked"
@@ -128,9 +128,9 @@ def _format_account(facts: TronAccountSummary) -> Iterator[str]:
             f"The former account {one['address']} still has {has}: "
             f"`lucid-node withdraw all --from {one['address']} --to ADDRESS`"
         )
-    if not facts["exists"]:
+    if not summary["exists"]:
         yield "The account is activated when it first receives TRX: send it some to pay for fees."
-    if facts["alone"]:
+    if summary["alone"]:
         yield SINGLE_NODE_WARNING
 
 
@@ -209,15 +209,15 @@ def _confirm_and_send(
     progress = console.progress("waiting for TRON")
     refusals = set[str]()
 
-    def show_progress(facts: Mapping[str, Any]) -> None:
-        if facts["refused"] and facts["refused"] not in refusals:
-            refusals.add(facts["refused"])
+    def show_progress(update: Mapping[str, Any]) -> None:
+        if update["refused"] and update["refused"] not in refusals:
+            refusals.add(update["refused"])
             progress.end()
             console.warn(
-                f"TRON refuses the transaction ({facts['refused']}). The node offers it again for up to 10 minutes: "
+                f"TRON refuses the transaction ({update['refused']}). The node offers it again for up to 10 minutes: "
                 "do not repeat the command before it has expired."
             )
-        progress.show(f"Waiting until transaction {facts['txid'][:12]}… is final")
+        progress.show(f"Waiting until transaction {update['txid'][:12]}… is final")
 
     agreed: TronOrderArguments = {
         **order,

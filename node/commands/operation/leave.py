@@ -22,38 +22,38 @@ STUCK_S: Final = 60.0
 def leave(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Start or cancel this node's departure from the network. Exit with 0 once it can be switched off, else with 1."""
     home.check()
-    facts = ask(home.path, LEAVE, LeaveArguments(for_good=not args.stay))
+    result = ask(home.path, LEAVE, LeaveArguments(for_good=not args.stay))
     if args.stay:
         console.say("This node stays in the network and offers storage again.")
-        console.result(facts)
+        console.result(result)
         return DONE
-    for line in _at_stake(facts):
+    for line in _at_stake(result):
         console.say(line)
-    if not args.no_wait and not facts["done"]:
+    if not args.no_wait and not result["done"]:
         console.say("Ctrl-C only stops the wait: the node continues, and `lucid-node leave` shows its progress.")
-        facts = _wait_for_handover(facts, home, console)
-    elif not facts["done"]:
+        result = _wait_for_handover(result, home, console)
+    elif not result["done"]:
         console.say("This node is now leaving, and hands over its replicas in the background: keep it running.")
         console.say("`lucid-node leave` shows when it can be switched off, and `lucid-node leave --stay` cancels.")
-    for line in _verdict(facts):
+    for line in _verdict(result):
         console.say(line)
-    console.result(facts)
-    return DONE if facts["done"] else NO
+    console.result(result)
+    return DONE if result["done"] else NO
 
 
-def _wait_for_handover(facts: LeaveResult, home: Home, console: Console) -> LeaveResult:
+def _wait_for_handover(result: LeaveResult, home: Home, console: Console) -> LeaveResult:
     """Show progress until all replicas are handed over or no node accepts the rest, and return the final state."""
     moved = heard = time.monotonic()
-    progress = console.progress("handed over", total=facts["replica_bytes"])
-    all_of_it = facts["replica_bytes"]
+    progress = console.progress("handed over", total=result["replica_bytes"])
+    all_of_it = result["replica_bytes"]
     try:
-        while not facts["done"]:
+        while not result["done"]:
             progress.update(
-                max(0, all_of_it - facts["replica_bytes"]), f"({format_count(facts['replicas'], 'replica')} left)"
+                max(0, all_of_it - result["replica_bytes"]), f"({format_count(result['replicas'], 'replica')} left)"
             )
             time.sleep(POLL_INTERVAL_S)
             try:
-                facts = ask(home.path, LEAVE)
+                result = ask(home.path, LEAVE)
                 heard = time.monotonic()
             except (
                 NoDaemonError,
@@ -63,60 +63,60 @@ def _wait_for_handover(facts: LeaveResult, home: Home, console: Console) -> Leav
                 if time.monotonic() - heard > ABSENT_S:
                     raise
                 continue
-            if not facts["replicas"] or facts["untaken"] < facts["replicas"]:
+            if not result["replicas"] or result["untaken"] < result["replicas"]:
                 moved = heard = time.monotonic()
-            if not facts["leaving"] or time.monotonic() - moved > STUCK_S:
-                return facts
+            if not result["leaving"] or time.monotonic() - moved > STUCK_S:
+                return result
     finally:
         progress.end()
-    return facts
+    return result
 
 
-def _at_stake(facts: LeaveResult) -> Iterator[str]:
+def _at_stake(result: LeaveResult) -> Iterator[str]:
     """Describe what other nodes would lose if this node were switched off now."""
-    if facts["replicas"]:
+    if result["replicas"]:
         yield (
-            f"This node stores {format_count(facts['replicas'], 'replica')} for others "
-            f"({size(facts['replica_bytes'])}), "
+            f"This node stores {format_count(result['replicas'], 'replica')} for others "
+            f"({size(result['replica_bytes'])}), "
             "and accepts no more."
         )
-    if facts["last_copies"]:
+    if result["last_copies"]:
         yield (
-            f"It has the only replica of {format_count(facts['last_copies'], 'chunk')}: "
+            f"It has the only replica of {format_count(result['last_copies'], 'chunk')}: "
             "switching it off now could lose other people's recordings."
         )
-    if facts["scarce_copies"]:
+    if result["scarce_copies"]:
         yield (
-            f"{format_count(facts['scarce_copies'], 'chunk is', 'chunks are')} on fewer than three storage nodes, "
+            f"{format_count(result['scarce_copies'], 'chunk is', 'chunks are')} on fewer than three storage nodes, "
             "including this one."
         )
 
 
-def _verdict(facts: LeaveResult) -> Iterator[str]:
-    if not facts["leaving"]:
+def _verdict(result: LeaveResult) -> Iterator[str]:
+    if not result["leaving"]:
         yield "This node stays in the network: leaving was cancelled in the meantime."
-    elif facts["done"]:
+    elif result["done"]:
         yield "The node no longer stores anything for others: it can be switched off now."
-    elif facts["replicas"] and facts["untaken"] == facts["replicas"]:
+    elif result["replicas"] and result["untaken"] == result["replicas"]:
         yield (
-            f"No node accepts the remaining {format_count(facts['replicas'], 'replica')}: "
+            f"No node accepts the remaining {format_count(result['replicas'], 'replica')}: "
             "too few other nodes have free space. The node retries regularly (hourly on mainnet)."
         )
         yield (
-            f"If you switch it off anyway, {facts['last_copies']} of these chunks will exist only on their owners' "
+            f"If you switch it off anyway, {result['last_copies']} of these chunks will exist only on their owners' "
             "disks."
         )
-    elif facts["not_before"] is not None:
+    elif result["not_before"] is not None:
         yield (
-            f"Do not switch the node off yet, and not before {format_time(facts['not_before'])}: "
+            f"Do not switch the node off yet, and not before {format_time(result['not_before'])}: "
             "other nodes must first prove that they store the replicas."
         )
-    if facts["chunks_owed"]:
+    if result["chunks_owed"]:
         yield (
-            f"Of your own recordings, {format_count(facts['chunks_owed'], 'chunk is', 'chunks are')} not fully "
+            f"Of your own recordings, {format_count(result['chunks_owed'], 'chunk is', 'chunks are')} not fully "
             "replicated yet: keep this disk until `status` shows no pending replicas."
         )
-    if facts["done"]:
+    if result["done"]:
         yield (
             "Your own recordings stay on their storage nodes. To restore them elsewhere you need `lucid-node keys "
             "export --out FILE`."

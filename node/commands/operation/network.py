@@ -237,7 +237,7 @@ def _show(network: FoundNetwork, console: Console, more: dict[str, object]) -> N
     genesis = terms.genesis
     timing = {field.name: getattr(genesis.timing, field.name) for field in fields(Timing)}
     bootstrap = [{"node": one.node, "addresses": list(one.addresses)} for one in terms.bootstrap]
-    facts = {
+    result = {
         "network": terms.network,
         "name": genesis.name,
         "mode": genesis.mode.name.lower(),
@@ -255,7 +255,7 @@ def _show(network: FoundNetwork, console: Console, more: dict[str, object]) -> N
         "bootstrap": bootstrap,
         "bytes": len(pack(signed)),
     }
-    console.result(facts | timing | more)
+    console.result(result | timing | more)
 
 
 def _qr_code(signed: Signed, terms: NetworkTerms, columns: int) -> str | None:

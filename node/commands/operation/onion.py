@@ -34,13 +34,13 @@ class _OnionState(TypedDict):
 def show(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the onion address from the disk, whether or not the node is running."""
     _check(home)
-    facts = _facts(home)
+    status = _status(home)
     console.say(
-        f"onion      {facts['onion']}, for {format_count(facts['days'], 'day')}: since {format_time(facts['since'])}"
+        f"onion      {status['onion']}, for {format_count(status['days'], 'day')}: since {format_time(status['since'])}"
     )
-    if (old := facts["old"]) is not None:
+    if (old := status["old"]) is not None:
         console.say(f"previous   {old['onion']}, reachable until {format_time(old['until'])}")
-    console.result(facts)
+    console.result(status)
     return DONE
 
 
@@ -48,18 +48,18 @@ def rotate(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Rotate the onion address, and wait until the new one is reachable. This can take minutes."""
     _check(home)
     rotation = ask(home.path, ONION_ROTATE, OnionRotateArguments(emergency=args.emergency))
-    facts = _facts(home)
-    console.say(f"This node is now reachable at {facts['onion']}.")
-    if (old := facts["old"]) is not None:
+    status = _status(home)
+    console.say(f"This node is now reachable at {status['onion']}.")
+    if (old := status["old"]) is not None:
         console.say(f"The old onion address works until {format_time(old['until'])}.")
     console.say("Earlier invitations name the old address: create new ones with `lucid-node network invite`.")
     if rotation["named"]:
-        address = f"/onion3/{facts['onion'].removesuffix(SUFFIX)}:{PORT}"
+        address = f"/onion3/{status['onion'].removesuffix(SUFFIX)}:{PORT}"
         console.say(
             "The network file lists the old address for bootstrapping. Sign a new revision while both addresses work:"
         )
         console.say(f"    lucid-node network revise FILE --bootstrap {address} --out NEW")
-    console.result({**facts, "named": rotation["named"]})
+    console.result({**status, "named": rotation["named"]})
     return DONE
 
 
@@ -74,7 +74,7 @@ def _check(home: Home) -> None:
         )
 
 
-def _facts(home: Home) -> _OnionState:
+def _status(home: Home) -> _OnionState:
     keys = onion_keys(home)
     now = wall_ms()
     since = onion_since(home, keys)

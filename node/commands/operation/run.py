@@ -78,7 +78,7 @@ async def _run(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _announce(daemon: Daemon | StandaloneDaemon, console: Console) -> None:
-    facts: dict[str, object] = {"node": daemon.me, "network": None, "addresses": []}
+    event: dict[str, object] = {"node": daemon.me, "network": None, "addresses": []}
     if isinstance(daemon, StandaloneDaemon):
         console.say(f"Node {daemon.me.hex()} runs standalone, because it has no network yet. Ctrl-C stops it.")
         console.say("To join one, use the web UI or run `lucid-node network join FILE`.")
@@ -86,10 +86,10 @@ def _announce(daemon: Daemon | StandaloneDaemon, console: Console) -> None:
         name = daemon.terms.genesis.name
         where = [format_multiaddr(address) for address in daemon.addresses]
         console.say(f"Node {daemon.me.hex()} of {name} runs at {', '.join(where)}. Ctrl-C stops it.")
-        facts |= {"network": name, "addresses": where}
+        event |= {"network": name, "addresses": where}
     if (web := daemon.web) is not None and web.address is not None:
-        facts["web"] = web.address
+        event["web"] = web.address
         console.say(f"The web UI is at {web.address}. Run `lucid-node web link` for a sign-in link.")
         if console.is_live and not Accounts(daemon.opened.home.web).was_used:
             invite(daemon.opened.home, web.address, console)
-    console.result(facts)
+    console.result(event)

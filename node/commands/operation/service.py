@@ -34,8 +34,8 @@ def install(args: argparse.Namespace, home: Home, console: Console) -> int:
     completion.install(args.full_parser())
     console.say("  lucid-node service status             show the service's state")
     console.say(f"  journalctl -u {NAME.removesuffix('.service')} -f           follow its log")
-    facts = {"unit": str(service.UNIT), "user": made.user, "reach": made.reach.value, "home": str(made.home)}
-    console.result(facts | {"firewall": not unbound})
+    result = {"unit": str(service.UNIT), "user": made.user, "reach": made.reach.value, "home": str(made.home)}
+    console.result(result | {"firewall": not unbound})
     return DONE
 
 
@@ -52,7 +52,7 @@ def status(_args: argparse.Namespace, _home: Home, console: Console) -> int:
     properties = service.state()
     installed = properties.get("LoadState") == "loaded"
     active = properties.get("ActiveState") == "active"
-    facts = {
+    status = {
         "installed": installed,
         "enabled": properties.get("UnitFileState") == "enabled",
         "active": active,
@@ -63,11 +63,11 @@ def status(_args: argparse.Namespace, _home: Home, console: Console) -> int:
     if not installed:
         console.say("The lucid-node service is not installed: run `lucid-node service install`.")
     else:
-        console.say(f"service    {facts['state']}, {'starts' if facts['enabled'] else 'does not start'} on boot")
-        console.say(f"restarts   {facts['restarts']}, last result: {facts['result'] or 'none'}")
+        console.say(f"service    {status['state']}, {'starts' if status['enabled'] else 'does not start'} on boot")
+        console.say(f"restarts   {status['restarts']}, last result: {status['result'] or 'none'}")
         if not active:
             console.say(f"`journalctl -u {NAME.removesuffix('.service')} -e` shows its log.")
-    console.result(facts)
+    console.result(status)
     return DONE if active else NO
 
 

@@ -125,22 +125,22 @@ def _service_home(home: Home) -> Home:
     return home if served is None else Home(served)
 
 
-def _print_status(facts: UpdateStatus, console: Console) -> None:
-    if facts["follows"] is None:
+def _print_status(state: UpdateStatus, console: Console) -> None:
+    if state["follows"] is None:
         console.say("Automatic updates are not enabled: run `sudo lucid-node update follow SOURCE --root FILE`.")
     else:
-        console.say(f"running    {facts['running'] or 'no release yet'}{', pinned' if facts['pinned'] else ''}")
-        turn = "" if facts["is_newest"] or not facts["turn"] else f", due on this node at {format_time(facts['turn'])}"
-        console.say(f"newest     {facts['newest'] or 'unknown'}{turn}")
-        seen = f", last checked {format_time(facts['looked'])}" if facts["looked"] else ""
-        console.say(f"releases   {facts['follows']}{seen}")
-    for label, text in (("installing", facts["under_way"]), ("waiting", facts["waits"]), ("error", facts["trouble"])):
+        console.say(f"running    {state['running'] or 'no release yet'}{', pinned' if state['pinned'] else ''}")
+        turn = "" if state["is_newest"] or not state["turn"] else f", due on this node at {format_time(state['turn'])}"
+        console.say(f"newest     {state['newest'] or 'unknown'}{turn}")
+        seen = f", last checked {format_time(state['looked'])}" if state["looked"] else ""
+        console.say(f"releases   {state['follows']}{seen}")
+    for label, text in (("installing", state["under_way"]), ("waiting", state["waits"]), ("error", state["trouble"])):
         if text:
             console.say(f"{label:<10} {text}")
-    for one in facts["history"]:
+    for one in state["history"]:
         failed = f"; {', '.join(one['failed'])} failed the health check: {one['why']}" if one["why"] else ""
         console.say(f"{format_time(one['at'])}  {one['before'] or 'nothing'} → {one['after']}{failed}")
-    console.result(facts)
+    console.result(state)
 
 
 def _add_health_period(parser: CommandParser) -> None:

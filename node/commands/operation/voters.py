@@ -40,35 +40,35 @@ _DISMISSAL: Final = (
 def members(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """List the known nodes with their roles, and describe what the voters tolerate."""
     home.check()
-    facts = ask(home.path, MEMBERS)
+    members = ask(home.path, MEMBERS)
     table = [("NODE", "LAST SEEN", "ADDRESS", "ROLE")]
     table += [
         (
             PeerNames(home.names).title(row["node"], ID_DIGITS),
             "this node"
-            if row["node"] == facts["node"]
+            if row["node"] == members["node"]
             else "connected"
             if row["connected"]
             else describe_last_seen(row),
             "known" if row["has_address"] else "unknown",
-            _describe_role(row, facts["finality"]["quorum"]),
+            _describe_role(row, members["finality"]["quorum"]),
         )
-        for row in facts["members"]
+        for row in members["members"]
     ]
     node_width = max(len(node) for node, _, _, _ in table)
     width = max(len(seen) for _, seen, _, _ in table)
     for node, seen, address, role in table:
         console.say(f"{node:<{node_width}}  {seen:<{width}}  {address:<7}  {role}")
     console.say()
-    if any(row["admitted"] is False for row in facts["members"]):
+    if any(row["admitted"] is False for row in members["members"]):
         console.say(_DISMISSAL)
-    others = [row for row in facts["members"] if row["node"] != facts["node"]]
+    others = [row for row in members["members"] if row["node"] != members["node"]]
     is_isolated = bool(others) and not any(row["connected"] for row in others)
-    for line in describe_finality(facts["finality"], is_isolated=is_isolated):
+    for line in describe_finality(members["finality"], is_isolated=is_isolated):
         console.say(line)
     if is_isolated:
         console.say(ISOLATED)
-    console.result(facts)
+    console.result(members)
     return DONE
 
 
@@ -97,9 +97,9 @@ def dismiss(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def _endorse(args: argparse.Namespace, home: Home, console: Console, *, admit: bool) -> int:
     home.check()
-    facts = ask(home.path, MEMBERS)
-    rows = [*{row["node"]: row for row in (find_member(facts, prefix) for prefix in args.nodes)}.values()]
-    warnings, needs_confirmation = endorsement_warnings(facts, rows, admit=admit)
+    members = ask(home.path, MEMBERS)
+    rows = [*{row["node"]: row for row in (find_member(members, prefix) for prefix in args.nodes)}.values()]
+    warnings, needs_confirmation = endorsement_warnings(members, rows, admit=admit)
     for warning in warnings:
         console.warn(f"warning: {warning}")
     if needs_confirmation and not console.confirm("Continue?", "nothing was endorsed", yes=args.yes):
@@ -113,8 +113,8 @@ def _endorse(args: argparse.Namespace, home: Home, console: Console, *, admit: b
         console.say(_describe_result(result, admit=admit))
     if not admit:
         console.say(_DISMISSAL)
-    if is_waiting(facts["finality"]):
-        console.warn(f"warning: the voters cannot change while {describe_wait(facts['finality'])}")
+    if is_waiting(members["finality"]):
+        console.warn(f"warning: the voters cannot change while {describe_wait(members['finality'])}")
     console.result({"endorsements": results})
     return DONE
 

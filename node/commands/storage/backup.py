@@ -92,10 +92,10 @@ def backup(args: argparse.Namespace, home: Home, console: Console, place: Object
     warnings = [*made.warnings, *destination_warnings(place, home.path)]
     for warning in warnings:
         console.warn(warning)
-    facts = {"at": made.copy.at, "sessions": made.copy.sessions, "chunks": made.copy.chunks, "bytes": made.copy.size}
-    facts |= {"sent": made.sent, "left_out": made.left_out, "removed": made.removed}
+    sizes = {"at": made.copy.at, "sessions": made.copy.sessions, "chunks": made.copy.chunks, "bytes": made.copy.size}
+    sizes |= {"sent": made.sent, "left_out": made.left_out, "removed": made.removed}
     console.result(
-        {"place": place.title, "snapshot": snapshot_id(made.name), **facts, "faults": made.faults, "warnings": warnings}
+        {"place": place.title, "snapshot": snapshot_id(made.name), **sizes, "faults": made.faults, "warnings": warnings}
     )
     return NO if made.faults else DONE
 
@@ -115,8 +115,8 @@ def list_snapshots(args: argparse.Namespace, home: Home, console: Console, place
             f"{format_count(copy.chunks, 'chunk')} "
             f"of recordings, {size(copy.size)} of records{', under a former master key' if is_former else ''}"
         )
-        facts = {"at": copy.at, "sessions": copy.sessions, "chunks": copy.chunks, "bytes": copy.size}
-        listed.append({"id": snapshot_id(name), **facts, "former_key": is_former})
+        result = {"at": copy.at, "sessions": copy.sessions, "chunks": copy.chunks, "bytes": copy.size}
+        listed.append({"id": snapshot_id(name), **result, "former_key": is_former})
     if not listed:
         console.say(f"{no_snapshot(catalog)}.")
     damaged = [snapshot_id(name) for name in catalog.damaged]

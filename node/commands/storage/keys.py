@@ -41,8 +41,8 @@ def print_keys(home: Home, secrets: Secrets, console: Console, more: dict[str, o
     address = secrets.address
     console.say(f"  identity  {identity.hex()}")
     console.say(f"  account   0x{address.hex()}")
-    facts = {"home": str(home.path), "identity": identity, "account": address, "generations": len(secrets.masters)}
-    console.result(facts | (more or {}))
+    result = {"home": str(home.path), "identity": identity, "account": address, "generations": len(secrets.masters)}
+    console.result(result | (more or {}))
 
 
 def show_keys(args: argparse.Namespace, home: Home, console: Console) -> int:

@@ -51,20 +51,20 @@ def fetch_session(wanted: str, home: Home, console: Console) -> None:
 def _ask(home: Home, console: Console, arguments: RestoreArguments) -> RestoreResult:
     line = console.progress("restoring")
     try:
-        return ask(home.path, RESTORE, arguments, progress=lambda facts: line.show(_progress(facts)))
+        return ask(home.path, RESTORE, arguments, progress=lambda update: line.show(_progress(update)))
     finally:
         line.end()
 
 
-def _progress(facts: Mapping[str, int]) -> str:
-    if facts["checked"]:
+def _progress(update: Mapping[str, int]) -> str:
+    if update["checked"]:
         return (
-            f"chunks: {format_count(facts['checked'], 'session')} checked, "
-            f"{facts['chunks']:,} fetched ({size(facts['fetched_bytes'])})"
+            f"chunks: {format_count(update['checked'], 'session')} checked, "
+            f"{update['chunks']:,} fetched ({size(update['fetched_bytes'])})"
         )
-    if facts["sessions"] or facts["missing"]:
-        return f"records: {format_count(facts['sessions'], 'session')} restored, {facts['missing']:,} to go"
-    return f"looking for your recordings: {format_count(facts['holders_asked'], 'node')} asked"
+    if update["sessions"] or update["missing"]:
+        return f"records: {format_count(update['sessions'], 'session')} restored, {update['missing']:,} to go"
+    return f"looking for your recordings: {format_count(update['holders_asked'], 'node')} asked"
 
 
 def _summary(found: RestoreResult, *, with_chunks: bool) -> str:

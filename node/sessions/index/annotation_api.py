@@ -178,7 +178,7 @@ async def run_locally(
 ) -> dict[str, object]:
     """Run a handler in this process, without a daemon, and return its result."""
 
-    async def ignore_progress(_facts: Mapping[str, object]) -> None:
+    async def ignore_progress(_update: Mapping[str, object]) -> None:
         pass
 
     return dict(await call(Request(args, None, ignore_progress)))

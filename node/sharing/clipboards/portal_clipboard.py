@@ -60,13 +60,13 @@ class PortalClipboard(Clipboard):
     def _note_owner(self, options: Mapping[str, tuple[str, Any]]) -> list[str]:
         """Note a new owner of the selection, and return its types if a program has just copied."""
         self._owners += 1
-        facts = {name.replace("-", "_"): value for name, (_, value) in options.items()}  # Mutter spells with hyphens
-        if facts.get("session_is_owner"):
+        values = {name.replace("-", "_"): value for name, (_, value) in options.items()}  # Mutter spells with hyphens
+        if values.get("session_is_owner"):
             self._is_ours.set()
             return []
         if not self._portal.is_live:  # a new desktop session announces what was copied before it
             return []
-        kinds = facts.get("mime_types", [])
+        kinds = values.get("mime_types", [])
         return list(kinds[0] if isinstance(kinds, tuple) else kinds)  # GNOME wraps the list in a structure
 
     async def _fetch(self, kind: str, owner: int, report: Callable[[list[Copy]], None]) -> None:

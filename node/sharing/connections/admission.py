@@ -84,14 +84,14 @@ async def ask_consent(
 
     Raises GuestRefusedError or BadMessageError.
     """
-    facts = {
+    fields = {
         "session": of.session.hex(),
         "network": of.network.hex(),
         "policy": of.policy.hex(),
         "started": of.started,
         "signed": policy.hex(),
     }
-    await stream.send_all(SharingMessage(SharingMessageKind.TERMS, json.dumps(facts).encode()).pack())
+    await stream.send_all(SharingMessage(SharingMessageKind.TERMS, json.dumps(fields).encode()).pack())
     signature = await reader.expect(SharingMessageKind.CONSENT)
     if not verify(node, signature, "consent", of.network, consent(of.session, of.policy, of.started)):
         raise GuestRefusedError("your node has not signed the recording notice, which is required of every guest")

@@ -113,9 +113,9 @@ class Guest:
         )
         return {**row, "by_link": self.link.in_browser, "code": self.link.code} if self.link else row
 
-    def enqueue(self, kind: SharingMessageKind, facts: Any) -> None:
+    def enqueue(self, kind: SharingMessageKind, fields: Any) -> None:
         """Queue a JSON message ahead of all waiting frames."""
-        self._outgoing.append(SharingMessage(kind, json.dumps(facts, ensure_ascii=False).encode()))
+        self._outgoing.append(SharingMessage(kind, json.dumps(fields, ensure_ascii=False).encode()))
         self._more.set()
 
     def expect(self, header: bytes) -> None:

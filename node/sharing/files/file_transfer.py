@@ -133,9 +133,9 @@ class TransferStream:
         except (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError) as error:
             raise ConnectionLostError("the connection was lost") from error
 
-    async def send_json(self, kind: SharingMessageKind, facts: Any) -> None:
+    async def send_json(self, kind: SharingMessageKind, fields: Any) -> None:
         """Send a JSON message. Raises ConnectionLostError."""
-        await self.send(kind, json.dumps(facts).encode())
+        await self.send(kind, json.dumps(fields).encode())
 
     async def next(self) -> SharingMessage:
         """Receive the next message. Raises FileRefusedError, ConnectionLostError or BadMessageError."""

@@ -214,17 +214,17 @@ class RdpGuest(Guest):
     def enqueue_sound(self, sound: bytes) -> None:
         """Ignore the sound, which RDP clients cannot play in this format."""
 
-    def enqueue(self, kind: SharingMessageKind, facts: Any) -> None:
+    def enqueue(self, kind: SharingMessageKind, fields: Any) -> None:
         """Queue a message. A change of rights takes effect immediately."""
         if kind is SharingMessageKind.COPIED:
             with suppress(trio.WouldBlock):
-                self._copied.send_nowait(facts)
+                self._copied.send_nowait(fields)
             return
         if kind in {SharingMessageKind.RIGHTS, SharingMessageKind.NO}:
-            self._rights = facts["allowed"] if kind is SharingMessageKind.RIGHTS else []
+            self._rights = fields["allowed"] if kind is SharingMessageKind.RIGHTS else []
             if self._begun.is_set():
                 self._server.allow(self._rights)
-        super().enqueue(kind, facts)
+        super().enqueue(kind, fields)
 
     async def handle_rdp_data(self, data: bytes) -> None:
         """Forward the client's data to xrdp."""

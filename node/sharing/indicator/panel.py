@@ -107,12 +107,12 @@ class _PanelBuilder:
     def _add_guest(self, guest: GuestView) -> None:
         """Draw the name as a separate label, so that it can neither reorder nor displace the text after it."""
         name = plain_text(guest.name)
-        facts = Label(f"(unverified name) {guest.node}" if name else f"Guest {guest.node}", self._font)
+        label = Label(f"(unverified name) {guest.node}" if name else f"Guest {guest.node}", self._font)
         left = self._left
         if name:
-            space = self._right - left - self._canvas.measure(facts, self.width)[0] - self._gap
+            space = self._right - left - self._canvas.measure(label, self.width)[0] - self._gap
             left = self._add_word(Label(name, self._font, is_bold=True), TEXT, left, space)
-        left = self._add_word(facts, MUTED, left, self._right - left) + self._gap
+        left = self._add_word(label, MUTED, left, self._right - left) + self._gap
         rights = Label(", ".join(guest.rights) or ("view only" if guest.watches else "no rights"), self._font, lines=2)
         if self._canvas.measure(rights, self.width)[0] <= self._right - left:
             self._add_word(rights, TEXT, left, self._right - left)

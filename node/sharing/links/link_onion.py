@@ -57,12 +57,12 @@ async def _through_daemon(
     ours, theirs = socket.socketpair()
     token = trio.lowlevel.current_trio_token()
 
-    def progress(facts: dict[str, object]) -> None:
+    def progress(update: dict[str, object]) -> None:
         with suppress(trio.RunFinishedError):
-            if facts.get("published"):
+            if update.get("published"):
                 token.run_sync_soon(reachable)
             else:
-                token.run_sync_soon(report, str(facts["status"]))
+                token.run_sync_soon(report, str(update["status"]))
 
     def call() -> None:
         with theirs:

@@ -51,9 +51,9 @@ def backups(home: Home) -> _BackupsView:
 @router.get("/backups")
 async def show_backups(request: Request, ask: DaemonClientDep) -> Response:
     """Show the backups. While a job runs, the page reloads until it can show the result."""
-    facts = await ask.run_in_thread(backups)
-    answer = page(request, "backups.html", **facts)
-    if facts["doing"]:
+    values = await ask.run_in_thread(backups)
+    answer = page(request, "backups.html", **values)
+    if values["doing"]:
         answer.headers["refresh"] = str(RELOAD_S)
     return answer
 

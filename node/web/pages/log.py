@@ -40,10 +40,10 @@ async def show_log(
 ) -> Response:
     """List the entries that match the filter form. With `verify`, also check the whole log."""
     asked = {name: request.query_params.get(name, "").strip() for name in FILTERS}
-    facts = await ask.run_in_thread(_entries, asked, before)
+    values = await ask.run_in_thread(_entries, asked, before)
     verdict = await ask.run_in_thread(lambda home: verify_folder(home.admin_log, home.node_id)) if verify else None
     chosen = {name: value for name, value in asked.items() if value}
-    return page(request, "log.html", facts, asked=asked, chosen=chosen, is_first=before is None, verdict=verdict)
+    return page(request, "log.html", values, asked=asked, chosen=chosen, is_first=before is None, verdict=verdict)
 
 
 @router.get("/export")

@@ -21,7 +21,7 @@ from node.web.auth import Authenticated, Form, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import page, restart_page
 from node.web.settings.forms import form_page
-from node.web.settings.network import standalone_facts
+from node.web.settings.network import standalone_values
 
 router: Final = APIRouter()
 
@@ -67,7 +67,7 @@ async def show_network(request: Request, ask: DaemonClientDep, who: Authenticate
     if ask.home.network.exists():
         return page(request, "network.html", **await ask.run_in_thread(network))
     if who.csrf and Scope.OPERATE in who.scopes:
-        return form_page(request, "settings_standalone.html", **await ask.run_in_thread(standalone_facts, {}))
+        return form_page(request, "settings_standalone.html", **await ask.run_in_thread(standalone_values, {}))
     return page(request, "no_network.html")
 
 
@@ -79,7 +79,7 @@ async def join_from_form(request: Request, ask: DaemonClientDep, who: Authentica
     except CommandError as error:
         if not who.csrf or ask.home.network.exists():
             raise
-        return form_page(request, "settings_standalone.html", error, **await ask.run_in_thread(standalone_facts, {}))
+        return form_page(request, "settings_standalone.html", error, **await ask.run_in_thread(standalone_values, {}))
     return restart_page(request, "/", joined=name)
 
 

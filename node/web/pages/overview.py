@@ -30,8 +30,8 @@ async def show_overview(request: Request, ask: DaemonClientDep) -> Response:
     """Show the overview. Browsers send Cache-Control when the user reloads a page, which repeats all checks."""
     period = request.query_params.get("period", "day")
     is_reloaded = "cache-control" in request.headers
-    facts = await ask.run_in_thread(overview, request.app.state.diagnoses, period, is_reloaded)
-    return page(request, "overview.html", facts)
+    values = await ask.run_in_thread(overview, request.app.state.diagnoses, period, is_reloaded)
+    return page(request, "overview.html", values)
 
 
 @router.get("/history")

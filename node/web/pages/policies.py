@@ -57,8 +57,8 @@ def policies(home: Home, sent: Mapping[str, str] | None = None, wrong: str = "")
     files = [_describe_file(place, network, held) for place in sorted(home.policies.glob(f"*{SUFFIX}"))]
     known = {file["digest"] for file in files}
     others = [{"digest": name, **fields} for name, fields in held.items() if name not in known]
-    facts: dict[str, object] = {"files": files, "others": others, "looked": _listing_limit(home)}
-    return facts | {"sent": sent or {}, "wrong": wrong, "zones": sorted(available_timezones())}
+    values: dict[str, object] = {"files": files, "others": others, "looked": _listing_limit(home)}
+    return values | {"sent": sent or {}, "wrong": wrong, "zones": sorted(available_timezones())}
 
 
 def _listing_limit(home: Home) -> int | None:
@@ -70,21 +70,21 @@ def _listing_limit(home: Home) -> int | None:
 
 
 def _describe_file(place: Path, network: Network, held: Mapping[str, _PolicyUse]) -> dict[str, object]:
-    facts: dict[str, object] = {
+    values: dict[str, object] = {
         "name": place.name.removesuffix(SUFFIX),
         "place": str(place),
         "digest": "",
         "words": [],
         "wrong": "",
     }
-    facts["argument"] = shell_word(place)
+    values["argument"] = shell_word(place)
     warnings = list[str]()
     try:
         policy = read_policy(str(place), warnings.append)
     except CommandError as error:  # the file was edited by hand
-        return facts | {"wrong": str(error), "sessions": [], "warnings": []}
+        return values | {"wrong": str(error), "sessions": [], "warnings": []}
     name = policy_digest(policy, network).hex()
-    return facts | {
+    return values | {
         "digest": name,
         "words": [*describe_policy(policy)],
         "warnings": warnings,

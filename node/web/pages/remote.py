@@ -42,10 +42,10 @@ async def render_remote(
     who = request.state.visitor
     may_start = bool(who.csrf) and Scope.OPERATE in who.scopes
     desks = (await ask(DESKS))["desks"]
-    facts = await ask.run_in_thread(_activity, {desk["session"] for desk in desks}, may_start)
-    facts |= {"desks": desks, "may_start": may_start, "needs_code": may_be_remote(request)}
-    facts |= {"wrong": wrong, "invitation": invitation, "confirmation": confirmation}
-    return page(request, "remote.html", status=409 if wrong else 200, **facts)
+    activity = await ask.run_in_thread(_activity, {desk["session"] for desk in desks}, may_start)
+    activity |= {"desks": desks, "may_start": may_start, "needs_code": may_be_remote(request)}
+    activity |= {"wrong": wrong, "invitation": invitation, "confirmation": confirmation}
+    return page(request, "remote.html", status=409 if wrong else 200, **activity)
 
 
 def _activity(home: Home, shared: set[str], with_jobs: bool) -> dict[str, Any]:

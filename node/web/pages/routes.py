@@ -68,11 +68,11 @@ PLAIN: Final = {
 NETWORK_ONLY: Final = frozenset({"/earnings", "/payouts", "/governance"})
 
 
-def _plain(template: str, facts: Callable[..., Mapping[str, object]]) -> Callable[..., Any]:
+def _plain(template: str, read_values: Callable[..., Mapping[str, object]]) -> Callable[..., Any]:
     async def shown(request: Request, ask: DaemonClientDep) -> Response:
         if request.url.path in NETWORK_ONLY and not ask.home.network.exists():
             return page(request, "no_network.html")
-        return page(request, template, await ask.run_in_thread(facts))
+        return page(request, template, await ask.run_in_thread(read_values))
 
     return shown
 
@@ -92,8 +92,8 @@ async def list_sessions(request: Request, ask: DaemonClientDep) -> Response:
 @router.get("/sessions/{wanted}")
 async def show(request: Request, ask: DaemonClientDep, wanted: str) -> Response:
     """Show one session."""
-    facts = await ask.run_in_thread(session, wanted)
-    return page(request, "session.html", **facts, links=accounts(request).proof_links(facts["row"]["session"]))
+    values = await ask.run_in_thread(session, wanted)
+    return page(request, "session.html", **values, links=accounts(request).proof_links(values["row"]["session"]))
 
 
 @router.post("/sessions/{wanted}", dependencies=[needs(Scope.OPERATE)])

@@ -13,15 +13,15 @@ from node.payouts.calls import PAYOUTS, PAYROLL
 def earnings(home: Home) -> dict[str, object]:
     """Return the data of `earnings` and `payroll show`. Blocks; raises UnavailableError without a chain."""
     rewards, last = fetch_rewards(home)
-    facts: dict[str, object] = {"months": monthly_totals(home, rewards, last["now"])[::-1], "begins": last["begins"]}
+    values: dict[str, object] = {"months": monthly_totals(home, rewards, last["now"])[::-1], "begins": last["begins"]}
     terms = joined_network(home)
-    facts["ledger"] = ledger_mode(current_payouts(terms))
-    facts["ledgers"] = ledger_spans(terms)
+    values["ledger"] = ledger_mode(current_payouts(terms))
+    values["ledgers"] = ledger_spans(terms)
     try:
-        return facts | {
+        return values | {
             "payouts": ask(home.path, PAYOUTS)["payouts"][::-1],
             "payroll": ask(home.path, PAYROLL),
             "unknown": "",
         }
     except CommandError as error:
-        return facts | {"payouts": [], "payroll": None, "unknown": str(error)}
+        return values | {"payouts": [], "payroll": None, "unknown": str(error)}

@@ -11,8 +11,8 @@ from node.home.data_directory import Home
 
 def governance(home: Home) -> dict[str, object]:
     """Return the parameters, signers and proposals. Blocks; raises UnavailableError in a network without a chain."""
-    facts = ask(home.path, GOVERNANCE)
-    return {**facts, "values": {parameter["name"]: parameter["in_force"] for parameter in facts["parameters"]}}
+    overview = ask(home.path, GOVERNANCE)
+    return {**overview, "values": {parameter["name"]: parameter["in_force"] for parameter in overview["parameters"]}}
 
 
 class _InBlockError(LucidError):
@@ -22,8 +22,8 @@ class _InBlockError(LucidError):
 def vote(home: Home, proposal: str, support: str) -> None:
     """Vote on a proposal and wait until the vote is in a block. Raises CommandError."""
 
-    def stop_when_included(facts: Mapping[str, object]) -> None:
-        if facts["block"] is not None:
+    def stop_when_included(data: Mapping[str, object]) -> None:
+        if data["block"] is not None:
             raise _InBlockError
 
     with suppress(_InBlockError):

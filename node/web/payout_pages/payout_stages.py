@@ -45,10 +45,10 @@ def _terms(home: Home) -> NetworkTerms:
     return terms
 
 
-def _facts(home: Home) -> dict[str, Any]:
+def _page_values(home: Home) -> dict[str, Any]:
     """Return the stages so far, and the state of a change in progress. Blocks."""
     terms = _terms(home)
-    facts: dict[str, Any] = {
+    values: dict[str, Any] = {
         "ledger": ledger_mode(current_payouts(terms)),
         "ledgers": ledger_spans(terms),
         "stages": list(describe_stages(terms)),
@@ -59,11 +59,11 @@ def _facts(home: Home) -> dict[str, Any]:
     }
     if stages_of(terms):
         try:
-            facts["is_author"] = ask(home.path, EXPLAIN)["node"] == terms.genesis.author.hex()
-            facts["progress"] = ask(home.path, STAGE_PROGRESS)
+            values["is_author"] = ask(home.path, EXPLAIN)["node"] == terms.genesis.author.hex()
+            values["progress"] = ask(home.path, STAGE_PROGRESS)
         except CommandError as error:  # no TRON node is configured, or the daemon is restarting
-            facts["unknown"] = str(error)
-    return facts
+            values["unknown"] = str(error)
+    return values
 
 
 def _read_change(sent: Form) -> StageArguments:
@@ -110,7 +110,7 @@ def _install(home: Home, text: str) -> None:
 @router.get("", dependencies=[needs(Scope.READ_PROOFS)])
 async def show_stages(request: Request, ask: DaemonClientDep) -> Response:
     """Show the payout stages, and the forms that add or install one."""
-    return page(request, "payout_stages.html", **await ask.run_in_thread(_facts))
+    return page(request, "payout_stages.html", **await ask.run_in_thread(_page_values))
 
 
 @router.get("/file", dependencies=[needs(Scope.OPERATE)])

@@ -60,7 +60,7 @@ def payouts(home: Home) -> dict[str, Any]:
     """Return the pending payment batches and the account's balance. Blocks."""
     terms = joined_network(home)
     paying = current_payouts(terms)
-    facts: dict[str, Any] = {
+    values: dict[str, Any] = {
         "ledger": ledger_mode(paying),
         "ledgers": ledger_spans(terms),
         "wallet": None,
@@ -69,26 +69,26 @@ def payouts(home: Home) -> dict[str, Any]:
         "batches": [],
     }
     if terms is None or paying is None:
-        return facts
+        return values
     try:
-        facts["wallet"] = ask(home.path, TRON_ACCOUNT)
-        facts["duties"] = ask(home.path, PAYOUT_DUTIES)
-        facts["is_author"] = ask(home.path, EXPLAIN)["node"] == terms.genesis.author.hex()
-        pauses = facts["duties"]["pauses"]
-        facts["is_pauser"] = facts["is_author"] if pauses is None else pauses
+        values["wallet"] = ask(home.path, TRON_ACCOUNT)
+        values["duties"] = ask(home.path, PAYOUT_DUTIES)
+        values["is_author"] = ask(home.path, EXPLAIN)["node"] == terms.genesis.author.hex()
+        pauses = values["duties"]["pauses"]
+        values["is_pauser"] = values["is_author"] if pauses is None else pauses
     except CommandError as error:  # usually because no TRON node is configured
-        return facts | {"unknown": str(error)}
+        return values | {"unknown": str(error)}
     with suppress(CommandError):  # no payout period is closed yet
-        facts["last"] = ask(home.path, PAYROLL)["last"]
+        values["last"] = ask(home.path, PAYROLL)["last"]
     newest = dict[int, BatchFile]()
     for waiting in list_batches(home.inbox):
         newest.setdefault(waiting.file.batch.month, waiting.file)
     problems = read_problems(home.payrolls)
-    facts["batches"] = [
-        _describe_batch(home, file, facts["duties"]) | {"problem": problems.get(period, "")}
+    values["batches"] = [
+        _describe_batch(home, file, values["duties"]) | {"problem": problems.get(period, "")}
         for period, file in newest.items()
     ]
-    return facts
+    return values
 
 
 def _describe_batch(home: Home, file: BatchFile, duties: PayoutDuties | None) -> dict[str, object]:
@@ -206,7 +206,7 @@ class _SubmittedError(LucidError):
 
 
 def _submit_order(home: Home, order: TronOrderArguments) -> None:
-    def stop_waiting(_facts: object) -> None:
+    def stop_waiting(_update: object) -> None:
         raise _SubmittedError
 
     with suppress(_SubmittedError):

@@ -65,7 +65,7 @@ def _localizer(request: Request) -> Localizer:
     return Localizer(request.headers.get("accept-language", ""))
 
 
-def _trail_facts(
+def _trail_values(
     watched: PlayableRecording, localizer: Localizer, wanted: TrailFilter, first: int | None, second: float
 ) -> dict[str, object]:
     """Return the values for trail.html; blocking."""
@@ -79,7 +79,7 @@ def _trail_facts(
     }
 
 
-def _timeline_facts(watched: PlayableRecording, localizer: Localizer) -> dict[str, object]:
+def _timeline_values(watched: PlayableRecording, localizer: Localizer) -> dict[str, object]:
     """Return the values for timeline.html; blocking."""
     trail, period = watched.trail(), watched.period
     sentences = trail.sentences(localizer)
@@ -103,15 +103,15 @@ async def player(
     """Show the video at second `t` with its timeline, bookmarks and gaps, and one page of its audit trail."""
     watched = await _open_recording(request, session)
     localizer = _localizer(request)
-    facts = await trio.to_thread.run_sync(_trail_facts, watched, localizer, wanted, first, t)
-    facts |= await trio.to_thread.run_sync(_timeline_facts, watched, localizer)
-    facts |= await ask(BOOKMARKS, SessionArguments(session=watched.session))
+    values = await trio.to_thread.run_sync(_trail_values, watched, localizer, wanted, first, t)
+    values |= await trio.to_thread.run_sync(_timeline_values, watched, localizer)
+    values |= await ask(BOOKMARKS, SessionArguments(session=watched.session))
     annotated = (await ask(ANNOTATIONS, AnnotationsArguments(sessions=[watched.session])))["sessions"]
-    facts["label"] = annotated[0]["label"] if annotated else ""
+    values["label"] = annotated[0]["label"] if annotated else ""
     gaps = watched.gaps()
     sealed = max(chunk.last for chunk in watched.recording.chunks) if watched.part else None
     return page(
-        request, "player.html", facts, part=watched.part, sealed=sealed, gaps=gaps[:GAPS_SHOWN], gap_count=len(gaps)
+        request, "player.html", values, part=watched.part, sealed=sealed, gaps=gaps[:GAPS_SHOWN], gap_count=len(gaps)
     )
 
 
@@ -121,8 +121,8 @@ async def trail_page(
 ) -> Response:
     """Serve one page of the audit trail alone, so that the player can replace it while the video plays."""
     watched = await _open_recording(request, session, part)
-    facts = await trio.to_thread.run_sync(_trail_facts, watched, _localizer(request), wanted, first, t)
-    return page(request, "trail.html", facts)
+    values = await trio.to_thread.run_sync(_trail_values, watched, _localizer(request), wanted, first, t)
+    return page(request, "trail.html", values)
 
 
 @router.get("/{session}/gaps.vtt")

@@ -42,5 +42,5 @@ async def _render_plan(request: Request, ask: DaemonClient, wanted: str, reason:
         (plan,) = (await ask(DELETION_PLAN, DeletionPlanArguments(sessions=[heading["session"]])))["sessions"]
     except CommandError as error:
         wrong = str(error)
-    facts = {"plan": plan, "reason": reason, "wrong": wrong}
-    return page(request, "delete.html", status=status, **heading, **facts)
+    values = {"plan": plan, "reason": reason, "wrong": wrong}
+    return page(request, "delete.html", status=status, **heading, **values)

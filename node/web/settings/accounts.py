@@ -21,7 +21,7 @@ router: Final = APIRouter(prefix="/settings/accounts", dependencies=OPERATOR)
 _LOCAL_PATH: Final = re.compile(r"(?:/[a-z]+)+")
 
 
-def authenticator_facts(name: str, sent: Mapping[str, str]) -> dict[str, str]:
+def authenticator_values(name: str, sent: Mapping[str, str]) -> dict[str, str]:
     """Return a TOTP secret to enrol. A refused form keeps its secret, which the app may have scanned already."""
     secret = sent.get("secret") or new_totp_secret()
     return {"secret": secret[:32], "otpauth": otpauth(name, secret[:32])}
@@ -29,14 +29,14 @@ def authenticator_facts(name: str, sent: Mapping[str, str]) -> dict[str, str]:
 
 def _page(request: Request, sent: Mapping[str, str], error: CommandError | None = None) -> Response:
     known = accounts(request)
-    facts: dict[str, object] = {
+    values: dict[str, object] = {
         "accounts": [account | {"codes": known.recovery_codes_left(account["name"])} for account in known.all()],
         "is_first": not known.operators(),
         "roles": list(ROLES),
         "sent": sent,
         "next": _next_page(sent.get("next") or request.query_params.get("next", "")),
     }
-    return form_page(request, "settings_accounts.html", error, **facts, **authenticator_facts("", sent))
+    return form_page(request, "settings_accounts.html", error, **values, **authenticator_values("", sent))
 
 
 def _next_page(wanted: str) -> str:

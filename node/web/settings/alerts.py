@@ -23,10 +23,10 @@ router: Final = APIRouter(prefix="/settings/alerts", dependencies=OPERATOR)
 TEMPLATE: Final = "settings_alerts.html"
 
 
-def _facts(home: Home, sent: Mapping[str, str]) -> dict[str, object]:
-    facts = section_forms(home, sent)
+def _page_values(home: Home, sent: Mapping[str, str]) -> dict[str, object]:
+    forms = section_forms(home, sent)
     config = home.config()
-    return facts | {"has_channel": bool(config.alerts_file or config.alerts_webhook), "alerts": load_alerts(home)[::-1]}
+    return forms | {"has_channel": bool(config.alerts_file or config.alerts_webhook), "alerts": load_alerts(home)[::-1]}
 
 
 def _send_test(home: Home) -> Mapping[str, Mapping[str, object]]:
@@ -40,7 +40,7 @@ def _send_test(home: Home) -> Mapping[str, Mapping[str, object]]:
 @router.get("")
 async def show_alerts(request: Request, ask: DaemonClientDep, saved: str = "") -> Response:
     """Show the channels and the recent alerts."""
-    return form_page(request, TEMPLATE, saved=saved, outcomes={}, **await ask.run_in_thread(_facts, {}))
+    return form_page(request, TEMPLATE, saved=saved, outcomes={}, **await ask.run_in_thread(_page_values, {}))
 
 
 @router.post("")
@@ -50,7 +50,7 @@ async def change_alert_channels(request: Request, ask: DaemonClientDep, who: Aut
     try:
         await save_section(request, ask, who, sent)
     except CommandError as error:
-        return form_page(request, TEMPLATE, error, saved="", outcomes={}, **await ask.run_in_thread(_facts, sent))
+        return form_page(request, TEMPLATE, error, saved="", outcomes={}, **await ask.run_in_thread(_page_values, sent))
     return see_other("/settings/alerts?saved=alerts")
 
 
@@ -60,4 +60,4 @@ async def test_alert_channels(request: Request, ask: DaemonClientDep) -> Respons
     outcomes = await ask.run_in_thread(_send_test)
     is_delivered = all(outcome["taken"] for outcome in outcomes.values())
     error = None if is_delivered else UnavailableError("the test alert did not reach every channel")
-    return form_page(request, TEMPLATE, error, saved="", outcomes=outcomes, **await ask.run_in_thread(_facts, {}))
+    return form_page(request, TEMPLATE, error, saved="", outcomes=outcomes, **await ask.run_in_thread(_page_values, {}))

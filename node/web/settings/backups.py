@@ -32,15 +32,15 @@ from node.web.rendering import see_other
 from node.web.request_log import add_log_details
 from node.web.settings.editing import describe_changes, prepare_edit
 from node.web.settings.forms import OPERATOR, form_page
-from node.web.settings.sections import file_facts
+from node.web.settings.sections import file_values
 from pipeline import durable
 
 router: Final = APIRouter(prefix="/settings/backups", dependencies=OPERATOR)
 TEMPLATE: Final = "settings_backups.html"
 
 
-def _facts(home: Home, sent: Mapping[str, str]) -> dict[str, object]:
-    facts = file_facts(home)
+def _page_values(home: Home, sent: Mapping[str, str]) -> dict[str, object]:
+    file = file_values(home)
     config = home.config()
     is_directory = config.backup_to.startswith("/")
     is_same_disk = False
@@ -55,7 +55,7 @@ def _facts(home: Home, sent: Mapping[str, str]) -> dict[str, object]:
     }
     values = {name: sent.get(name, "") for name in saved} if sent else saved
     has_keys = bool(config.backup_keys_file)
-    return facts | {"to": config.backup_to, "values": values, "has_keys": has_keys, "is_same_disk": is_same_disk}
+    return file | {"to": config.backup_to, "values": values, "has_keys": has_keys, "is_same_disk": is_same_disk}
 
 
 def _prepare(home: Home, sent: Mapping[str, str]) -> tuple[SettingsEdit, bytes]:
@@ -115,7 +115,7 @@ def _test(home: Home, config: Config) -> list[str]:
 @router.get("")
 async def show_backup_settings(request: Request, ask: DaemonClientDep) -> Response:
     """Show the forms for a directory and for a bucket."""
-    return form_page(request, TEMPLATE, tested=None, **await ask.run_in_thread(_facts, {}))
+    return form_page(request, TEMPLATE, tested=None, **await ask.run_in_thread(_page_values, {}))
 
 
 @router.post("")
@@ -127,7 +127,7 @@ async def set_up_backups(request: Request, ask: DaemonClientDep, who: Authentica
         await check_totp(request, who, sent)
         await ask.run_in_thread(_test_and_save, edit, keys)
     except CommandError as error:
-        return form_page(request, TEMPLATE, error, tested=None, **await ask.run_in_thread(_facts, sent))
+        return form_page(request, TEMPLATE, error, tested=None, **await ask.run_in_thread(_page_values, sent))
     with suppress(UsageError):  # a standalone node must restart to run tor, which the next page offers
         await ask(BACKUPS, BackupsArguments(do="backup"))
     return see_other("/backups")
@@ -136,10 +136,10 @@ async def set_up_backups(request: Request, ask: DaemonClientDep, who: Authentica
 @router.post("/test")
 async def test_backup_destination(request: Request, ask: DaemonClientDep) -> Response:
     """Test the saved destination."""
-    facts = await ask.run_in_thread(_facts, {})
+    values = await ask.run_in_thread(_page_values, {})
     config = await ask.run_in_thread(Home.config)
     try:
         warnings = await ask.run_in_thread(_test, config)
     except CommandError as error:
-        return form_page(request, TEMPLATE, error, tested=None, **facts)
-    return form_page(request, TEMPLATE, tested=warnings, **facts)
+        return form_page(request, TEMPLATE, error, tested=None, **values)
+    return form_page(request, TEMPLATE, tested=warnings, **values)

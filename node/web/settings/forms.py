@@ -14,7 +14,7 @@ OPERATOR: Final = [needs(Scope.OPERATE), requires_login]
 """The dependencies of a route for operators. Tokens are refused, because they could widen their own access."""
 
 
-def form_page(request: Request, template: str, error: CommandError | None = None, /, **facts: object) -> Response:
+def form_page(request: Request, template: str, error: CommandError | None = None, /, **values: object) -> Response:
     """Render a settings page, with the reason and the status of a refusal if there is one."""
     status = 200 if error is None else {USAGE: 400, NO: 403}.get(error.code, 503)
-    return page(request, template, status=status, wrong=str(error or ""), **facts)
+    return page(request, template, status=status, wrong=str(error or ""), **values)

@@ -39,12 +39,12 @@ MEMBERS_SHOWN: Final = 100
 """The number of members on one page."""
 
 
-def standalone_facts(home: Home, sent: Mapping[str, str]) -> dict[str, object]:
+def standalone_values(home: Home, sent: Mapping[str, str]) -> dict[str, object]:
     """Return the data of the forms that create and join a network. Blocks."""
     return {"offer_gb": default_offer_gb(home), "is_loopback": home.config().transport == "loopback", "sent": sent}
 
 
-def _member_facts(home: Home, start: int) -> dict[str, object] | None:
+def _member_values(home: Home, start: int) -> dict[str, object] | None:
     """Return the invitation and one page of members, or None if this node has no network. Blocks."""
     if (terms := joined_network(home)) is None:
         return None
@@ -87,9 +87,9 @@ async def show_membership(
     request: Request, ask: DaemonClientDep, start: Annotated[int, Query(ge=0)] = 0, saved: str = ""
 ) -> Response:
     """Show the invitation and the members, or the forms that create and join a network."""
-    if (facts := await ask.run_in_thread(_member_facts, start)) is None:
-        return form_page(request, "settings_standalone.html", **await ask.run_in_thread(standalone_facts, {}))
-    return form_page(request, "settings_network.html", saved=saved, **facts)
+    if (values := await ask.run_in_thread(_member_values, start)) is None:
+        return form_page(request, "settings_standalone.html", **await ask.run_in_thread(standalone_values, {}))
+    return form_page(request, "settings_network.html", saved=saved, **values)
 
 
 @router.post("/create")
@@ -101,7 +101,7 @@ async def create_network(request: Request, ask: DaemonClientDep, who: Authentica
         await check_totp(request, who, sent)
         await ask(CREATE_NETWORK, CreateNetworkArguments(name=name, mode=sent["mode"], replicas_gb=offer))
     except CommandError as error:
-        return form_page(request, "settings_standalone.html", error, **await ask.run_in_thread(standalone_facts, sent))
+        return form_page(request, "settings_standalone.html", error, **await ask.run_in_thread(standalone_values, sent))
     return restart_page(request, "/settings/network", joined=name)
 
 

@@ -13,7 +13,7 @@ from node.wallet.passphrases import validate_new_passphrase
 from node.web.auth import Authenticated, Form, accounts, check_totp, requires_login
 from node.web.login import PASSPHRASE_CHECKS, set_login
 from node.web.rendering import see_other
-from node.web.settings.accounts import authenticator_facts
+from node.web.settings.accounts import authenticator_values
 from node.web.settings.forms import form_page
 
 router: Final = APIRouter(prefix="/settings/account", dependencies=[requires_login])
@@ -32,7 +32,7 @@ def _page(request: Request, name: str, sent: Mapping[str, str], error: CommandEr
         codes_left=accounts(request).recovery_codes_left(name),
         saved=request.query_params.get("saved", ""),
         opened=request.url.path.rpartition("/")[2],
-        **authenticator_facts(name, sent),
+        **authenticator_values(name, sent),
     )
 
 

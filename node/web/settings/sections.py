@@ -21,7 +21,7 @@ from node.web.settings.forms import OPERATOR, form_page
 router: Final = APIRouter()
 
 
-def file_facts(home: Home) -> dict[str, object]:
+def file_values(home: Home) -> dict[str, object]:
     """Return what every form that edits config.toml needs to know about the file. Call this before reading it."""
     return {
         "file": str(home.settings),
@@ -33,14 +33,14 @@ def file_facts(home: Home) -> dict[str, object]:
 
 def section_forms(home: Home, sent: Mapping[str, str]) -> dict[str, object]:
     """Return the fields of every section. A refused form keeps its values, unless the file has changed. Blocks."""
-    facts = file_facts(home)
+    values = file_values(home)
     config = home.config()
-    kept = sent.get("section") if sent.get("version") == facts["version"] else None
+    kept = sent.get("section") if sent.get("version") == values["version"] else None
     sections = {
         section: [_field(key, config, sent if section == kept else None) for key in keys.values()]
         for section, keys in SECTIONS.items()
     }
-    return facts | {"sections": sections}
+    return values | {"sections": sections}
 
 
 def _field(key: str, config: Config, sent: Mapping[str, str] | None) -> dict[str, object]:
@@ -87,6 +87,6 @@ async def change_settings(request: Request, ask: DaemonClientDep, who: Authentic
     try:
         await save_section(request, ask, who, sent)
     except CommandError as error:
-        facts = await ask.run_in_thread(section_forms, sent)
-        return form_page(request, "settings.html", error, saved="", opened=sent["section"], **facts)
+        values = await ask.run_in_thread(section_forms, sent)
+        return form_page(request, "settings.html", error, saved="", opened=sent["section"], **values)
     return see_other(f"/settings?saved={sent['section']}")

@@ -17,7 +17,7 @@ router: Final = APIRouter(prefix="/settings/tokens", dependencies=OPERATOR)
 
 
 def _page(request: Request, sent: Mapping[str, str], error: CommandError | None = None, token: str = "") -> Response:
-    tokens = sorted(accounts(request).tokens(), key=lambda facts: facts["name"])
+    tokens = sorted(accounts(request).tokens(), key=lambda token: token["name"])
     return form_page(request, "settings_tokens.html", error, tokens=tokens, scopes=list(Scope), sent=sent, token=token)
 
 

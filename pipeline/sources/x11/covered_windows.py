@@ -108,11 +108,11 @@ def _inherits(hidden: RedactionRules, number: int, windows: Mapping[int, WindowP
     if window.owner in covered:
         return True
     siblings = {
-        other: facts
-        for other, facts in windows.items()
-        if other != number and not facts.is_popup and facts.program & window.program
+        other: properties
+        for other, properties in windows.items()
+        if other != number and not properties.is_popup and properties.program & window.program
     }
-    has_program = any(facts.in_use and facts.classes for facts in siblings.values())
+    has_program = any(properties.in_use and properties.classes for properties in siblings.values())
     if hidden.applications and not window.classes and not has_program:
         return True
     if window.role is not WindowRole.FLOATING and _has_main_owner(window, windows):

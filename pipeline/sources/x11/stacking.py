@@ -44,7 +44,7 @@ class _Window:
     programs: list[Any] = field(default_factory=list)
     """The application windows inside this window, or the window itself."""
     doubt: _Stale = _Stale.ALL
-    facts: WindowProperties = field(default_factory=WindowProperties)
+    properties: WindowProperties = field(default_factory=WindowProperties)
     owner: int = 0
     """The window that it names as its owner, which may be inside a frame."""
     focus: int = 0
@@ -124,9 +124,9 @@ class WindowTracker:
         self._examine()
         self._decide()
         one = self.stack.windows.get(self._within.get(window, window))
-        if one is None or one.is_hidden or not one.facts.in_use or [part.id for part in one.programs] != [window]:
+        if one is None or one.is_hidden or not one.properties.in_use or [part.id for part in one.programs] != [window]:
             return None
-        return one.facts.titles[0] if one.facts.titles else None
+        return one.properties.titles[0] if one.properties.titles else None
 
     # ------------------------------------------------------------------ X events
 
@@ -170,7 +170,7 @@ class WindowTracker:
     def _show(self, one: _Window, *, shown: bool) -> None:
         one.is_shown = shown
         one.doubt |= _Stale.ALL if shown else _Stale.NAMES
-        if shown and one.facts.is_popup:  # programs reuse these for other owners
+        if shown and one.properties.is_popup:  # programs reuse these for other owners
             one.inherited = False
             one.focus = 0
 
@@ -213,8 +213,8 @@ class WindowTracker:
                 if one.doubt & _Stale.PARTS:
                     one.programs = self._programs(window)
                 if one.doubt & (_Stale.PARTS | _Stale.NAMES):
-                    one.facts, one.owner = describe(self._connection, one.programs or [window], shown=one.is_shown)
-                if one.is_shown and one.facts.is_popup and not one.focus:
+                    one.properties, one.owner = describe(self._connection, one.programs or [window], shown=one.is_shown)
+                if one.is_shown and one.properties.is_popup and not one.focus:
                     one.focus = self._focus()
                 one.solid = self._solid(window, one) if one.is_shown else []
                 one.doubt = _Stale(0)
@@ -222,18 +222,18 @@ class WindowTracker:
 
     def _decide(self) -> None:
         windows = self.stack.windows
-        facts = {
-            number: replace(window.facts, owner=self._within.get(window.owner), opened_over=window.focus)
+        properties = {
+            number: replace(window.properties, owner=self._within.get(window.owner), opened_over=window.focus)
             for number, window in windows.items()
         }
         for one in windows.values():
-            one.inherited &= one.facts.role is not WindowRole.MAIN and one.facts.in_use
+            one.inherited &= one.properties.role is not WindowRole.MAIN and one.properties.in_use
         covered = covered_windows(
-            self._hidden, facts, [number for number, window in windows.items() if window.inherited]
+            self._hidden, properties, [number for number, window in windows.items() if window.inherited]
         )
         for number, one in windows.items():
             one.is_hidden = number in covered or bool(one.doubt)
-            one.inherited |= number in covered and one.is_shown and not is_named(self._hidden, one.facts)
+            one.inherited |= number in covered and one.is_shown and not is_named(self._hidden, one.properties)
 
     def _focus(self) -> int:
         """Find the top-level window that has the keyboard focus."""
@@ -265,7 +265,7 @@ class WindowTracker:
             for program in one.programs:
                 if (opaque := self._opaque(window, program, border)) is not None:
                     whole = [part.within(other) for part in whole for other in opaque]
-        return whole if one.facts.classes else []
+        return whole if one.properties.classes else []
 
     def _opaque(self, window: Any, program: Any, border: int) -> list[Rect] | None:
         """Return the parts that an application declares opaque to the compositor, or None if all of it is opaque."""

@@ -89,20 +89,20 @@ def listening(tmp_path: Path) -> Iterator[Callable[[Path, bytes], None]]:
 
 
 def test_healthy_data_directory_passes_and_invalid_settings_fail(joined: Path, typed: Typed) -> None:
-    _, facts, _ = typed("doctor")
+    _, result, _ = typed("doctor")
     about_home = {"home and settings", "permissions", "network", "libraries", "Python"}
-    assert about_home <= set(facts["checked"])
-    assert [one for one in facts["findings"] if one["check"] in about_home] == []
+    assert about_home <= set(result["checked"])
+    assert [one for one in result["findings"] if one["check"] in about_home] == []
     (joined / "config.toml").write_text("[record]\nfps = 900\n")
-    code, facts, _ = typed("doctor")
-    assert (code, facts["ok"]) == (1, False)
-    assert {"home.invalid"} == {one["code"] for one in facts["findings"] if one["check"] == "home and settings"}
+    code, result, _ = typed("doctor")
+    assert (code, result["ok"]) == (1, False)
+    assert {"home.invalid"} == {one["code"] for one in result["findings"] if one["check"] == "home and settings"}
 
 
 def test_warnings_alone_exit_0(joined: Path, typed: Typed, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(doctor, "_checks", lambda _screen: {"key vault": at_home.vault, "tor": lambda _home: iter(())})
-    code, facts, _ = typed("doctor")
-    assert (code, facts["ok"], [one["code"] for one in facts["findings"]]) == (0, True, ["vault.plaintext"])
+    code, result, _ = typed("doctor")
+    assert (code, result["ok"], [one["code"] for one in result["findings"]]) == (0, True, ["vault.plaintext"])
 
 
 def test_data_directory_and_vault_findings(home: Path, tmp_path: Path) -> None:

@@ -46,8 +46,8 @@ def test_backup_overdue_for_an_hour_fires_once_and_resolves_once(home: Path, tmp
     assert run_checks(60) == []
     assert "backup.late" in load_health_state(ours).found
     assert run_checks(180) == [("BackupLate", AlertState.FIRING)]
-    code, facts, _ = typed("alerts")
-    firing, waits = (next(one for one in facts[name] if one["alert"] == "BackupLate") for name in ("firing", "told"))
+    code, result, _ = typed("alerts")
+    firing, waits = (next(one for one in result[name] if one["alert"] == "BackupLate") for name in ("firing", "told"))
     assert (code, waits["told"], "BackupLate" in typed("status")[1]["alerts"]) == (0, None, True)
     assert firing["says"].startswith("this node was never backed up")
     (tmp_path / "place").mkdir()
@@ -98,9 +98,9 @@ def test_alerts_test_command_reports_each_channels_result(home: Path, tmp_path: 
     assert typed("alerts", "test")[0] == 2
     with receiver() as there:
         Home(home).write_settings({"alerts_file": str(tmp_path), "alerts_webhook": f"http://127.0.0.1:{there.port}/"})
-        code, facts, _ = typed("alerts", "test")
+        code, result, _ = typed("alerts", "test")
         assert code == 3
-        assert facts["channels"] == {
+        assert result["channels"] == {
             "file": {"taken": False, "says": f"cannot write alerts to {tmp_path}: it is a directory"},
             "webhook": {"taken": True, "says": f"127.0.0.1:{there.port}, which responded with HTTP 200"},
         }

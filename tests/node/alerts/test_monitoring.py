@@ -14,7 +14,7 @@ from node.alerts import AlertState
 from node.alerts.rules import MINUTE_MS, RULES, AlertRule, HeldAlert, evaluate_rules
 from node.alerts.state import HealthState
 from node.health.metrics import FORMER, alerting_rules, format_metrics
-from tests.node.health.test_metrics import FACTS
+from tests.node.health.test_metrics import DAEMON_STATUS
 
 pytestmark = pytest.mark.component
 ROOT = Path(__file__).parents[3]
@@ -22,7 +22,7 @@ PROMTOOL = Path(sys.prefix) / "promtool"
 """Installed by `./lucid test`."""
 CHAIN = {"slot": 40, "head_slot": 39, "final_hour": 8, "voters": 5, "clock_offset_ms": -12, "on_time": True}
 LAST = HealthState(Millis(1_790_000_000_000), figures={"backup_made": 1_790_000_000_000})
-EXPOSITION = format_metrics({**FACTS, "chain": CHAIN, "failures": {}}, LAST)
+EXPOSITION = format_metrics({**DAEMON_STATUS, "chain": CHAIN, "failures": {}}, LAST)
 STEP = 5
 """Minutes between health checks."""
 

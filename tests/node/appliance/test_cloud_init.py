@@ -71,9 +71,9 @@ def test_user_input_reaches_the_seed_normalised(required_options: dict[str, str]
         "--quota-gb": "0,2 TB",
         "--name": "Küche".replace("ü", "ue"),
     }
-    code, facts, _ = typed("image", "seed", tmp_path / "card", *(word for pair in options.items() for word in pair))
-    assert (code, facts["files"]) == (0, ["user-data", "meta-data", "network-config", "lucid-node_arm64.deb"])
-    found = {name: (tmp_path / "card" / name).read_text() for name in facts["files"][:3]}
+    code, result, _ = typed("image", "seed", tmp_path / "card", *(word for pair in options.items() for word in pair))
+    assert (code, result["files"]) == (0, ["user-data", "meta-data", "network-config", "lucid-node_arm64.deb"])
+    found = {name: (tmp_path / "card" / name).read_text() for name in result["files"][:3]}
     assert "geheim" not in "".join(found.values())
     name = 'Müllers "Café": 5 GHz'
     assert read(found["network-config"])["wifis"]["wlan0"] == {

@@ -24,8 +24,8 @@ def unbooted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize("command", ["install", "status", "uninstall"])
 @pytest.mark.usefixtures("unbooted")
 def test_without_systemd_the_error_is_a_single_line(command: str, home: Path, typed: Typed) -> None:
-    code, facts, said = typed("service", command)
-    assert (code, facts["code"]) == (3, 3)
+    code, result, said = typed("service", command)
+    assert (code, result["code"]) == (3, 3)
     assert len(said.splitlines()) == 1
     assert "this machine does not run systemd" in said
 

@@ -19,7 +19,7 @@ from tests.node.backup.servers import KEYS
 
 class Outcome(NamedTuple):
     code: int
-    facts: dict[str, Any]
+    result: dict[str, Any]
     stderr: str
 
 
@@ -52,11 +52,11 @@ class Machine:
         """Record a session of one chunk, and return its ID."""
         source = self.path.with_name("input")
         source.write_bytes(Random(1).randbytes(20_000))
-        session: str = self.run("record", "--input", source).facts["session"]
+        session: str = self.run("record", "--input", source).result["session"]
         return session
 
     def snapshots(self) -> list[str]:
-        return [row["id"] for row in self.backup("list", "--keys", self.home.vault).facts["copies"]]
+        return [row["id"] for row in self.backup("list", "--keys", self.home.vault).result["copies"]]
 
     def restore(self, name: str, *words: str | Path) -> tuple[Outcome, "Machine"]:
         """Restore into a sibling directory, with this machine's keys unless `words` specify others."""

@@ -79,16 +79,16 @@ def test_lost_data_directory_is_fully_restored(
 @pytest.mark.component
 def test_corrupt_object_is_reported_and_repaired_by_the_next_backup(recorded: str, typed: Typed, place: Path) -> None:
     assert typed("backup", "--to", place, "--chunks")[0] == 0
-    code, facts, _ = typed("backup", "drill", "--to", place, "--all")
-    assert (code, facts["ok"], facts["sessions"], facts["since"], facts["absent"]) == (0, True, 1, 0, 0)
+    code, result, _ = typed("backup", "drill", "--to", place, "--all")
+    assert (code, result["ok"], result["sessions"], result["since"], result["absent"]) == (0, True, 1, 0, 0)
     for kind in ("chunks", "pieces"):
         damaged = next(path for path in place.glob(f"*/{kind}/*/*"))
         data = bytearray(damaged.read_bytes())
         data[len(data) // 2] ^= 1
         damaged.write_bytes(data)
-        code, facts, _ = typed("backup", "drill", "--to", place, "--all")
-        assert (code, facts["ok"]) == (1, False)
-        assert damaged.relative_to(place).as_posix() in facts["faults"][0]
+        code, result, _ = typed("backup", "drill", "--to", place, "--all")
+        assert (code, result["ok"]) == (1, False)
+        assert damaged.relative_to(place).as_posix() in result["faults"][0]
         assert typed("backup", "--to", place, "--chunks")[1]["sent"] == len(data)
         assert typed("backup", "drill", "--to", place, "--all")[0] == 0
 
@@ -100,9 +100,9 @@ def test_deleted_sessions_are_pruned_and_key_rotation_starts_a_new_series(
     second = typed("record", "--input", tmp_path / "input", "--chunk-bytes", "65536:131072")[1]["session"]
     whole = typed("backup", "--to", place, "--chunks")[1]["chunks"]
     typed("delete", recorded, "--yes")
-    facts = typed("backup", "--to", place, "--chunks")[1]
+    result = typed("backup", "--to", place, "--chunks")[1]
     left = typed("scrub")[1]["chunks"]
-    assert (facts["chunks"], len(list(place.glob("*/chunks/*/*")))) == (left, left)
+    assert (result["chunks"], len(list(place.glob("*/chunks/*/*")))) == (left, left)
     assert left < whole
 
     series = {path.name for path in place.iterdir()}
@@ -241,18 +241,18 @@ def test_uncopyable_files_are_reported_skipped_and_retried(
     unreadable.mkdir()
     with (home / "film.mp4").open("wb") as film:
         film.truncate(5 << 30)
-    code, facts, said = typed("backup", "--to", place, "--chunks")
-    assert (code, facts["chunks"], len(facts["faults"])) == (1, len(others), 3)
+    code, result, said = typed("backup", "--to", place, "--chunks")
+    assert (code, result["chunks"], len(result["faults"])) == (1, len(others), 3)
     for words in (f"{recorded} is damaged", f"{recorded} cannot be read", "film.mp4 is larger than 50.0 MB"):
         assert words in said
-    assert "is incomplete" in str(overdue_warning(load_backup_status(Home(home).backups), facts["at"]))
+    assert "is incomplete" in str(overdue_warning(load_backup_status(Home(home).backups), result["at"]))
     unreadable.rmdir()
     changed.write_bytes(good[0])
     unreadable.write_bytes(good[1])
     (home / "film.mp4").unlink()
-    code, facts, _ = typed("backup", "--to", place, "--chunks")
+    code, result, _ = typed("backup", "--to", place, "--chunks")
     assert (code, len([*place.glob("*/chunks/*/*")])) == (0, len(others) + 2)
-    assert overdue_warning(load_backup_status(Home(home).backups), facts["at"]) is None
+    assert overdue_warning(load_backup_status(Home(home).backups), result["at"]) is None
 
 
 @pytest.mark.component

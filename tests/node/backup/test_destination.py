@@ -88,8 +88,8 @@ def test_foreign_files_are_ignored_and_preserved(machine: Machine, disk: Path) -
         path.write_bytes(b"half")
     chunk.write_bytes(b"")  # as a power cut can leave it on exFAT
 
-    code, facts, stderr = machine.backup("--chunks")
-    assert (code, facts["chunks"], stderr, any(path.exists() for path in leftovers)) == (0, 1, "", False)
+    code, result, stderr = machine.backup("--chunks")
+    assert (code, result["chunks"], stderr, any(path.exists() for path in leftovers)) == (0, 1, "", False)
     machine.run("keys", "rotate")
     for words in (["--chunks"], ["drill", "--all"], ["forget", "--before", "now", "--force"], ["unlock"]):
         assert machine.backup(*words)[::2] == (0, "")
@@ -105,12 +105,12 @@ def test_a_missing_recording_is_a_fault_unless_the_backup_has_it(
     lost = {machine.record(), machine.record()}
     shutil.rmtree(machine.home.chunks)
     machine.home.chunks.mkdir()  # an empty mount point
-    code, facts, stderr = machine.backup("--chunks")
-    assert (code, len(facts["faults"]), all(session in stderr for session in lost)) == (1, 2, True)
+    code, result, stderr = machine.backup("--chunks")
+    assert (code, len(result["faults"]), all(session in stderr for session in lost)) == (1, 2, True)
     assert "1 chunk is in the backup but missing from this node" in stderr
     assert (machine.backup("drill").code, machine.restore("new")[0].code) == (1, 1)
     monkeypatch.setattr(recordings, "FAULTS_MAX", 1)
-    assert machine.backup("--chunks").facts["faults"][1:] == ["and 1 more fault"]
+    assert machine.backup("--chunks").result["faults"][1:] == ["and 1 more fault"]
     assert machine.backup().code == 0, "the records are complete"
 
 
@@ -224,7 +224,7 @@ def test_keys_exported_after_rotation_restore_an_earlier_backup(machine: Machine
         machine.run("keys", "rotate")
     outcome, restored = machine.restore("new")
     assert (outcome.code, restored.plays(session), restored.secrets) == (0, True, machine.secrets)
-    assert machine.backup("drill", "--all").facts["chunks"] == 1
+    assert machine.backup("drill", "--all").result["chunks"] == 1
 
 
 def test_restore_with_outdated_keys_warns_of_newer_snapshots(machine: Machine) -> None:
@@ -235,7 +235,7 @@ def test_restore_with_outdated_keys_warns_of_newer_snapshots(machine: Machine) -
     machine.record()
     machine.backup()  # without the recordings, so the former backup stays
     outcome, _ = old.restore("stale")
-    assert (outcome.code, outcome.facts["sessions"], "newer master key" in outcome.stderr) == (1, 1, True)
+    assert (outcome.code, outcome.result["sessions"], "newer master key" in outcome.stderr) == (1, 1, True)
 
 
 def test_passphrase_restore_selects_the_newest_stored_keys(
@@ -252,12 +252,12 @@ def test_passphrase_restore_selects_the_newest_stored_keys(
     machine.run("keys", "rotate")
     assert machine.backup("drill").code == 1, "the destination does not have the new key yet"
     twin = machine.clone("twin")
-    account = machine.run("keys", "rotate", "--account").facts["account"]
+    account = machine.run("keys", "rotate", "--account").result["account"]
     assert [machine.backup().code, twin.backup().code] == [0, 0], "the twin has not heard of the new account"
     (disk / "keys" / ("0" * 32)).write_text("not a vault")
     assert (disk / "keys" / former).exists()
     assert machine.at("none").backup("restore", tmp_path / "new").code == 0
-    shown = machine.at("new").run("keys", "show").facts
+    shown = machine.at("new").run("keys", "show").result
     assert (shown["generations"], shown["account"], machine.at("new").plays(session)) == (2, account, True)
 
 
@@ -269,7 +269,7 @@ def test_commands_after_interrupted_restore_explain_how_to_finish(machine: Machi
     for words in (["status"], ["init", "--insecure-plaintext-keys"], ["keys", "import", machine.home.vault]):
         code, _, stderr = half.run(*words)
         assert (code != 0, "was interrupted" in stderr) == (True, True)
-    assert not any("lucid-node init" in one["mend"] for one in half.run("doctor").facts["findings"])
+    assert not any("lucid-node init" in one["mend"] for one in half.run("doctor").result["findings"])
     assert machine.restore("new")[1].plays(session)
 
 
@@ -278,8 +278,8 @@ def test_check_and_restore_report_a_second_nodes_sessions_alike(machine: Machine
     for one in (twin, machine):
         one.record()
         one.backup("--chunks")
-    code, facts, _ = machine.backup("drill")
-    assert (code, facts["faults"]) == (1, machine.restore("new")[0].facts["faults"])
+    code, result, _ = machine.backup("drill")
+    assert (code, result["faults"]) == (1, machine.restore("new")[0].result["faults"])
 
 
 def test_backup_that_does_not_protect_recordings_warns(machine: Machine) -> None:
@@ -288,17 +288,17 @@ def test_backup_that_does_not_protect_recordings_warns(machine: Machine) -> None
     code, _, stderr = machine.backup("drill")
     assert (code, "--chunks" in stderr) == (0, True)
     (inside := machine.path / "copy").mkdir()
-    assert "inside the data directory" in machine.run("backup", "--to", inside).facts["warnings"][0]
+    assert "inside the data directory" in machine.run("backup", "--to", inside).result["warnings"][0]
 
 
 def test_doctor_reports_incomplete_backup_but_not_a_lock_conflict(machine: Machine) -> None:
     def is_reported() -> bool:
-        return "backup.late" in [one["code"] for one in machine.run("doctor").facts["findings"]]
+        return "backup.late" in [one["code"] for one in machine.run("doctor").result["findings"]]
 
     machine.record()
     machine.backup()
     with backup_lock(BackupPaths.of(machine.home)):
         assert machine.backup().code == 3
-    assert (machine.run("status").facts["backup"]["trouble"], is_reported()) == ("", False)
+    assert (machine.run("status").result["backup"]["trouble"], is_reported()) == ("", False)
     shutil.rmtree(machine.home.chunks)
     assert (machine.backup("--chunks").code, is_reported()) == (1, True)

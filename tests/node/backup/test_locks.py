@@ -64,7 +64,7 @@ def test_process_whose_lock_was_removed_cannot_continue_or_renew(
 ) -> None:
     with locked_elsewhere(machine, disk, -31 if how == "expired" else 0) as theirs:
         if how == "unlocked":
-            assert machine.backup("unlock", "--all", option).facts["removed"] == 1
+            assert machine.backup("unlock", "--all", option).result["removed"] == 1
         assert machine.backup(option).code == 0
         for step in (theirs.renew, theirs.confirm, theirs.check_before_delete):
             with pytest.raises(LockLostError):
@@ -130,8 +130,8 @@ def test_only_one_of_two_concurrent_runs_gets_the_lock(
 def test_nothing_is_deleted_while_a_restore_reads(machine: Machine, disk: Path) -> None:
     machine.backup()
     with locks_of(machine, disk).reading():
-        code, facts, stderr = machine.backup()
-        assert (code, facts["removed"], "is reading" in stderr) == (0, 0, True)
+        code, result, stderr = machine.backup()
+        assert (code, result["removed"], "is reading" in stderr) == (0, 0, True)
     assert (machine.backup().code, len(machine.snapshots())) == (0, 1)
 
 

@@ -42,7 +42,7 @@ class RecordingStore(DirectoryObjectStore):
 
 def test_backup_reads_only_changed_inventory_pieces_and_restores_fully(machine: Machine, disk: Path) -> None:
     trio.run(grow, machine.home, range(SESSIONS))
-    assert machine.backup("--chunks").facts["chunks"] == SESSIONS * CHUNKS_EACH
+    assert machine.backup("--chunks").result["chunks"] == SESSIONS * CHUNKS_EACH
     for new in (0, 1):
         trio.run(grow, machine.home, range(SESSIONS, SESSIONS + new))
         place = RecordingStore(disk)
@@ -54,7 +54,7 @@ def test_backup_reads_only_changed_inventory_pieces_and_restores_fully(machine: 
         assert max(place.listed) < 20
         assert len(list(disk.glob("*/pieces/*/*"))) == len(set(made.copy.pieces))
     outcome, restored = machine.restore("new")
-    assert (outcome.code, outcome.facts["sessions"]) == (0, SESSIONS + 1)
+    assert (outcome.code, outcome.result["sessions"]) == (0, SESSIONS + 1)
     assert files_in(restored.home.chunks) == files_in(machine.home.chunks)
 
 

@@ -20,7 +20,7 @@ GARBLED = Reply(200, bytes(100), etag(bytes(100)))
 @pytest.mark.parametrize(("rotations", "recorded_since"), [(0, 0), (0, 1), (1, 0), (2, 2)])
 def test_snapshot_with_locally_lost_records_is_retained(machine: Machine, rotations: int, recorded_since: int) -> None:
     lost = machine.record()
-    good = machine.backup("--chunks").facts["snapshot"]
+    good = machine.backup("--chunks").result["snapshot"]
     machine.lose_records()
     for _ in range(rotations):
         machine.run("keys", "rotate")
@@ -32,7 +32,7 @@ def test_snapshot_with_locally_lost_records_is_retained(machine: Machine, rotati
     assert len(machine.snapshots()) == 2
     # Without newer sessions the older snapshot is the complete one. With them, no snapshot is.
     outcome, restored = machine.restore("default")
-    assert (outcome.code, outcome.facts["snapshot"] == good) == ((1, False) if recorded_since else (0, True))
+    assert (outcome.code, outcome.result["snapshot"] == good) == ((1, False) if recorded_since else (0, True))
     if recorded_since:
         assert f"--snapshot {good}" in outcome.stderr
         outcome, restored = machine.restore("named", "--snapshot", good)
@@ -41,14 +41,14 @@ def test_snapshot_with_locally_lost_records_is_retained(machine: Machine, rotati
 
 def test_forget_by_date_keeps_the_only_record_of_a_session(machine: Machine) -> None:
     machine.record()
-    good = machine.backup().facts["snapshot"]
+    good = machine.backup().result["snapshot"]
     machine.lose_records()
     machine.backup()
-    code, facts, stderr = machine.backup("forget", "--before", "2200-01")
-    assert (code, facts["forgotten"], f"--snapshot {good}" in stderr) == (1, 0, True)
+    code, result, stderr = machine.backup("forget", "--before", "2200-01")
+    assert (code, result["forgotten"], f"--snapshot {good}" in stderr) == (1, 0, True)
     assert machine.backup("forget", "--snapshot", "123").code == 2
     assert machine.backup("forget", "--snapshot", *machine.snapshots()).code == 2, "none would remain"
-    assert machine.backup("forget", "--snapshot", good).facts["forgotten"] == 1
+    assert machine.backup("forget", "--snapshot", good).result["forgotten"] == 1
     assert machine.backup().code == 0
 
 
@@ -64,17 +64,17 @@ def test_forget_removes_nothing_while_newest_snapshot_is_incomplete(machine: Mac
 
 
 def test_two_machines_with_the_same_keys_prune_only_their_own_snapshots(machine: Machine) -> None:
-    first = machine.backup("--chunks").facts["snapshot"]
+    first = machine.backup("--chunks").result["snapshot"]
     twin = machine.clone("twin")
     assert twin.backup("--chunks").code == 0
     assert first in machine.snapshots(), "although the twin's snapshot has all that it has"
     sessions = machine.record(), twin.record()
     for _ in range(2):
-        newest = [one.backup("--chunks").facts["snapshot"] for one in (machine, twin)]
+        newest = [one.backup("--chunks").result["snapshot"] for one in (machine, twin)]
     assert machine.snapshots() == newest
     twin.run("keys", "rotate")
     assert twin.backup("--chunks").code == 1
-    drill = machine.backup("drill", "--all").facts
+    drill = machine.backup("drill", "--all").result
     assert (drill["chunks"], drill["absent"]) == (1, 0), "the rotation on the twin took nothing from this machine"
     assert "newer master key" in drill["faults"][-1]
     assert twin.restore("ours", "--snapshot", newest[0])[1].plays(sessions[0])
@@ -89,7 +89,7 @@ def test_snapshots_of_a_lost_machine_stay_until_they_are_forgotten(machine: Mach
     successor.run("keys", "rotate")
     code, _, stderr = successor.backup("--chunks")
     assert (code, len(successor.snapshots()), "forget --before now" in stderr) == (0, 2, True)
-    assert successor.backup("forget", "--before", "now").facts["forgotten"] == 1
+    assert successor.backup("forget", "--before", "now").result["forgotten"] == 1
     assert successor.backup("--chunks")[::2] == (0, "")
     assert (files_in(former), successor.restore("again")[1].plays(session)) == ({}, True)
 
@@ -127,8 +127,8 @@ def test_garbled_reads_delete_nothing(cloud: Machine, server: FakeS3, kind: str,
     assert cloud.backup("drill", "--all").code == (0 if garbled == 1 else 1)
     assert server.objects == before
     server.intercept = lambda _request: None
-    code, facts, _ = cloud.backup("--chunks")
-    assert (code, facts["sent"], cloud.restore("new")[1].plays(session)) == (0, 0, True)
+    code, result, _ = cloud.backup("--chunks")
+    assert (code, result["sent"], cloud.restore("new")[1].plays(session)) == (0, 0, True)
 
 
 def test_temporarily_unreadable_snapshot_keeps_its_pieces(cloud: Machine, server: FakeS3) -> None:
@@ -147,7 +147,7 @@ def test_temporarily_unreadable_snapshot_keeps_its_pieces(cloud: Machine, server
 def test_records_of_other_sessions_stay_without_an_intact_snapshot(machine: Machine, disk: Path, fate) -> None:
     twin = machine.clone("twin")
     session = twin.record()
-    theirs = twin.backup("--chunks").facts["snapshot"]
+    theirs = twin.backup("--chunks").result["snapshot"]
     (snapshot,) = disk.glob("*/copies/*")
     intact = snapshot.read_bytes()
     fate(snapshot)
@@ -174,8 +174,8 @@ def test_backups_are_complete_without_delete_permission(cloud: Machine, server: 
     assert cloud.backup("--chunks", *option).code == 0
     cloud.run("delete", deleted, "--yes")
     cloud.run("keys", "rotate")
-    code, facts, stderr = cloud.backup("--chunks", *option)
-    assert (code, facts["removed"], "1 chunk of deleted sessions" in stderr) == (0, 0, True)
+    code, result, stderr = cloud.backup("--chunks", *option)
+    assert (code, result["removed"], "1 chunk of deleted sessions" in stderr) == (0, 0, True)
     assert ("--append-only" in stderr) == (how == "unannounced")
     assert cloud.backup("drill", *option).code == 0
     assert cloud.restore("new", *option)[1].plays(kept)

@@ -121,10 +121,10 @@ def test_contracts_see_consensus_seed_and_beacon_root(evm: Evm) -> None:
 
 def test_first_transaction_mints_previous_blocks_reward(evm: Evm) -> None:
     nothing = ListCommitment(0, list_root([]), 0)
-    facts = Facts(Digest(b"b" * 32), BlockReward(1, NEWCOMER, 7), nothing, nothing)
-    told = attributes(2)._replace(beacon_root=facts_root(facts))
-    proof = facts_proof(facts, REWARD)
-    data = encoded("RewardMinter", "mint", *facts.reward, told.timestamp, proof)
+    summary = Facts(Digest(b"b" * 32), BlockReward(1, NEWCOMER, 7), nothing, nothing)
+    told = attributes(2)._replace(beacon_root=facts_root(summary))
+    proof = facts_proof(summary, REWARD)
+    data = encoded("RewardMinter", "mint", *summary.reward, told.timestamp, proof)
     name, payload = evm.build(evm.genesis, told, [signed(OWNER, 0, PLACES["RewardMinter"], data), opening(OTHER, 0)])
     assert [receipt.ok for receipt in evm.execute(evm.genesis, told, payload).receipts] == [True, True]
     balance = evm.at(name).call(LEADER, PLACES["LucidToken"], encoded("LucidToken", "balanceOf", NEWCOMER))

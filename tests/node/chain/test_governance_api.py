@@ -88,24 +88,26 @@ class Hall(Branches):
     def enrol(self, accounts: Sequence[Address]) -> None:
         entries = voters_entries(dict.fromkeys(accounts, True))
         listed = ListCommitment(1, list_root(entries), len(entries))
-        facts = Facts(named(1), NOTHING, NOBODY_LISTED, listed)
+        summary = Facts(named(1), NOTHING, NOBODY_LISTED, listed)
         said = [VoterEntry(place, account, True) for place, account in enumerate(sorted(accounts))]
-        self.show(facts, lambda at: enrol_voters(listed, at, facts_proof(facts, VOTERS), said, list_proofs(entries)))
+        self.show(
+            summary, lambda at: enrol_voters(listed, at, facts_proof(summary, VOTERS), said, list_proofs(entries))
+        )
 
     def earn(self, slot: int, account: Address, amount: int) -> None:
         """Mint a slot's reward to an account."""
         payout = BlockReward(slot, account, amount)
-        facts = Facts(named(1), payout, NOBODY_LISTED, NOBODY_LISTED)
-        self.show(facts, lambda at: mint(payout, at, facts_proof(facts, REWARD)))
+        summary = Facts(named(1), payout, NOBODY_LISTED, NOBODY_LISTED)
+        self.show(summary, lambda at: mint(payout, at, facts_proof(summary, REWARD)))
 
-    def show(self, facts: Facts, order_at: Callable[[int], Order]) -> None:
-        """Append a block that commits to `facts` and contains a call with a proof against them."""
+    def show(self, summary: Facts, order_at: Callable[[int], Order]) -> None:
+        """Append a block that commits to `summary` and contains a call with a proof against them."""
         self.slot += 1
         time_s = SPEC.began_s + 5 * self.slot
         order = order_at(time_s)
         nonce = self.evm.at(self.head).nonce(address_of(OTHER))
         call = sign(OTHER, SPEC.chain_id, nonce, order.to, order.data, order.gas)
-        says = Attributes(time_s, named(self.slot), LEADER, facts_root(facts), ())
+        says = Attributes(time_s, named(self.slot), LEADER, facts_root(summary), ())
         name, payload = self.evm.build(self.head, says, [call])
         self.evm.execute(self.head, says, payload)
         self.move(name)
@@ -128,8 +130,8 @@ class Voter:
     async def listed(self) -> dict[str, Any]:
         return await checked_call(control_of(self.governing), "governance")
 
-    async def _hear(self, facts: Mapping[str, Any]) -> None:
-        self.said.append(dict(facts))
+    async def _hear(self, update: Mapping[str, Any]) -> None:
+        self.said.append(dict(update))
 
     async def does(self, **args: Any) -> Mapping[str, Any]:
         return await served(
@@ -171,8 +173,13 @@ async def test_ineligible_account_gets_reason_and_sends_nothing() -> None:
     with pytest.raises(CheckFailedError, match="registered for three complete payout periods"):
         await voter.does(do="propose", parameter="cooldownSlots", value=24)
     assert voter.outbox.subjects() == ()
-    facts = await voter.listed()
-    assert (facts["eligible"], facts["may_vote"], facts["proposals"], facts["signers"]) == (0, False, [], [])
+    overview = await voter.listed()
+    assert (overview["eligible"], overview["may_vote"], overview["proposals"], overview["signers"]) == (
+        0,
+        False,
+        [],
+        [],
+    )
 
 
 async def test_proposal_is_created_voted_on_and_listed() -> None:
@@ -227,8 +234,8 @@ async def test_released_registry_accepts_values_without_effect_and_the_result_sa
     rules_2_era: int | None, parameter: str, value: int, reason: str
 ) -> None:
     voter = Voter(Hall(ME), rules_2_era)
-    facts = await voter.does(do="propose", parameter=parameter, value=value, look=True)
-    assert re.search(reason, facts["problem"])
+    result = await voter.does(do="propose", parameter=parameter, value=value, look=True)
+    assert re.search(reason, result["problem"])
 
 
 async def test_released_registry_has_no_stabiliser() -> None:
@@ -251,8 +258,8 @@ def test_overview_shows_proposals_pending_values_and_fixed_parameters() -> None:
     limits = {"name": "cooldownSlots", "value": 16, "usual": 16, "low": 8, "high": 64, "in_force": 16, "fixed": None}
     limits |= {"pending": 32, "pending_era": 7, "pending_from": 1_800_000_000_000}
     unread = limits | dict.fromkeys(("in_force", "pending", "pending_from")) | {"name": "maxChunkBytes", "fixed": "why"}
-    facts = {"eligible": 2, "may_vote": True, "account": "cd" * 20, "parameters": [limits, unread], "signers": []}
-    lines = [*_format_overview({**facts, "proposals": [{**says, **vote, **ends}]})]
+    overview = {"eligible": 2, "may_vote": True, "account": "cd" * 20, "parameters": [limits, unread], "signers": []}
+    lines = [*_format_overview({**overview, "proposals": [{**says, **vote, **ends}]})]
     assert lines[2:7] == [
         "abababab  change cooldownSlots from 16 to 24: slots before a publisher can be elected again",
         "          “rest longer”",
@@ -266,7 +273,7 @@ def test_overview_shows_proposals_pending_values_and_fixed_parameters() -> None:
         "cooldownSlots becomes 32 at the start of era 7, 2027-01-15 08:00:00 UTC.",
         "A vote cannot change maxChunkBytes: why.",
     ]
-    assert "There are no proposals." in [*_format_overview({**facts, "proposals": []})]
+    assert "There are no proposals." in [*_format_overview({**overview, "proposals": []})]
 
 
 def test_change_arguments_are_parsed_in_any_form_or_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -359,13 +366,13 @@ async def test_propose_reads_the_parameters_once_and_prints_the_cost(monkeypatch
     monkeypatch.setattr(governance_api, "parameters", reads)
     hall = Hall(ME)
     hall.executor.spec = hall.executor.spec._replace(contracts=ContractSet.RULES_2)
-    facts = await Voter(hall).does(do="propose", parameter="cooldownSlots", value=24, look=True)
+    result = await Voter(hall).does(do="propose", parameter="cooldownSlots", value=24, look=True)
     assert reads.await_count == 1
 
     monkeypatch.setattr(Home, "check", lambda _: None)
-    monkeypatch.setattr(governance, "ask", lambda *_, progress: progress(facts) or facts)
+    monkeypatch.setattr(governance, "ask", lambda *_, progress: progress(result) or result)
     args, out = argparse.Namespace(change=["cooldownSlots", "24"], why="", dry_run=True), io.StringIO()
     governance.propose(args, Home(Path("nowhere")), Console(out=out))
     assert re.match(
-        rf"Submitting proposal {facts['proposal'][:8]} costs at most [\d.e-]+ coins, paid by", out.getvalue()
+        rf"Submitting proposal {result['proposal'][:8]} costs at most [\d.e-]+ coins, paid by", out.getvalue()
     )

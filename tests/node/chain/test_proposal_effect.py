@@ -52,9 +52,9 @@ async def pass_proposal(rules_2_era: int | None) -> tuple[RewardChain, Proposal]
     voters = {ACCOUNTS[0]: True}
     first = replace(chain.state.checkpoint, electorate=Electorate(voters=voters))
     chain.state = replace(chain.state, recent=(replace(first, roster=chain.builder.genesis.checkpoint.roster),))
-    facts = facts_of(chain.state)
+    summary = facts_of(chain.state)
     entries, proofs = [VoterEntry(0, ACCOUNTS[0], True)], list_proofs(voters_entries(voters))
-    chain.block(1, (0, enrol_voters(facts.voters, SPEC.time_of(1), facts_proof(facts, VOTERS), entries, proofs)))
+    chain.block(1, (0, enrol_voters(summary.voters, SPEC.time_of(1), facts_proof(summary, VOTERS), entries, proofs)))
     proposal = Proposal(Digest(b""), ACCOUNTS[0], *set_parameter(STABILISER, 250_000), b"", 0)
     views = Direct(chain.engine)
     name = await proposal_id(views, chain.state.payload, proposal)

@@ -163,9 +163,9 @@ async def test_the_document_types_every_response(tmp_path: Path) -> None:
 
 async def test_a_result_that_differs_from_its_declaration_is_passed_on_unchanged(tmp_path: Path) -> None:
     async with served(tmp_path) as (client, accounts, node):
-        node.facts = {"node": 7, "added_later": {"wei": 1 << 200}, "chain": None}
+        node.reply = {"node": 7, "added_later": {"wei": 1 << 200}, "chain": None}
         answer = await client.get("/api/v1/status", headers=bearer(accounts, Scope.READ_SESSIONS))
-        assert (answer.status_code, answer.json()) == (200, node.facts)
+        assert (answer.status_code, answer.json()) == (200, node.reply)
 
 
 async def test_the_proof_of_an_unknown_session_is_not_found_unless_the_store_is_lost(tmp_path: Path) -> None:

@@ -50,30 +50,30 @@ def participant(cluster: Cluster) -> ConsensusParticipant:
 def test_status_reflects_the_head_and_explains_leader_election(
     cluster: Cluster, participant: ConsensusParticipant
 ) -> None:
-    facts = json.loads(json.dumps(chain_status(participant, CALENDAR, cluster.now)))
+    status = json.loads(json.dumps(chain_status(participant, CALENDAR, cluster.now)))
     head = participant.head()
-    assert (facts["head"], facts["head_slot"], facts["height"]) == (head.id.hex(), head.slot, head.height)
-    assert facts["final_hour"] == head.final.hour >= EPOCHS - 3
-    assert facts["justified_hour"] >= facts["final_hour"]
-    assert (facts["registered"], facts["voters"], facts["doubled"]) == (3, 3, False)
-    assert facts["leader"] in {node.hex() for node in cluster.builder.nodes}
-    assert "selected by sortition with the seed of slot" in facts["why"]
-    assert "among 3" in facts["why"]
+    assert (status["head"], status["head_slot"], status["height"]) == (head.id.hex(), head.slot, head.height)
+    assert status["final_hour"] == head.final.hour >= EPOCHS - 3
+    assert status["justified_hour"] >= status["final_hour"]
+    assert (status["registered"], status["voters"], status["doubled"]) == (3, 3, False)
+    assert status["leader"] in {node.hex() for node in cluster.builder.nodes}
+    assert "selected by sortition with the seed of slot" in status["why"]
+    assert "among 3" in status["why"]
     weighed = weights_checkpoint(participant.next()[0]).epoch
-    assert facts["why"].endswith(f"of the weight as of 1970-01-01 {weighed:02}:00:00 UTC")
-    first, finality, second, third, fourth = _chain(facts)
+    assert status["why"].endswith(f"of the weight as of 1970-01-01 {weighed:02}:00:00 UTC")
+    first, finality, second, third, fourth = _chain(status)
     assert f"head {head.id.hex()[:8]} of slot {head.slot}" in first
     assert f"final up to epoch {head.final.hour}," in finality
     assert second.endswith("3 registered, 3 voting")
-    assert facts["leader"][:8] in third
+    assert status["leader"][:8] in third
     assert fourth == "clock      not compared: no other member has answered"
-    assert facts["hours_behind"] == 0
-    assert [line for line in _chain({**facts, "hours_behind": 1_500}) if "catching up on 1,500 epochs" in line]
-    assert facts["silent_until_hour"] is None
-    earlier = {name: fact for name, fact in facts.items() if name != "silent_until_hour"}
-    assert [*_chain(earlier)] == [*_chain(facts)], "a daemon of an earlier release answers until it is begun anew"
-    assert [line for line in _chain({**facts, "silent_until_hour": 9}) if "not signing before epoch 9" in line]
-    assert [line for line in _chain({**facts, "silent_until_hour": 0}) if "not reached a peer with the chain" in line]
+    assert status["hours_behind"] == 0
+    assert [line for line in _chain({**status, "hours_behind": 1_500}) if "catching up on 1,500 epochs" in line]
+    assert status["silent_until_hour"] is None
+    earlier = {name: fact for name, fact in status.items() if name != "silent_until_hour"}
+    assert [*_chain(earlier)] == [*_chain(status)], "a daemon of an earlier release answers until it is begun anew"
+    assert [line for line in _chain({**status, "silent_until_hour": 9}) if "not signing before epoch 9" in line]
+    assert [line for line in _chain({**status, "silent_until_hour": 0}) if "not reached a peer with the chain" in line]
 
 
 def test_fallback_proposer_leads_a_network_without_weight(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -81,22 +81,22 @@ def test_fallback_proposer_leads_a_network_without_weight(monkeypatch: pytest.Mo
     participant = fresh.up[0].participant
     assert chain_status(participant, CALENDAR, fresh.now)["leader"] != participant.spec.server.hex()
     monkeypatch.setattr(participant, "leaders", lambda _state, _slot: ())  # founders always start with weight
-    facts = chain_status(participant, CALENDAR, fresh.now)
-    assert facts["head_slot"] == facts["final_hour"] == 0
-    assert facts["leader"] == participant.spec.server.hex()
-    assert facts["why"] == "no registered node has weight: a fallback proposer publishes"
+    status = chain_status(participant, CALENDAR, fresh.now)
+    assert status["head_slot"] == status["final_hour"] == 0
+    assert status["leader"] == participant.spec.server.hex()
+    assert status["why"] == "no registered node has weight: a fallback proposer publishes"
 
 
 def test_credit_breakdown_is_consistent(cluster: Cluster, participant: ConsensusParticipant) -> None:
-    facts = json.loads(json.dumps(credit_breakdown(participant, cluster.builder.nodes[2])))
-    assert facts["registered"]
-    assert facts["voter"]
-    assert facts["expelled_hour"] is None
-    assert facts["work_mb"] == sum(row["work"] for row in facts["hours"]) > 0
-    assert {row["uptime"] for row in facts["hours"]} == {900}
-    assert all(row["storage"] == 100 for row in facts["not_settled"])
-    assert 0 < facts["weight"] < facts["weight_of_all"]
-    assert facts["live_ppm"] == 1_000_000 if len(facts["misses"]) < 2 else facts["live_ppm"] < 1_000_000
+    breakdown = json.loads(json.dumps(credit_breakdown(participant, cluster.builder.nodes[2])))
+    assert breakdown["registered"]
+    assert breakdown["voter"]
+    assert breakdown["expelled_hour"] is None
+    assert breakdown["work_mb"] == sum(row["work"] for row in breakdown["hours"]) > 0
+    assert {row["uptime"] for row in breakdown["hours"]} == {900}
+    assert all(row["storage"] == 100 for row in breakdown["not_settled"])
+    assert 0 < breakdown["weight"] < breakdown["weight_of_all"]
+    assert breakdown["live_ppm"] == 1_000_000 if len(breakdown["misses"]) < 2 else breakdown["live_ppm"] < 1_000_000
 
 
 def test_node_offline_for_days_shows_its_last_24_credited_epochs(
@@ -111,16 +111,16 @@ def test_node_offline_for_days_shows_its_last_24_credited_epochs(
 
 
 def test_unknown_node_has_an_empty_breakdown(participant: ConsensusParticipant) -> None:
-    facts = credit_breakdown(participant, UNKNOWN_NODE)
-    assert not facts["registered"]
-    assert not facts["voter"]
-    assert facts["hours"] == facts["not_settled"] == facts["misses"] == []
-    assert facts["work_mb"] == facts["weight"] == 0
+    breakdown = credit_breakdown(participant, UNKNOWN_NODE)
+    assert not breakdown["registered"]
+    assert not breakdown["voter"]
+    assert breakdown["hours"] == breakdown["not_settled"] == breakdown["misses"] == []
+    assert breakdown["work_mb"] == breakdown["weight"] == 0
 
 
-def run_explain(facts: Mapping[str, Any], monkeypatch: pytest.MonkeyPatch) -> tuple[int, str]:
+def run_explain(breakdown: Mapping[str, Any], monkeypatch: pytest.MonkeyPatch) -> tuple[int, str]:
     """Run `explain` and return its exit code and output."""
-    monkeypatch.setattr(explain, "ask", lambda *_: facts)
+    monkeypatch.setattr(explain, "ask", lambda *_: breakdown)
     monkeypatch.setattr(Home, "check", lambda _: None)
     out = StringIO()
     return explain.explain(argparse.Namespace(node=None), Home(Path("nowhere")), Console(out=out)), out.getvalue()
@@ -129,18 +129,18 @@ def run_explain(facts: Mapping[str, Any], monkeypatch: pytest.MonkeyPatch) -> tu
 def test_explain_shows_the_sources_of_weight(
     cluster: Cluster, participant: ConsensusParticipant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    facts = credit_breakdown(participant, cluster.builder.nodes[2])
-    code, said = run_explain(facts, monkeypatch)
+    breakdown = credit_breakdown(participant, cluster.builder.nodes[2])
+    code, said = run_explain(breakdown, monkeypatch)
     assert code == DONE
-    assert facts["node"] in said
+    assert breakdown["node"] in said
     assert "registered  since epoch 0" in said
-    assert f"work        {facts['work_mb']} MB" in said
-    assert f"epoch {facts['hours'][-1]['hour']}" in said
+    assert f"work        {breakdown['work_mb']} MB" in said
+    assert f"epoch {breakdown['hours'][-1]['hour']}" in said
     assert "MB of 125 witnessed, uptime 900 ‰" in said
     assert "usual       125 MB per epoch: at most 1.5 times this amount counts" in said
     assert "pool" not in said
     assert "expelled" not in said
-    code, said = run_explain({**facts, "expelled_hour": 4, "entity": "ab" * 32, "misses": [1, 2]}, monkeypatch)
+    code, said = run_explain({**breakdown, "expelled_hour": 4, "entity": "ab" * 32, "misses": [1, 2]}, monkeypatch)
     assert f"pool        {'ab' * 32}" in said
     assert "expelled    at epoch 4" in said
     assert "missed (epoch 1, epoch 2)" in said
@@ -159,7 +159,7 @@ def test_explain_of_unknown_node_exits_with_1(
 async def test_explain_call_takes_64_hex_digits_or_defaults_to_own_node(
     cluster: Cluster, participant: ConsensusParticipant
 ) -> None:
-    async def told(_facts: Mapping[str, Any]) -> None:
+    async def told(_breakdown: Mapping[str, Any]) -> None:
         """Ignore progress events; the call sends none."""
 
     me = cluster.builder.nodes[1]
@@ -187,11 +187,11 @@ def test_session_storage_shows_replication_progress_and_payment_slot() -> None:
     for closed, passed in ((0, 0), (12, 1)):
         head = SimpleNamespace(storage=Storage({session: StoredSession(closed, 12, named(9), chunks, passed)}))
         participant = SimpleNamespace(head=lambda head=head: head, params=DEVNET)
-        facts = session_storage(participant, session)  # type: ignore[arg-type]
-        assert facts == {**told, "shown": passed, "paid_slot": 72 if closed else None}
+        storage = session_storage(participant, session)  # type: ignore[arg-type]
+        assert storage == {**told, "shown": passed, "paid_slot": 72 if closed else None}
         assert session_storage(participant, SessionId(named(8))) is None  # type: ignore[arg-type]
-        assert facts is not None
-        assert _format_storage(facts) == (
+        assert storage is not None
+        assert _format_storage(storage) == (
             "2 of 3 chunks on three storage nodes, storage challenge passed, reward calculated in slot 72"
             if closed
             else "2 of 3 chunks on three storage nodes, no storage challenge passed yet"

@@ -98,10 +98,10 @@ async def test_peers_learn_both_addresses_then_only_the_new_one(
             return peer.book.locate(me)
 
         await until(lambda: seen() == (multiaddr(first),))
-        code, facts = await run_onion_command(home, "rotate", capfd=capfd)
-        assert (code, facts["named"]) == (0, False)
-        assert facts["onion"] == f"{onion.onion}.onion" != f"{first}.onion"
-        assert facts["old"] == {"onion": f"{first}.onion", "until": onion.keys.old_until}
+        code, result = await run_onion_command(home, "rotate", capfd=capfd)
+        assert (code, result["named"]) == (0, False)
+        assert result["onion"] == f"{onion.onion}.onion" != f"{first}.onion"
+        assert result["old"] == {"onion": f"{first}.onion", "until": onion.keys.old_until}
         await until(lambda: seen() == (multiaddr(onion.onion), multiaddr(first)))
         assert {first, onion.onion} <= {*network.onions.known}
         code, refused = await run_onion_command(home, "rotate", capfd=capfd)

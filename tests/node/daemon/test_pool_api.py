@@ -71,9 +71,9 @@ async def test_node_is_in_one_pool_at_a_time_and_only_by_its_own_request(tmp_pat
             f"account    0x{daemon.opened.secrets.address.hex()}",
             "threshold  2 of 3 signers must sign each block",
         ]
-        facts = await call("pools")
-        assert "not active. Once 2 of its signers have joined" in next(_format_pool_state(facts, pool, NO_NAMES))
-        late = " ".join(_format_own_state(facts | {"has_registered": True, "names_next": None}))
+        overview = await call("pools")
+        assert "not active. Once 2 of its signers have joined" in next(_format_pool_state(overview, pool, NO_NAMES))
+        late = " ".join(_format_own_state(overview | {"has_registered": True, "names_next": None}))
         assert f"After that era, it works for the pool {pool['pool'][:8]}." in late
         with pytest.raises(CheckFailedError, match="pool leave"):
             await call("join_pool", code=code)
@@ -124,7 +124,7 @@ async def test_commands_accept_the_ids_that_members_prints(tmp_path: Path, monke
 )
 def test_show_says_when_a_pool_is_active(is_active: bool, is_renewed: bool, state: str, own: str) -> None:
     pool: Any = {"pool": "ab" * 32, "expelled": False, "threshold": 2, "signers": [], "registered_next": is_renewed}
-    facts: Any = {"node": "", "joined": pool, "pools": [pool] * is_active, "next_era": 1_800_000_000_000}
-    facts |= {"works_for": pool["pool"] if is_active else None, "has_registered": False}
-    assert state in next(_format_pool_state(facts, pool, NO_NAMES))
-    assert own in next(_format_own_state(facts))
+    overview: Any = {"node": "", "joined": pool, "pools": [pool] * is_active, "next_era": 1_800_000_000_000}
+    overview |= {"works_for": pool["pool"] if is_active else None, "has_registered": False}
+    assert state in next(_format_pool_state(overview, pool, NO_NAMES))
+    assert own in next(_format_own_state(overview))

@@ -32,8 +32,8 @@ def finality(club: Club, number: int) -> FinalityStatus:
     return finality_status(club.up[number].participant, CALENDAR)
 
 
-def codes(facts: FinalityStatus, nodes: int = 3) -> list[str]:
-    status: Any = {"chain": {"finality": facts}, "directory": nodes}
+def codes(finality: FinalityStatus, nodes: int = 3) -> list[str]:
+    status: Any = {"chain": {"finality": finality}, "directory": nodes}
     return [finding.code for finding in finality_findings(status)]
 
 
@@ -49,21 +49,21 @@ def test_missing_voters_are_named_and_warned_of_once_the_quorum_is_lost() -> Non
     assert traces[club.builder.nodes[0]] <= 3 < 6 <= traces[club.builder.nodes[2]]
     club.stop(1)
     club.epochs(4)
-    facts = finality(club, 2)
-    assert codes(facts) == ["finality.waiting"]
-    assert "once 2 of its 3 voters vote" in explain_stall(facts)
-    assert [node[:12] in explain_stall(facts) for node in ids] == [True, True, False]
-    _, waiting = describe_finality(facts)
-    assert waiting == f"finality waits: {explain_stall(facts)}"
-    _, isolated = describe_finality(facts, is_isolated=True)
+    status = finality(club, 2)
+    assert codes(status) == ["finality.waiting"]
+    assert "once 2 of its 3 voters vote" in explain_stall(status)
+    assert [node[:12] in explain_stall(status) for node in ids] == [True, True, False]
+    _, waiting = describe_finality(status)
+    assert waiting == f"finality waits: {explain_stall(status)}"
+    _, isolated = describe_finality(status, is_isolated=True)
     assert (ids[0][:12] in isolated, "without peers" in isolated, "operators" in isolated) == (True, True, False)
-    assert "fresh invitation" in explain_stall(facts, is_isolated=True)
+    assert "fresh invitation" in explain_stall(status, is_isolated=True)
 
 
 @pytest.mark.parametrize("count", [3, 4, 7])
 def test_rules_1_report_the_smallest_quorum_and_the_founders_part(count: int) -> None:
     club = Club(count, LASTING)
-    facts, at = finality(club, 1), club.checkpoint()
+    status, at = finality(club, 1), club.checkpoint()
     nodes = [*at.key_of]
     quorums = (
         size
@@ -71,16 +71,16 @@ def test_rules_1_report_the_smallest_quorum_and_the_founders_part(count: int) ->
         for voted in combinations(nodes, size)
         if is_quorum(at.voters, club.spec.server, voted, nodes)
     )
-    assert facts["quorum"] == next(quorums)
-    assert codes(facts) == (["finality.founder"] if count < 7 else [])
+    assert status["quorum"] == next(quorums)
+    assert codes(status) == (["finality.founder"] if count < 7 else [])
 
 
 def test_stall_under_rules_1_names_the_founder() -> None:
     club = Club(3, LASTING)
-    facts = finality(club, 1)
-    facts["missing"] = [club.spec.server.hex()]
-    assert "nothing becomes final without the founder" in explain_stall(facts)
-    assert codes(facts) == ["finality.waiting", "finality.founder"]
+    status = finality(club, 1)
+    status["missing"] = [club.spec.server.hex()]
+    assert "nothing becomes final without the founder" in explain_stall(status)
+    assert codes(status) == ["finality.waiting", "finality.founder"]
 
 
 def test_single_voter_is_advised_to_admit_until_it_has() -> None:
@@ -143,9 +143,9 @@ class FakeDaemon:
             | self.changes.get(at, {})
             for at, node in enumerate(ids)
         ]
-        facts = {"rules": 2, "is_voter": True, "unconfirmed": self.unconfirmed, "indispensable": None, "missing": []}
-        facts |= {"voters": self.voters, "quorum": quorum_size(self.voters), "joining": 0}
-        return {"node": ids[0], "finality": facts, "members": rows}
+        status = {"rules": 2, "is_voter": True, "unconfirmed": self.unconfirmed, "indispensable": None, "missing": []}
+        status |= {"voters": self.voters, "quorum": quorum_size(self.voters), "joining": 0}
+        return {"node": ids[0], "finality": status, "members": rows}
 
     def run(self, *words: str, as_json: bool = True) -> str:
         args = parser().parse_args(["network", *words])

@@ -98,7 +98,7 @@ class KadWorld:
         self.liars: dict[NodeId, Liar] = {}
         self.silent: dict[NodeId, None] = {}
         self.results: dict[int, object] = {}
-        self.facts: list[tuple[NodeId, object]] = []
+        self.reported: list[tuple[NodeId, object]] = []
         self.events = 0
         self._heap: list[tuple[int, int, Callable[[], None]]] = []
         self._order = count()
@@ -161,7 +161,7 @@ class KadWorld:
                 case Finished(call, result):
                     self.results[call] = result
                 case Noted(fact):
-                    self.facts.append((node, fact))
+                    self.reported.append((node, fact))
                 case _:
                     pass
 

@@ -89,7 +89,7 @@ def held(logs: Logs) -> dict[tuple[LogName, NodeId], list[bytes]]:
     return {(log, author): [one.raw for one in chain] for log in LogName for author, chain in logs.shelf(log).chains()}
 
 
-def facts(actions: Iterable[Any], kind: type) -> list[Any]:
+def events(actions: Iterable[Any], kind: type) -> list[Any]:
     return [one.fact for one in actions if isinstance(one, Noted) and isinstance(one.fact, kind)]
 
 

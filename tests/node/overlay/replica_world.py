@@ -78,7 +78,7 @@ class Site:
         self.serving: dict[tuple[NodeId, Digest], None] = {}
         self.rows: dict[tuple[Any, ...], bytes] = {}
         self.timers: dict[Any, int] = {}
-        self.facts: list[Any] = []
+        self.events: list[Any] = []
         self.finished: list[Finished] = []
         self.machine = self.boot()
 
@@ -104,8 +104,8 @@ class Site:
             return encoded(*self.own[chunk], chunk, j)
         return self.disk.get(root)
 
-    def facts_of(self, kind: type) -> list[Any]:
-        return [fact for fact in self.facts if isinstance(fact, kind)]
+    def events_of(self, kind: type) -> list[Any]:
+        return [fact for fact in self.events if isinstance(fact, kind)]
 
 
 class World:
@@ -175,7 +175,7 @@ class World:
                 case Finished():
                     site.finished.append(action)
                 case Noted(fact):
-                    site.facts.append(fact)
+                    site.events.append(fact)
                     self.host(site, fact)
                 case _:
                     raise AssertionError(action)
@@ -270,4 +270,4 @@ class World:
         return held
 
     def rejections(self) -> list[Rejected]:
-        return [fact for site in self.sites.values() for fact in site.facts_of(Rejected)]
+        return [fact for site in self.sites.values() for fact in site.events_of(Rejected)]

@@ -127,7 +127,7 @@ def test_deposit_from_a_clock_far_ahead_is_replaced_while_jobs_wait():
     world.heap.clear()
     world.restart(OWNER)
     world.run(0.5)
-    assert Untimely(chunk) in owner.facts
+    assert Untimely(chunk) in owner.events
     for site in others:
         site.machine._taking._answer = lambda *_: OfferAnswer.HELD
     world.strike()
@@ -144,9 +144,9 @@ def test_deposit_from_a_clock_far_ahead_is_replaced_while_jobs_wait():
 def reopen_untimely(world):
     """Sign new deposits for the chunks that no node accepts, as the daemon does."""
     for site in world.sites.values():
-        for fact in dict.fromkeys(site.facts_of(Untimely)):
+        for fact in dict.fromkeys(site.events_of(Untimely)):
             place_again(world, site, fact.chunk)
-        site.facts.clear()
+        site.events.clear()
 
 
 def inject_fault(world, rng, chunks):

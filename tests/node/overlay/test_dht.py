@@ -513,8 +513,8 @@ def test_restart_republishes_stored_entries_and_drops_expired_ones() -> None:
     part.start(START)
     actions = part.on_timer(Millis(START + 600_000), UPKEEP)  # no contacts, so each lookup ends immediately
     assert Persist(TABLE, (VALUE, b"/t/dead"), None) in actions
-    facts = [action.fact for action in actions if isinstance(action, Noted)]
-    assert [(fact.kind, fact.target) for fact in facts if isinstance(fact, LookedUp)] == [
+    events = [action.fact for action in actions if isinstance(action, Noted)]
+    assert [(fact.kind, fact.target) for fact in events if isinstance(fact, LookedUp)] == [
         ("republish", KEY),
         ("republish", b"cid"),
     ]
@@ -611,7 +611,7 @@ def test_departed_nodes_are_evicted_within_hours_and_values_survive() -> None:
 def test_run_is_determined_by_seed() -> None:
     one, other = (joined_network(6, 12) for _ in range(2))
     assert one.events == other.events
-    assert one.facts == other.facts
+    assert one.reported == other.reported
     assert state(one.parts[one.nodes[3]]) == state(other.parts[other.nodes[3]])
 
 

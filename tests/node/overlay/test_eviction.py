@@ -4,7 +4,7 @@ from consensus.ids import Digest, NodeId
 from node.overlay.machine import Finished
 from node.overlay.replica_protocol.host_messages import KeepAtMost, Lost
 from tests.node.overlay.replica_world import World
-from tests.node.overlay.test_replicate import DATA, OWNER, facts, settled
+from tests.node.overlay.test_replicate import DATA, OWNER, events, settled
 
 
 def set_quota(world: World, node: NodeId, size: int, *, at_once: bool = False) -> None:
@@ -36,7 +36,7 @@ def test_leaving_node_is_replaced_before_it_deletes_replica() -> None:
         assert len(world.holders(chunk)) == 3
         world.kill(leaver)
         assert min_replicas(world, chunk, 60) == 3
-        assert facts(world, Lost) == world.rejections() == []
+        assert events(world, Lost) == world.rejections() == []
 
 
 def test_all_storage_nodes_of_a_chunk_can_leave_at_once() -> None:

@@ -133,7 +133,7 @@ def published(actions: Iterable[Action]) -> dict[NodeId, list[bytes]]:
     return sent
 
 
-def facts(actions: Iterable[Action]) -> list[object]:
+def reported(actions: Iterable[Action]) -> list[object]:
     return [each.fact for each in actions if isinstance(each, Noted)]
 
 
@@ -326,7 +326,7 @@ def test_own_message_is_flooded_to_topic_and_delivered_locally() -> None:
     (sent,) = {each.frame for each in actions if isinstance(each, Send)}
     (own,) = decode_rpc(sent).publish
     assert verify(ME, own.signature, signed_bytes(own))
-    assert facts(actions) == [Delivered(TOPIC, ME, own.id, ME, b"mine")]
+    assert reported(actions) == [Delivered(TOPIC, ME, own.id, ME, b"mine")]
     assert actions[-2:] == [Finished(5, own.id), SetTimer(HEARTBEAT, Millis(rig.now + BEAT))]
 
 
@@ -343,7 +343,7 @@ def test_publishing_without_subscription_uses_expiring_fanout() -> None:
         rig.get(node(index), Rpc((Subscription(subscribe=True, topic=OTHER),)))
     first = rig.order(Publish(OTHER, bytes(20_000)))
     assert len(published(first)) == GossipLimits().degree
-    assert not facts(first)
+    assert not reported(first)
     rig.now = Millis(rig.now + GossipLimits().pace_ms)
     assert published(rig.order(Publish(OTHER, bytes(20_000)))).keys() == published(first).keys()
     joined = [peer for peer, rpc in frames(rig.order(Subscribe(OTHER))) if rpc.graft]
@@ -373,7 +373,7 @@ def test_messages_before_invalid_one_in_frame_are_accepted() -> None:
     rig = Rig(3)
     rig.beat()
     actions = rig.get(rig.peers[0], Rpc(publish=(message(b"good"), forged(2), message(b"unread", 3))))
-    assert [type(fact) for fact in facts(actions)] == [Delivered, Rejected]
+    assert [type(fact) for fact in reported(actions)] == [Delivered, Rejected]
 
 
 def test_data_added_by_relay_is_stripped_before_forwarding() -> None:
@@ -531,7 +531,7 @@ def test_ihave_flood_triggers_bounded_requests() -> None:
         ids = tuple(message_id(AUTHOR, index * 500 + n) for n in range(500))
         actions = rig.get(attacker, Rpc(ihave=(Ihave(TOPIC, ids),)))
         asked += sum(len(rpc.iwant) for _, rpc in frames(actions))
-        notes += facts(actions).count(Throttled(attacker, "messages advertised by IHAVE"))
+        notes += reported(actions).count(Throttled(attacker, "messages advertised by IHAVE"))
     assert asked == limits.asked_max
     assert notes == 1
     one = Rpc(ihave=(Ihave(TOPIC, (message_id(AUTHOR + 1, 1),)),))
@@ -546,7 +546,7 @@ def test_ihaves_per_heartbeat_are_capped() -> None:
     rig.now = Millis(-(-rig.now // limits.heartbeat_ms) * limits.heartbeat_ms)
     actions = [rig.get(attacker, each) for each in told]
     assert [len(frames(each)) for each in actions] == [1] * limits.ihaves_max + [0] * 20
-    assert [fact for each in actions for fact in facts(each)] == [Throttled(attacker, "IHAVEs")]
+    assert [fact for each in actions for fact in reported(each)] == [Throttled(attacker, "IHAVEs")]
     rig.now = Millis(rig.now + limits.heartbeat_ms)
     assert len(frames(rig.get(attacker, told[-1]))) == 1
 
@@ -561,14 +561,14 @@ def test_iwant_flood_is_limited_by_retransmissions_and_byte_budget() -> None:
     rig.get(rig.peers[1], Rpc(publish=(came,)))
     sent = [rig.get(rig.peers[0], Rpc(iwant=(came.id,) * 50)) for _ in range(50)]
     assert sum(len(published(each).get(rig.peers[0], ())) for each in sent) == GossipLimits().retransmissions
-    assert sum(Throttled(rig.peers[0], "messages requested by IWANT") in facts(each) for each in sent) == 1
+    assert sum(Throttled(rig.peers[0], "messages requested by IWANT") in reported(each) for each in sent) == 1
     many = [message(bytes(300), seqno) for seqno in range(2, 60)]
     rig.get(rig.peers[1], Rpc(publish=tuple(many)))
     got = published(rig.get(rig.peers[2], Rpc(iwant=tuple(each.id for each in many))))[rig.peers[2]]
     assert sum(map(len, got)) <= 5_000
     ids = tuple(message_id(AUTHOR + 1, n) for n in range(4_000))
     rig.get(rig.peers[3], Rpc(iwant=ids))
-    assert Throttled(rig.peers[3], "IDs requested by IWANT") in facts(rig.get(rig.peers[3], Rpc(iwant=ids)))
+    assert Throttled(rig.peers[3], "IDs requested by IWANT") in reported(rig.get(rig.peers[3], Rpc(iwant=ids)))
 
 
 def test_graft_during_backoff_gets_prune_then_graylisting() -> None:
@@ -581,7 +581,7 @@ def test_graft_during_backoff_gets_prune_then_graylisting() -> None:
     prunes = [each for each in answers if refusal in each]
     assert 2 <= len(prunes) <= 6
     assert attacker not in rig.gossip.mesh(TOPIC)
-    assert [fact for each in answers for fact in facts(each)] == [Graylisted(attacker, rig.score(attacker))]
+    assert [fact for each in answers for fact in reported(each)] == [Graylisted(attacker, rig.score(attacker))]
     assert answers[-900:] == [[]] * 900
 
 
@@ -609,9 +609,9 @@ def test_silent_graylisted_peer_is_reported_once_at_next_heartbeat() -> None:
     attacker = rig.peers[0]
     for _ in range(3):
         rig.get(attacker, Rpc(publish=(forged(),)))
-    told = [fact for fact in facts(rig.beat()) if isinstance(fact, Graylisted)]
+    told = [fact for fact in reported(rig.beat()) if isinstance(fact, Graylisted)]
     assert told == [Graylisted(attacker, rig.score(attacker))]
-    assert facts(rig.beat()) == []
+    assert reported(rig.beat()) == []
     assert rig.get(attacker, Rpc(publish=(message(b"x"),))) == []
 
 
@@ -650,9 +650,9 @@ def test_peer_exchange_reports_only_unknown_peers_once_each() -> None:
     rig.beat()
     named = (peer_id(node(50)), peer_id(node(50)), peer_id(ME), peer_id(rig.peers[1]), b"not an id")
     actions = rig.get(rig.peers[0], Rpc(prune=(Prune(TOPIC, named, 60),)))
-    assert facts(actions) == [Introduced(TOPIC, rig.peers[0], (node(50),))]
+    assert reported(actions) == [Introduced(TOPIC, rig.peers[0], (node(50),))]
     rig.get(rig.peers[1], Rpc(publish=(forged(),)))
-    assert facts(rig.get(rig.peers[1], Rpc(prune=(Prune(TOPIC, (peer_id(node(51)),), 60),)))) == []
+    assert reported(rig.get(rig.peers[1], Rpc(prune=(Prune(TOPIC, (peer_id(node(51)),), 60),)))) == []
 
 
 def test_author_spam_is_rate_limited_without_penalising_forwarders() -> None:
@@ -661,41 +661,41 @@ def test_author_spam_is_rate_limited_without_penalising_forwarders() -> None:
     for index in range(200):
         rig.now = Millis(rig.now + 50)
         actions = rig.get(rig.peers[index % 8], Rpc(publish=(message(b"spam", index + 1),)))
-        delivered += sum(isinstance(fact, Delivered) for fact in facts(actions))
+        delivered += sum(isinstance(fact, Delivered) for fact in reported(actions))
     assert delivered == 20 + 199 * 50 * 2 // 1000
     assert all(rig.score(peer) >= 0 for peer in rig.peers)
     # other authors are not limited
-    assert facts(rig.get(rig.peers[0], Rpc(publish=(message(b"other", author=AUTHOR + 1),))))
+    assert reported(rig.get(rig.peers[0], Rpc(publish=(message(b"other", author=AUTHOR + 1),))))
 
 
 def test_large_messages_are_limited_by_author_byte_budget() -> None:
     rig = Rig(2, authors=AuthorLimits(bytes_burst=50_000, bytes_per_s=1_000))
     actions = [rig.get(rig.peers[0], Rpc(publish=(message(bytes(9_000), index + 1),))) for index in range(20)]
-    assert sum(bool(facts(each)) for each in actions) == 5
+    assert sum(bool(reported(each)) for each in actions) == 5
 
 
 def test_forgeries_cannot_consume_victims_budget_or_message_ids() -> None:
     rig = Rig(8, authors=AuthorLimits(messages_burst=5, messages_per_s=1))
     for index, peer in enumerate(rig.peers[:7]):
         for seqno in range(3):
-            fact = facts(rig.get(peer, Rpc(publish=(forged(seqno + 1),))))
+            fact = reported(rig.get(peer, Rpc(publish=(forged(seqno + 1),))))
             assert isinstance(fact[0], Rejected), index
     actions = rig.get(rig.peers[7], Rpc(publish=tuple(message(b"real", seqno + 1) for seqno in range(5))))
-    assert len(facts(actions)) == 5
+    assert len(reported(actions)) == 5
 
 
 def test_replay_is_refused_after_seen_cache_expires() -> None:
     rig = Rig(2)
     old, late = message(b"old", 5), message(b"late", 4)
     rig.get(rig.peers[0], Rpc(publish=(old,)))
-    assert facts(rig.get(rig.peers[0], Rpc(publish=(late,))))  # order does not matter while the IDs are cached
+    assert reported(rig.get(rig.peers[0], Rpc(publish=(late,))))  # order does not matter while the IDs are cached
     rig.now = Millis(rig.now + GossipLimits().seen_ms)
     rig.beat()
     assert not rig.gossip._seen.ids
     for replayed in (old, late, message(b"never seen, as old", 3)):
         assert rig.get(rig.peers[1], Rpc(publish=(replayed,))) == []
         assert rig.get(rig.peers[1], Rpc(ihave=(Ihave(TOPIC, (replayed.id,)),))) == []
-    assert facts(rig.get(rig.peers[1], Rpc(publish=(message(b"new", 6),))))
+    assert reported(rig.get(rig.peers[1], Rpc(publish=(message(b"new", 6),))))
 
 
 def test_author_is_heard_again_after_setting_back_a_clock_that_was_ahead() -> None:
@@ -703,7 +703,7 @@ def test_author_is_heard_again_after_setting_back_a_clock_that_was_ahead() -> No
     rig.get(rig.peers[0], Rpc(publish=(message(b"an hour early", (rig.now + 3_600_000) * 1_000_000),)))
     rig.now = Millis(rig.now + GossipLimits().seen_ms)
     rig.beat()
-    assert facts(rig.get(rig.peers[1], Rpc(publish=(message(b"on time", rig.now * 1_000_000),))))
+    assert reported(rig.get(rig.peers[1], Rpc(publish=(message(b"on time", rig.now * 1_000_000),))))
 
 
 def test_seen_cache_overflow_admits_no_replay() -> None:
@@ -720,7 +720,7 @@ def test_random_sequence_numbers_are_accepted_in_unordered_mode() -> None:
     rig.get(rig.peers[0], Rpc(publish=(message(b"high", U64_MAX),)))
     rig.now = Millis(rig.now + GossipLimits().seen_ms)
     rig.beat()
-    assert facts(rig.get(rig.peers[1], Rpc(publish=(message(b"low", 1),))))
+    assert reported(rig.get(rig.peers[1], Rpc(publish=(message(b"low", 1),))))
 
 
 def test_subscriptions_and_peers_are_bounded() -> None:
@@ -732,7 +732,7 @@ def test_subscriptions_and_peers_are_bounded() -> None:
     assert rig.gossip.on_peer_up(rig.now, node(60), dialled=True) == [
         Noted(Throttled(node(60), "too many gossip peers"))
     ]
-    assert facts(rig.get(node(60), Rpc(publish=(message(b"x"),)))) == [
+    assert reported(rig.get(node(60), Rpc(publish=(message(b"x"),)))) == [
         Rejected(node(60), "a gossip frame from a peer that is not connected")
     ]
 
@@ -778,7 +778,7 @@ def test_arbitrary_frames_do_not_crash_router(events: list[tuple[int, int, bytes
         rig.now = Millis(rig.now + wait)
         before = state(rig.gossip)
         actions = rig.gossip.on_frame(rig.now, rig.peers[peer], frame)
-        if any(isinstance(fact, Rejected) for fact in facts(actions)):
+        if any(isinstance(fact, Rejected) for fact in reported(actions)):
             assert len(actions) == 1
             assert state(rig.gossip) == before
 

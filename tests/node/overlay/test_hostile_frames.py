@@ -278,7 +278,7 @@ def give(machine: Peer, channel: Channel, frame: bytes, exchange: int) -> Sequen
     return machine.handle(START, Received(SENDER, channel, frame, exchange))
 
 
-def facts(actions: Sequence[Action]) -> list[type]:
+def events(actions: Sequence[Action]) -> list[type]:
     return [type(action.fact) for action in actions if isinstance(action, Noted)]
 
 
@@ -312,12 +312,12 @@ def test_valid_frame_is_accepted_and_its_replay_is_not(channel: Channel) -> None
     sample, machine = CHANNEL_FRAMES[channel], target_peer()
     fresh = state(machine)
     first = give(machine, channel, sample.right, sample.exchange)
-    assert Rejected not in facts(first)
+    assert Rejected not in events(first)
     before = state(machine)
     assert before != fresh
-    assert sample.taken in [Peer, *facts(first)]
+    assert sample.taken in [Peer, *events(first)]
     again = give(machine, channel, sample.right, sample.exchange - 1 if sample.exchange else 0)
-    assert facts(again) == ([Rejected] if channel in ANSWERED else [])  # a second response is unsolicited
+    assert events(again) == ([Rejected] if channel in ANSWERED else [])  # a second response is unsolicited
     assert not [action for action in again if isinstance(action, Persist) and channel is not Channel.REPLICAS]
     assert state(machine) == before
 
@@ -356,6 +356,6 @@ def test_rejected_corrupt_frame_changes_no_state(channel: Channel, where: float,
     at = int(where * len(frame))
     before = state(close_request(target_peer(), channel, exchange))
     actions = without_record_refused(give(machine, channel, frame[:at] + more + frame[at + 1 :], exchange))
-    if Rejected in facts(actions):
+    if Rejected in events(actions):
         assert len(actions) == 1
         assert state(close_request(machine, channel, exchange)) == before

@@ -12,7 +12,7 @@ from node.overlay.pubsub.topics import GossipLimits
 from node.overlay.wire import Message, Rpc, encode_publish, encode_rpc
 from tests.node.overlay import gossip_world
 from tests.node.overlay.gossip_world import TOPIC, World, node
-from tests.node.overlay.test_gossip import AUTHOR, Rig, facts, frames, message, published
+from tests.node.overlay.test_gossip import AUTHOR, Rig, frames, message, published, reported
 
 LIMITS = GossipLimits()
 BLOCK = 300_000
@@ -56,7 +56,7 @@ def test_forged_message_triggers_no_idontwant() -> None:
     true = message(bytes(LIMITS.long_bytes))
     forged = message(bytes(LIMITS.long_bytes + 1))._replace(id=true.id)
     actions = rig.gossip.on_frame(rig.now, rig.peers[0], encode_publish([forged]).replace(forged.signature, bytes(64)))
-    assert facts(actions) == [Rejected(rig.peers[0], "a message with an invalid signature")]
+    assert reported(actions) == [Rejected(rig.peers[0], "a message with an invalid signature")]
     assert not idontwants(actions)
 
 

@@ -11,7 +11,7 @@ from node.overlay.replica_protocol.host_messages import AdoptReplicas, Place, Re
 from node.overlay.replica_protocol.replica_frames import OfferAnswer, ReplicaOffer
 from node.overlay.replicas.offers import allowance
 from tests.node.overlay.replica_world import FAST, Site, World, node_id
-from tests.node.overlay.test_replicate import DATA, OWNER, custody, facts, receipt_of, reply_to, settled
+from tests.node.overlay.test_replicate import DATA, OWNER, custody, events, receipt_of, reply_to, settled
 
 SHORT_ERAS = replace(FAST, era_hours=6, overlap_hours=6, ranks_max=4)
 GB = 10**9
@@ -86,7 +86,7 @@ def test_storage_node_of_old_chunk_cannot_add_accomplices():
         one, "on_frame", two.node, frames.encode_receipts_notice((receipt_of(two, chunk, holder=accomplice),)), 0
     )
     assert accomplice not in custody(one, chunk).holders
-    assert one.facts_of(Uncounted)[-1].holder == accomplice
+    assert one.events_of(Uncounted)[-1].holder == accomplice
 
 
 def lose_disk(world):
@@ -202,7 +202,7 @@ def test_last_replica_is_never_rejected_and_only_owner_revokes():
     (refusal,) = holder.machine.on_frame(world.now, node_id(5), frames.encode_revoked(chunk, OWNER))
     assert refusal == Noted(Rejected(node_id(5), "a revocation that is not the owner's"))
     assert len(world.holders(chunk)) == 1
-    assert facts(world, Rejected) == []
+    assert events(world, Rejected) == []
 
 
 # Per-owner quotas

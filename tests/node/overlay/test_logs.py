@@ -63,7 +63,7 @@ from tests.node.overlay.log_world import (
     chained,
     digest,
     entry,
-    facts,
+    events,
     give_all,
     held,
     item,
@@ -221,7 +221,7 @@ def test_invalid_entry_is_rejected_once_without_state_change(data: bytes) -> Non
     acceptance, out = logs.on_gossip(NOW, PEER, data)
     assert acceptance == "reject"
     assert len(out) == 1
-    assert [one.peer for one in facts(out, Rejected)] == [PEER]
+    assert [one.peer for one in events(out, Rejected)] == [PEER]
     assert state(logs) == before
 
 
@@ -242,9 +242,9 @@ def test_mutated_entry_is_never_accepted(data: st.DataObject) -> None:
         return
     acceptance, out = logs.on_gossip(NOW, PEER, mutated)
     if acceptance == "ignore":  # the mutation hit the author ID or the expiry: nothing is stored or learned
-        assert not facts(out, Learned)
+        assert not events(out, Learned)
     else:
-        assert (acceptance, len(out), len(facts(out, Rejected))) == ("reject", 1, 1)
+        assert (acceptance, len(out), len(events(out, Rejected))) == ("reject", 1, 1)
     assert state(logs) == before
 
 
@@ -279,7 +279,7 @@ def test_fork_keeps_lower_hash_and_is_reported_once_with_both_entries() -> None:
     logs = make_logs()
     out = give_all(logs, [forks[1], forks[2], forks[0]])
     assert held(logs) == {(DIRECTORY, IDS[1]): [forks[0]]}
-    assert facts(out, Forked) == [Forked(IDS[1], DIRECTORY, forks[1], forks[2])]
+    assert events(out, Forked) == [Forked(IDS[1], DIRECTORY, forks[1], forks[2])]
     assert logs.fork_proof(DIRECTORY, IDS[1]) == (forks[1], forks[2])
     assert [one.key for one in out if isinstance(one, Persist)] == [
         ("entry", 1, IDS[1], 0),
@@ -294,8 +294,8 @@ def test_broken_hash_chain_is_reported_in_either_order(log: LogName) -> None:
     broken = entry(1, log, 1, previous=digest(b"other"), body=b"other")
     for order in ([honest[0], broken], [broken, honest[0]]):
         out = give_all(make_logs(), order)
-        assert [{one.first, one.second} for one in facts(out, Forked)] == [set(order)]
-    assert not facts(give_all(make_logs(), reversed(chained(1, log, 5))), Forked)
+        assert [{one.first, one.second} for one in events(out, Forked)] == [set(order)]
+    assert not events(give_all(make_logs(), reversed(chained(1, log, 5))), Forked)
 
 
 def test_fork_flood_stops_at_gossip_limit() -> None:
@@ -480,7 +480,7 @@ def test_long_body_is_split_and_snapshot_replaces_earlier_entries() -> None:
     assert read(other) == read(logs)
     assert held(other) == held(logs)
     assert len([one for one in out if isinstance(one, Persist) and one.value is None]) == 5
-    assert not facts(out, Forked)
+    assert not events(out, Forked)
 
 
 def test_read_skips_bodies_cut_by_gap_and_returns_later_ones() -> None:
@@ -501,8 +501,8 @@ def test_snapshot_is_due_at_1_mib_and_required_when_window_is_full() -> None:
     logs = make_logs(0)
     due = []
     for _ in range(WINDOW // 16):
-        due.append(facts(appended(logs, INDEX, bytes(BODY_MAX * 16)), SnapshotDue))
-    first = next(at for at, facts_of in enumerate(due) if facts_of)
+        due.append(events(appended(logs, INDEX, bytes(BODY_MAX * 16)), SnapshotDue))
+    first = next(at for at, status_of in enumerate(due) if status_of)
     assert due[first][0].size > 1 << 20 >= due[first][0].size - 17 * ENTRY_BYTES_MAX
     assert isinstance(appended(logs, INDEX, b"")[-1].result, AppendRefused)
     out = appended(logs, INDEX, bytes(1 << 20), snapshot=True)
@@ -534,12 +534,12 @@ def test_unknown_own_entry_starts_new_generation() -> None:
     unknown = entry(0, DIRECTORY, 5, epoch=2)
     acceptance, out = logs.on_gossip(NOW, PEER, unknown)
     assert acceptance == "accept"
-    assert facts(out, Outrun) == [Outrun(DIRECTORY, 3)]
+    assert events(out, Outrun) == [Outrun(DIRECTORY, 3)]
     assert item(appended(logs, DIRECTORY, b"now")[-2].data)[3:5] == (3, 0)
     twin = entry(0, DIRECTORY, 0, epoch=3, body=b"twin")
     _, out = logs.on_gossip(NOW, PEER, twin)
-    assert facts(out, Outrun) == [Outrun(DIRECTORY, 4)]
-    assert len(facts(out, Forked)) == 1
+    assert events(out, Outrun) == [Outrun(DIRECTORY, 4)]
+    assert len(events(out, Forked)) == 1
     assert logs.on_gossip(NOW, PEER, unknown) == ("ignore", [])
 
 

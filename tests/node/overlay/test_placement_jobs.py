@@ -34,7 +34,7 @@ from tests.node.overlay.test_replicate import (
     OWNER,
     candidate,
     custody,
-    facts,
+    events,
     offer_of,
     receipt_of,
     reply_to,
@@ -160,9 +160,9 @@ def late_owner() -> tuple[World, Site, Place]:
     chunk = world.place(OWNER, DATA)
     world.run(PLACING_EPOCHS + 0.5)
     site = world.sites[OWNER]
-    assert len(site.facts_of(Unplaced)) > PLACING_EPOCHS
+    assert len(site.events_of(Unplaced)) > PLACING_EPOCHS
     world.run(1 + SKEW_EPOCHS)
-    assert site.facts_of(Untimely) == []  # a new deposit would find no node either
+    assert site.events_of(Untimely) == []  # a new deposit would find no node either
     deposit = custody(site, chunk).deposit
     for node in others:
         world.restart(node)
@@ -176,10 +176,10 @@ def reopened(place: Place, opened: int) -> Place:
 def test_late_deposit_is_refused_and_new_deposit_gets_three_replicas() -> None:
     world, site, place = late_owner()
     world.run(4)
-    answers = [fact.answer for fact in site.facts_of(DepositRefused)]
+    answers = [fact.answer for fact in site.events_of(DepositRefused)]
     assert answers
     assert set(answers) == {OfferAnswer.LATE}
-    assert len(site.facts_of(Untimely)) == 4  # once per epoch, until the host reopens the deposit
+    assert len(site.events_of(Untimely)) == 4  # once per epoch, until the host reopens the deposit
     assert world.holders(place.chunk) == {}
     later = reopened(place, world.now // HOUR_MS * EPOCH_SLOTS)
     world.step(site, "on_command", 8, later)
@@ -188,7 +188,7 @@ def test_late_deposit_is_refused_and_new_deposit_gets_three_replicas() -> None:
     assert {one.call: one.result is not None for one in site.finished} == {7: False, 8: True}
     for node in world.holders(place.chunk):
         assert custody(world.sites[node], place.chunk).deposit == later.deposit(NETWORK, OWNER)
-    assert facts(world, Rejected) == []
+    assert events(world, Rejected) == []
 
 
 def test_new_deposit_applies_only_without_replicas_or_pending_offers() -> None:
@@ -227,9 +227,9 @@ def test_owner_with_wrong_clock_is_refused_by_all_and_does_not_redeposit(epochs:
     site.own[Digest(bytes(32))] = b"bytes", bytes(32)
     world.step(site, "on_command", 7, Place(Digest(bytes(32)), 5, roots, opened, seed_of(opened + REVEALED)))
     world.run(0.3)
-    assert {fact.candidate for fact in site.facts_of(DepositRefused)} == {*world.sites} - {OWNER}
-    assert {fact.answer for fact in site.facts_of(DepositRefused)} == {answer}
-    assert site.facts_of(Untimely) == facts(world, Rejected) == []
+    assert {fact.candidate for fact in site.events_of(DepositRefused)} == {*world.sites} - {OWNER}
+    assert {fact.answer for fact in site.events_of(DepositRefused)} == {answer}
+    assert site.events_of(Untimely) == events(world, Rejected) == []
 
 
 def test_seed_reverted_by_reorg_makes_deposit_untimely_immediately() -> None:
@@ -240,9 +240,9 @@ def test_seed_reverted_by_reorg_makes_deposit_untimely_immediately() -> None:
     site.own[Digest(bytes(32))] = b"bytes", bytes(32)
     world.step(site, "on_command", 7, Place(Digest(bytes(32)), 5, roots, NOW, seed_of(1)))
     world.run(0.3)
-    assert {fact.answer for fact in site.facts_of(DepositRefused)} == {OfferAnswer.OTHER_SEED}
-    assert site.facts_of(Untimely) == [Untimely(Digest(bytes(32)))]
-    assert facts(world, Rejected) == []
+    assert {fact.answer for fact in site.events_of(DepositRefused)} == {OfferAnswer.OTHER_SEED}
+    assert site.events_of(Untimely) == [Untimely(Digest(bytes(32)))]
+    assert events(world, Rejected) == []
 
 
 def test_nodes_that_keep_dropping_replica_are_skipped_if_others_exist() -> None:
@@ -257,7 +257,7 @@ def test_nodes_that_keep_dropping_replica_are_skipped_if_others_exist() -> None:
         world.run(1)
         thrashers = (thrashers + [node for node in world.holders(chunk) if node not in first])[:2]
     assert len(thrashers) == 2
-    assert [[fact.peer for fact in owner.facts_of(Serve)].count(node) for node in thrashers] == [1, 1]
+    assert [[fact.peer for fact in owner.events_of(Serve)].count(node) for node in thrashers] == [1, 1]
     assert len(world.holders(chunk)) == 3
 
 
@@ -293,7 +293,7 @@ def test_node_with_conflicting_deposit_answers_busy_without_penalty() -> None:
         squat(world.sites[node_id(number)], offer, thief, done=True)
     assert world.place(OWNER, DATA) == chunk
     world.run(2)
-    assert facts(world, Rejected) == []
+    assert events(world, Rejected) == []
     held = [holding.j for holding in custody(world.sites[OWNER], chunk).holders.values() if holding.live]
     assert sorted(held) == [0, 1, 2]
 
@@ -353,7 +353,7 @@ def test_restored_owner_finds_old_replicas_without_placing_again(size: int) -> N
     world.run(PLACING_EPOCHS + SKEW_EPOCHS + 2.5)
     wipe(world, OWNER)
     world.run(2)
-    assert world.sites[OWNER].facts_of(Untimely) == []
+    assert world.sites[OWNER].events_of(Untimely) == []
     assert copies(world, chunks) == {(3, 3)}
 
 
@@ -361,9 +361,9 @@ def test_unproven_claim_to_hold_chunk_delays_new_deposit_by_a_day() -> None:
     world, _, (chunk, *_) = late_owner()
     world.sites[node_id(1)].machine._taking._answer = lambda *_: OfferAnswer.HELD
     world.run(23)
-    assert world.sites[OWNER].facts_of(Untimely) == []
+    assert world.sites[OWNER].events_of(Untimely) == []
     world.run(3)
-    assert {*world.sites[OWNER].facts_of(Untimely)} == {Untimely(chunk)}
+    assert {*world.sites[OWNER].events_of(Untimely)} == {Untimely(chunk)}
 
 
 def test_node_that_lost_disk_is_reused_if_there_is_no_other() -> None:
@@ -378,7 +378,7 @@ def test_no_new_deposit_is_made_if_all_nodes_are_full() -> None:
     world = World(4, limits=replace(FAST, quota_bytes=0))
     world.place(OWNER, DATA)
     world.run(2 * PLACING_EPOCHS)
-    assert world.sites[OWNER].facts_of(Untimely) == []
+    assert world.sites[OWNER].events_of(Untimely) == []
 
 
 def test_transfer_ended_by_disk_loss_restarts_when_node_returns() -> None:

@@ -44,7 +44,7 @@ from tests.node.overlay.log_world import (
     World,
     chained,
     entry,
-    facts,
+    events,
     give_all,
     held,
     make_logs,
@@ -109,7 +109,7 @@ def test_10_000_equal_entries_cost_under_100_bytes() -> None:
     pair = Pair(filled(10_000), filled(10_000, me=1))
     assert pair.repair() < 100
     assert [len(frame) for frame in pair.sent] == [46, 4]
-    assert not facts(pair.out, Reconciled)
+    assert not events(pair.out, Reconciled)
 
 
 @pytest.mark.parametrize("differences", [1, 8, 56])
@@ -122,7 +122,7 @@ def test_cost_is_proportional_to_differences_and_both_sides_converge(differences
     cost = pair.repair() - sum(map(len, entries))
     assert held(one) == held(other)
     assert cost < 1_000 + 1_900 * differences
-    assert facts(pair.out, Reconciled)[0][1:4] == (True, differences // 2, (differences + 1) // 2)
+    assert events(pair.out, Reconciled)[0][1:4] == (True, differences // 2, (differences + 1) // 2)
     assert len(pair.sent) <= 8 + differences
     assert pair.repair() < 100
 
@@ -137,7 +137,7 @@ def test_new_node_syncs_fully_in_one_repair_from_either_side() -> None:
         pair = Pair(*nodes)
         pair.repair()
         assert held(nodes[0]) == held(nodes[1])
-        assert len(facts(pair.out, Learned)) == len(everything)
+        assert len(events(pair.out, Learned)) == len(everything)
         assert max(map(len, pair.sent)) <= FRAME_BYTES_MAX
         assert pair.repair() < 100
 
@@ -263,7 +263,7 @@ def test_unresponsive_peer_costs_one_timeout_then_waits_its_turn() -> None:
     assert [one.peer for one in out if isinstance(one, Send)] == [IDS[2]]
     part.on_frame(Millis(NOW + 45_000), IDS[2], EQUAL, 2)
     out = part.on_timer(Millis(NOW + 60_000), ROUND)
-    assert facts(out, Reconciled) == [Reconciled(IDS[1], complete=False, learned=0, pushed=0, exchanges=1)]
+    assert events(out, Reconciled) == [Reconciled(IDS[1], complete=False, learned=0, pushed=0, exchanges=1)]
     assert [one.peer for one in out if isinstance(one, Send)] == [IDS[1]]
     assert out[-1].at <= NOW + 60_000 + 6_250  # retried sooner than the full interval after a failure
     assert part.on_frame(Millis(NOW + 60_000), IDS[1], EQUAL, 1) == [
@@ -286,7 +286,7 @@ def test_interrupted_repair_keeps_its_progress() -> None:
     give_all(source, [entry(2, DIRECTORY, 0), *chained(2, INDEX, 200)])
     pair = Pair(make_logs(0), source, ReconcileLimits(steps=5))
     pair.repair()
-    assert facts(pair.out, Reconciled)[-1].complete is False
+    assert events(pair.out, Reconciled)[-1].complete is False
     learned = len(pair.logs[0].index.chain(IDS[2]))
     assert 0 < learned < 200
     pair.repair()
@@ -365,7 +365,7 @@ def test_invalid_request_is_rejected_once_without_state_change(frame: bytes) -> 
     before = state(part)
     out = part.on_frame(NOW, IDS[1], frame, -1)
     assert [type(one) for one in out] == [Noted]
-    assert [one.peer for one in facts(out, Rejected)] == [IDS[1]]
+    assert [one.peer for one in events(out, Rejected)] == [IDS[1]]
     assert state(part) == before
 
 
@@ -411,8 +411,8 @@ def test_mismatched_response_is_rejected_once_without_state_change(frame: bytes)
     for exchange in (send.exchange, send.exchange + 1, 0):
         out = part.on_frame(NOW, IDS[1], frame, exchange)
         assert [type(one) for one in out] == [Noted]
-        assert len(facts(out, Rejected)) == 1
-    assert len(facts(part.on_frame(NOW, IDS[5], frame, send.exchange), Rejected)) == 1
+        assert len(events(out, Rejected)) == 1
+    assert len(events(part.on_frame(NOW, IDS[5], frame, send.exchange), Rejected)) == 1
     assert state(part) == before
     assert [type(one) for one in part.on_frame(NOW, IDS[1], EQUAL, send.exchange)] == []
 
@@ -454,10 +454,10 @@ def test_response_not_matching_fetch_changes_nothing(gift: Callable[[int], GiveE
     marks = len(question.haves[0]) // 16
     out = part.on_frame(NOW, IDS[1], write_frame(gift(marks)), fetch.exchange)
     assert [type(one) for one in out] == [Noted]
-    assert len(facts(out, Rejected)) == 1
+    assert len(events(out, Rejected)) == 1
     assert state(part) == before
     honest = GiveEntries((None,), (bytes(-(-marks // 8)),), ())
-    assert facts(part.on_frame(NOW, IDS[1], write_frame(honest), fetch.exchange), Reconciled)
+    assert events(part.on_frame(NOW, IDS[1], write_frame(honest), fetch.exchange), Reconciled)
 
 
 def _fingerprint_below(part: Reconciler, cut: bytes) -> bytes:
@@ -494,10 +494,10 @@ def test_peer_that_always_differs_wastes_bounded_number_of_exchanges() -> None:
         repair = part._partners[IDS[1]].repair
         if repair is not None:
             largest = max(largest, len(repair.fetches), len(repair.asks), len(repair.pushes))
-        assert not facts(out, Rejected)
+        assert not events(out, Rejected)
     assert exchanges <= 40
     assert largest <= 1024 + 32
-    assert [one.complete for one in facts(out, Reconciled)] == [False]
+    assert [one.complete for one in events(out, Reconciled)] == [False]
 
 
 def test_peer_that_trickles_known_entries_stops_at_step_limit() -> None:
@@ -513,9 +513,9 @@ def test_peer_that_trickles_known_entries_stops_at_step_limit() -> None:
         lacks = tuple(bytes(-(-len(held) // 128)) for held in question.haves)
         gift = GiveEntries((exchanges.to_bytes(33),), lacks, (known,))
         out = part.on_frame(NOW, IDS[1], write_frame(gift), sends[0].exchange)
-        assert not facts(out, Rejected)
+        assert not events(out, Rejected)
     assert exchanges == 40
-    assert [(one.complete, one.learned) for one in facts(out, Reconciled)] == [(False, 0)]
+    assert [(one.complete, one.learned) for one in events(out, Reconciled)] == [(False, 0)]
 
 
 def test_requests_and_bytes_are_rate_limited_per_minute() -> None:
@@ -532,7 +532,7 @@ def test_requests_and_bytes_are_rate_limited_per_minute() -> None:
     part = machine(bytes=2 * len(entry(3, DIRECTORY, 0)))
     part.on_peer_up(NOW, IDS[1], False)
     out = [part.on_frame(NOW, IDS[1], push, -at - 1) for at, push in enumerate(pushes)]
-    assert [len(facts(one, Rejected)) for one in out] == [0, 0, 1, 1]
+    assert [len(events(one, Rejected)) for one in out] == [0, 0, 1, 1]
     fetch = part.on_frame(NOW, IDS[1], write_frame(FetchEntries(WHOLE[:1], (b"",))), -9)
     assert read_frame(fetch[0].frame) == GiveEntries((IDS[3],), (b"",), ())
 

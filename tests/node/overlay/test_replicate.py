@@ -125,8 +125,8 @@ def test_live_replica_count_is_read_from_row_without_restoring() -> None:
             live_holders(broken)
 
 
-def facts(world: World, kind: type) -> list[Any]:
-    return [fact for site in world.sites.values() for fact in site.facts_of(kind)]
+def events(world: World, kind: type) -> list[Any]:
+    return [fact for site in world.sites.values() for fact in site.events_of(kind)]
 
 
 def refused(site: Site, peer: NodeId, frame: bytes, exchange: int = 0) -> str:
@@ -172,7 +172,7 @@ def test_chunk_is_placed_on_three_entities_with_verifiable_receipts() -> None:
         assert receipt.holder == node
         assert discrepancy(receipt, deposit, 1001 * 30, 192 * 30) is None
         assert verify(node, signed.signature, signable(receipt))
-    assert sorted(fact.holder for fact in facts(world, Stored)) == sorted(held)
+    assert sorted(fact.holder for fact in events(world, Stored)) == sorted(held)
     for node in held:  # every storage node knows all the others
         assert custody(world.sites[node], chunk).ring == tuple(sorted(held))
     assert world.rejections() == []
@@ -181,14 +181,14 @@ def test_chunk_is_placed_on_three_entities_with_verifiable_receipts() -> None:
 def test_healthy_network_challenges_each_node_every_sixth_epoch() -> None:
     world, _chunk = settled()
     for site in world.sites.values():
-        site.facts.clear()
+        site.events.clear()
     sets = world.events
     world.run(100)
-    passes = facts(world, Challenged)
+    passes = events(world, Challenged)
     assert all(fact.passed for fact in passes)
     # each of three storage nodes, by the three other members
     assert 9 * 16 <= len(passes) <= 9 * 17
-    assert facts(world, RepairStarted) == world.rejections() == []
+    assert events(world, RepairStarted) == world.rejections() == []
     # One seed per node, one round for each of the four members, three events and a deadline per challenge,
     # and one read for each check of a node's own disk.
     assert world.events - sets < (12 + 4) * 100 + 4 * 9 * 17 + 100
@@ -206,8 +206,8 @@ def test_owner_reencodes_two_lost_replicas_within_a_day() -> None:
         world.kill(node)
     world.run(28)
     assert sorted(world.holders(chunk).values()) == [0, 1, 2]
-    assert len(facts(world, Repaired)) == len(facts(world, RepairStarted)) == 2
-    assert facts(world, Lost) == world.rejections() == []
+    assert len(events(world, Repaired)) == len(events(world, RepairStarted)) == 2
+    assert events(world, Lost) == world.rejections() == []
 
 
 @pytest.mark.parametrize("killed", [1, 2])
@@ -221,7 +221,7 @@ def test_without_owner_surviving_replica_is_copied_to_next_nodes(killed: int) ->
     held = world.holders(chunk)
     assert len(held) == 3
     assert set(held.values()) == set(left.values())  # no new encoding
-    repairs = facts(world, Repaired)
+    repairs = events(world, Repaired)
     assert {fact.old for fact in repairs} == set(gone)
     assert {fact.new for fact in repairs} == set(held) - set(left)
     assert world.rejections() == []
@@ -288,7 +288,7 @@ def test_node_that_signed_without_the_data_is_detected_and_replaced() -> None:
     assert {(fact.peer, fact.reason) for fact in world.rejections()} == {
         (liar, "a segment that does not match the replica")
     }
-    assert not any(fact.passed for fact in facts(world, Challenged)[-1:] if fact.holder == liar)
+    assert not any(fact.passed for fact in events(world, Challenged)[-1:] if fact.holder == liar)
 
 
 def test_silent_node_is_replaced_after_a_day_and_not_before() -> None:
@@ -296,9 +296,9 @@ def test_silent_node_is_replaced_after_a_day_and_not_before() -> None:
     silent = min(world.holders(chunk))
     world.sites[silent].mute = True
     world.run(9)
-    assert facts(world, RepairStarted) == []
+    assert events(world, RepairStarted) == []
     world.run(20)
-    ((_, _, old, new),) = facts(world, Repaired)
+    ((_, _, old, new),) = events(world, Repaired)
     assert old == silent
     assert new in world.holders(chunk)
 
@@ -309,8 +309,8 @@ def test_node_with_failed_disk_reports_it_and_is_replaced_at_once() -> None:
     j = world.holders(chunk)[unlucky]
     world.sites[unlucky].disk.clear()
     world.run(3)
-    assert facts(world, ReplicaDamaged) == [ReplicaDamaged(chunk, j)]
-    assert [fact.old for fact in facts(world, Repaired)] == [unlucky]
+    assert events(world, ReplicaDamaged) == [ReplicaDamaged(chunk, j)]
+    assert [fact.old for fact in events(world, Repaired)] == [unlucky]
     assert sorted(world.holders(chunk).values()) == [0, 1, 2]
     assert chunk not in world.sites[unlucky].machine._custodies or unlucky in world.holders(chunk)
 
@@ -324,7 +324,7 @@ def test_lost_replica_read_in_several_parts_is_reported_once() -> None:
     unlucky = min(world.holders(chunk))
     world.sites[unlucky].disk.clear()
     world.run(4)
-    assert [fact.chunk for fact in facts(world, ReplicaDamaged)] == [chunk]
+    assert [fact.chunk for fact in events(world, ReplicaDamaged)] == [chunk]
     assert sorted(world.holders(chunk).values()) == [0, 1, 2]
 
 
@@ -334,7 +334,7 @@ def test_owner_reports_chunk_lost_until_a_storage_node_returns() -> None:
     for node in held:
         world.kill(node)
     world.run(30)
-    assert facts(world, Lost) == [Lost(chunk)]
+    assert events(world, Lost) == [Lost(chunk)]
     for node in held:
         world.restart(node)
     world.run(26)
@@ -351,12 +351,12 @@ def test_isolated_node_starts_no_repair() -> None:
     for node in others:
         world.kill(node)
     world.run(72)
-    assert site.facts_of(RepairStarted) == []
-    assert len([fact for fact in site.facts_of(Challenged) if not fact.passed]) == 2 * 72 // FAST.challenge_hours
+    assert site.events_of(RepairStarted) == []
+    assert len([fact for fact in site.events_of(Challenged) if not fact.passed]) == 2 * 72 // FAST.challenge_hours
     for node in others:
         world.sites[node].alive = True
     world.run(3)
-    assert site.facts_of(RepairStarted) == []
+    assert site.events_of(RepairStarted) == []
 
 
 def test_three_identities_of_one_entity_get_one_replica() -> None:
@@ -371,7 +371,7 @@ def test_with_two_entities_third_replica_is_retried_every_epoch() -> None:
     world, chunk = settled(12, epochs=5, entities=lambda number: b"entity %d" % (number % 3))
     assert len(world.holders(chunk)) == 2
     assert world.sites[OWNER].finished == []
-    assert 5 <= len(facts(world, Unplaced)) <= 9  # once per epoch, and whenever another replica is placed
+    assert 5 <= len(events(world, Unplaced)) <= 9  # once per epoch, and whenever another replica is placed
 
 
 def test_owner_sending_data_that_differs_from_commitment_gets_no_receipt() -> None:
@@ -381,7 +381,7 @@ def test_owner_sending_data_that_differs_from_commitment_gets_no_receipt() -> No
     chunk = world.place(OWNER, DATA)
     world.run(1)
     assert world.holders(chunk) == {}
-    assert facts(world, Stored) == []
+    assert events(world, Stored) == []
     assert {(fact.peer, fact.reason) for fact in world.rejections()} == {
         (OWNER, "a replica that does not match its owner's commitment")
     }
@@ -409,7 +409,7 @@ def test_restarted_storage_node_resumes_transfer() -> None:
     world.strike()
     chunk = world.place(OWNER, DATA)
     world.run(0.004)
-    (node, *_) = [node for node, site in world.sites.items() if site.facts_of(Fetch)]
+    (node, *_) = [node for node, site in world.sites.items() if site.events_of(Fetch)]
     world.kill(node)
     world.run(0.01)
     world.restart(node)
@@ -430,11 +430,11 @@ def test_placement_and_challenges_continue_after_restarts() -> None:
     for node in held:
         world.restart(node)
     for site in world.sites.values():
-        site.facts.clear()
+        site.events.clear()
     world.run(40)
     assert world.holders(chunk) == held
-    assert len([fact for fact in facts(world, Challenged) if fact.passed]) >= 40
-    assert facts(world, RepairStarted) == world.rejections() == []
+    assert len([fact for fact in events(world, Challenged) if fact.passed]) >= 40
+    assert events(world, RepairStarted) == world.rejections() == []
 
 
 def test_persisted_state_matches_memory() -> None:
@@ -635,7 +635,7 @@ def test_new_nodes_pass_within_two_epochs_and_false_reports_replace_none(seed: i
     world.strike()
     chunks = [world.place(OWNER, DATA + bytes([number]), number) for number in range(12)]
     world.run(2.5)  # a session is paid sixty slots (two epochs) after it closes
-    passed = {(fact.chunk, fact.holder) for fact in facts(world, Challenged) if fact.passed}
+    passed = {(fact.chunk, fact.holder) for fact in events(world, Challenged) if fact.passed}
     assert passed == {(chunk, node) for chunk in chunks for node in world.holders(chunk)}
     world.run(40)
     for _ in range(13):
@@ -646,7 +646,7 @@ def test_new_nodes_pass_within_two_epochs_and_false_reports_replace_none(seed: i
             owner = world.sites[OWNER]
             (said,) = owner.machine.on_frame(world.now, liar, frames.encode_holder_missing(chunk, victim), -7)
             assert said == Send(liar, Channel.REPLICAS, frames.reply(OfferAnswer.HELD), -7)
-    assert facts(world, RepairStarted) == world.rejections() == []
+    assert events(world, RepairStarted) == world.rejections() == []
 
 
 @pytest.mark.parametrize("epochs", [12, 16])
@@ -662,7 +662,7 @@ def test_node_offline_for_a_night_is_not_replaced(epochs: int) -> None:
         world.run(epochs)
         world.restart(off)
         world.run(3)
-        assert facts(world, RepairStarted) == world.rejections() == []
+        assert events(world, RepairStarted) == world.rejections() == []
         assert [world.holders(chunk) for chunk in chunks] == held
 
 
@@ -838,7 +838,7 @@ def test_nodes_an_era_apart_reject_nothing_and_keep_three_replicas() -> None:
         for node in world.holders(chunk):
             assert set(custody(world.sites[node], chunk).ring) == set(world.holders(chunk))
     assert world.rejections() == []
-    assert facts(world, Repaired)
+    assert events(world, Repaired)
 
 
 def test_receipt_of_unknown_era_counts_only_after_registry_and_challenge() -> None:
@@ -1166,11 +1166,11 @@ def test_large_replicas_are_challenged_a_few_at_a_time_and_read_in_parts() -> No
             assert watch._asked_bytes == sum(ask.weight for ask in watch._asks.values())
             assert len(watch._reads) <= FAST.reads_max
     assert 32 * SEGMENT <= most < 600_000 + 32 * SEGMENT
-    reads = [read for read in facts(world, ReadSegments) if read.ref < FIRST_REF]
+    reads = [read for read in events(world, ReadSegments) if read.ref < FIRST_REF]
     assert reads
     assert max(sum(len(want.indexes) for want in read.wants) for read in reads) == 8
-    assert all(fact.passed for fact in facts(world, Challenged))
-    assert len(facts(world, Challenged)) >= 36
+    assert all(fact.passed for fact in events(world, Challenged))
+    assert len(events(world, Challenged)) >= 36
     assert world.rejections() == []
 
 
@@ -1183,8 +1183,8 @@ def test_missing_large_replica_is_released_only_once() -> None:
     j = world.holders(chunk)[unlucky]
     world.sites[unlucky].disk.clear()
     world.run(3)
-    assert facts(world, ReplicaDamaged) == [ReplicaDamaged(chunk, j)]
-    assert [fact.old for fact in facts(world, Repaired)] == [unlucky]
+    assert events(world, ReplicaDamaged) == [ReplicaDamaged(chunk, j)]
+    assert [fact.old for fact in events(world, Repaired)] == [unlucky]
 
 
 def test_every_frame_kind_round_trips() -> None:
@@ -1338,7 +1338,7 @@ def test_run_is_determined_by_seed() -> None:
         world, chunk = settled(epochs=10)
         world.kill(min(world.holders(chunk)))
         world.run(40)
-        return repr([(site.facts, state(site.machine)) for site in world.sites.values()])
+        return repr([(site.events, state(site.machine)) for site in world.sites.values()])
 
     assert digest() == digest()
 

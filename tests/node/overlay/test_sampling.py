@@ -15,7 +15,7 @@ from node.overlay.replica_protocol.limits import HOUR_MS, ReplicateLimits, Shedd
 from node.overlay.replicas import sampling
 from node.overlay.replicas.self_check import FIRST_REF
 from tests.node.overlay.replica_world import FAST, World
-from tests.node.overlay.test_replicate import DATA, OWNER, custody, facts, refused, settled
+from tests.node.overlay.test_replicate import DATA, OWNER, custody, events, refused, settled
 
 pytestmark = pytest.mark.component
 MAINNET = ReplicateLimits()
@@ -100,9 +100,9 @@ def test_missed_challenge_is_repeated_with_the_same_segments():
     (holder,) = world.holders(world.chunks[0])
     site = world.sites[holder]
     site.mute = True
-    site.facts.clear()
+    site.events.clear()
     world.run(9)
-    reads = [read for read in site.facts_of(ReadSegments) if read.ref < FIRST_REF]
+    reads = [read for read in site.events_of(ReadSegments) if read.ref < FIRST_REF]
     assert len(reads) >= 3 * 4
     assert len({index for read in reads for want in read.wants for index in want.indexes}) == 32
 
@@ -115,7 +115,7 @@ def test_members_that_sleep_eight_hours_at_different_times_are_never_given_up():
             world.run(8)
             world.restart(node)
             assert world.counted() == {2}
-    assert [fact for fact in facts(world, RepairStarted) if fact.old] == world.rejections() == []
+    assert [fact for fact in events(world, RepairStarted) if fact.old] == world.rejections() == []
 
 
 def test_departed_holder_is_replaced_for_chunks_that_were_never_sampled():
@@ -132,9 +132,9 @@ def test_earlier_release_gets_one_challenge_of_its_own_kind_per_turn():
     (holder,) = world.holders(world.chunks[0])
     world.outdated.add(holder)
     world.kinds.clear()
-    world.sites[OWNER].facts.clear()
+    world.sites[OWNER].events.clear()
     world.run(30)
-    assert [fact.passed for fact in world.sites[OWNER].facts_of(Challenged)] == [True] * 5
+    assert [fact.passed for fact in world.sites[OWNER].events_of(Challenged)] == [True] * 5
     assert (holder, frames.SampleRequest) not in world.kinds
 
 
@@ -144,7 +144,7 @@ def test_holder_finds_a_lost_replica_without_any_challenge():
     world.kill(OWNER)
     world.sites[holder].disk.popitem()
     world.run(5)
-    assert len(world.sites[holder].facts_of(ReplicaDamaged)) == 1
+    assert len(world.sites[holder].events_of(ReplicaDamaged)) == 1
 
 
 def test_node_at_its_traffic_limit_accepts_nothing_but_answers_and_places_its_own():

@@ -63,11 +63,11 @@ def test_backlog_larger_than_memory_is_placed_then_sampled_within_bounds():
     assert copies(world, chunks) == counted(world, chunks) == {3}
     run(world, 12)
     for site in world.sites.values():
-        site.facts.clear()
+        site.events.clear()
     run(world, 10)
     table = world.sites[OWNER].machine._custodies
     assert (len(table), len(table.watched) <= SMALL.watched_max) == (CHUNKS, True)
-    assert 0 < len(world.sites[OWNER].facts_of(Challenged)) <= 10 * SMALL.watched_max
+    assert 0 < len(world.sites[OWNER].events_of(Challenged)) <= 10 * SMALL.watched_max
     assert world.rejections() == []
     assert_consistent(world)
 
@@ -75,7 +75,7 @@ def test_backlog_larger_than_memory_is_placed_then_sampled_within_bounds():
 def test_samples_cover_most_chunks_and_every_receipt_is_renewed():
     world, chunks = filled(4)
     run(world, CHUNKS + 20)
-    passed = {fact.chunk for fact in world.sites[OWNER].facts_of(Challenged) if fact.passed}
+    passed = {fact.chunk for fact in world.sites[OWNER].events_of(Challenged) if fact.passed}
     assert len(passed) > CHUNKS // 2 > SMALL.watched_max
     slot = world.now // SMALL.epoch_ms * SMALL.hour_slots
     receipts = [one.signed.packed for chunk in chunks for one in custody(world.sites[OWNER], chunk).holders.values()]

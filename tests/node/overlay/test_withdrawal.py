@@ -7,7 +7,7 @@ from node.overlay.machine import Finished
 from node.overlay.replica_protocol.host_messages import Lost, RepairStarted, WithdrawChunk
 from node.overlay.replica_protocol.replica_frames import encode_released
 from tests.node.overlay.replica_world import World
-from tests.node.overlay.test_replicate import DATA, OWNER, facts, settled
+from tests.node.overlay.test_replicate import DATA, OWNER, events, settled
 
 
 def withdraw(world: World, chunk: Digest) -> None:
@@ -34,7 +34,7 @@ def test_withdrawn_chunk_is_deleted_and_not_repaired() -> None:
     assert (held(world), waiting(world), world.rejections()) == ([], 0, [])
     world.run(30)
     assert held(world) == []
-    assert facts(world, RepairStarted) == facts(world, Lost) == []
+    assert events(world, RepairStarted) == events(world, Lost) == []
     assert all(not site.machine._custodies for site in world.sites.values())
     assert all(site.machine._taking._bytes == 0 for site in world.sites.values())
 

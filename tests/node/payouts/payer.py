@@ -90,7 +90,7 @@ class PayingNetwork:
     async def pause(self, secret: bytes, *, pause: bool) -> list[Address]:
         """Pause or resume payouts with this key, and return the routers that changed."""
 
-        async def ignore_event(_facts: Mapping[str, Any]) -> None:
+        async def ignore_event(_update: Mapping[str, Any]) -> None:
             """Ignore progress events."""
 
         control = ControlServer(Path())

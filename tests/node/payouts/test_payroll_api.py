@@ -62,8 +62,8 @@ class Shell:
         monkeypatch.setattr(Home, "check", lambda _: None)
         self.home, self.told = Home(folder), list[str]()
 
-        async def on_progress(facts: Any) -> None:
-            self.told.append(facts["doing"])
+        async def on_progress(update: Any) -> None:
+            self.told.append(update["doing"])
 
         def ask(_home: Path, call: Any, args: Any = None, *, progress: Any = None, fd: int | None = None) -> Any:
             del progress
@@ -96,8 +96,8 @@ def test_show_export_and_check_agree(tmp_path: Path, monkeypatch: pytest.MonkeyP
     assert [row["usdt_due"] for row in rows if row["account"] == f"0x{ME.hex()}"] == ["60.000000"]
     assert rows[0].keys() == {*payroll.COLUMNS}
     code, said = shell.run("payroll", "show", as_json=True)
-    facts = json.loads(said)
-    assert (facts["month"], facts["last"], facts["rolled"], facts["income"]) == (2, 2, 2, 100 * USDT)
+    result = json.loads(said)
+    assert (result["month"], result["last"], result["rolled"], result["income"]) == (2, 2, 2, 100 * USDT)
     assert shell.run("payroll", "export", "1", "--out", str(file))[0] == 0
     code, said = shell.run("payroll", "check", str(file))
     assert (code, said.partition(":")[0]) == (0, "Yes")

@@ -24,8 +24,8 @@ class RecordingHost:
     """A fake host that records submitted orders and uses trio's clock."""
 
     def __init__(self) -> None:
-        self.facts: dict[type, Any] = {}
-        self.on_fact = self.facts.__setitem__
+        self.events: dict[type, Any] = {}
+        self.on_fact = self.events.__setitem__
         self.heard: list[tuple[float, object]] = []
         self.clock = SimpleNamespace(now=lambda: int(trio.current_time() * 1000))
 
@@ -58,7 +58,7 @@ async def timed_fetch(
     async with trio.open_nursery() as nursery:
         await nursery.start(custodian.run)
         until = Millis(host.clock.now() + 7_200_000)
-        host.facts[Fetch](Fetch(1, NodeId(bytes(32)), ROOT, 0, ROOT, sum(count for _, count in pauses), until))
+        host.events[Fetch](Fetch(1, NodeId(bytes(32)), ROOT, 0, ROOT, sum(count for _, count in pauses), until))
         while not host.heard:
             await trio.sleep(1)
         nursery.cancel_scope.cancel()
@@ -92,8 +92,8 @@ async def test_stalled_fetch_times_out_early_and_slow_fetch_runs_to_deadline(
 
 
 async def test_discard_after_shutdown_is_ignored_and_left_to_the_sweep(tmp_path: Path) -> None:
-    facts: dict[type, Any] = {}
-    host = cast("Host", SimpleNamespace(on_fact=facts.__setitem__))
+    events: dict[type, Any] = {}
+    host = cast("Host", SimpleNamespace(on_fact=events.__setitem__))
     swarm = cast("Swarm", SimpleNamespace(serve_streams=lambda *_: None))
     inventory = cast("Inventory", SimpleNamespace(roots=frozenset, get_evidence=lambda _root: None))
     files = ReplicaFiles(tmp_path)
@@ -102,7 +102,7 @@ async def test_discard_after_shutdown_is_ignored_and_left_to_the_sweep(tmp_path:
     async with trio.open_nursery() as nursery:
         await nursery.start(custodian.run)
         nursery.cancel_scope.cancel()
-    facts[Discard](Discard(ROOT, ROOT))
+    events[Discard](Discard(ROOT, ROOT))
     await trio.testing.wait_all_tasks_blocked()
     assert files.partial_size(ROOT) == 4
     assert await custodian.sweep() == 1

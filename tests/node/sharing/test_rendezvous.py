@@ -33,7 +33,7 @@ START = 1_800_000_000_000
 
 
 def request(**args: object) -> Request:
-    async def nothing(_facts: Mapping[str, Any]) -> None:
+    async def nothing(_update: Mapping[str, Any]) -> None:
         pass
 
     return Request(args, None, nothing)

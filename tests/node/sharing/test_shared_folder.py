@@ -88,8 +88,8 @@ class TransferHarness:
     async def paste(self, what: dict[str, bytes]) -> None:
         self.pasted.append(what)
 
-    async def record_event(self, _kind: bytes, facts: dict[str, Any]) -> None:
-        self.events.append(facts)
+    async def record_event(self, _kind: bytes, event: dict[str, Any]) -> None:
+        self.events.append(event)
 
     async def request(self, head: str, *, body: bytes = b"", size: int | None = None) -> bytes:
         """Send an HTTP request and return the response body. If `size` exceeds `body`, the upload is cut short."""

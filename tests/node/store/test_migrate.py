@@ -284,5 +284,5 @@ def test_a_login_with_a_named_mechanism_and_a_relative_password_file(
     assert typed("--home", home.path, "store", "status")[0] == 0
     assert trio.run(stored_rows, home) == ROWS
     (tmp_path / "password").write_text("wrong\n")
-    code, facts, _ = typed("--home", home.path, "store", "status")
-    assert (code, "store.password_file" in facts["trouble"]) == (1, True)
+    code, result, _ = typed("--home", home.path, "store", "status")
+    assert (code, "store.password_file" in result["trouble"]) == (1, True)

@@ -63,9 +63,9 @@ def test_release_requires_two_publishers_and_the_online_key(
 
     def release(*words: str | Path, by: tuple[str, ...] = ()) -> dict[str, object]:
         signing = [word for name in by for word in ("--key", keys / f"{name}.key")]
-        code, facts, said = typed("release", *words, *signing, "--passphrase-file", cheap_passphrase)
+        code, result, said = typed("release", *words, *signing, "--passphrase-file", cheap_passphrase)
         assert code == 0, said
-        return facts
+        return result
 
     assert release("begin", folder, "--keys", keys)["lacks"] == {}
     assert typed("release", "begin", folder, "--keys", keys, "--passphrase-file", cheap_passphrase)[0] == 2
@@ -76,14 +76,14 @@ def test_release_requires_two_publishers_and_the_online_key(
     assert release("sign", folder, by=("targets-1",))["lacks"] == {"timestamp": 1}
     assert release("sign", folder, by=("online",))["lacks"] == {}
     assert typed("release", "publish", folder)[0] == 2  # that version already exists
-    facts = release("show", folder)
-    assert [one["version"] for one in facts["releases"]] == [build.version_of(build.Path.cwd())]
+    result = release("show", folder)
+    assert [one["version"] for one in result["releases"]] == [build.version_of(build.Path.cwd())]
     new = release("key", tmp_path / "new.key")["public"]
-    old = facts["keys"]["root"][0]
+    old = result["keys"]["root"][0]
     assert release("replace-key", folder, old[:12], str(new), by=("root-2", "root-3"))["lacks"] == {}
     assert old not in release("show", folder)["keys"]["root"]
     assert release("renew", folder, by=("root-2", "root-3", "targets-1", "targets-3", "online"))["lacks"] == {}
-    version = facts["releases"][0]["version"]
+    version = result["releases"][0]["version"]
     assert release("withdraw", folder, version, by=("targets-1", "targets-3", "online"))["releases"] == []
     assert typed("release", "sign", folder)[0] == 2
 
@@ -154,10 +154,10 @@ def test_one_command_makes_a_machine_follow_releases(
     by.release("1.0")
     before = os.umask(0o077)  # root's umask on some systems
     try:
-        code, facts, _ = typed("update", "follow", by.folder.path, "--root", tmp_path / "root.json", "--into", into)
+        code, result, _ = typed("update", "follow", by.folder.path, "--root", tmp_path / "root.json", "--into", into)
     finally:
         os.umask(before)
-    assert (code, facts["running"], facts["is_newest"]) == (0, "1.0", True)
+    assert (code, result["running"], result["is_newest"]) == (0, "1.0", True)
     seen = [into, into / "state", *(into / "versions").rglob("*")]
     assert all(file.stat().st_mode & 0o004 for file in seen)
 
@@ -168,9 +168,9 @@ def test_one_command_makes_a_machine_follow_releases(
     assert typed("update", "unpin")[1]["pinned"] is None
     assert typed("update", "now")[1]["running"] == "1.1"
     by.release("1.2", starts=False)
-    code, facts, _ = typed("update", "now")
-    assert (code, facts["running"], facts["bad"]) == (1, "1.1", ["1.2"])
-    code, facts, said = typed("update", "pin", "5.0")
+    code, result, _ = typed("update", "now")
+    assert (code, result["running"], result["bad"]) == (1, "1.1", ["1.2"])
+    code, result, said = typed("update", "pin", "5.0")
     assert (code, "there is no such release" in said) == (1, True)
     assert typed("update", "follow", "https://example.com", "--root", tmp_path / "root.json")[0] == 2
 

@@ -192,9 +192,9 @@ def test_bad_release_is_rolled_back_remembered_and_skipped(publishers: Publisher
     assert not node.run(NOW)
     assert not node.run(NOW)
     assert not node.run(NOW)
-    facts = update_status(node.home, node.versions)
-    assert (facts["running"], facts["newest"], facts["bad"]) == ("1.0", "1.2", ["1.2", "1.1"])
-    assert "the program exited with code 4" in facts["history"][0]["why"]
+    status = update_status(node.home, node.versions)
+    assert (status["running"], status["newest"], status["bad"]) == ("1.0", "1.2", ["1.2", "1.1"])
+    assert "the program exited with code 4" in status["history"][0]["why"]
     publishers.release("1.3")
     assert node.run(NOW)
     assert node.versions.running == "1.3"

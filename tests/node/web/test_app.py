@@ -26,7 +26,7 @@ from node.web.app import make_app
 from node.web.auth import BOUNDARY, _parts, needs, requires_totp, visitor
 from node.web.daemon_client import DaemonClient
 from node.web.events import NODE_FIELDS, STREAMS_MAX, ChangeFeed
-from tests.node.health.test_metrics import FACTS
+from tests.node.health.test_metrics import DAEMON_STATUS
 from tests.system.waiting import PATIENCE_S
 
 ROWS = [{"session": f"{number:064x}", "state": "replicated"} for number in range(5)]
@@ -46,7 +46,7 @@ class Node:
         self.asked: list[Mapping[str, Any]] = []
         self.secret = b""
         """The session secret that it returns."""
-        self.facts: Mapping[str, Any] = STATUS
+        self.reply: Mapping[str, Any] = STATUS
 
     async def sessions(self, request: Request) -> Mapping[str, Any]:
         ids = [row.get("session") for row in self.rows]
@@ -57,7 +57,7 @@ class Node:
         return {"sessions": rows if limit is None else rows[-limit:]}
 
     async def status(self, _request: Request) -> Mapping[str, Any]:
-        return self.facts
+        return self.reply
 
     async def desks(self, _request: Request) -> Mapping[str, Any]:
         self.shared = next(self.coming, self.shared)
@@ -316,9 +316,9 @@ async def test_internal_error_and_offline_daemon_give_error_messages(tmp_path: P
 async def test_prometheus_metrics_require_a_token(tmp_path: Path) -> None:
     async with served(tmp_path) as (client, accounts, node):
         assert (await client.get("/api/v1/metrics")).status_code == 401
-        node.facts = {**FACTS, "failures": {}}
+        node.reply = {**DAEMON_STATUS, "failures": {}}
         answer = await client.get("/api/v1/metrics", headers=bearer(accounts, Scope.READ_SESSIONS))
-        assert answer.text == format_metrics(node.facts)
+        assert answer.text == format_metrics(node.reply)
         assert answer.headers["content-type"] == "text/plain; version=0.0.4; charset=utf-8"
 
 
@@ -368,16 +368,16 @@ async def test_events_resume_after_a_lost_connection(tmp_path: Path) -> None:
     async with served(tmp_path) as (_, _, node):
         changes = ChangeFeed(DaemonClient(Home(tmp_path)), look_s=0.01)
         first = await events(changes, "", 6)
-        assert [facts for _, kind, facts in first if kind == "session"] == ROWS
+        assert [data for _, kind, data in first if kind == "session"] == ROWS
         lost = first[2][0]
         assert await events(changes, lost, 3) == first[3:]
         node.rows = [ROWS[0] | {"state": "open"}, *ROWS[1:4]]
         after = await events(changes, first[-1][0], 2)
-        assert [facts for _, _, facts in after] == [node.rows[0], {"session": ROWS[4]["session"], "state": "gone"}]
-        assert [facts for _, _, facts in await events(changes, "another-3", 6)] == [
-            *(facts for _, _, facts in first[:1]),
+        assert [data for _, _, data in after] == [node.rows[0], {"session": ROWS[4]["session"], "state": "gone"}]
+        assert [data for _, _, data in await events(changes, "another-3", 6)] == [
+            *(data for _, _, data in first[:1]),
             *ROWS[1:4],
-            *(facts for _, _, facts in after),
+            *(data for _, _, data in after),
         ]
 
 

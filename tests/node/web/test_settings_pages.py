@@ -244,9 +244,9 @@ def test_long_member_list_is_paged() -> None:
     nodes = [f"{number:064x}" for number in range(MEMBERS_SHOWN + 1)]
     finality = {"quorum": 1, "is_voter": True, "rules": 2}
     members = {"node": nodes[0], "finality": finality, "members": [row | {"node": node} for node in nodes]}
-    facts = {"name": "club", "invitation": "lucid-join:a", "others": 0, "finality": [], "shown": MEMBERS_SHOWN}
+    values = {"name": "club", "invitation": "lucid-join:a", "others": 0, "finality": [], "shown": MEMBERS_SHOWN}
     first, second = (
-        render("settings_network.html", **facts, members=members, start=start, wrong="", saved="", unapplied=None)
+        render("settings_network.html", **values, members=members, start=start, wrong="", saved="", unapplied=None)
         for start in (0, MEMBERS_SHOWN)
     )
     assert re.findall(r'name="node" value="(\w+)"', first + second) == nodes

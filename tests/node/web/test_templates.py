@@ -27,7 +27,7 @@ AT = Millis(1_798_031_258_000)
 SESSION = {"session": "ab" * 32, "state": "deleted", "chunks": 1, "copies": 2, "copies_wanted": 3, "recorder": None}
 
 
-def render(template: str, role: str = "operator", **facts: Any) -> str:
+def render(template: str, role: str = "operator", **values: Any) -> str:
     w = Localizer("en-GB")
     known = {
         "w": w,
@@ -39,7 +39,7 @@ def render(template: str, role: str = "operator", **facts: Any) -> str:
         "has_network": True,
         "peer_names": PeerNames(Path("/nonexistent")),
     }
-    return TEMPLATES.get_template(template).render(known | facts)
+    return TEMPLATES.get_template(template).render(known | values)
 
 
 def proposal(state: str, change: dict[str, Any]) -> dict[str, Any]:
@@ -52,9 +52,9 @@ def proposal(state: str, change: dict[str, Any]) -> dict[str, Any]:
 def test_vote_buttons_appear_only_for_active_proposals(state: str) -> None:
     row = {"name": "cooldownSlots", "value": 16, "usual": 16, "low": 8, "high": 64, "in_force": 16, "fixed": None}
     row |= {"pending": 24, "pending_era": 7, "pending_from": AT}
-    facts = {"eligible": 9, "may_vote": True, "parameters": [row], "values": {"cooldownSlots": 16}, "signers": ["ab"]}
+    values = {"eligible": 9, "may_vote": True, "parameters": [row], "values": {"cooldownSlots": 16}, "signers": ["ab"]}
     changes = [{"parameter": "cooldownSlots", "value": 20}, {"signers": ["aa", "bb", "cc"]}]
-    page = render("governance.html", proposals=[proposal(state, change) for change in changes], **facts)
+    page = render("governance.html", proposals=[proposal(state, change) for change in changes], **values)
     assert page.count('value="against"') == (2 if state == "active" else 0)
     assert ("changes to 20" if state == "executed" else "changes from 16 to 20") in page
     assert "from era 7, " in page
@@ -99,7 +99,7 @@ def test_session_page_shows_gaps_guests_incidents_and_deletion() -> None:
     )
     chunk = {"name": "video/0", "first": AT, "last": AT + 5, "size": 5, "here": False, "copies": 2}
     held = {"reason": "case 7", "at": AT}
-    facts = dict[str, Any](
+    values = dict[str, Any](
         row=SESSION,
         opening=made.opening,
         manifest=manifest,
@@ -116,7 +116,7 @@ def test_session_page_shows_gaps_guests_incidents_and_deletion() -> None:
         incidents=manifest.incidents,
         link_guests=[bytes(32)],
     )
-    page = render("session.html", **facts)
+    page = render("session.html", **values)
     for said in (
         "<li>Video, <time",
         "60 seconds: ",
@@ -132,10 +132,10 @@ def test_session_page_shows_gaps_guests_incidents_and_deletion() -> None:
         assert said in page
     assert "chunks=true" not in page
     many = replace(manifest, gaps=manifest.gaps * 300, incidents=manifest.incidents * 250)
-    long = render("session.html", **facts | {"manifest": many, "incidents": many.incidents})
+    long = render("session.html", **values | {"manifest": many, "incidents": many.incidents})
     assert (long.count("&lt;i&gt;screen"), long.count("a clock was set")) == (300, 250)
-    assert [render("session.html", role, **facts).count("<form") for role in ROLES] == [1, 1, 1, 6]
-    assert ["/proof" in render("session.html", role, **facts) for role in ROLES] == [False, True, True, True]
+    assert [render("session.html", role, **values).count("<form") for role in ROLES] == [1, 1, 1, 6]
+    assert ["/proof" in render("session.html", role, **values) for role in ROLES] == [False, True, True, True]
 
 
 def test_keys_page_shows_restore_test_faults() -> None:
@@ -156,8 +156,8 @@ def test_overview_heading_claims_only_what_is_true(tmp_path: Path) -> None:
     member = {"running": True, "network": "club", "peers": [], "directory": 1, "sessions": 1, "replicas_owed": 0}
     member |= {"replica_bytes": 0, "replica_bytes_most": 0, "sessions_replicated": 0, "copies_wanted": 3}
 
-    def shown(**facts: Any) -> str:
-        return render("overview.html", **known | {"facts": known["facts"] | member | facts})
+    def shown(**values: Any) -> str:
+        return render("overview.html", **known | {"facts": known["facts"] | member | values})
 
     assert "<h1>The node is running</h1>" in shown()
     assert "all recordings are replicated</h1>" in shown(sessions_replicated=1)
