@@ -14,19 +14,19 @@ def format_amount(millionths: int, *, fixed: bool = False) -> str:
     return _decimal(millionths, 6, 6 if fixed else None)
 
 
-def format_coins(wei: int | str, places: int | None = None) -> str:
+def format_coins(wei: int | str, decimals: int | None = None) -> str:
     """Format LUCID or the chain's coins exactly, or rounded down to a fixed number of decimal places."""
-    return _decimal(int(wei), 18, places)
+    return _decimal(int(wei), 18, decimals)
 
 
-def _decimal(units: int, digits: int, places: int | None) -> str:
-    """Format an amount. Without `places`, commands accept the result again.
+def _decimal(units: int, digits: int, decimals: int | None) -> str:
+    """Format an amount. Without `decimals`, commands accept the result again.
 
     12.345 is then written as 12.3450, because many readers take a point before three digits for a thousands separator.
     """
     whole, rest = divmod(abs(units), 10**digits)
-    fraction = f"{rest:0{digits}}"[:places]
-    if places is None:
+    fraction = f"{rest:0{digits}}"[:decimals]
+    if decimals is None:
         fraction = fraction.rstrip("0")
         if whole and len(fraction) == 3:
             fraction += "0"

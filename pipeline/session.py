@@ -112,7 +112,7 @@ class _Heads:
 
 async def record(
     terms: RecordingParams,
-    places: SessionStorage,
+    storage: SessionStorage,
     sources: Mapping[Stream, Source | int],
     *,
     stop: trio.Event,
@@ -134,7 +134,7 @@ async def record(
     for recovery.
     """
     opening = terms.opening
-    await places.ledger.opened(sign(opening, terms.identity, opening.network))
+    await storage.ledger.opened(sign(opening, terms.identity, opening.network))
     begun()
     failures: list[Exception] = []
 
@@ -156,18 +156,18 @@ async def record(
     keys = SessionKeys(opening.network, opening.session, terms.secret)
     async with trio.open_nursery() as nursery:
         context = WriterContext(
-            keys, terms.bounds, places.journals, places.sink, places.ledger, bench, nursery, failed, kept, noted
+            keys, terms.bounds, storage.journals, storage.sink, storage.ledger, bench, nursery, failed, kept, noted
         )
         writers = [Writer(context, stream, exact=exact and stream is Stream.VIDEO) for stream in sources]
         beat = trio.CancelScope()
-        nursery.start_soon(_write_heads, beat, heads, writers, places.ledger, now, failed)
+        nursery.start_soon(_write_heads, beat, heads, writers, storage.ledger, now, failed)
         async with trio.open_nursery() as lines:
             for writer, source in zip(writers, sources.values(), strict=True):
                 lines.start_soon(_run_stream, writer, source, stop, now, failed)
         for writer in writers:
             await writer.finish()
         beat.cancel()
-    return await _close(terms, places.ledger, heads, writers, failures, notes, participants, now)
+    return await _close(terms, storage.ledger, heads, writers, failures, notes, participants, now)
 
 
 async def _run_stream(

@@ -21,14 +21,14 @@ FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 
 
 @contextmanager
-def translate_disk_full(place: Path) -> Iterator[None]:
-    """Convert a disk-full error in the block to a NoSpaceError that names `place`."""
+def translate_disk_full(path: Path) -> Iterator[None]:
+    """Convert a disk-full error in the block to a NoSpaceError that names `path`."""
     try:
         yield
     except OSError as error:
         if error.errno not in FULL:
             raise
-        raise NoSpaceError(f"the disk that holds {place} is full: free some space on it") from error
+        raise NoSpaceError(f"the disk that holds {path} is full: free some space on it") from error
 
 
 def free_bytes(folder: Path) -> int:

@@ -367,12 +367,12 @@ async def firefox(display: str = "", settings: Mapping[str, object] | None = Non
     """Run Firefox with these preferences in a window on the given display, or headless."""
     with tempfile.TemporaryDirectory(prefix="lf-", ignore_cleanup_errors=True) as profile:
         write_firefox_profile(Path(profile), settings)
-        place = Path(profile) / "WebDriverBiDiServer.json"
+        path = Path(profile) / "WebDriverBiDiServer.json"
         program = ["env", f"DISPLAY={display}", "firefox-esr"] if display else ["firefox-esr", "--headless"]
         command = [*program, "--no-remote", "--profile", profile, "--remote-debugging-port", "0"]
         async with child([*command, "about:blank"]):
-            await awaited("Firefox", lambda: place.exists() and place.read_text().endswith("}"), START_S)
-            port = json.loads(place.read_text())["ws_port"]
+            await awaited("Firefox", lambda: path.exists() and path.read_text().endswith("}"), START_S)
+            port = json.loads(path.read_text())["ws_port"]
             async with websocket(f"ws://127.0.0.1:{port}/session") as way:
                 made = Firefox(way)
                 await made.open({})

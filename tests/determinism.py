@@ -79,15 +79,15 @@ def version(python: str | Path) -> str | None:
 
 def interpreters() -> dict[str, Path]:
     """Return one interpreter per supported minor version, keyed by full version, starting with the current one."""
-    places = [Path(sys.executable)]
+    paths = [Path(sys.executable)]
     for minor in VERSIONS:
-        places += [Path(one) for folder in os.get_exec_path() if os.access(one := f"{folder}/python{minor}", os.X_OK)]
-        places += sorted(Path.home().glob(f".pyenv/versions/{minor}.*/bin/python"))
+        paths += [Path(one) for folder in os.get_exec_path() if os.access(one := f"{folder}/python{minor}", os.X_OK)]
+        paths += sorted(Path.home().glob(f".pyenv/versions/{minor}.*/bin/python"))
     found: dict[str, Path] = {}
-    for place in places:
-        name = version(place)
+    for path in paths:
+        name = version(path)
         if name is not None and name.rpartition(".")[0] not in {other.rpartition(".")[0] for other in found}:
-            found[name] = place
+            found[name] = path
     return found
 
 

@@ -53,7 +53,7 @@ class Mutant(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class _Place:
+class _Context:
     """The context of an AST node."""
 
     path: tuple[Step, ...] = ()
@@ -75,15 +75,15 @@ def mutants_of(text: str) -> list[Mutant]:
     """
     tree = ast.parse(text)
     found = []
-    for place, node in _nodes(tree, _Place()):
+    for context, node in _nodes(tree, _Context()):
         seen = {ast.dump(node)}
-        for other in _mistakes(node, place):
+        for other in _mistakes(node, context):
             if ast.dump(other) not in seen:
                 seen.add(ast.dump(other))
-                original, mutated = _shown(tree, place.path, other)
+                original, mutated = _shown(tree, context.path, other)
                 line = getattr(node, "lineno", 0) or getattr(getattr(node, "target", None), "lineno", 0)
                 found.append(
-                    Mutant(line or _line(tree, place.path), original, mutated, place.path, other, place.function)
+                    Mutant(line or _line(tree, context.path), original, mutated, context.path, other, context.function)
                 )
     return sorted(found, key=lambda mutant: mutant.line)
 
@@ -95,7 +95,7 @@ def with_mistake(text: str, mutant: Mutant) -> ast.Module:
     return ast.fix_missing_locations(tree)
 
 
-def _nodes(node: ast.AST, place: _Place) -> Iterator[tuple[_Place, ast.AST]]:
+def _nodes(node: ast.AST, context: _Context) -> Iterator[tuple[_Context, ast.AST]]:
     """Yield each node that may be mutated, with its context."""
     for name, value in ast.iter_fields(node):
         if name in {"decorator_list", "ctx", "op", "ops"}:
@@ -105,23 +105,23 @@ def _nodes(node: ast.AST, place: _Place) -> Iterator[tuple[_Place, ast.AST]]:
         )
         for step, one in below:
             if isinstance(one, ast.AST) and not _is_docstring(one):
-                there = _below(place, step, one)
+                there = _below(context, step, one)
                 yield there, one
                 yield from _nodes(one, there)
 
 
-def _below(place: _Place, step: Step, node: ast.AST) -> _Place:
-    function, bound = place.function, place.bound
+def _below(context: _Context, step: Step, node: ast.AST) -> _Context:
+    function, bound = context.function, context.bound
     if isinstance(node, ast.FunctionDef):
         function = function or (node.lineno, node.end_lineno or node.lineno)
         names = [one.id for one in ast.walk(node) if isinstance(one, ast.Name) and isinstance(one.ctx, ast.Store)]
         bound = Counter([*names, *(one.arg for one in ast.walk(node.args) if isinstance(one, ast.arg))])
-    return _Place(
-        (*place.path, step),
+    return _Context(
+        (*context.path, step),
         function,
         bound,
-        place.annotates or step[0] in {"annotation", "returns"},
-        place.tells or isinstance(node, ast.Raise | ast.JoinedStr),
+        context.annotates or step[0] in {"annotation", "returns"},
+        context.tells or isinstance(node, ast.Raise | ast.JoinedStr),
     )
 
 
@@ -129,12 +129,12 @@ def _is_docstring(node: ast.AST) -> bool:
     return isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
 
 
-def _mistakes(node: ast.AST, place: _Place) -> Iterator[ast.AST]:
+def _mistakes(node: ast.AST, context: _Context) -> Iterator[ast.AST]:
     if isinstance(node, ast.Constant):
-        yield from _constants(node.value, place)
-    if place.annotates:
+        yield from _constants(node.value, context)
+    if context.annotates:
         return
-    if isinstance(node, ast.stmt) and place.function and _may_go(node, place):
+    if isinstance(node, ast.stmt) and context.function and _may_go(node, context):
         yield ast.Pass()
     match node:
         case ast.Compare(ops=operators):
@@ -164,18 +164,22 @@ def _mistakes(node: ast.AST, place: _Place) -> Iterator[ast.AST]:
                 yield ast.Slice(node.lower, node.upper, None)
         case _:
             pass
-    if _is_condition(place.path[-1]) and isinstance(node, ast.expr) and not isinstance(node, ast.Compare | ast.UnaryOp):
+    if (
+        _is_condition(context.path[-1])
+        and isinstance(node, ast.expr)
+        and not isinstance(node, ast.Compare | ast.UnaryOp)
+    ):
         yield ast.UnaryOp(ast.Not(), node)
 
 
-def _constants(value: object, place: _Place) -> Iterator[ast.AST]:
+def _constants(value: object, context: _Context) -> Iterator[ast.AST]:
     match value:
         case bool():
             yield ast.Constant(not value)
         case int() | float():
             yield ast.Constant(value + 1)
             yield ast.Constant(value - 1)
-        case str() if not place.annotates and not place.tells:
+        case str() if not context.annotates and not context.tells:
             yield ast.Constant(value + "x")
         case bytes():
             yield ast.Constant(value + b"x")
@@ -187,7 +191,7 @@ def _is_condition(step: Step) -> bool:
     return step[0] in {"test", "ifs"}
 
 
-def _may_go(node: ast.stmt, place: _Place) -> bool:
+def _may_go(node: ast.stmt, context: _Context) -> bool:
     """Return whether dropping a statement is a useful mutation. Dropping a name's only binding would fail trivially."""
     match node:
         case ast.Expr() | ast.AugAssign() | ast.Raise() | ast.If() | ast.For() | ast.While() | ast.Break():
@@ -197,7 +201,7 @@ def _may_go(node: ast.stmt, place: _Place) -> bool:
         case ast.Assign(targets=targets):
             names = [one for target in targets for one in ast.walk(target) if isinstance(one, ast.Name)]
             stored = [one.id for one in names if isinstance(one.ctx, ast.Store)]
-            return all(place.bound.get(name, 0) > 1 for name in stored)
+            return all(context.bound.get(name, 0) > 1 for name in stored)
         case _:
             return False
 

@@ -68,7 +68,7 @@ SLOWEST: Final = (
 
 def rank(test_id: str) -> int:
     """Return the position in SLOWEST of a test with this pytest node ID, or the table's length if it is not listed."""
-    return next((place for place, prefix in enumerate(SLOWEST) if test_id.startswith(prefix)), len(SLOWEST))
+    return next((rank for rank, prefix in enumerate(SLOWEST) if test_id.startswith(prefix)), len(SLOWEST))
 
 
 def idle_seconds() -> float:
@@ -94,11 +94,11 @@ class Gate:
         """Return the total weight of the workers that are currently admitted."""
         total = 0.0
         for path in self.directory.glob("place-*"):
-            with path.open() as place:
+            with path.open() as file:
                 try:
-                    fcntl.lockf(place, fcntl.LOCK_SH | fcntl.LOCK_NB)
+                    fcntl.lockf(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
                 except (BlockingIOError, PermissionError):
-                    total += float(place.read())
+                    total += float(file.read())
         return total
 
     @contextmanager
@@ -107,13 +107,13 @@ class Gate:
 
         The locks are POSIX locks, which a forked child does not inherit. A process holds one place at a time.
         """
-        with (self.directory / f"place-{os.getpid()}").open("w") as place:
-            place.write(str(weight))
-            place.flush()
+        with (self.directory / f"place-{os.getpid()}").open("w") as file:
+            file.write(str(weight))
+            file.flush()
             with (self.directory / "queue").open("w") as queue:
                 fcntl.lockf(queue, fcntl.LOCK_EX)
                 self._wait_for_capacity(weight)
-                fcntl.lockf(place, fcntl.LOCK_EX)
+                fcntl.lockf(file, fcntl.LOCK_EX)
             yield
 
     def _wait_for_capacity(self, weight: float) -> None:
@@ -139,7 +139,7 @@ class GatedWorker:
 
     def __init__(self, gate: Gate) -> None:
         self._gate = gate
-        self._place = ExitStack()
+        self._claim = ExitStack()
         self._weight = 0.0
         self._admitted_at = 0.0
         self._file_start: tuple[float, float] | None = None
@@ -164,7 +164,7 @@ class GatedWorker:
                 times.write(f"{seconds:.1f}\t{cpu:.1f}\t{item.nodeid.partition('::')[0]}\n")
             self._file_start = None
         if nextitem is None:
-            self._place.close()
+            self._claim.close()
         return result
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
@@ -180,8 +180,8 @@ class GatedWorker:
     def _enter(self, weight: float) -> None:
         if weight == self._weight and time.monotonic() - self._admitted_at < TURN_S:
             return
-        self._place.close()
-        self._place.enter_context(self._gate.admit(weight))
+        self._claim.close()
+        self._claim.enter_context(self._gate.admit(weight))
         self._weight, self._admitted_at = weight, time.monotonic()
 
 

@@ -77,8 +77,8 @@ def test_parameter_table_matches_code(mode: Mode) -> None:
 def constants() -> dict[str, set[object]]:
     """Return the values of each constant that a module in RULES defines."""
     found = defaultdict[str, set[object]](set)
-    for place in RULES:
-        path = ROOT / place
+    for source in RULES:
+        path = ROOT / source
         for file in [path] if path.is_file() else sorted(path.rglob("*.py")):
             names = [
                 item.target.id
@@ -115,9 +115,9 @@ def importers() -> dict[str, set[str]]:
 def test_library_imports_match_architecture_page() -> None:
     known = importers()
     for package, where, _ in table(ARCHITECTURE, "Library"):
-        places, files = re.findall(r"`([^`]+)`", where), known.get(package.split("`")[1], set())
-        assert [place for place in places if not any(file.startswith(place) for file in files)] == [], package
-        assert [file for file in sorted(files) if not file.startswith(tuple(places))] == [], package
+        paths, files = re.findall(r"`([^`]+)`", where), known.get(package.split("`")[1], set())
+        assert [path for path in paths if not any(file.startswith(path) for file in files)] == [], package
+        assert [file for file in sorted(files) if not file.startswith(tuple(paths))] == [], package
 
 
 def test_overlay_channels_match_architecture_page() -> None:

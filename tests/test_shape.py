@@ -258,8 +258,8 @@ def of_item(path: str, item: ast.AST) -> Iterator[str]:
         case ast.Attribute(value=ast.Name(id="os"), attr=("environ" | "environb" | "getenv" | "putenv") as variable):
             if path not in ENVIRONMENT:
                 yield f"os.{variable} outside {', '.join(ENVIRONMENT)}"
-        case ast.BinOp(left=ast.Attribute(value=place, attr="path"), op=ast.Div(), right=ast.Constant()):
-            if ast.unparse(place).endswith("home"):
+        case ast.BinOp(left=ast.Attribute(value=owner, attr="path"), op=ast.Div(), right=ast.Constant()):
+            if ast.unparse(owner).endswith("home"):
                 yield "names a file of a home: ask Home for it"
         case ast.Attribute(value=ast.Name(id="argparse"), attr="Namespace"):
             if path.startswith("node/") and not path.startswith("node/commands/"):

@@ -41,7 +41,7 @@ class Window:
             error.add_note(f"the page shows: {await self.page.run('return document.body.innerText')!r}")
             raise
 
-    async def place(self, selector: str, pixel: tuple[int, int] | None = None) -> list[int]:
+    async def locate(self, selector: str, pixel: tuple[int, int] | None = None) -> list[int]:
         """Return the screen position of an element's centre, or of a pixel of a canvas."""
         across, down = (
             (".5", ".5") if pixel is None else (f"{pixel[0] + 0.5} / e.width", f"{pixel[1] + 0.5} / e.height")
@@ -62,7 +62,7 @@ class Window:
         is_hovered = f"return document.querySelector({json.dumps(selector)}).matches({hovered})"
 
         async def point_at_it() -> bool:
-            x, y = await self.place(selector, pixel)
+            x, y = await self.locate(selector, pixel)
             await self.xdotool("mousemove", x + 1, y, "mousemove", x, y, "sleep", 0.1)
             return bool(await self.page.run(is_hovered))
 

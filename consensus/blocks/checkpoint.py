@@ -296,7 +296,7 @@ def part_digests(spec: ConsensusConfig, at: Checkpoint) -> tuple[Digest, ...]:
             *rules_2_value(at),
         ],
     )
-    return tuple(part_digest(spec.network, place, part) for place, part in enumerate(parts))
+    return tuple(part_digest(spec.network, index, part) for index, part in enumerate(parts))
 
 
 def rules_2_value(at: Checkpoint) -> list[Value]:
@@ -317,9 +317,9 @@ change between those epochs, and comparing a part is twenty times faster than en
 """
 
 
-def part_digest(network: Network, place: int, part: Value) -> Digest:
-    """Return the hash of one part of the consensus state, such as the registry. `place` is its index in the cache."""
-    latest = _LATEST.get(place)
+def part_digest(network: Network, index: int, part: Value) -> Digest:
+    """Return the hash of one part of the consensus state, such as the registry. `index` is its index in the cache."""
+    latest = _LATEST.get(index)
     if latest is None or latest[0] != network or latest[1] != part:
-        latest = _LATEST[place] = network, part, digest("part", network, encode(part))
+        latest = _LATEST[index] = network, part, digest("part", network, encode(part))
     return latest[2]

@@ -83,11 +83,11 @@ def assumptions(terms: Sequence[Term], *, from_genesis: bool) -> list[str]:
         )
         current = current[1:]
     for strength in _Strength:
-        places = [at for at, term in enumerate(current) if _SMALL_SETS.get(term.voters, _Strength.MANY) is strength]
-        if places:
-            weakest = min((current[at] for at in places), key=lambda term: term.liars)
-            found.append(_describe(strength, weakest, current[places[-1]].epoch))
-            current = current[places[-1] + 1 :]
+        indexes = [at for at, term in enumerate(current) if _SMALL_SETS.get(term.voters, _Strength.MANY) is strength]
+        if indexes:
+            weakest = min((current[at] for at in indexes), key=lambda term: term.liars)
+            found.append(_describe(strength, weakest, current[indexes[-1]].epoch))
+            current = current[indexes[-1] + 1 :]
     return found
 
 

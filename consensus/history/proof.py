@@ -337,7 +337,7 @@ def _check_votes(one: Certificate, shown: _Verified, trust: TrustPoint, verify: 
     mask = int.from_bytes(one.voted, "little")
     if len(one.voted) != mask_bytes(len(voters)) or mask >> len(voters):
         raise InvalidProofError(f"{where}: the bitmap does not match the number of voters")
-    agreed = [voter for place, voter in enumerate(voters) if mask >> place & 1]
+    agreed = [voter for index, voter in enumerate(voters) if mask >> index & 1]
     if len(one.head_of) != len(agreed) or len(one.signatures) != SIGNATURE_BYTES * len(agreed):
         raise InvalidProofError(f"{where}: the numbers of heads, signatures and votes differ")
     if [*dict.fromkeys(one.head_of)] != [*range(len(one.heads))] or len({*one.heads}) != len(one.heads):

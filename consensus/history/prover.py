@@ -42,8 +42,8 @@ def certify(votes: Iterable[SignedVote], voters: Sequence[Voter]) -> Certificate
     common = Counter(signed.vote.head for signed in cast.values())
     ranked = sorted(cast.values(), key=lambda one: (-common[one.vote.head], one.vote.head, one.vote.voter))
     kept = {one.vote.voter: one for one in ranked[: _votes_needed(len(ordered))]}
-    places = [place for place, voter in enumerate(ordered) if voter.node in kept]
-    signed_by = [kept[ordered[place].node] for place in places]
+    indexes = [index for index, voter in enumerate(ordered) if voter.node in kept]
+    signed_by = [kept[ordered[index].node] for index in indexes]
     heads = {head: at for at, head in enumerate(dict.fromkeys(one.vote.head for one in signed_by))}
     ((source, target, successors),) = links
     return Certificate(
@@ -52,7 +52,7 @@ def certify(votes: Iterable[SignedVote], voters: Sequence[Voter]) -> Certificate
         target_hour=target.hour,
         target=target.block,
         successors=successors,
-        voted=sum(1 << place for place in places).to_bytes(mask_bytes(len(ordered)), "little"),
+        voted=sum(1 << index for index in indexes).to_bytes(mask_bytes(len(ordered)), "little"),
         heads=tuple(heads),
         head_of=tuple(heads[one.vote.head] for one in signed_by),
         signatures=b"".join(one.signature for one in signed_by),

@@ -294,8 +294,8 @@ def _checkpoint(
     before: list[Checkpoint],
     credits_of: Callable[[Digest], bytes | None],
 ) -> Checkpoint:
-    place, sets, justified, joining, pools, names, reports, duties, charged, expelled, points = value
-    epoch, block, seed, registry, named, difficulty, newcomers, final = place
+    header, sets, justified, joining, pools, names, reports, duties, charged, expelled, points = value
+    epoch, block, seed, registry, named, difficulty, newcomers, final = header
     electors, voters, successors = (tuple(Voter(*one) for one in of) for of in sets)
     misses, led = ({entity: tuple(epochs) for entity, epochs in of} for of in charged)
     made = Checkpoint(

@@ -56,10 +56,10 @@ class _Signatures:
             self._found[signer] = signature
 
     def complete(self) -> SignatureList | None:
-        places = [place for place, key in enumerate(self._keys) if key in self._found][: self._threshold]
-        if len(places) < self._threshold:
+        chosen = [index for index, key in enumerate(self._keys) if key in self._found][: self._threshold]
+        if len(chosen) < self._threshold:
             return None
-        return SignatureList(sum(1 << place for place in places), tuple(self._found[self._keys[at]] for at in places))
+        return SignatureList(sum(1 << index for index in chosen), tuple(self._found[self._keys[at]] for at in chosen))
 
 
 class PoolSigner:

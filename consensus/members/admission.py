@@ -132,7 +132,7 @@ def are_signed(
     verify: Callable[[bytes, bytes, bytes], bool],
 ) -> bool:
     """Return whether at least `threshold` of the keys signed a message and every signature is valid."""
-    signers = [key for place, key in enumerate(keys) if signed.mask >> place & 1]
+    signers = [key for index, key in enumerate(keys) if signed.mask >> index & 1]
     if len(signers) != len(signed.signatures) or signed.mask >> len(keys) or len(signers) < threshold:
         return False
     return all(verify(key, one, message) for key, one in zip(signers, signed.signatures, strict=True))

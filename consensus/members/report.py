@@ -112,9 +112,9 @@ def sign_statement(key: KeyPair, network: Network, node: NodeId, epoch: int, fol
 
 def assemble(node: NodeId, epoch: int, following: Digest, statements: Mapping[int, bytes]) -> HourReport:
     """Build a node's epoch report from its witnesses' signed statements, which are keyed by witness index."""
-    places = sorted(statements)
-    mask = sum(1 << place for place in places)
-    return HourReport(node, epoch, following, mask, b"".join(statements[place] for place in places))
+    indexes = sorted(statements)
+    mask = sum(1 << index for index in indexes)
+    return HourReport(node, epoch, following, mask, b"".join(statements[index] for index in indexes))
 
 
 @lru_cache(maxsize=4_096)
@@ -144,13 +144,13 @@ def check_shape(report: HourReport) -> None:
 def _statements(report: HourReport) -> list[tuple[int, Work, bytes]]:
     """Return the witness index, the values and the raw bytes of each statement."""
     made = []
-    places = [place for place in range(WITNESSES) if report.mask >> place & 1]
-    for turn, place in enumerate(places):
+    indexes = [index for index in range(WITNESSES) if report.mask >> index & 1]
+    for turn, index in enumerate(indexes):
         encoded_work = report.said[turn * _STATEMENT : (turn + 1) * _STATEMENT]
         storage, relay, uptime = (
             int.from_bytes(encoded_work[low:high], "big") for low, high in ((0, 3), (3, 6), (6, 8))
         )
-        made.append((place, Work(storage, relay, uptime), encoded_work))
+        made.append((index, Work(storage, relay, uptime), encoded_work))
     return made
 
 
@@ -166,11 +166,11 @@ def verify_report(
     Costs one signature check per statement, at most nine. The node's own signature is not checked.
     """
     seen = []
-    for place, work, encoded_work in _statements(report):
-        if place >= len(keys):
+    for index, work, encoded_work in _statements(report):
+        if index >= len(keys):
             return Reason.STATEMENT_OF_NOBODY
         signable = statement_signable(network, report.node, report.hour, report.next, encoded_work[:_NUMBERS])
-        if not verify(keys[place], encoded_work[_NUMBERS:], signable):
+        if not verify(keys[index], encoded_work[_NUMBERS:], signable):
             return Reason.STATEMENT_UNSIGNED
         seen.append(work)
     found = combine(seen, len(keys))

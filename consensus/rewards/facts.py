@@ -75,16 +75,16 @@ def facts_root(summary: Facts) -> Digest:
     return _node(_node(*leaves[:2]), _node(*leaves[2:]))
 
 
-def facts_proof(summary: Facts, place: int) -> tuple[Digest, Digest]:
-    """Return the Merkle proof for one leaf of a block's data: `place` is BLOCK, REWARD, CREDITS or VOTERS.
+def facts_proof(summary: Facts, index: int) -> tuple[Digest, Digest]:
+    """Return the Merkle proof for one leaf of a block's data: `index` is BLOCK, REWARD, CREDITS or VOTERS.
 
     Raise IndexError for a bad index, and ValueError as `facts_leaves` does.
     """
     leaves = facts_leaves(summary)
-    if not 0 <= place < len(leaves):
-        raise IndexError(f"leaf index {place} is out of range: use BLOCK, REWARD, CREDITS or VOTERS")
-    other = place & 2 ^ 2
-    return leaves[place ^ 1], _node(leaves[other], leaves[other + 1])
+    if not 0 <= index < len(leaves):
+        raise IndexError(f"leaf index {index} is out of range: use BLOCK, REWARD, CREDITS or VOTERS")
+    other = index & 2 ^ 2
+    return leaves[index ^ 1], _node(leaves[other], leaves[other + 1])
 
 
 def credits_entries(credited: Mapping[Address, int]) -> list[Digest]:
@@ -115,9 +115,9 @@ def list_proofs(entries: Sequence[Digest]) -> list[tuple[Digest, ...]]:
         tuple(
             Digest(level[sibling])
             for height, level in enumerate(levels[:-1])
-            if (sibling := place >> height ^ 1) < len(level)
+            if (sibling := index >> height ^ 1) < len(level)
         )
-        for place in range(len(entries))
+        for index in range(len(entries))
     ]
 
 

@@ -48,8 +48,8 @@ class Equivocator(ConsensusOnlyNode):
                 done += super().to_actions([action])
                 continue
             tag = bytes((TOPICS.index(Topic(action.topic)),))
-            for place, peer in enumerate(self.others):
-                done.append(Send(peer, Channel.GOSSIP, tag + (action.data if place % 2 else other)))
+            for index, peer in enumerate(self.others):
+                done.append(Send(peer, Channel.GOSSIP, tag + (action.data if index % 2 else other)))
         return done
 
     def _other(self, one: Announce) -> bytes | None:

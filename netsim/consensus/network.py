@@ -133,8 +133,8 @@ class SharedConsensusSetup:
         drawn = witnesses(network, at.seed, epoch, node, at.registry.entities, at.registry.order)
         root = Digest(bytes(32))
         statements = {
-            place: sign_statement(self.keys[members[one].era_key].signing, network, node, epoch, root, work)
-            for place, one in enumerate(drawn)
+            rank: sign_statement(self.keys[members[one].era_key].signing, network, node, epoch, root, work)
+            for rank, one in enumerate(drawn)
             if reachable is None or one in reachable
         }
         made = assemble(node, epoch, root, statements)

@@ -179,18 +179,18 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
     plan = Plan((*own_faults(recipe), *recipe.plan.faults))
     crooked = frozenset(range(nodes - nodes * options.get("crooked", 0) // 100, nodes))
     two_faced = frozenset({founders - 1} if options.get("lies_from") else ())
-    number = {node: place for place, node in enumerate(society.ids)}
+    number = {node: index for index, node in enumerate(society.ids)}
 
     def make(me: NodeId, rng: Random, records: Mapping[Any, bytes]) -> Machine:
-        place = number[me]
-        stored = derive(recipe.seed, "work", place).randrange(100, 1_000_000)
+        index = number[me]
+        stored = derive(recipe.seed, "work", index).randrange(100, 1_000_000)
         work = Work(stored, 0, 1_000) if options.get("reports", 1) else None
         clock_rng = rng if options.get("clock_check", 1) else None
 
         def build(rows: Mapping[Any, bytes]) -> ConsensusOnlyNode:
-            return (Equivocator if place in crooked else ConsensusOnlyNode)(society, place, rows, work, clock_rng)
+            return (Equivocator if index in crooked else ConsensusOnlyNode)(society, index, rows, work, clock_rng)
 
-        if place in two_faced:
+        if index in two_faced:
             return TwoFacedVoter(build, records, _splits(plan, society, recipe.duration_ms), options["lies_from"])
         return build(records)
 

@@ -25,7 +25,7 @@ from consensus.ids import Millis, NodeId
 from consensus.signing import KeyPair
 from netsim.engine.seeds import derive
 from node.overlay.feeds.reconcile_frames import PushEntries, write_frame
-from node.overlay.kademlia.routing import place, point
+from node.overlay.kademlia.routing import key_position, point
 from node.overlay.kademlia.wire import KadMessage, KadPeer, KadType, decode_kad, encode_kad
 from node.overlay.machine import (
     Action,
@@ -93,7 +93,7 @@ def grind_keys(seed: int, aim: int, count: int, nodes: int) -> list[KeyPair]:
     """
     draw = derive(seed, "ground")
     tried = [KeyPair.from_seed(draw.randbytes(32)) for _ in range(min(4 * nodes * count, GRIND_MAX))]
-    return nsmallest(count, tried, key=lambda pair: place(NodeId(pair.public)) ^ aim)
+    return nsmallest(count, tried, key=lambda pair: key_position(NodeId(pair.public)) ^ aim)
 
 
 class Intruder:
@@ -138,7 +138,7 @@ class Intruder:
 
     def closer_peers(self, key: bytes) -> Sequence[NodeId]:
         """Return the nodes to list in response to a lookup of a key."""
-        return nsmallest(NAMED_MAX, self.known, key=lambda node: place(node) ^ point(key))
+        return nsmallest(NAMED_MAX, self.known, key=lambda node: key_position(node) ^ point(key))
 
     def providers_for(self, key: bytes) -> Sequence[NodeId]:
         """Return the providers to list in response to a lookup of a key."""
@@ -175,7 +175,7 @@ class Intruder:
     def among_us(self, key: bytes) -> Sequence[NodeId]:
         """Return the adversaries closest to a key."""
         others = (node for node in self.crew.members if node != self.me)
-        return nsmallest(NAMED_MAX, others, key=lambda node: place(node) ^ point(key))
+        return nsmallest(NAMED_MAX, others, key=lambda node: key_position(node) ^ point(key))
 
     def _hear_of(self, node: NodeId) -> None:
         if node not in self.crew.members:

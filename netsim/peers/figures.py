@@ -198,7 +198,7 @@ def _traffic(measures: OverlayMetrics) -> Figure:
 def _ranked(values: Sequence[float], label: str) -> Series:
     ranked = sorted(values)
     return Series(
-        label, "step", [(100 * place / len(ranked), value) for place, value in enumerate([*ranked, ranked[-1]])]
+        label, "step", [(100 * rank / len(ranked), value) for rank, value in enumerate([*ranked, ranked[-1]])]
     )
 
 

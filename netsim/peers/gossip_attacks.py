@@ -113,16 +113,16 @@ class AttackObserver:
         return waits
 
     def _watch(self) -> None:
-        places = sybils = thin = 0
+        slots = sybils = thin = 0
         for node in self.honest:
             machine = self.world.by_id[node].machine
             if isinstance(machine, Router):
                 mesh = machine.gossip.mesh(TOPIC)
                 hostile = sum(peer in self.sybils for peer in mesh)
-                places = places + len(mesh)
+                slots = slots + len(mesh)
                 sybils = sybils + hostile
                 thin = thin + (len(mesh) - hostile < THIN)
-        self.watched.append(MeshSample((self.world.now - self.begun) / 1000, places, sybils, thin))
+        self.watched.append(MeshSample((self.world.now - self.begun) / 1000, slots, sybils, thin))
 
     @property
     def wanted(self) -> int:

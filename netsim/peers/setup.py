@@ -20,7 +20,7 @@ from netsim.peers.desktops import Desktops, HostsFound
 from netsim.peers.expectations import Directories, KeptBounded, LinksTook, LookUps, Trust
 from netsim.peers.metrics import OverlayMetrics
 from node.overlay.feeds.entries import Chain, entry_parser
-from node.overlay.kademlia.routing import place, point
+from node.overlay.kademlia.routing import key_position, point
 from node.overlay.machine import Machine
 from node.overlay.peer import Peer, PeerDependencies, PeerLimits
 
@@ -103,7 +103,7 @@ def _cast(recipe: Recipe, scenario: Scenario, options: Options, pairs: list[KeyP
     hostile = dict.fromkeys(sorted(derive(recipe.seed, "adversaries").sample(able, min(count, len(able)))))
     target = next((number for number in able if number not in hostile), 0)
     if scenario.is_aimed and hostile:
-        aim = point(CONTENT) if scenario.adversary is ContentEclipse else place(NodeId(pairs[target].public))
+        aim = point(CONTENT) if scenario.adversary is ContentEclipse else key_position(NodeId(pairs[target].public))
         made = grind_keys(recipe.seed, aim, len(hostile), recipe.nodes)
         for number, pair in zip(hostile, made, strict=True):
             pairs[number] = pair

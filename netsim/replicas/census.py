@@ -296,7 +296,7 @@ class Census:
             "readable_share": round(1 - self.unread_ms / whole, 6) if whole else None,
             "departed": self.departed,
             "copies_made": self.made.total(),
-            "copies_made_for": {place: self.made[place] for place in (LEFT, UNREAD, CLAIMED, SPARE, LYING)},
+            "copies_made_for": {cause: self.made[cause] for cause in (LEFT, UNREAD, CLAIMED, SPARE, LYING)},
             "lies": {name: self.world.counts[name] for name in (THROWN, SHOWN, SERVED)},
             "repairs": len(self.repairs_ms),
             "repair_h": quantiles(repair_times),

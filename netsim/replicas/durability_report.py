@@ -146,7 +146,7 @@ def _expected(numbers: Mapping[str, Any]) -> str:
     return f"{rate} ± {error} per chunk-year; closed form for the mean repair time: {closed}"
 
 
-PLACES: Final = {
+CAUSES: Final = {
     LEFT: "to replace departed or damaged copies",
     UNREAD: "while a storage node was offline",
     CLAIMED: "to replace a liar's claim",
@@ -157,7 +157,7 @@ PLACES: Final = {
 
 def _made(numbers: Mapping[str, Any]) -> str:
     """Format the number of copies made, broken down by reason."""
-    parts = [f"{count} {PLACES[place]}" for place, count in numbers["copies_made_for"].items() if count]
+    parts = [f"{count} {CAUSES[cause]}" for cause, count in numbers["copies_made_for"].items() if count]
     return f"{numbers['copies_made']} copies made" + (f": {', '.join(parts)}" if parts else "")
 
 

@@ -82,7 +82,7 @@ class Figure:
 def cumulative(label: str, values: Iterable[float]) -> Series:
     """Return the cumulative distribution of the values, in per cent."""
     ranked = sorted(values)
-    points = [(value, 100 * (place + 1) / len(ranked)) for place, value in enumerate(ranked)]
+    points = [(value, 100 * (rank + 1) / len(ranked)) for rank, value in enumerate(ranked)]
     return Series(label, "step", [(points[0][0], 0.0), *points] if points else ())
 
 
@@ -98,10 +98,10 @@ def downsample(series: Series) -> Series:
 def with_limits(panel: Panel, others: Sequence[Panel] = ()) -> Panel:
     """Return the panel with fixed axis limits that also cover the panels in `others`."""
 
-    def settled(which: str, place: int) -> Axis:
+    def settled(which: str, index: int) -> Axis:
         axis: Axis = getattr(panel, which)
         values = [
-            point[place] for other_panel in (panel, *others) for series in other_panel.series for point in series.points
+            point[index] for other_panel in (panel, *others) for series in other_panel.series for point in series.points
         ]
         ends = [getattr(other_panel, which) for other_panel in others]
         if axis.names:
@@ -121,7 +121,7 @@ def with_limits(panel: Panel, others: Sequence[Panel] = ()) -> Panel:
 def ticks(axis: Axis) -> list[tuple[float, str]]:
     """Return the positions and labels of an axis's ticks: at most eight numbers, or all names."""
     if axis.names:
-        return [(float(place), name) for place, name in enumerate(axis.names)]
+        return [(float(index), name) for index, name in enumerate(axis.names)]
     low = axis.low or 0.0
     high = axis.high or 1.0
     if axis.is_log:
@@ -156,9 +156,9 @@ def svg(figure: Figure, others: Sequence[Figure] = ()) -> str:
     drawn = [f'<text class="head" x="12" y="20">{html.escape(figure.title)}</text>']
     boxes = []
     top = 30
-    for place, panel in enumerate(panels):
+    for index, panel in enumerate(panels):
         settled = with_limits(
-            panel, [other_panel.panels[place] for other_panel in others if place < len(other_panel.panels)]
+            panel, [other_panel.panels[index] for other_panel in others if index < len(other_panel.panels)]
         )
         parts, box = _panel(settled, top)
         drawn += parts
@@ -225,13 +225,13 @@ def _marks(one: Series, colour: str, x: Any, y: Any, box: Mapping[str, int]) -> 
         case "bars":
             gaps = [b[0] - a[0] for a, b in zip(one.points, one.points[1:], strict=False)]
             wide = 0.8 * min([x(a + gap) - x(a) for (a, _), gap in zip(one.points, gaps, strict=False)] + [60.0])
-            for place, (a, b) in enumerate(one.points):
+            for index, (a, b) in enumerate(one.points):
                 yield (
                     f'<rect class="bar {colour}" x="{x(a) - wide / 2:.1f}" y="{y(b)}" width="{wide:.1f}" '
                     f'height="{box["bottom"] - y(b):.1f}" rx="2"/>'
                 )
-                if place < len(one.notes) and LETTER * len(one.notes[place]) < wide + 8:
-                    yield f'<text class="mid" x="{x(a)}" y="{y(b) - 4:.1f}">{html.escape(one.notes[place])}</text>'
+                if index < len(one.notes) and LETTER * len(one.notes[index]) < wide + 8:
+                    yield f'<text class="mid" x="{x(a)}" y="{y(b) - 4:.1f}">{html.escape(one.notes[index])}</text>'
         case _:
             way = [f"{x(a)} {y(b)}" for a, b in one.points]
             if one.kind == "step":

@@ -159,8 +159,8 @@ def render_table(head: Sequence[str], rows: Sequence[Sequence[str]], numbers_fro
 
     def cells(kind: str, row: Sequence[str]) -> str:
         return "".join(
-            f"<{kind}{' class=n' if place >= numbers_from else ''}>{text(cell)}</{kind}>"
-            for place, cell in enumerate(row)
+            f"<{kind}{' class=n' if column >= numbers_from else ''}>{text(cell)}</{kind}>"
+            for column, cell in enumerate(row)
         )
 
     top = cells("th", head)

@@ -122,8 +122,8 @@ def holm(chances: Mapping[str, float]) -> dict[str, float]:
     """Apply Holm's correction: multiply each p-value by the number that are not smaller, keep the order, cap at 1."""
     corrected: dict[str, float] = {}
     worst = 0.0
-    for place, name in enumerate(sorted(chances, key=lambda one: (chances[one], one))):
-        worst = max(worst, min(1.0, chances[name] * (len(chances) - place)))
+    for rank, name in enumerate(sorted(chances, key=lambda one: (chances[one], one))):
+        worst = max(worst, min(1.0, chances[name] * (len(chances) - rank)))
         corrected[name] = worst
     return {name: corrected[name] for name in chances}
 

@@ -65,10 +65,10 @@ def figures(stage: EconomyStage) -> Sequence[Figure]:
     rows = stage.rows
     names = tuple(f"{row.strategy}, n = {row.n}, {row.rule}" for row in rows)
     series = tuple(
-        Series(label, "dots", [(100 * getattr(row, name), place) for place, row in enumerate(rows)])
+        Series(label, "dots", [(100 * getattr(row, name), index) for index, row in enumerate(rows)])
         for label, name in (("real work", "share_work"), ("slots", "share_slots"), ("LUCID", "share_lucid"))
     )
-    bounds = [(100 * row.bound, place) for place, row in enumerate(rows) if row.bound is not None]
+    bounds = [(100 * row.bound, index) for index, row in enumerate(rows) if row.bound is not None]
     most = max(rows, key=lambda row: row.ratio, default=None)
     caption = "No simulation finished"
     if most is not None:

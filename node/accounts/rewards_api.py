@@ -17,7 +17,7 @@ from consensus.rewards.revenue import shares
 from node.accounts import calls
 from node.accounts.calls import HoldingList, HoldingRow, HoldingsArguments, MintedReward, RewardPage, RewardsArguments
 from node.chain.contract_calls import calldata, topic
-from node.chain.execution.genesis import PLACES
+from node.chain.execution.genesis import ADDRESSES
 from node.chain.execution.worker_protocol import number_of
 from node.chain.follower import Chain
 from node.control.server import ControlServer, Request
@@ -92,7 +92,7 @@ class RewardsApi:
     async def _read_rewards(self, first: int, last: int) -> list[MintedReward]:
         """Return the rewards in a range of stored blocks."""
         wanted = {
-            "address": "0x" + PLACES["RewardMinter"].hex(),
+            "address": "0x" + ADDRESSES["RewardMinter"].hex(),
             "topics": ["0x" + topic("RewardMinter", "RewardMinted").hex(), None, [*map(_word, self._accounts)]],
             "fromBlock": hex(first),
             "toBlock": hex(last),
@@ -133,7 +133,7 @@ class RewardsApi:
             calldata("LucidToken", "totalSupplyAt", block),
             *(calldata("LucidToken", "balanceOfAt", account, block) for account in self._accounts),
         ]
-        found = await self._chain.executor.calls(self._chain.head, PLACES["LucidToken"], asked)
+        found = await self._chain.executor.calls(self._chain.head, ADDRESSES["LucidToken"], asked)
         supply, *own = [number_of(word or b"") for word in found]
         parts = (
             shares(PPM, {**dict(zip(self._accounts, own, strict=True)), _OTHERS: supply - sum(own)}) if supply else {}

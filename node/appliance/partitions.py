@@ -40,11 +40,11 @@ def copy_into(image: Path, files: Sequence[Path]) -> None:
 
     Raises UsageError, UnavailableError or OSError.
     """
-    place = f"{image}@@{boot_offset(image)}"
+    partition = f"{image}@@{boot_offset(image)}"
     if shutil.which("mcopy") is None:
         raise UnavailableError("mtools is required to write into disk images: apt-get install mtools")
     done = subprocess.run(
-        ["mcopy", "-o", "-i", place, *map(str, files), "::/"], capture_output=True, text=True, check=False
+        ["mcopy", "-o", "-i", partition, *map(str, files), "::/"], capture_output=True, text=True, check=False
     )
     if done.returncode:
         raise UnavailableError(f"cannot write to {image}: {' '.join(done.stderr.split())}")

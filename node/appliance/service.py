@@ -75,11 +75,11 @@ def reach(home: Home) -> tuple[Reach, Path | None]:
 def _of_tor(config: Config) -> tuple[Reach, Path | None]:
     if config.tor_mode == "managed":
         return Reach.INTERNET, None
-    places = [config.tor_control, config.tor_socks]
+    configured = [config.tor_control, config.tor_socks]
     if config.tor_mode == "external" and not config.listen.endswith(":0"):
-        places.append(config.listen)
+        configured.append(config.listen)
     try:
-        endpoints = [parse_endpoint(text) for text in places if text]
+        endpoints = [parse_endpoint(text) for text in configured if text]
     except BadEndpointError as error:
         raise UsageError(f"[tor] in config.toml: {error}") from error
     if not all(isinstance(endpoint, Path) for endpoint in endpoints):
@@ -92,9 +92,9 @@ def describe_service(home: Home, user: str | None, *, closed: bool, versions: Ve
 
     `closed` is whether its vault has a passphrase.
     """
-    place = Home(home.path.resolve())
-    who = account(place, user)
-    needed, control = reach(place)
+    real = Home(home.path.resolve())
+    who = account(real, user)
+    needed, control = reach(real)
     # On Debian a dedicated group may access tor's control socket. Never add the group root.
     group = control.stat().st_gid if control is not None and control.exists() else 0
     groups = (grp.getgrgid(group).gr_name,) if group else ()
@@ -105,7 +105,7 @@ def describe_service(home: Home, user: str | None, *, closed: bool, versions: Ve
     if versions.running:  # use the link, whose target changes with each update
         needs = {versions.path, Path(sys.base_prefix)}
         command = (str(versions.current / "bin" / "lucid-node"),)
-    config = place.config()
+    config = real.config()
     credential = SEALED if closed else None
     writes = {Path(config.alerts_file).parent} if config.alerts_file else set()
     writes |= {Path(setting) for setting in (config.backup_to, config.store_chunks_to) if setting.startswith("/")}
@@ -114,13 +114,13 @@ def describe_service(home: Home, user: str | None, *, closed: bool, versions: Ve
         for setting in (config.backup_keys_file, config.store_chunks_keys_file, config.store_password_file)
         if setting
     }
-    folders = (place.store, place.chunks, place.replicas, place.chain)
+    folders = (real.store, real.chunks, real.replicas, real.chain)
     parts = {
         path.resolve() for path in folders if path.is_symlink() or os.path.ismount(path) or mounts.missing_mount(path)
     }
-    is_standalone = place.version.exists() and not place.network.exists()
+    is_standalone = real.version.exists() and not real.network.exists()
     outside = tuple(sorted(writes)), tuple(sorted(reads)), tuple(sorted(parts))
-    return Service(place.path, *who, command, tuple(sorted(needs)), needed, credential, groups, *outside, is_standalone)
+    return Service(real.path, *who, command, tuple(sorted(needs)), needed, credential, groups, *outside, is_standalone)
 
 
 def require_systemd() -> None:

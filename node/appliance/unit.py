@@ -149,8 +149,8 @@ def _mounts(service: Service) -> list[str]:
     """Return the lines that delay the start until the disks are mounted, so that no empty mount point is used."""
     required = dict.fromkeys([service.home, *service.parts, *service.needs])
     lines = [f"RequiresMountsFor={quote_value(str(path))}" for path in required]
-    places = [place for path in (*service.writes, *service.reads) for place in (path, *path.parents)]
-    if optional := " ".join(dict.fromkeys(name for place in places if (name := _mount_unit(place)))):
+    mounts = [point for path in (*service.writes, *service.reads) for point in (path, *path.parents)]
+    if optional := " ".join(dict.fromkeys(name for point in mounts if (name := _mount_unit(point)))):
         # This is what WantsMountsFor= does from systemd 256 on. Units that do not exist are ignored.
         lines += ["# The node also runs without these disks.", f"Wants={optional}", f"After={optional}"]
     return lines

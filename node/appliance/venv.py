@@ -92,16 +92,16 @@ def _unpack(wheel: Path, packages: Path, before: Path | None) -> None:
     try:
         with ZipFile(wheel) as archive:
             for item in archive.infolist():
-                place = PurePosixPath(item.filename)
-                if place.parts[0].endswith(".data"):
-                    if place.parts[1] not in {"purelib", "platlib"}:
+                path = PurePosixPath(item.filename)
+                if path.parts[0].endswith(".data"):
+                    if path.parts[1] not in {"purelib", "platlib"}:
                         continue
-                    place = PurePosixPath(*place.parts[2:])
-                if ".." in place.parts or place.is_absolute() or item.is_dir():
+                    path = PurePosixPath(*path.parts[2:])
+                if ".." in path.parts or path.is_absolute() or item.is_dir():
                     continue
-                target = packages / place
+                target = packages / path
                 target.parent.mkdir(parents=True, exist_ok=True)
-                if before is not None and _link_unchanged(before / place, item, target):
+                if before is not None and _link_unchanged(before / path, item, target):
                     continue
                 with archive.open(item) as source, target.open("wb") as out:
                     shutil.copyfileobj(source, out)
@@ -114,6 +114,6 @@ def _programs(packages: Path) -> Iterator[tuple[str, str, str]]:
     for file in packages.glob("lucid_node-*.dist-info/entry_points.txt"):
         found = configparser.ConfigParser(delimiters=("=",))
         found.read_string(file.read_text())
-        for name, place in found["console_scripts"].items():
-            if entry := re.fullmatch(r"([\w.]+)\s*:\s*(\w+)", place):
+        for name, target in found["console_scripts"].items():
+            if entry := re.fullmatch(r"([\w.]+)\s*:\s*(\w+)", target):
                 yield name, entry[1], entry[2]

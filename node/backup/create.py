@@ -56,11 +56,11 @@ class PieceUploader:
     """
 
     def __init__(
-        self, paths: BackupPaths, series: SnapshotSeries, place: ObjectStore, stored: dict[str, int], stack: ExitStack
+        self, paths: BackupPaths, series: SnapshotSeries, store: ObjectStore, stored: dict[str, int], stack: ExitStack
     ) -> None:
         self._root = paths.root
         self._series = series
-        self._place = place
+        self._store = store
         self.stored = stored
         self._spool: BinaryIO | None = None
         with suppress(OSError):
@@ -84,7 +84,7 @@ class PieceUploader:
                 if self._spool.write(piece) == len(piece):
                     self._waiting[name] = offset, len(piece)
                     return
-        self.uploaded[name] = self._series.put(self._place, name, piece)
+        self.uploaded[name] = self._series.put(self._store, name, piece)
 
     @property
     def pending_bytes(self) -> int:
@@ -97,9 +97,9 @@ class PieceUploader:
             self.uploaded[name] = size
             yield size
         if self.uploaded:
-            self.stored = self._series.objects(self._place, "pieces")
+            self.stored = self._series.objects(self._store, "pieces")
             if any(self.stored.get(name) != size for name, size in self.uploaded.items()):
-                raise UnavailableError(f"{self._place.title} does not list the records that were just stored there")
+                raise UnavailableError(f"{self._store.title} does not list the records that were just stored there")
 
     def _upload(self, name: str) -> tuple[str, int]:
         assert self._spool is not None
@@ -107,7 +107,7 @@ class PieceUploader:
         piece = os.pread(self._spool.fileno(), length, offset)
         if self._series.object_of(self._series.piece(piece)) != name:
             raise UnavailableError(f"the disk of {self._root} returns other data than was written: check `dmesg`")
-        return name, self._series.put(self._place, name, piece)
+        return name, self._series.put(self._store, name, piece)
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,7 +129,7 @@ class BackupResult:
 
 
 def back_up(
-    source: BackupSource, secrets: Secrets, place: ObjectStore, options: BackupOptions, progress: ProgressCallback
+    source: BackupSource, secrets: Secrets, store: ObjectStore, options: BackupOptions, progress: ProgressCallback
 ) -> BackupResult:
     """Back up a data directory, whether or not its node is running.
 
@@ -137,15 +137,15 @@ def back_up(
     """
     paths = source.paths
     stored = source.sessions.records
-    known = DestinationCache(paths, place)
-    locks = DestinationLocks(place, DestinationKey.of(secrets), known, append_only=options.append_only)
+    known = DestinationCache(paths, store)
+    locks = DestinationLocks(store, DestinationKey.of(secrets), known, append_only=options.append_only)
     with backup_lock(paths), ExitStack() as stack:
         # `open_for_reading` refuses a data directory whose store is gone while its redo log can still restore it.
         has_records = has_store(stored.store) or stored.redo.exists()
         reader = stack.enter_context(open_for_reading(stored)) if has_records else None
-        warnings = identify(paths.state, secrets, place, known, init=options.init)
+        warnings = identify(paths.state, secrets, store, known, init=options.init)
         stack.enter_context(locks.writing())
-        catalog = SnapshotCatalog(place, SnapshotSeries.all_of(secrets), known)
+        catalog = SnapshotCatalog(store, SnapshotSeries.all_of(secrets), known)
         made = _BackupRun(source, catalog, known, locks, options).run(reader, stack, progress)
     return replace(made, warnings=(*warnings, *made.warnings))
 
@@ -167,7 +167,7 @@ class _BackupRun:
         self._known = known
         self._locks = locks
         self._options = options
-        self._place = catalog.place
+        self._store = catalog.store
         self._series = catalog.series[0]
         self._at = wall_ms()
         self._faults = list[str]()
@@ -177,24 +177,24 @@ class _BackupRun:
 
     def run(self, reader: Reader | None, stack: ExitStack, progress: ProgressCallback) -> BackupResult:
         series = self._series
-        place = self._place
+        store = self._store
         catalog = self._catalog
-        listed, chunks = cached_chunks(series, place, self._known, catalog.names(), self._at)
-        pieces = series.objects(place, "pieces")
+        listed, chunks = cached_chunks(series, store, self._known, catalog.names(), self._at)
+        pieces = series.objects(store, "pieces")
         damaged = self._recheck_damaged(pieces, chunks)
         formers = [former for former in catalog.series[1:] if former.name not in self._retired or catalog.names(former)]
-        stored = {series: chunks} | {former: list_chunks(former, place) for former in formers}
-        uploader = PieceUploader(self._paths, series, place, pieces, stack)
+        stored = {series: chunks} | {former: list_chunks(former, store) for former in formers}
+        uploader = PieceUploader(self._paths, series, store, pieces, stack)
         inventory, recordings, inventory_pieces = self._collect(reader, uploader, stored)
         sent = self._upload(uploader, recordings, progress)
-        has_vault = store_vault(series, place, self._source.vault.read_bytes())
+        has_vault = store_vault(series, store, self._source.vault.read_bytes())
         copy = HomeCopy(self._at, len(inventory.sessions), recordings.present, uploader.size, tuple(uploader.digests))
         name = self._write_snapshot(copy, formers)
-        pruner = Pruner(catalog, Coverage(place, inventory, series, copy, inventory_pieces), self._locks)
+        pruner = Pruner(catalog, Coverage(store, inventory, series, copy, inventory_pieces), self._locks)
         self._prune(pruner, name, uploader.stored, recordings, has_vault=has_vault)
         for object_name in pruner.damaged:
             chunks.discard(digest_of(object_name))
-            self._faults.append(f"{object_name} cannot be read back from {place.title}: run the backup again")
+            self._faults.append(f"{object_name} cannot be read back from {store.title}: run the backup again")
         still = [
             object_name
             for object_name in damaged
@@ -202,7 +202,7 @@ class _BackupRun:
         ]
         self._known.save_note(DAMAGED, sorted({*still, *pruner.damaged}))
         self._known.forget_others(catalog.readable)
-        cache_chunks(series, place, self._known, catalog.names(), listed, chunks)
+        cache_chunks(series, store, self._known, catalog.names(), listed, chunks)
         left_out = 0 if self._options.chunks else recordings.pending_bytes
         faults = (*self._faults, *recordings.faults.messages())
         warnings = (*self._warnings, *pruner.warnings)
@@ -216,10 +216,10 @@ class _BackupRun:
                 continue
             with suppress(ObjectNotFoundError, ObjectChangedError):
                 if self._options.chunks or not name.startswith(self._series.prefix("chunks")):
-                    self._series.get(self._place, name)
+                    self._series.get(self._store, name)
                     continue
             if name in self._catalog.readable:  # from the cache
-                self._series.put(self._place, name, pack(self._catalog.readable[name].copy))
+                self._series.put(self._store, name, pack(self._catalog.readable[name].copy))
             elif name in pieces:
                 damaged.append(name)
                 del pieces[name]
@@ -239,7 +239,7 @@ class _BackupRun:
         options = self._options
         pieces = PieceWriter(uploader.add)
         inventory = SessionInventory()
-        excluded = {*self._source.excluded, Path(self._place.title)}  # the destination may be in the data directory
+        excluded = {*self._source.excluded, Path(self._store.title)}  # the destination may be in the data directory
         # Read journals before records, so that a chunk sealed in between appears in at least one of them.
         self._faults += write_files(self._paths.root, pieces, excluded)
         if reader is not None:
@@ -251,7 +251,7 @@ class _BackupRun:
                 inventory.observe(key, value)
                 pieces.add(key, value)
             pieces.end()
-        recordings = RecordingBackup(self._paths, local.open_chunks(), local.journals, reader, self._place, stored)
+        recordings = RecordingBackup(self._paths, local.open_chunks(), local.journals, reader, self._store, stored)
         recordings.survey(inventory.sessions, wanted=options.chunks)
         recordings.write_metadata_archives(pieces)
         if options.chunks:
@@ -277,16 +277,16 @@ class _BackupRun:
 
     def _write_snapshot(self, copy: HomeCopy, formers: list[SnapshotSeries]) -> str:
         series = self._series
-        place = self._place
+        store = self._store
         catalog = self._catalog
         previous = self._known.read_note("covered")[:1]
         if previous and previous[0] not in catalog.names():
-            self._warnings.append(f"the last snapshot that this node wrote is gone from {place.title}")
+            self._warnings.append(f"the last snapshot that this node wrote is gone from {store.title}")
         for former in formers:
-            if catalog.names(former) and not place.names(former.rotated):
-                former.put(place, former.rotated, b"")
+            if catalog.names(former) and not store.names(former.rotated):
+                former.put(store, former.rotated, b"")
         self._locks.confirm()
-        name = series.write(place, copy, "".join(catalog.names()[-1:]))
+        name = series.write(store, copy, "".join(catalog.names()[-1:]))
         self._known.claim([name])
         self._known.save_snapshot(name, copy)
         catalog.readable[name] = StoredSnapshot(series, name, copy)
@@ -310,10 +310,10 @@ class _BackupRun:
                 "set append_only = true under [backup]"
             )
         except LockedError as error:
-            self._warnings.append(f"old data stays at {self._place.title} until the next backup, because {error}")
+            self._warnings.append(f"old data stays at {self._store.title} until the next backup, because {error}")
         if count := sum(1 for _ in recordings.of_deleted_sessions()):
             self._warnings.append(
-                f"{format_count(count, 'chunk')} of deleted sessions will stay at {self._place.title} until a backup "
+                f"{format_count(count, 'chunk')} of deleted sessions will stay at {self._store.title} until a backup "
                 "may "
                 "delete"
             )
@@ -334,8 +334,8 @@ class _BackupRun:
         expired = ours.keys() - select_retained(ours, options.days, options.weeks, options.months)
         pruner.remove_snapshots(sorted(expired & covered))
         pruner.sweep(series, pieces)
-        if isinstance(self._place, DirectoryObjectStore):
-            self._place.remove_leftovers(series.name)
+        if isinstance(self._store, DirectoryObjectStore):
+            self._store.remove_leftovers(series.name)
         for former in list(recordings.stored)[1:]:
             names = {name for name in catalog.names(former) if name in catalog.readable}
             self._retired.discard(former.name)
@@ -351,12 +351,12 @@ class _BackupRun:
 
 
 def back_up_and_record(
-    source: BackupSource, secrets: Secrets, place: ObjectStore, options: BackupOptions, progress: ProgressCallback
+    source: BackupSource, secrets: Secrets, store: ObjectStore, options: BackupOptions, progress: ProgressCallback
 ) -> BackupResult:
     """Run `back_up` and record the outcome for `status` and `doctor`. Raises the same errors."""
     account = replace(load_backup_status(source.paths.state), tried=wall_ms())
     try:
-        made = back_up(source, secrets, place, options, progress)
+        made = back_up(source, secrets, store, options, progress)
     except BackupRunningError:
         raise
     except (CommandError, OSError) as error:
@@ -366,6 +366,6 @@ def back_up_and_record(
     at = made.copy.at
     trouble = "; ".join(made.faults[:3])[:2000]
     save_backup_status(
-        source.paths.state, replace(account, made=at, tried=at, place=place.title[:4096], trouble=trouble)
+        source.paths.state, replace(account, made=at, tried=at, place=store.title[:4096], trouble=trouble)
     )
     return made

@@ -30,7 +30,7 @@ class ForgetResult:
 def forget(
     paths: BackupPaths,
     secrets: Secrets,
-    place: ObjectStore,
+    store: ObjectStore,
     before: Millis | None,
     ids: Collection[str] = (),
     *,
@@ -41,18 +41,18 @@ def forget(
     A date alone removes no snapshot with sessions that are missing from the newest one; that requires its ID, or
     `force`. Raises UsageError, UnavailableError, and ObjectChangedError if the newest snapshot is damaged.
     """
-    known = DestinationCache(paths, place)
+    known = DestinationCache(paths, store)
     series = SnapshotSeries.all_of(secrets)
-    locks = DestinationLocks(place, DestinationKey.of(secrets), known)
+    locks = DestinationLocks(store, DestinationKey.of(secrets), known)
     with backup_lock(paths):
-        if not any(key_series.list_snapshots(place) for key_series in series):
-            raise no_snapshot(SnapshotCatalog(place, series))
-        identify(paths.state, secrets, place, known)
+        if not any(key_series.list_snapshots(store) for key_series in series):
+            raise no_snapshot(SnapshotCatalog(store, series))
+        identify(paths.state, secrets, store, known)
         with locks.writing():
-            catalog = SnapshotCatalog(place, series)  # not from the cache: the snapshot that stays must be readable
+            catalog = SnapshotCatalog(store, series)  # not from the cache: the snapshot that stays must be readable
             named = {name for wanted in ids for name in catalog.find_by_id(wanted)}
             older, newest = _remaining(catalog, named)
-            pruner = Pruner(catalog, Coverage.load(place, newest.series, newest.copy), locks)
+            pruner = Pruner(catalog, Coverage.load(store, newest.series, newest.copy), locks)
             going = set(named)
             kept = list[str]()
             before_count = len(catalog.names())
@@ -75,7 +75,7 @@ def forget(
             known.forget_others(catalog.readable)
             for key_series in affected:
                 if not pruner.sweep(
-                    key_series, key_series.objects(place, "pieces"), force=force or key_series in unreadable
+                    key_series, key_series.objects(store, "pieces"), force=force or key_series in unreadable
                 ):
                     kept.append(pruner.warnings[-1])
     return ForgetResult(before_count - len(catalog.names()), tuple(kept))
@@ -83,7 +83,7 @@ def forget(
 
 def _remaining(catalog: SnapshotCatalog, named: Collection[str]) -> tuple[list[StoredSnapshot], StoredSnapshot]:
     """Return the older snapshots that were not named, and the newest, which must be complete."""
-    store = catalog.place
+    store = catalog.store
     remaining = [snapshot for name, snapshot in catalog.readable.items() if name not in named]
     if not remaining:
         raise UsageError(f"no intact snapshot would remain at {store.title}: run `lucid-node backup` first")

@@ -27,7 +27,7 @@ class Pruner:
 
     def __init__(self, catalog: SnapshotCatalog, coverage: Coverage, locks: DestinationLocks) -> None:
         self._catalog = catalog
-        self._place = catalog.place
+        self._store = catalog.store
         self.coverage = coverage
         self._locks = locks
         self._released = set[str]()
@@ -40,7 +40,7 @@ class Pruner:
     def _remove(self, names: Iterable[str]) -> None:
         def remove(name: str) -> None:
             self._locks.check_before_delete()
-            self._place.remove(name)
+            self._store.remove(name)
 
         for _ in as_finished(remove, names):
             self.removed += 1
@@ -64,14 +64,14 @@ class Pruner:
         unknown = [] if force else sorted(unreferenced - self._released)
         if not all(self._is_redundant(series, name, pieces[name]) for name in unknown):
             self.warnings.append(
-                f"{self._place.title} has records that no intact snapshot refers to and that may hold other sessions, "
+                f"{self._store.title} has records that no intact snapshot refers to and that may hold other sessions, "
                 "so "
                 "they were kept: `lucid-node backup forget --force` removes them"
             )
             return False
         if doubtful := [name for name in damaged if not self._is_damaged(series, name, self._catalog.damaged[name])]:
             self.warnings.append(
-                f"snapshot {snapshot_id(doubtful[0])} at {self._place.title} could not be read, "
+                f"snapshot {snapshot_id(doubtful[0])} at {self._store.title} could not be read, "
                 "so no records were removed: "
                 f"if this persists, run `lucid-node backup forget --snapshot {snapshot_id(doubtful[0])}`"
             )
@@ -90,11 +90,11 @@ class Pruner:
     def _is_damaged(self, series: SnapshotSeries, name: str, size: int) -> bool:
         """Return whether the stored object itself is damaged, and not just the responses that carried it."""
         with suppress(ObjectNotFoundError):
-            first = self._place.get(name)
+            first = self._store.get(name)
             try:
-                series.get(self._place, name)
+                series.get(self._store, name)
             except ObjectChangedError:
-                return len(first) == size and self._place.get(name) == first
+                return len(first) == size and self._store.get(name) == first
         return False
 
     def remove_deleted(self, recordings: RecordingBackup) -> None:
@@ -119,7 +119,7 @@ class Pruner:
         if failed:
             self.damaged += failed
             return False
-        pieces = former.objects(self._place, "pieces")
+        pieces = former.objects(self._store, "pieces")
         if not self.sweep(former, pieces):
             return False
         self.remove_snapshots(self._catalog.names(former))
@@ -128,13 +128,13 @@ class Pruner:
         self._remove(former.chunk(chunk.file) for chunk in recordings.stored_under(former))
         unknown = len(recordings.stored[former]) - (self.removed - before)
         self._remove(
-            [*(vault_names(self._place, former.name) if with_vault else []), *self._place.names(former.rotated)]
+            [*(vault_names(self._store, former.name) if with_vault else []), *self._store.names(former.rotated)]
         )
         if unknown:
             self.warnings.append(
                 f"{format_count(unknown, 'chunk')} without a record on this node stayed in {former.prefix('chunks')} "
                 "at "
-                f"{self._place.title}: delete that directory if you do not want those recordings"
+                f"{self._store.title}: delete that directory if you do not want those recordings"
             )
         return not unknown
 
@@ -142,7 +142,7 @@ class Pruner:
         """Return the object name of a chunk if its backup under the current master key cannot be read."""
         series = self._catalog.series[0]
         try:
-            series.get(self._place, series.chunk(chunk.file))
+            series.get(self._store, series.chunk(chunk.file))
         except (ObjectNotFoundError, ObjectChangedError):
             return series.chunk(chunk.file)
         return None

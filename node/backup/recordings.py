@@ -68,13 +68,13 @@ class RecordingBackup:
         files: TieredChunks,
         journals: Journals,
         reader: Reader | None,
-        place: ObjectStore,
+        store: ObjectStore,
         stored: dict[SnapshotSeries, DigestTable],
     ) -> None:
         self._paths = paths
         self._journals = journals
         self._reader = reader
-        self._place = place
+        self._store = store
         self._files = files
         self.stored = stored
         self._series, *self._former = stored
@@ -179,11 +179,11 @@ class RecordingBackup:
         session, chunk = item
         former = [series for series in self._former if self._is_stored(series, chunk)]
         sources = [partial(self._files.read, chunk.file)] if self._files.has(chunk.file) else []
-        sources += [partial(series.get, self._place, series.chunk(chunk.file)) for series in former]
+        sources += [partial(series.get, self._store, series.chunk(chunk.file)) for series in former]
         if not sources:
             return session, chunk, False, None
         try:
-            self._series.put(self._place, self._series.chunk(chunk.file), _read_intact(chunk.file, sources))
+            self._series.put(self._store, self._series.chunk(chunk.file), _read_intact(chunk.file, sources))
         except UnreadableError as error:
             return session, chunk, False, str(error)
         return session, chunk, not former, ""

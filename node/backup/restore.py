@@ -92,9 +92,9 @@ class RestoredRecords:
 class ChunkLocator:
     """A lookup of chunks at a destination under any master key. A series is listed when it is first needed."""
 
-    def __init__(self, place: ObjectStore, secrets: Secrets) -> None:
+    def __init__(self, backend: ObjectStore, secrets: Secrets) -> None:
         self._series = SnapshotSeries.all_of(secrets)
-        self._table = cache(partial(list_chunks, place=place))
+        self._table = cache(partial(list_chunks, store=backend))
 
     def locate(self, file: Digest) -> Iterator[tuple[SnapshotSeries, int]]:
         """Yield each backup series (one per master key) that has this chunk, newest first, with its stored size."""
@@ -143,7 +143,7 @@ def restore_home(
 
 def _choice(request: RestoreRequest, catalog: SnapshotCatalog, target: Home) -> RestoreChoice:
     """Return the snapshot that was requested, the one that an interrupted restore started with, or the best."""
-    title = catalog.place.title
+    title = catalog.store.title
     if request.snapshot is not None:
         if (name := catalog.find_by_id(request.snapshot)[-1]) in catalog.damaged:
             raise ObjectChangedError(name, title)
@@ -166,7 +166,7 @@ def _choice(request: RestoreRequest, catalog: SnapshotCatalog, target: Home) -> 
 def restore(
     home: Home,
     found: OpenedSeries,
-    place: ObjectStore,
+    backend: ObjectStore,
     copy: str,
     progress: ProgressCallback,
     *,
@@ -179,18 +179,18 @@ def restore(
     UnavailableError, and ObjectChangedError if the snapshot is damaged.
     """
     try:
-        records = restore_records(home, found.secrets, place, copy)
+        records = restore_records(home, found.secrets, backend, copy)
         result = BackupRestoreResult(0, 0, 0, ())
         if has_store(home.store):
             with read_only(home.store) as reader:
                 if chunks:
                     result = _fetch_chunks(
-                        chunks_of(home), reader, found.secrets, place, records, progress, all_here=all_here
+                        chunks_of(home), reader, found.secrets, backend, records, progress, all_here=all_here
                     )
                 result = replace(result, sessions=reader.count("sessions"))
         # The settings may name this destination, and its first daily backup must not fill an empty mount point.
-        DestinationCache(BackupPaths.of(home), place).save_marker_id(
-            DestinationKey.of(found.secrets).marker_id(place) or os.urandom(16).hex()
+        DestinationCache(BackupPaths.of(home), backend).save_marker_id(
+            DestinationKey.of(found.secrets).marker_id(backend) or os.urandom(16).hex()
         )
         _sync_small_files(home.path)
         # The node may have signed since the snapshot, even if that has no era keys, so it listens before it votes.
@@ -206,12 +206,12 @@ def restore(
     return result
 
 
-def restore_records(home: Home, secrets: Secrets, place: ObjectStore, name: str) -> RestoredRecords:
+def restore_records(home: Home, secrets: Secrets, backend: ObjectStore, name: str) -> RestoredRecords:
     """Write a snapshot's records and small files into an empty directory. Raises as `restore` does, and OSError."""
     series = next(series for series in SnapshotSeries.all_of(secrets) if name.startswith(f"{series.name}/"))
     _prepare_directory(home, name)
-    copy = series.read(place, name)
-    return RestoredRecords(copy, *_fill(home, series, place, copy.pieces))
+    copy = series.read(backend, name)
+    return RestoredRecords(copy, *_fill(home, series, backend, copy.pieces))
 
 
 def _prepare_directory(home: Home, copy: str) -> None:
@@ -231,14 +231,14 @@ def _prepare_directory(home: Home, copy: str) -> None:
     home.redo.unlink(missing_ok=True)
 
 
-def _fill(home: Home, series: SnapshotSeries, place: ObjectStore, pieces: Iterable[Digest]) -> tuple[bytes, bool]:
+def _fill(home: Home, series: SnapshotSeries, backend: ObjectStore, pieces: Iterable[Digest]) -> tuple[bytes, bool]:
     """Write a snapshot's files and records. Return the layout version, and whether recordings were backed up."""
     version = b""
     with_recordings = False
 
     def rows() -> Iterator[Put]:
         nonlocal version, with_recordings
-        for piece in in_order(partial(fetch_piece, series, place), map(series.object_of, pieces)):
+        for piece in in_order(partial(fetch_piece, series, backend), map(series.object_of, pieces)):
             for key, value in rows_in(piece):
                 if key.startswith(RECORD):
                     table, *rest = decode(key[len(RECORD) :])
@@ -293,14 +293,14 @@ def _fetch_chunks(
     files: TieredChunks,
     reader: Reader,
     secrets: Secrets,
-    place: ObjectStore,
+    backend: ObjectStore,
     records: RestoredRecords,
     progress: ProgressCallback,
     *,
     all_here: bool,
 ) -> BackupRestoreResult:
     """Fetch the sealed chunks that are not stored locally yet."""
-    locator = ChunkLocator(place, secrets)
+    locator = ChunkLocator(backend, secrets)
     faults = FaultReport()
     idle = list[mmap]()  # page-aligned buffers, from which chunks are written to disk without another copy
 
@@ -314,7 +314,7 @@ def _fetch_chunks(
         try:
             for series, size in locator.locate(file):
                 try:
-                    with memoryview(room) as whole, series.get_into(place, series.chunk(file), whole) as data:
+                    with memoryview(room) as whole, series.get_into(backend, series.chunk(file), whole) as data:
                         files.put(file, data)
                         return size, ""
                 except (ObjectNotFoundError, ObjectChangedError) as error:

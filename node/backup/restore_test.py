@@ -59,25 +59,25 @@ class RestoreTest:
     """One restore test of a destination. `held` contains the keys that are in use."""
 
     def __init__(
-        self, source: BackupSource, held: Secrets, found: OpenedSeries, place: ObjectStore, *, append_only: bool = False
+        self, source: BackupSource, held: Secrets, found: OpenedSeries, store: ObjectStore, *, append_only: bool = False
     ) -> None:
         self._source = source
         self._held = held
         self._found = found
-        self._place = place
-        self._locks = DestinationLocks(place, DestinationKey.of(held), None, append_only=append_only)
-        self._locator = ChunkLocator(place, found.secrets)
+        self._store = store
+        self._locks = DestinationLocks(store, DestinationKey.of(held), None, append_only=append_only)
+        self._locator = ChunkLocator(store, found.secrets)
         self._faults = FaultReport()
         self._damaged = set[str]()
 
     def run(self, *, whole: bool, progress: ProgressCallback) -> RestoreTestResult:
         """Restore this machine's newest snapshot, with all chunks or one per master key. Raises CommandError."""
         paths = self._source.paths
-        known = DestinationCache(paths, self._place)
+        known = DestinationCache(paths, self._store)
         made = RestoreTestResult(Millis(0), 0, 0, 0, 0, ())
         with backup_lock(paths), self._locks.reading():
             known.take_listing()
-            catalog = SnapshotCatalog(self._place, SnapshotSeries.all_of(self._found.secrets))
+            catalog = SnapshotCatalog(self._store, SnapshotSeries.all_of(self._found.secrets))
             written = known.written_snapshots()
             if not (names := [name for name in catalog.names() if name in written] or catalog.names()):
                 raise UnavailableError(f"{no_snapshot(catalog)}; `lucid-node backup` creates one")
@@ -86,7 +86,7 @@ class RestoreTest:
             scratch = Home(paths.state / "drill")
             shutil.rmtree(scratch.path, ignore_errors=True)
             try:
-                records = restore_records(scratch, self._found.secrets, self._place, names[-1])
+                records = restore_records(scratch, self._found.secrets, self._store, names[-1])
                 made = replace(made, at=records.copy.at)
                 scratch.config()
                 if has_store(scratch.store):
@@ -105,7 +105,7 @@ class RestoreTest:
 
     def _check_keys(self) -> None:
         vault = self._source.vault.read_bytes()
-        if needs_passphrase(vault) and not has_vault(SnapshotSeries.of(self._held), self._place, vault):
+        if needs_passphrase(vault) and not has_vault(SnapshotSeries.of(self._held), self._store, vault):
             self._faults.add(
                 "this node's current key vault is missing from the destination, and a restore by passphrase needs it"
             )
@@ -137,7 +137,7 @@ class RestoreTest:
         def has(chunk: Chunk) -> bool:
             return locator.size(chunk.file) is not None
 
-        tried = check_exported_keys(at, self._place.title, self._found.secrets, self._held, kept, read, has)
+        tried = check_exported_keys(at, self._store.title, self._found.secrets, self._held, kept, read, has)
         for fault in (*tried.faults, *report_missing_chunks(records, stored, absent)):
             self._faults.add(fault)
         opened = 0 if whole else tried.opened
@@ -158,13 +158,13 @@ class RestoreTest:
         for series, _ in self._locator.locate(file):
             name = series.chunk(file)
             try:
-                return series.get(self._place, name)
+                return series.get(self._store, name)
             except (ObjectNotFoundError, ObjectChangedError) as error:
                 if is_reported:
                     self._report(
                         error
                         if isinstance(error, ObjectChangedError)
-                        else ObjectChangedError(name, self._place.title, "is gone"),
+                        else ObjectChangedError(name, self._store.title, "is gone"),
                         title,
                     )
                 break

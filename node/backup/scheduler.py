@@ -30,7 +30,7 @@ from node.exits import CheckFailedError, CommandError, UnavailableError
 from node.home.data_directory import Home
 from node.log import EventLog
 from node.net.leaks import forbid_leaks
-from node.objectstore.backends import ObjectStore, place_at, warnings_of
+from node.objectstore.backends import ObjectStore, store_at, warnings_of
 from node.transport_setup import exit_socks_endpoint
 from node.wallet.vault import Secrets, open_vault, seal_vault
 from pipeline.child import child
@@ -136,15 +136,15 @@ def main(folder: str, fd: str, work: str) -> int:
     socks = partial(exit_socks_endpoint, home, config)
     s3 = {"region": config.backup_region, "addressing": config.backup_addressing}
     try:
-        with closing(place_at(config.backup_to, config.backup_keys_file, socks, **s3)) as place:
+        with closing(store_at(config.backup_to, config.backup_keys_file, socks, **s3)) as store:
             if work == BackupJob.BACKUP:
                 made = back_up_and_record(
-                    source, secrets, place, options_from_config(config), lambda _done, _total: None
+                    source, secrets, store, options_from_config(config), lambda _done, _total: None
                 )
-                warnings = (*made.warnings, *warnings_of(place))
+                warnings = (*made.warnings, *warnings_of(store))
                 sys.stdout.writelines(f"{warning}\n" for warning in warnings)  # the daemon logs them
             else:
-                _test_restore(source, secrets, place, append_only=config.backup_append_only)
+                _test_restore(source, secrets, store, append_only=config.backup_append_only)
     except (CommandError, OSError) as error:
         # The failure may not be recorded yet, for example because the destination is invalid.
         if load_backup_status(home.backups) == before:
@@ -153,10 +153,10 @@ def main(folder: str, fd: str, work: str) -> int:
     return 0
 
 
-def _test_restore(source: BackupSource, secrets: Secrets, place: ObjectStore, *, append_only: bool) -> None:
+def _test_restore(source: BackupSource, secrets: Secrets, store: ObjectStore, *, append_only: bool) -> None:
     """Test a restore of the newest snapshot. Raises CheckFailedError if it would be incomplete."""
     found = OpenedSeries(SnapshotSeries.of(secrets), secrets, seal_vault(secrets, None))
-    trial = RestoreTest(source, secrets, found, place, append_only=append_only)
+    trial = RestoreTest(source, secrets, found, store, append_only=append_only)
     drill = trial.run(whole=False, progress=lambda _done, _total: None)
     if drill.faults:
         raise CheckFailedError(f"{'; '.join(drill.faults[:3])}: the next backup uploads what this node still has")

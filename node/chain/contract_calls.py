@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 from consensus.ids import Address, Digest, SessionId, keccak256
 from consensus.rewards.facts import BlockReward, ListCommitment
 from node.abi import encode
-from node.chain.execution.genesis import PLACES, AbiEntry, artefact
+from node.chain.execution.genesis import ADDRESSES, AbiEntry, artefact
 from node.chain.execution.index import EmittedLog
 
 CHUNKS_MOST: Final = 50
@@ -36,7 +36,7 @@ class Commitment(NamedTuple):
 class VoterEntry(NamedTuple):
     """An account in an era's voter list, and whether it may vote."""
 
-    place: int
+    position: int
     account: Address
     eligible: bool
 
@@ -120,7 +120,7 @@ def approve(spender: Address, amount: int) -> Order:
 
 
 def _order(contract: str, function: str, gas: int, *arguments: Any) -> Order:
-    return Order(PLACES[contract], calldata(contract, function, *arguments), gas)
+    return Order(ADDRESSES[contract], calldata(contract, function, *arguments), gas)
 
 
 def calldata(contract: str, function: str, *arguments: Any) -> bytes:
@@ -188,7 +188,7 @@ AnchorContractEvent = SessionOpenedLog | HeadAnchoredLog | SessionClosedLog
 
 def decode_anchor_event(log: EmittedLog) -> AnchorContractEvent | None:
     """Decode a LucidAnchors event. Return None for any other log."""
-    if log.address != PLACES["LucidAnchors"] or not log.topics:
+    if log.address != ADDRESSES["LucidAnchors"] or not log.topics:
         return None
     name, *topics = log.topics
     words = [log.data[at : at + 32] for at in range(0, len(log.data), 32)]

@@ -38,7 +38,7 @@ from node.chain.contract_calls import (
 )
 from node.chain.execution import index
 from node.chain.execution.evm import Attributes, Evm, Executed, Grant, InvalidPayloadError
-from node.chain.execution.genesis import PLACES, ChainSpec
+from node.chain.execution.genesis import ADDRESSES, ChainSpec
 from node.chain.execution.index import read_receipts, receipts_key
 from node.chain.execution.rlp_limits import decode_rlp
 from node.chain.execution.worker_protocol import decode_terms, encode_uint256, number_of
@@ -60,10 +60,10 @@ PAGE_BLOCKS: Final = 2_000
 def session_state(evm: Evm, session: bytes) -> list[Any] | None:
     """Return [first block to search, whether the session is closed, committed chunks], or None if never opened."""
     view = evm.at(evm.head)
-    found = view.call(NOBODY, PLACES["LucidAnchors"], calldata("LucidAnchors", "sessionOf", session))
+    found = view.call(NOBODY, ADDRESSES["LucidAnchors"], calldata("LucidAnchors", "sessionOf", session))
     if not found.ok:
         return None
-    chunks = view.call(NOBODY, PLACES["LucidChunkStore"], calldata("LucidChunkStore", "committed", session))
+    chunks = view.call(NOBODY, ADDRESSES["LucidChunkStore"], calldata("LucidChunkStore", "committed", session))
     opened_s = number_of(found.output[32:64])
     return [blocks_between(evm, opened_s, opened_s)[0], any(found.output[64:]), number_of(chunks.output)]
 
@@ -156,7 +156,7 @@ class Engine:
             "accounts": self._accounts,
             "call": self._call,
             "calls": self._calls,
-            "places": lambda transactions: [*map(self._place, transactions)],
+            "places": lambda transactions: [*map(self._locate, transactions)],
             "receipts": lambda name: index.receipts_row(evm.receipts(self._name(name))),
             "anchored": self._list_anchored,
             "session_state": partial(session_state, evm),
@@ -256,8 +256,8 @@ class Engine:
         made = [view.call(NOBODY, Address(to), data) for data in datas]
         return [result.output if result.ok else None for result in made]
 
-    def _place(self, transaction: bytes) -> list[Any] | None:
-        found = self._evm.place(transaction)
+    def _locate(self, transaction: bytes) -> list[Any] | None:
+        found = self._evm.locate(transaction)
         if found is None:
             return None
         header = self._evm.header(found.name)

@@ -15,7 +15,7 @@ from consensus.blocks.payload import PayloadAttributes
 from consensus.errors import LucidError
 from consensus.ids import Address, Digest, SessionId
 from node.chain.contract_calls import calldata
-from node.chain.execution.genesis import PLACES, ChainSpec
+from node.chain.execution.genesis import ADDRESSES, ChainSpec
 from node.chain.execution.index import TransactionReceipt, read_receipts
 from node.chain.execution.transactions import Transaction, read
 from node.chain.execution.view import ContractCallResult
@@ -167,10 +167,10 @@ class Executor(WorkerClient):
 
     async def lucid(self, name: Digest, address: Address) -> int:
         """Return an account's LUCID balance as of a payload, in base units."""
-        found = await self.call(name, PLACES["LucidToken"], calldata("LucidToken", "balanceOf", address))
+        found = await self.call(name, ADDRESSES["LucidToken"], calldata("LucidToken", "balanceOf", address))
         return 0 if found is None else number_of(found)
 
-    async def places(self, transactions: Sequence[bytes]) -> list[TransactionAt | None]:
+    async def locations(self, transactions: Sequence[bytes]) -> list[TransactionAt | None]:
         """Return each transaction's block on the canonical branch, or None if it is not included."""
         found = await self.ask("places", list(transactions))
         return [None if row is None else TransactionAt(Digest(row[0]), *row[1:]) for row in found]

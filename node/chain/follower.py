@@ -336,9 +336,9 @@ class Chain:
         """Return an account's nonce and balance at the head."""
         return await self.executor.account(self.head, address)
 
-    async def places_of(self, transactions: Sequence[bytes]) -> list[TransactionAt | None]:
+    async def locations_of(self, transactions: Sequence[bytes]) -> list[TransactionAt | None]:
         """Return each transaction's block on the canonical branch, or None if it is not included."""
-        return await self.executor.places(transactions)
+        return await self.executor.locations(transactions)
 
     def waits(self, transaction: bytes) -> bool:
         """Return whether a transaction is in the mempool."""

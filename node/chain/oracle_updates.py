@@ -17,7 +17,7 @@ from consensus.blocks.state import State
 from consensus.ids import Address, Digest
 from consensus.rewards.facts import CREDITS, VOTERS, Facts, facts_proof, list_proofs, voters_entries
 from node.chain.contract_calls import Order, VoterEntry, calldata, commit_credits, enrol_voters
-from node.chain.execution.genesis import PLACES, ChainSpec
+from node.chain.execution.genesis import ADDRESSES, ChainSpec
 from node.chain.execution.worker_protocol import number_of
 
 VOTERS_PER_SLOT_MAX: Final = 64
@@ -58,7 +58,7 @@ async def orders(executor: Views, terms: PayloadAttributes, state: State) -> lis
                     time_s,
                     facts_proof(summary, VOTERS),
                     entries,
-                    [proofs[entry.place] for entry in entries],
+                    [proofs[entry.position] for entry in entries],
                 )
             )
     return made
@@ -70,13 +70,13 @@ async def _outdated_voters(
     """Return the voters, of the batch checked in this slot, whose right to vote must be updated for this era."""
     accounts = sorted(voters)
     first = terms.slot * VOTERS_PER_SLOT_MAX % len(accounts)
-    places = sorted({(first + at) % len(accounts) for at in range(min(VOTERS_PER_SLOT_MAX, len(accounts)))})
-    looked = [accounts[place] for place in places]
+    indexes = sorted({(first + at) % len(accounts) for at in range(min(VOTERS_PER_SLOT_MAX, len(accounts)))})
+    looked = [accounts[index] for index in indexes]
     votes = await _call_each(executor, terms, "EligibilityManager", "getVotes", looked)
     taken = await _call_each(executor, terms, "WorkCreditsOracle", "takenFrom", looked)
     return [
-        VoterEntry(place, account, voters[account])
-        for place, account, has, era in zip(places, looked, votes, taken, strict=True)
+        VoterEntry(index, account, voters[account])
+        for index, account, has, era in zip(indexes, looked, votes, taken, strict=True)
         if bool(has) is not voters[account] and era <= summary.voters.number
     ][:ENROLLED_MOST]
 
@@ -86,4 +86,4 @@ async def _call_each(
 ) -> list[int]:
     """Call a contract function once per argument, on the state after the payload's parent."""
     calls = [calldata(contract, function, argument) for argument in arguments]
-    return [number_of(found or b"") for found in await executor.calls(terms.parent, PLACES[contract], calls)]
+    return [number_of(found or b"") for found in await executor.calls(terms.parent, ADDRESSES[contract], calls)]

@@ -22,7 +22,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, Millis
 from consensus.records import pack
 from node.chain.contract_calls import Order, approve, pay
-from node.chain.execution.genesis import PLACES
+from node.chain.execution.genesis import ADDRESSES
 from node.chain.execution.transactions import FEE_WEI, TIP_WEI, Transaction, hash_of, read, sign
 from node.chain.executor import TransactionAt
 from node.chain.final_calls import FinalCall, FinalCalls, is_of_session
@@ -78,7 +78,7 @@ class ChainPort(Protocol):
     async def account_of(self, address: Address) -> tuple[int, int]:
         """Return an account's nonce and balance at the head."""
 
-    async def places_of(self, transactions: Sequence[bytes]) -> list[TransactionAt | None]:
+    async def locations_of(self, transactions: Sequence[bytes]) -> list[TransactionAt | None]:
         """Return each transaction's block on the canonical branch, or None if it is not included."""
 
     def waits(self, transaction: bytes) -> bool:
@@ -251,7 +251,7 @@ class Outbox:
         passed = await self._find_superseded_transfers()
         nonce, wei = await self._chain.account_of(self.address)
         asked = [hashed for call in self._calls.values() for hashed in call.hashes] + [*self._adopted.values()]
-        found = dict(zip(asked, await self._chain.places_of(asked), strict=True))
+        found = dict(zip(asked, await self._chain.locations_of(asked), strict=True))
         async with self._lock:  # no executor requests under the lock, so callers wait only for the disk
             self.wei = wei
             self._nonce = nonce
@@ -310,11 +310,11 @@ class Outbox:
         """Return whether a call is on the canonical branch and need not be sent."""
         if not call.signed and not all(earlier in found for earlier in call.earlier):
             return True  # adopted after the chain was queried; the next check decides
-        places = [at for hashed in call.hashes if (at := found.get(hashed)) is not None]
-        if not places:
+        locations = [at for hashed in call.hashes if (at := found.get(hashed)) is not None]
+        if not locations:
             return False
-        name, number, time, ok = max(places, key=lambda place: (place.ok, -place.number))  # the first successful one
-        if not ok and len(places) < TRIES and not _is_transfer(call):
+        name, number, time, ok = max(locations, key=lambda at: (at.ok, -at.number))  # the first successful one
+        if not ok and len(locations) < TRIES and not _is_transfer(call):
             if call.signed and found.get(hash_of(call.signed)) is not None:
                 self._log.warning("call.refused", key="/".join(map(_word, key)), block=number)
                 await self._save(key, _unsigned(call))
@@ -373,7 +373,7 @@ class Outbox:
 
 def _is_transfer(call: WantedCall) -> bool:
     """Return whether repeating a call would move funds again. Setting an allowance twice is harmless."""
-    return call.value > 0 or (call.to == PLACES["LucidToken"] and call.data[:4] != approve(call.to, 0).data[:4])
+    return call.value > 0 or (call.to == ADDRESSES["LucidToken"] and call.data[:4] != approve(call.to, 0).data[:4])
 
 
 def _unsigned(call: WantedCall) -> WantedCall:

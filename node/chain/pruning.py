@@ -153,7 +153,7 @@ class ChainPruner:
                 transaction if isinstance(transaction, bytes) else rlp.encode(transaction)
                 for transaction in decode_rlp(payload)[1]
             )
-            keys += [index.places_key(keccak256(transaction)) for transaction in sent]
+            keys += [index.locations_key(keccak256(transaction)) for transaction in sent]
         for key in keys:
             if (value := self._rows.get(key)) is not None:
                 yield key, value

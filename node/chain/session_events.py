@@ -25,7 +25,7 @@ from consensus.replicas.session_events import (
 )
 from node.chain.contract_calls import SessionClosedLog, decode_anchor_event, topic
 from node.chain.execution.evm import Executed
-from node.chain.execution.genesis import PLACES
+from node.chain.execution.genesis import ADDRESSES
 from node.chain.execution.index import EmittedLog
 
 _STORE: Final = "LucidChunkStore"
@@ -48,11 +48,11 @@ def events_of(executed: Executed, rules: int) -> tuple[PayloadEvent, ...]:
 
 def _of(logs: tuple[EmittedLog, ...], sender: Address, rules: int) -> Iterator[PayloadEvent]:
     for log in logs:
-        if log.address == PLACES[_STORE]:
+        if log.address == ADDRESSES[_STORE]:
             found = _decode_store_log(log, sender)
             if found is not None:
                 yield found
-        elif log.address == PLACES["ParamRegistry"]:
+        elif log.address == ADDRESSES["ParamRegistry"]:
             if rules != RULES_1:  # its only log is ParamSet(key, before, value), for one of its own keys
                 yield ParameterSet(log.topics[1].rstrip(b"\0").decode(), int.from_bytes(log.data[32:], "big"))
         elif isinstance(closed := decode_anchor_event(log), SessionClosedLog):

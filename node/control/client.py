@@ -56,15 +56,15 @@ def reachable(home: Path) -> Iterator[str]:
 
 
 @contextmanager
-def short_socket_path(place: Path) -> Iterator[str]:
+def short_socket_path(fallback: Path) -> Iterator[str]:
     """Yield a path to any Unix socket that fits into a socket address."""
-    path = str(place)
+    path = str(fallback)
     if len(os.fsencode(path)) <= PATH_BYTES_MAX:
         yield path
         return
-    folder = os.open(place.parent, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    folder = os.open(fallback.parent, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        yield f"/proc/self/fd/{folder}/{place.name}"
+        yield f"/proc/self/fd/{folder}/{fallback.name}"
     finally:
         os.close(folder)
 

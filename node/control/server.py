@@ -82,10 +82,10 @@ class ControlServer:
     An unexpected exception in a handler or page fails only that request. It is logged and counted.
     """
 
-    def __init__(self, home: Path, log: EventLog | None = None, place: Path | None = None) -> None:
-        """Create the server. `place` overrides the socket's path, which defaults to the daemon's control socket."""
+    def __init__(self, home: Path, log: EventLog | None = None, folder: Path | None = None) -> None:
+        """Create the server. `folder` overrides the socket's path, which defaults to the daemon's control socket."""
         self.home = home
-        self.place = place or Home(home).control
+        self.path = folder or Home(home).control
         self.serving = ConnectionServer(log or EventLog(), CONNECTIONS_MAX)
         self.calls: dict[str, Handler] = {}
         self.pages: dict[str, Page] = {}
@@ -126,7 +126,7 @@ class ControlServer:
 
         The caller holds the lock on the socket's directory, so an existing socket is stale and is replaced.
         """
-        path = self.place
+        path = self.path
         with trio.socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as listener:
             if path.exists() and stat.S_ISSOCK(path.lstat().st_mode):
                 path.unlink()

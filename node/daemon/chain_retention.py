@@ -178,12 +178,12 @@ class ChainRetention:
         again = False
         async for session, rows in self._sessions_without_evidence():
             wanted = [read_wanted(row) for (_, key), row in rows.items() if key[1] != "commit"]
-            places = [call.block for call in wanted if call.name]
-            if places and min(places) < first:
+            blocks = [call.block for call in wanted if call.name]
+            if blocks and min(blocks) < first:
                 # an open session may still be closed
-                is_kept = len(places) == len(wanted) or first - min(places) >= self._blocks // 2
+                is_kept = len(blocks) == len(wanted) or first - min(blocks) >= self._blocks // 2
                 is_kept = is_kept and await self._store_session_evidence(session, rows)
-                again |= not is_kept and first - min(places) < self._blocks // 2
+                again |= not is_kept and first - min(blocks) < self._blocks // 2
         return not again
 
     async def _sessions_without_evidence(self) -> AsyncIterator[tuple[SessionId, dict[tuple[str, Key], bytes]]]:

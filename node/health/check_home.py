@@ -35,9 +35,9 @@ unless the clock was wrong.
 
 def folder(home: Home) -> Iterator[Finding]:
     """Check that the data directory's disk is mounted and its settings are valid."""
-    if (place := mounts.missing_mount(home.path)) is not None:
+    if (mount := mounts.missing_mount(home.path)) is not None:
         is_home = home.version.exists()  # a stale line in /etc/fstab, or a directory created on the empty mount point
-        yield Finding("home.unmounted", mounts.unmounted_message(home.path, place), stops=not is_home)
+        yield Finding("home.unmounted", mounts.unmounted_message(home.path, mount), stops=not is_home)
         if not is_home:
             return
     try:

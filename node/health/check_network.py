@@ -112,9 +112,9 @@ def _system(home: Home, config: Config) -> Iterator[Finding]:
         )
 
 
-def _check_reachable(place: str, code: str) -> Iterator[Finding]:
+def _check_reachable(address: str, code: str) -> Iterator[Finding]:
     try:
-        endpoint = parse_endpoint(place)
+        endpoint = parse_endpoint(address)
     except BadEndpointError as error:
         yield Finding(code, f"{code}: {error}", stops=True)
         return

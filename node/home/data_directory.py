@@ -181,10 +181,10 @@ class Home:
             raise UsageError(
                 f"{self.path} is already a node's data directory: choose another with --home; nothing was changed"
             )
-        if (place := mounts.missing_mount(self.path)) is not None:
-            raise UnavailableError(mounts.unmounted_message(self.path, place))
-        place = next(path for path in (self.path, *self.path.parents) if path.exists())
-        probe = place / f".{os.urandom(8).hex()}.tmp"
+        if (mount := mounts.missing_mount(self.path)) is not None:
+            raise UnavailableError(mounts.unmounted_message(self.path, mount))
+        mount = next(path for path in (self.path, *self.path.parents) if path.exists())
+        probe = mount / f".{os.urandom(8).hex()}.tmp"
         try:
             probe.mkdir(mode=0o700)
             probe.rmdir()
@@ -200,8 +200,8 @@ class Home:
         """
         import socket  # imported here because most commands open no socket
 
-        place = next(path for path in (self.path, *self.path.parents) if path.exists())
-        folder = os.open(place, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+        existing = next(path for path in (self.path, *self.path.parents) if path.exists())
+        folder = os.open(existing, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
         # socket paths are limited in length, and the directory's path may be long
         probe = f"/proc/self/fd/{folder}/.{os.urandom(8).hex()}.tmp"
         try:
@@ -259,8 +259,8 @@ class Home:
         try:
             text = self.version.read_text()
         except FileNotFoundError:
-            if (place := mounts.missing_mount(self.path)) is not None:
-                raise UnavailableError(mounts.unmounted_message(self.path, place)) from None
+            if (mount := mounts.missing_mount(self.path)) is not None:
+                raise UnavailableError(mounts.unmounted_message(self.path, mount)) from None
             raise UnavailableError(
                 self.interrupted_restore()
                 or (

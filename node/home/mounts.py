@@ -24,9 +24,9 @@ def missing_mount(path: Path) -> Path | None:
     """Return the mount point at or above a path that has no disk mounted, or None if all are mounted."""
     path = path.resolve()
     above = [path, *path.parents]
-    for place in _points():
-        if place in above and not os.path.ismount(place):
-            return place
+    for point in _points():
+        if point in above and not os.path.ismount(point):
+            return point
     for folder in REMOVABLE_MEDIA:
         if folder in path.parents:
             below = above[: above.index(folder)]
@@ -35,10 +35,10 @@ def missing_mount(path: Path) -> Path | None:
     return None
 
 
-def unmounted_message(path: Path, place: Path) -> str:
+def unmounted_message(path: Path, mount: Path) -> str:
     """Return the error message for a path on an unmounted disk."""
     return (
-        f"{path} is on a disk that is not mounted at {place}: run `mount {place}`, or plug the disk in; "
+        f"{path} is on a disk that is not mounted at {mount}: run `mount {mount}`, or plug the disk in; "
         "nothing was written there"
     )
 

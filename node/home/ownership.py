@@ -39,7 +39,7 @@ def become_owner(home: Path) -> Owner | None:
     """
     if os.geteuid() != 0:
         return None
-    about = next(place for place in (home, *home.parents) if place.exists()).stat()
+    about = next(path for path in (home, *home.parents) if path.exists()).stat()
     if about.st_uid == 0:
         return None
     given = _chown_root_files(home, about.st_uid, about.st_gid) if home.exists() else 0

@@ -134,11 +134,11 @@ class YamuxStream:
 
     def give_up_oldest(self) -> bool:
         """Drop the oldest write that has not started. Return False if there is none."""
-        place = 1 if self._begun else 0
-        if place >= len(self._queue):
+        index = 1 if self._begun else 0
+        if index >= len(self._queue):
             return False
-        self.queued -= len(self._queue[place])
-        del self._queue[place]
+        self.queued -= len(self._queue[index])
+        del self._queue[index]
         return True
 
     def finish(self) -> None:

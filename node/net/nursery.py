@@ -30,10 +30,10 @@ async def run_concurrently(*asks: Callable[[], Awaitable[Any]]) -> list[Any]:
     """Run the calls concurrently and return their results in order. The first error cancels all and is raised."""
     found: dict[int, Any] = {}
 
-    async def one(place: int, ask: Callable[[], Awaitable[Any]]) -> None:
-        found[place] = await ask()
+    async def one(index: int, ask: Callable[[], Awaitable[Any]]) -> None:
+        found[index] = await ask()
 
     async with bare_nursery() as nursery:
-        for place, ask in enumerate(asks):
-            nursery.start_soon(one, place, ask)
-    return [found[place] for place in range(len(asks))]
+        for index, ask in enumerate(asks):
+            nursery.start_soon(one, index, ask)
+    return [found[index] for index in range(len(asks))]

@@ -86,16 +86,16 @@ def ledger_mode(payouts: Payouts | None) -> LedgerMode:
 
 def check_payouts(payouts: Payouts) -> None:
     """Raise MalformedError with the first rule that a payout configuration violates."""
-    places = {
+    addresses = {
         "usdt": payouts.usdt,
         "treasury": payouts.treasury,
         "router": payouts.router,
         "kyc_router": payouts.kyc_router,
     }
-    for name, place in places.items():
-        if not any(place):
+    for name, address in addresses.items():
+        if not any(address):
             raise MalformedError(f"the payout configuration has no {name} address")
-    if len({*places.values(), *payouts.former_routers}) != len(places) + len(payouts.former_routers):
+    if len({*addresses.values(), *payouts.former_routers}) != len(addresses) + len(payouts.former_routers):
         raise MalformedError(
             "the payout configuration uses the same account for two of the token, the treasury and the routers"
         )

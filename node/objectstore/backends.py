@@ -128,13 +128,13 @@ class DirectoryObjectStore:
             raise UnavailableError(f"there is no directory {self.root}: connect its disk, or create the directory")
 
 
-def warnings_of(place: ObjectStore) -> list[str]:
+def warnings_of(store: ObjectStore) -> list[str]:
     """Return warnings about a destination's configuration, such as a bucket's versioning."""
-    warnings: Callable[[], list[str]] = getattr(place, "warnings", list)
+    warnings: Callable[[], list[str]] = getattr(store, "warnings", list)
     return warnings()
 
 
-def place_at(
+def store_at(
     named: str,
     keys_file: str,
     socks: Callable[[], Endpoint],

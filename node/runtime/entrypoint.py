@@ -66,8 +66,8 @@ def explain(error: BaseException, folders: Sequence[Path] = ()) -> tuple[str, in
             return f"{error.filename}: {reason(error)}" if error.filename else reason(error), UNAVAILABLE
         case _:
             kind = type(error).__name__
-            place = _save_traceback(error, folders)
-            return f"internal error ({kind}): the details are in {place}; please report this bug", CRASHED
+            path = _save_traceback(error, folders)
+            return f"internal error ({kind}): the details are in {path}; please report this bug", CRASHED
 
 
 def _ownership_hint(error: OSError, folders: Sequence[Path]) -> str:

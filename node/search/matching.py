@@ -67,8 +67,8 @@ def _hashes(grams: Iterable[bytes]) -> list[int]:
 def _has_bits(bits: bytes, hashes: list[int]) -> bool:
     size = 8 * len(bits)
     for value in hashes:
-        place = value % size
-        if not bits[place >> 3] >> (place & 7) & 1:
+        bit = value % size
+        if not bits[bit >> 3] >> (bit & 7) & 1:
             return False
     return True
 
@@ -107,15 +107,15 @@ class SearchQuery:
             [at for at, line in enumerate(folded) if any(each in line for each in word)] for word in self._spellings
         ]
         everywhere = set(range(len(lines))).intersection(*found)
-        chosen = everywhere or {places[0] for places in found if places} or range(len(lines))
+        chosen = everywhere or {spans[0] for spans in found if spans} or range(len(lines))
         return "\n".join(self._shorten(lines[at]) for at in sorted(chosen)[:_SNIPPET_LINES])
 
     def _shorten(self, line: str) -> str:
         if len(line) <= 2 * _CONTEXT:
             return line
         folded = "".join((fold(letter) or " ")[0] for letter in line)  # one letter for each, to keep the positions
-        places = [(at, at + len(word)) for word in self.words if (at := folded.find(word)) >= 0]
-        first, after = min(places, default=(0, _CONTEXT))
+        spans = [(at, at + len(word)) for word in self.words if (at := folded.find(word)) >= 0]
+        first, after = min(spans, default=(0, _CONTEXT))
         start, end = max(0, first - _CONTEXT), after + _CONTEXT
         return f"{'…' * (start > 0)}{line[start:end]}{'…' * (end < len(line))}"
 

@@ -75,19 +75,19 @@ class SearchableSessions:
 
     async def _list(self) -> list[SearchableSession]:
         store = self._store
-        places: dict[SessionId, tuple[int, bool | None]] = {
+        positions: dict[SessionId, tuple[int, bool | None]] = {
             session: (known.entry.started or 0, None)
             for session, known in self._annotated.items()
             if known.entry.deletion is None
         }
         async for key, row in store.scan(summaries.TABLE):
             session = _session_in(key)
-            places[session] = int(key[0]), bool(row) or store.peek("manifests", (session,)) is not None
+            positions[session] = int(key[0]), bool(row) or store.peek("manifests", (session,)) is not None
         async for key, _ in store.scan(DELETIONS):
-            places.pop(_session_in(key), None)
+            positions.pop(_session_in(key), None)
         await trio.lowlevel.checkpoint()
         listed = []
-        for session, (started, is_closed) in places.items():
+        for session, (started, is_closed) in positions.items():
             known = self._annotated.get(session)
             label, texts = ("", ()) if known is None else (known.entry.label, known.texts)
             listed.append(SearchableSession(started, session, is_closed, label, texts))

@@ -45,7 +45,7 @@ class SessionLibrary:
     admin_log: AdminLog
     search: SearchDirectory
 
-    def places(self, session: SessionId) -> SessionStorage:
+    def storage(self, session: SessionId) -> SessionStorage:
         """Return the storage locations of a session, creating its journal directory."""
         return SessionStorage(self.chunks, StoreLedger(self.store, session), self.journals.ensure(session))
 
@@ -61,14 +61,14 @@ async def close_one(library: SessionLibrary, kept: SessionRecords, now: Callable
     found = kept.interrupted()
     opening = found.opening
     secret = library.secrets.session_secret(opening.key_generation, opening.session)
-    places = library.places(opening.session)
+    storage = library.storage(opening.session)
     sealed = sealed_of(opening.session, await find_orphans(library.store, library.chunks))
     try:
-        return await recovery.close(found, secret, library.secrets.identity, places, now, sealed)
+        return await recovery.close(found, secret, library.secrets.identity, storage, now, sealed)
     except MalformedError as error:
         raise UnavailableError(
             f"session {opening.session.hex()} cannot be closed: {error}; "
-            f"move any unrelated files out of {places.journals}, then run `lucid-node recover`"
+            f"move any unrelated files out of {storage.journals}, then run `lucid-node recover`"
         ) from error
 
 

@@ -51,17 +51,17 @@ class DesktopApi:
         """Return the state of each shared desktop, newest first."""
         found = list[DesktopRow]()
 
-        async def look(place: Path) -> None:
+        async def look(path: Path) -> None:
             try:
-                found.append({**await _call_desktop(place, DESCRIBE, NoFields()), "answers": True})
+                found.append({**await _call_desktop(path, DESCRIBE, NoFields()), "answers": True})
             except UsageError:  # the session is just ending
                 pass
             except CommandError:
-                found.append({"session": place.parent.name, "since": 0, "answers": False})
+                found.append({"session": path.parent.name, "since": 0, "answers": False})
 
         async with trio.open_nursery() as nursery:
-            for place in self._sockets():
-                nursery.start_soon(look, place)
+            for path in self._sockets():
+                nursery.start_soon(look, path)
         return {"desks": sorted(found, key=lambda row: (-row["since"], row["session"]))}
 
     async def _forward(self, request: Request[DeskArguments]) -> DeskResult:
@@ -69,9 +69,9 @@ class DesktopApi:
         session = request.args["session"].strip().lower()
         if not is_id_prefix(session):
             raise UsageError("the session must be given by ID or ID prefix")
-        shared = {SessionId(bytes.fromhex(place.parent.name)): place for place in self._sockets()}
-        place = shared[resolve_prefix(session, shared, OVER)]
-        return await _call_desktop(place, OBEY, request.args)
+        shared = {SessionId(bytes.fromhex(path.parent.name)): path for path in self._sockets()}
+        path = shared[resolve_prefix(session, shared, OVER)]
+        return await _call_desktop(path, OBEY, request.args)
 
     def _sockets(self) -> list[Path]:
         return [folder / OWNER for folder in self._home.journals.directories() if (folder / OWNER).exists()]
@@ -80,9 +80,9 @@ class DesktopApi:
 async def stream_live_video(home: Home, session: str) -> AsyncGenerator[bytes, None]:
     """Stream a shared desktop's recording as MP4, from now until the session ends, with timestamps starting at 0."""
     began = 0
-    place = home.journals.of(SessionId(bytes.fromhex(session))) / OWNER
+    socket_path = home.journals.of(SessionId(bytes.fromhex(session))) / OWNER
     with suppress(OSError, trio.BrokenResourceError):  # the session has ended
-        with short_socket_path(place) as path:
+        with short_socket_path(socket_path) as path:
             stream = await trio.open_unix_socket(path)
         async with stream:
             await stream.send_all(json.dumps({"call": FILM.name}).encode() + b"\n")
@@ -106,12 +106,12 @@ async def stream_live_video(home: Home, session: str) -> AsyncGenerator[bytes, N
                     yield with_time(frame, time_of(frame) - began)
 
 
-async def _call_desktop(place: Path, call: DaemonCall[_Arguments, _Result], args: _Arguments) -> _Result:
+async def _call_desktop(socket_path: Path, call: DaemonCall[_Arguments, _Result], args: _Arguments) -> _Result:
     """Call a `share` process. Raise the call's error, or UsageError if the process has exited."""
     answer = b""
     with trio.move_on_after(ANSWER_S) as patience:
         try:
-            with short_socket_path(place) as path:
+            with short_socket_path(socket_path) as path:
                 stream = await trio.open_unix_socket(path)
             async with stream:
                 await stream.send_all(json.dumps({"call": call.name, "args": dict(args)}).encode() + b"\n")

@@ -34,7 +34,7 @@ def tunnel_target(invitation: Invitation) -> VisitArguments:
 
 
 @asynccontextmanager
-async def open_tunnel(ask: DaemonCaller, place: VisitArguments) -> AsyncIterator[trio.SocketStream]:
+async def open_tunnel(ask: DaemonCaller, visit: VisitArguments) -> AsyncIterator[trio.SocketStream]:
     """Open the stream until the context exits. Raises the daemon's CommandError if the desktop is unreachable."""
     ours, theirs = socket.socketpair()
     failed = list[CommandError]()
@@ -43,7 +43,7 @@ async def open_tunnel(ask: DaemonCaller, place: VisitArguments) -> AsyncIterator
     async def carry() -> None:
         with theirs:
             try:
-                await trio.to_thread.run_sync(ask, VISIT, place, theirs.fileno(), abandon_on_cancel=True)
+                await trio.to_thread.run_sync(ask, VISIT, visit, theirs.fileno(), abandon_on_cancel=True)
             except CommandError as error:
                 failed.append(error)
         carried.set()

@@ -139,13 +139,13 @@ class TunnelApi:
         with trio.move_on_after(HELLO_S), suppress(PeerUnreachableError):
             while len(session) < 32 and (part := await stream.read(32 - len(session))):
                 session += part
-        place = self._home.journals.of(SessionId(bytes(session))) / door
+        socket_path = self._home.journals.of(SessionId(bytes(session))) / door
         if session == ANY:
             shared = [folder / door for folder in self._home.journals.directories() if is_recording(folder)]
             doors = [path for path in shared if path.exists()]
-            place = max(doors, key=lambda path: path.stat().st_ctime_ns, default=place)
+            socket_path = max(doors, key=lambda path: path.stat().st_ctime_ns, default=socket_path)
         try:
-            with short_socket_path(place) as path:
+            with short_socket_path(socket_path) as path:
                 async with self._room, await trio.open_unix_socket(path) as desktop:
                     await desktop.send_all(stream.peer)
                     await _relay(desktop, stream)

@@ -114,11 +114,11 @@ class Index:
 
     def _note_keys(self, root: str, event: MapEvent) -> None:
         for key in event.keys:  # type: ignore[attr-defined]
-            place = _parse_key(key, 2 if root in _SETS else 1)
-            if place is not None:
-                self._changed[SessionId(place[0])] = None
+            parts = _parse_key(key, 2 if root in _SETS else 1)
+            if parts is not None:
+                self._changed[SessionId(parts[0])] = None
                 if root in _SETS:
-                    self._remarks.setdefault((root, SessionId(place[0])), {})[key] = None
+                    self._remarks.setdefault((root, SessionId(parts[0])), {})[key] = None
 
     def take_changed(self) -> list[SessionId]:
         """Return the sessions whose entries may have changed since the last call."""
@@ -214,13 +214,13 @@ class Index:
 
     def entries(self) -> dict[SessionId, IndexEntry]:
         """Return the entries of all sessions, ordered by ID. Data in a newer, unknown format is omitted."""
-        places = (
+        keys = (
             _parse_key(key, 2 if root in _SETS else 1)
             for root in _ROOTS
             if root != "devices"
             for key in self._keys_of(root)
         )
-        found = map(self.entry, sorted({SessionId(place[0]) for place in places if place is not None}))
+        found = map(self.entry, sorted({SessionId(parts[0]) for parts in keys if parts is not None}))
         return {entry.session: entry for entry in found if entry is not None}
 
     def entry(self, session: SessionId) -> IndexEntry | None:
@@ -434,10 +434,10 @@ class _BodyContent:
 def _parse_key(key: str, parts: int) -> list[bytes] | None:
     """Parse a key of the document; None for one that a newer program has written differently."""
     try:
-        place = [bytes.fromhex(part) for part in key.split("/")]
+        decoded = [bytes.fromhex(part) for part in key.split("/")]
     except ValueError:
         return None
-    return place if len(place) == parts and len(place[0]) == ID_BYTES else None
+    return decoded if len(decoded) == parts and len(decoded[0]) == ID_BYTES else None
 
 
 def _listed(names: frozenset[bytes]) -> list[Value]:

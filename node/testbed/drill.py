@@ -51,7 +51,7 @@ from node.updates.tuf_repository import KEYS, ReleaseRepository, signer
 from pipeline.clock import wall_ms
 from pipeline.session import cause
 
-PLACE: Final = ROOT / ".run" / "drill"
+FOLDER: Final = ROOT / ".run" / "drill"
 HOME: Final = f"/home/{USER}/.lucid"
 DISK: Final = "/run/disk"
 BACKUP: Final = f"{DISK}/backup"
@@ -98,8 +98,8 @@ def copy_as_version(wheel: Path, version: str, *, crashes: bool = False) -> Path
     with ZipFile(wheel) as source, ZipFile(made, "w") as archive:
         for item in source.infolist():
             data = _CRASHES if crashes and item.filename == "node/daemon/wiring.py" else source.read(item)
-            place = re.sub(r"^lucid_node-[^/]+\.dist-info", f"lucid_node-{version}.dist-info", item.filename)
-            archive.writestr(ZipInfo(place), re.sub(rb"(?m)^Version: .*$", f"Version: {version}".encode(), data))
+            name = re.sub(r"^lucid_node-[^/]+\.dist-info", f"lucid_node-{version}.dist-info", item.filename)
+            archive.writestr(ZipInfo(name), re.sub(rb"(?m)^Version: .*$", f"Version: {version}".encode(), data))
     return made
 
 
@@ -311,18 +311,18 @@ async def _onions(control: TorControl, *handlers: Callable[..., BaseHTTPRequestH
         yield found
 
 
-def _releases(checkout: Path, place: Path) -> tuple[DrillPublisher, list[Path], Path]:
+def _releases(checkout: Path, folder: Path) -> tuple[DrillPublisher, list[Path], Path]:
     """Create a release repository, and return it with this checkout's wheels and Debian package."""
-    wheels = place / "wheels"
+    wheels = folder / "wheels"
     wheels.mkdir()
-    publisher = DrillPublisher(place / "releases")
+    publisher = DrillPublisher(folder / "releases")
     made = build_wheels(checkout, wheels)
     version = build.version_of(checkout)
     compiled = Path(sys.prefix) / "lib"
-    return publisher, made, debian.package(version, MINOR, platform.machine(), made, place, compiled)
+    return publisher, made, debian.package(version, MINOR, platform.machine(), made, folder, compiled)
 
 
-async def _drill(place: Path, console: Console) -> int:
+async def _drill(folder: Path, console: Console) -> int:
     version = build.version_of(ROOT)
     began = time.monotonic()
     major, minor = version.split(".")[:2]
@@ -330,8 +330,8 @@ async def _drill(place: Path, console: Console) -> int:
     console.say(
         f"Building a Debian package of {version} and starting a private Tor network. Nothing leaves this machine."
     )
-    async with tor_network(place / "tor") as net:
-        made = await trio.to_thread.run_sync(_releases, ROOT, place)
+    async with tor_network(folder / "tor") as net:
+        made = await trio.to_thread.run_sync(_releases, ROOT, folder)
         alerts = list[WebhookAlert]()
         client = await net.client(0)
         async with open_control(client.control) as control:
@@ -339,7 +339,7 @@ async def _drill(place: Path, console: Console) -> int:
             async with _onions(control, served, partial(_Alerts, alerts)) as (releases, receiver):
 
                 def run() -> int:
-                    with boot_container(place, own_network=False) as machine:
+                    with boot_container(folder, own_network=False) as machine:
                         drill = UpkeepDrill(machine, net.torrc, receiver, alerts, console, began)
                         return _play(drill, *made, releases, good, bad)
 
@@ -414,10 +414,10 @@ def main() -> int:
             inside = 'ip link set lo up; exec "$@"'
             again = [sys.executable, "-P", "-m", "node.testbed.drill", WITHIN, *sys.argv[1:]]
             os.execvp("unshare", ["unshare", "--net", "--", "sh", "-euc", inside, "sh", *again])  # noqa: S606
-        shutil.rmtree(PLACE, ignore_errors=True)
-        PLACE.mkdir(parents=True, mode=0o700)
+        shutil.rmtree(FOLDER, ignore_errors=True)
+        FOLDER.mkdir(parents=True, mode=0o700)
         try:
-            return trio.run(_drill, PLACE, console)
+            return trio.run(_drill, FOLDER, console)
         except NoTorNetworkError as error:
             raise UnavailableError(f"the private Tor network did not start: {error}") from error
         except BaseExceptionGroup as errors:

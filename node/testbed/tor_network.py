@@ -173,10 +173,10 @@ class TorNetwork:
     """A running private network, created by `tor_network`."""
 
     def __init__(self, folder: Path, relays: int, children: AsyncExitStack, lead_s: float) -> None:
-        place = folder / "addresses"
-        if not place.exists():
-            place.write_text(f"127.{random.randint(1, 254)}.{random.randint(0, 255)}")  # noqa: S311 - no secret
-        self._prefix = place.read_text()
+        path = folder / "addresses"
+        if not path.exists():
+            path.write_text(f"127.{random.randint(1, 254)}.{random.randint(0, 255)}")  # noqa: S311 - no secret
+        self._prefix = path.read_text()
         self._folder = folder
         self._children = children
         self.lead_s = lead_s
@@ -274,7 +274,7 @@ class TorNetwork:
         certificate = keys / "authority_certificate"
         if not certificate.exists():
             command = ["tor-gencert", "--create-identity-key", "--passphrase-fd", "0", "-m", "12"]
-            places = [
+            files = [
                 "-i",
                 f"{keys}/authority_identity_key",
                 "-s",
@@ -282,7 +282,7 @@ class TorNetwork:
                 "-c",
                 str(certificate),
             ]
-            await _output([*command, *places], typed=b"none\n")
+            await _output([*command, *files], typed=b"none\n")
         found = re.search(r"^fingerprint ([0-9A-F]{40})$", certificate.read_text(), re.MULTILINE)
         if found is None:
             raise NoTorNetworkError(f"{certificate} contains no fingerprint: remove {self._folder} and start again")

@@ -303,37 +303,37 @@ async def _connect(endpoint: Endpoint, deadline_s: float) -> trio.SocketStream:
         ) from error
 
 
-async def _authenticate(control: TorControl, place: str) -> None:
+async def _authenticate(control: TorControl, where: str) -> None:
     answer = await control.command("PROTOCOLINFO 1")
     offer = next((line for line in answer.lines if line.startswith("AUTH ")), "")
     methods = pairs(offer).get("METHODS", "").split(",")
     if "SAFECOOKIE" in methods:
         path = Path(pairs(offer).get("COOKIEFILE", ""))
-        proof = await _proof(control, place, path)
+        proof = await _proof(control, where, path)
     elif "NULL" in methods:
         proof = ""
     else:
         raise TorUnreachableError(
-            f"tor at {place} offers {','.join(methods) or 'none'} for authentication, but SAFECOOKIE is required: "
+            f"tor at {where} offers {','.join(methods) or 'none'} for authentication, but SAFECOOKIE is required: "
             "set `CookieAuthentication 1` in its torrc"
         )
     try:
         await control.command(f"AUTHENTICATE {proof}".rstrip())
     except TorCommandError as refusal:
         raise TorUnreachableError(
-            f"tor at {place} rejected cookie authentication ({refusal}): reload tor and try again"
+            f"tor at {where} rejected cookie authentication ({refusal}): reload tor and try again"
         ) from refusal
 
 
-async def _proof(control: TorControl, place: str, path: Path) -> str:
+async def _proof(control: TorControl, where: str, path: Path) -> str:
     """Verify tor's SAFECOOKIE hash and return ours for AUTHENTICATE: an HMAC of the cookie and both nonces."""
     try:
         cookie = path.read_bytes()
     except PermissionError as error:
-        raise TorUnreachableError(_format_permission_error(path, f"read the SAFECOOKIE of tor at {place},")) from error
+        raise TorUnreachableError(_format_permission_error(path, f"read the SAFECOOKIE of tor at {where},")) from error
     except OSError as error:
         raise TorUnreachableError(
-            f"cannot read {path}, the SAFECOOKIE of tor at {place} ({error.strerror}): "
+            f"cannot read {path}, the SAFECOOKIE of tor at {where} ({error.strerror}): "
             "if tor runs in another container or chroot, set `CookieAuthFile` to a path that both can access"
         ) from error
     ours = secrets.token_bytes(32)
@@ -342,11 +342,11 @@ async def _proof(control: TorControl, place: str, path: Path) -> str:
         shown = bytes.fromhex(answer["SERVERHASH"])
         theirs = bytes.fromhex(answer["SERVERNONCE"])
     except (KeyError, ValueError) as error:
-        raise ControlProtocolError(f"the process at {place} replied to AUTHCHALLENGE without a hash") from error
+        raise ControlProtocolError(f"the process at {where} replied to AUTHCHALLENGE without a hash") from error
     message = cookie + ours + theirs
     if len(cookie) != 32 or not hmac.compare_digest(hmac.digest(_SERVER_HASH, message, "sha256"), shown):
         raise TorUnreachableError(
-            f"the process at {place} does not know the cookie in {path}, "
+            f"the process at {where} does not know the cookie in {path}, "
             "so either it is not tor or the file belongs to another tor: stop that process and restart tor"
         )
     return hmac.digest(_CLIENT_HASH, message, "sha256").hex()
@@ -363,9 +363,9 @@ def _format_permission_error(path: Path, act: str) -> str:
 
 
 def _group(path: Path) -> str:
-    for place in (path, *path.parents):
+    for where in (path, *path.parents):
         try:
-            return grp.getgrgid(os.stat(place).st_gid).gr_name
+            return grp.getgrgid(os.stat(where).st_gid).gr_name
         except (OSError, KeyError):
             continue
     return "debian-tor"

@@ -83,9 +83,9 @@ def is_loopback(url: str) -> bool:
     return _LOOPBACK.fullmatch(url) is not None
 
 
-def parse_node(entry: str, place: int = 1) -> TronNodeSettings:
+def parse_node(entry: str, position: int = 1) -> TronNodeSettings:
     """Parse the entry at a place in the list, counted from 1. Raises UsageError."""
-    where = f"entry {place} of tron.nodes"
+    where = f"entry {position} of tron.nodes"
     first, *rest = entry.split(",")
     url = _check_url(first, where)
     options = dict(option.partition("=")[::2] for option in rest)
@@ -123,7 +123,7 @@ def parse_nodes(entries: Sequence[str]) -> list[TronNodeSettings]:
         raise UsageError(
             "no TRON node is configured: add two, run by different operators, to tron.nodes in config.toml"
         )
-    nodes = [parse_node(entry, place) for place, entry in enumerate(entries, 1)]
+    nodes = [parse_node(entry, position) for position, entry in enumerate(entries, 1)]
     if len({node.url for node in nodes}) < len(nodes):
         raise UsageError("a TRON node is listed twice, so it would be compared with itself: list a different one")
     return nodes

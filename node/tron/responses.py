@@ -92,7 +92,7 @@ class TronLog(NamedTuple):
     data: bytes
     txid: Digest
     block: int
-    place: int
+    position: int
     """The index within its transaction or block."""
 
 
@@ -332,8 +332,8 @@ def outcome_in(response: Any, name: Digest) -> Outcome:
     is_done = response.get("result") != "FAILED" and result in {"SUCCESS", "DEFAULT"}
     output = b"".join(map(octets, rows(response, "contractResult")[:1]))
     logs = [
-        TronLog(_address(row.get("address")), _topics(row), octets(row.get("data", "")), name, block, place)
-        for place, row in enumerate(map(as_object, rows(response, "log")))
+        TronLog(_address(row.get("address")), _topics(row), octets(row.get("data", "")), name, block, index)
+        for index, row in enumerate(map(as_object, rows(response, "log")))
     ]
     reason = (
         "" if is_done else f"{result}: {reason_in(output) or decode_message(response.get('resMessage'))}".rstrip(": ")
@@ -351,7 +351,7 @@ def receipt_in(result: Any, name: Digest) -> Outcome:
     block, status = quantity(result, "blockNumber"), result.get("status")
     if not block or status not in ("0x0", "0x1"):
         raise BadTronResponseError("the receipt has no block or no status")
-    logs = tuple([log._replace(place=place) for place, log in enumerate(logs_in(result.get("logs") or []))])
+    logs = tuple([log._replace(position=index) for index, log in enumerate(logs_in(result.get("logs") or []))])
     state, reason = (OutcomeState.SOLID, "") if status == "0x1" else (OutcomeState.FAILED, _FAILED_SOMEHOW)
     return Outcome(state, block, quantity(result, "gasUsed"), 0, b"", logs, reason, is_partial=True)
 
@@ -360,10 +360,10 @@ def logs_in(response: Any) -> list[TronLog]:
     """Parse the response of `eth_getLogs`, sorted in chain order."""
     found = []
     for row in map(as_object, rows({"events": response}, "events")):
-        at, place = quantity(row, "blockNumber"), quantity(row, "logIndex")
+        at, index = quantity(row, "blockNumber"), quantity(row, "logIndex")
         name = Digest(octets(row.get("transactionHash"), 32))
-        found.append(TronLog(_address(row.get("address")), _topics(row), octets(row.get("data", "")), name, at, place))
-    return sorted(found, key=lambda log: (log.block, log.place))
+        found.append(TronLog(_address(row.get("address")), _topics(row), octets(row.get("data", "")), name, at, index))
+    return sorted(found, key=lambda log: (log.block, log.position))
 
 
 def _topics(row: Mapping[str, object]) -> tuple[bytes, ...]:

@@ -17,7 +17,7 @@ from node.appliance.venv import make_environment, reuse_bytecode
 from node.exits import UnavailableError, UsageError
 from node.updates import build
 
-PLACE: Final = Path("/usr/lib/lucid-node")
+FOLDER: Final = Path("/usr/lib/lucid-node")
 ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 _CONTROL: Final = """\
 Package: lucid-node
@@ -84,12 +84,12 @@ def package(
     target = into / f"lucid-node_{version}_{architecture}.deb"
     with tempfile.TemporaryDirectory(dir=into, prefix=".deb-") as name:
         root = Path(name) / "root"
-        place = root / PLACE.relative_to("/")
-        place.mkdir(parents=True)
+        prefix = root / FOLDER.relative_to("/")
+        prefix.mkdir(parents=True)
         root.chmod(0o755)
-        make_environment(place, PLACE, Path(f"/usr/bin/python{python}"), python, wheels)
+        make_environment(prefix, FOLDER, Path(f"/usr/bin/python{python}"), python, wheels)
         if compiled is not None:
-            reuse_bytecode(compiled, place / "lib")
+            reuse_bytecode(compiled, prefix / "lib")
         programs = root / "usr/bin"
         about = root / "DEBIAN"
         programs.mkdir()
@@ -99,7 +99,7 @@ def package(
         _add_man_pages(root, man_pages or {})
         install_entry(root / "usr/share", ["lucid-node"])
         size = sum(file.lstat().st_size for file in (root / "usr").rglob("*")) // 1024
-        words = {"version": version, "architecture": architecture, "size": size, "python": python, "place": PLACE}
+        words = {"version": version, "architecture": architecture, "size": size, "python": python, "place": FOLDER}
         (about / "control").write_text(_CONTROL.format_map(words))
         for script, text in (("postinst", _AFTER), ("prerm", _BEFORE)):
             (about / script).write_text(text.format_map(words))

@@ -24,14 +24,14 @@ from node.wallet.vault import MEMORY_BYTES, OPS
 WORDS: Final = 5
 _CONSONANTS = "bdfghjklmnprstvz"
 _VOWELS = "aiou"
-_PLACES: Final = ((12, _CONSONANTS), (10, _VOWELS), (6, _CONSONANTS), (4, _VOWELS), (0, _CONSONANTS))
-_WORD: Final = "".join(f"[{letters}]" for _, letters in _PLACES)
+_POSITIONS: Final = ((12, _CONSONANTS), (10, _VOWELS), (6, _CONSONANTS), (4, _VOWELS), (0, _CONSONANTS))
+_WORD: Final = "".join(f"[{letters}]" for _, letters in _POSITIONS)
 
 
 def words(data: bytes) -> str:
     """Encode bytes as pronounceable five-letter words (proquints), two bytes per word."""
     numbers = [int.from_bytes(data[at : at + 2], "big") for at in range(0, len(data), 2)]
-    return " ".join(["".join([of[number >> bits & len(of) - 1] for bits, of in _PLACES]) for number in numbers])
+    return " ".join(["".join([of[number >> bits & len(of) - 1] for bits, of in _POSITIONS]) for number in numbers])
 
 
 def new_phrase(random: Callable[[int], bytes] = os.urandom) -> str:

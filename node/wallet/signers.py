@@ -168,8 +168,8 @@ def signer(
     elif kind == "pkcs11" and name:
         from node.wallet import pkcs11_token  # load the PKCS#11 bindings only when a token is used
 
-        place, _, label = name.partition("/")
-        with pkcs11_token.token(home.config(), place) as session:
+        token, _, label = name.partition("/")
+        with pkcs11_token.token(home.config(), token) as session:
             key = pkcs11_token.key(session, label)
             yield DeviceSigner(key.public, lambda raw: key.sign(txid(raw)), lambda text: key.sign(message_digest(text)))
     elif kind in {"ledger", "ledger-blind"} and re.fullmatch("[0-9]{0,9}", name):

@@ -54,8 +54,8 @@ class WebProcess:
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Serve until cancelled. Raises UnavailableError if the socket cannot be opened."""
         with self._listen() as listener:
-            place = format_endpoint(self._endpoint)
-            self.address = place if isinstance(self._endpoint, Path) else f"http://{place}/"
+            address = format_endpoint(self._endpoint)
+            self.address = address if isinstance(self._endpoint, Path) else f"http://{address}/"
             self._log.info("web.up", address=self.address)
             task_status.started()
 
@@ -77,21 +77,21 @@ class WebProcess:
     def _listen(self) -> socket.socket:
         """Open the listening socket, on the next free port if the configured one is in use. Raises UnavailableError."""
         wanted = self._endpoint
-        places = [self._endpoint]
+        endpoints = [self._endpoint]
         if not isinstance(wanted, Path):
-            places += [(wanted[0], port) for port in (*range(wanted[1] + 1, min(wanted[1] + NEXT, PORTS)), 0)]
+            endpoints += [(wanted[0], port) for port in (*range(wanted[1] + 1, min(wanted[1] + NEXT, PORTS)), 0)]
         while True:
-            place = places.pop(0)
+            current = endpoints.pop(0)
             try:
-                listener = _open_listener(place)
+                listener = _open_listener(current)
             except OSError as error:
-                if places and error.errno == errno.EADDRINUSE:
+                if endpoints and error.errno == errno.EADDRINUSE:
                     continue
                 raise UnavailableError(
-                    f"the web UI cannot listen on {format_endpoint(place)} ({reason(error)}): "
+                    f"the web UI cannot listen on {format_endpoint(current)} ({reason(error)}): "
                     "set web.listen to another address"
                 ) from error
-            if place != wanted:
+            if current != wanted:
                 self._endpoint = listener.getsockname()
                 remedy = "run `lucid-node status` to see the web UI's address, or set web.listen to another port"
                 self._log.warning(
@@ -107,19 +107,19 @@ class WebProcess:
         self._log.info("web.published", onion=self.onion)
 
 
-def _open_listener(place: Endpoint) -> socket.socket:
+def _open_listener(endpoint: Endpoint) -> socket.socket:
     """Open a listening socket. A Unix socket is accessible only to this user. Raises OSError."""
-    listener = socket.socket(socket.AF_UNIX if isinstance(place, Path) else socket.AF_INET)
+    listener = socket.socket(socket.AF_UNIX if isinstance(endpoint, Path) else socket.AF_INET)
     try:
-        if isinstance(place, Path):
-            if place.is_socket():
-                place.unlink()
-            with short_socket_path(place) as name:
+        if isinstance(endpoint, Path):
+            if endpoint.is_socket():
+                endpoint.unlink()
+            with short_socket_path(endpoint) as name:
                 listener.bind(name)
-            os.chmod(place, 0o600)
+            os.chmod(endpoint, 0o600)
         else:
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            listener.bind(place)
+            listener.bind(endpoint)
         listener.listen(BACKLOG)
     except OSError:
         listener.close()

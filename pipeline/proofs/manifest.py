@@ -27,7 +27,7 @@ from pipeline.stream import Stream
 GAPS_MAX: Final = 16_384
 """Maximum number of gaps per stream. A manifest with that many in every stream still fits into a metadata archive."""
 CHUNKS_MAX: Final = 1 << 20
-_PLACE: Final = struct.Struct(">BQ")
+_POSITION: Final = struct.Struct(">BQ")
 
 Bytes16 = Annotated[bytes, Size(16)]
 Bytes32 = Annotated[bytes, Size(32)]
@@ -118,8 +118,8 @@ class Chunk:
 
     def leaf(self) -> Digest:
         """Return the Merkle leaf: H(00 ‖ stream ‖ index ‖ file ‖ commitment ‖ segments ‖ size)."""
-        place = _PLACE.pack(self.stream, self.index)
-        return merkle.leaf(place + self.file + self.commitment + self.segments + self.size.to_bytes(8, "big"))
+        position = _POSITION.pack(self.stream, self.index)
+        return merkle.leaf(position + self.file + self.commitment + self.segments + self.size.to_bytes(8, "big"))
 
     @property
     def name(self) -> str:

@@ -64,7 +64,7 @@ async def close(
     found: Interrupted,
     secret: bytes,
     identity: KeyPair,
-    places: SessionStorage,
+    storage: SessionStorage,
     now: Callable[[], Millis],
     sealed: SealedFiles = MappingProxyType({}),
 ) -> Manifest:
@@ -78,18 +78,18 @@ async def close(
     rest = _RecoveryState(
         list(found.chunks), list(found.gaps), last=max((c.last for c in found.chunks), default=opening.started)
     )
-    journals = journal.find(places.journals)
+    journals = journal.find(storage.journals)
     heads = [unpack(Head, head.body) for head in found.heads]
-    for sentence in await trio.to_thread.run_sync(_check_unheaded_chunks, found, heads, keys, places):
+    for sentence in await trio.to_thread.run_sync(_check_unheaded_chunks, found, heads, keys, storage):
         rest.incidents.append(Incident(now(), True, sentence))
     for stream in opening.streams:
         entries = [entry for entry in journals if entry[0] is stream]
-        for wrong in await _adopt_files(stream, entries, heads, sealed, keys, places, rest):
+        for wrong in await _adopt_files(stream, entries, heads, sealed, keys, storage, rest):
             rest.incidents.append(Incident(now(), True, wrong))
-        await _seal_rest(stream, entries, heads, keys, places, rest, now)
+        await _seal_rest(stream, entries, heads, keys, storage, rest, now)
     try:
-        guests = await trio.to_thread.run_sync(participants.load_participants, places.journals, opening)
-        by_link = await trio.to_thread.run_sync(participants.load_link_guests, places.journals)
+        guests = await trio.to_thread.run_sync(participants.load_participants, storage.journals, opening)
+        by_link = await trio.to_thread.run_sync(participants.load_link_guests, storage.journals)
     except MalformedError as error:
         guests, by_link = (), ()
         rest.incidents.append(Incident(now(), True, f"who took part cannot be read any more: {error}"))
@@ -120,15 +120,15 @@ async def close(
         heads=len(found.heads),
         last_head=identity_of(heads[-1] if heads else opening, opening.network),
         gaps=tuple(rest.gaps),
-        incidents=(*_policy(places.journals, opening), *marks, *rest.incidents),
+        incidents=(*_policy(storage.journals, opening), *marks, *rest.incidents),
         participants=guests,
     )
     for file in rest.unread:
         await trio.to_thread.run_sync(lambda file: keep(file.with_suffix(journal.DAMAGED), file.read_bytes()), file)
-    await places.ledger.closed(sign(manifest, identity, opening.network))
+    await storage.ledger.closed(sign(manifest, identity, opening.network))
     for _, _, file in journals:
         file.unlink(missing_ok=True)
-    participants.remove_session_files(places.journals)
+    participants.remove_session_files(storage.journals)
     return manifest
 
 
@@ -147,22 +147,22 @@ async def _adopt_files(
     heads: Sequence[Head],
     sealed: SealedFiles,
     keys: SessionKeys,
-    places: SessionStorage,
+    storage: SessionStorage,
     rest: _RecoveryState,
 ) -> list[str]:
     """Add the chunks that were sealed but not yet listed at the crash. Return any conflicts with signed heads."""
     wrong: list[str] = []
     while True:
         line = [chunk for chunk in rest.chunks if chunk.stream is stream]
-        place = line[-1].index + 1 if line else 0
+        count = line[-1].index + 1 if line else 0
         ended = line and line[-1].flags & Flags.LAST
-        if ended or (stream, place) not in sealed:
+        if ended or (stream, count) not in sealed:
             return wrong
-        file = next((path for _, index, path in journals if index == place), None)
-        book = None if file is None else await trio.to_thread.run_sync(journal.recover, file, keys, stream, place)
-        for name in sealed[stream, place]:
+        file = next((path for _, index, path in journals if index == count), None)
+        book = None if file is None else await trio.to_thread.run_sync(journal.recover, file, keys, stream, count)
+        for name in sealed[stream, count]:
             noted = sum(gap.stream is stream for gap in rest.gaps)
-            found = await trio.to_thread.run_sync(_inspect_file, name, (stream, place), keys, places, book, noted)
+            found = await trio.to_thread.run_sync(_inspect_file, name, (stream, count), keys, storage, book, noted)
             if found is not None:
                 break  # any candidate will do: their content is the same
         else:
@@ -177,11 +177,11 @@ async def _adopt_files(
             first = last = rest.last
             rest.untimed.append(chunk.name)
         chunk = replace(chunk, first=first, last=last)
-        await places.ledger.sealed(chunk, gaps)
+        await storage.ledger.sealed(chunk, gaps)
         rest.chunks.append(chunk)
         rest.gaps += gaps
         rest.last = max(rest.last, last)
-        wrong += _check_against_heads(heads, journal.Recovered(stream, place, plain, first, last, (), ()), keys, "file")
+        wrong += _check_against_heads(heads, journal.Recovered(stream, count, plain, first, last, (), ()), keys, "file")
 
 
 def _padded(gaps: Sequence[GapNote], count: int, lost: GapNote) -> tuple[GapNote, ...]:
@@ -191,9 +191,9 @@ def _padded(gaps: Sequence[GapNote], count: int, lost: GapNote) -> tuple[GapNote
 
 def _inspect_file(
     name: Digest,
-    place: tuple[Stream, int],
+    position: tuple[Stream, int],
     keys: SessionKeys,
-    places: SessionStorage,
+    storage: SessionStorage,
     book: journal.Recovered | None,
     noted: int,
 ) -> tuple[Chunk, bytes] | None:
@@ -202,13 +202,13 @@ def _inspect_file(
     Return None unless the file is intact, is the expected chunk of this session, and contains everything in its
     journal.
     """
-    key = keys.chunk(*place)
+    key = keys.chunk(*position)
     try:
-        data = places.sink.read(name)
+        data = storage.sink.read(name)
         header, plain = open_sealed(key.key, data)
     except (KeyError, OSError, ChunkAuthenticationError, MalformedError):
         return None
-    is_it = (header.network, header.session, header.stream, header.index) == (keys.network, keys.session, *place)
+    is_it = (header.network, header.session, header.stream, header.index) == (keys.network, keys.session, *position)
     is_whole = book is None or (plain.startswith(book.data) and header.gaps - noted >= len(book.gaps))
     if not (is_it and is_whole and blake3(data).digest() == name and header.gaps >= noted):
         return None
@@ -216,7 +216,7 @@ def _inspect_file(
 
 
 def _check_unheaded_chunks(
-    found: Interrupted, heads: Sequence[Head], keys: SessionKeys, places: SessionStorage
+    found: Interrupted, heads: Sequence[Head], keys: SessionKeys, storage: SessionStorage
 ) -> list[str]:
     """Check the recorded chunks that no head covers, before the identity key signs them. Return the problems found."""
     vouched = {leaf for head in heads for leaf in head.leaves}
@@ -224,7 +224,7 @@ def _check_unheaded_chunks(
     for chunk in found.chunks:
         if chunk.leaf() not in vouched:
             try:
-                open_chunk(found.opening, chunk, places.sink.read(chunk.file), keys)
+                open_chunk(found.opening, chunk, storage.sink.read(chunk.file), keys)
             except DamagedChunkError as error:
                 wrong.append(str(error))
             except (KeyError, OSError):
@@ -248,38 +248,38 @@ async def _seal_rest(
     journals: Sequence[tuple[Stream, int, Path]],
     heads: Sequence[Head],
     keys: SessionKeys,
-    places: SessionStorage,
+    storage: SessionStorage,
     rest: _RecoveryState,
     now: Callable[[], Millis],
 ) -> None:
     line = [chunk for chunk in rest.chunks if chunk.stream is stream]
-    place = line[-1].index + 1 if line else 0
-    if place > len(line):
-        missing = f"the records lack {place - len(line)} chunks of the {stream.name.lower()}"
+    count = line[-1].index + 1 if line else 0
+    if count > len(line):
+        missing = f"the records lack {count - len(line)} chunks of the {stream.name.lower()}"
         rest.incidents.append(Incident(now(), True, missing))
     left: dict[int, journal.Recovered] = {}
     for _, index, file in journals:
         found = await trio.to_thread.run_sync(journal.recover, file, keys, stream, index)
         rest.unread += [file] if found.damage else []
-        damage = (*found.damage, *(_check_against_heads(heads, found, keys) if index >= place else ()))
+        damage = (*found.damage, *(_check_against_heads(heads, found, keys) if index >= count else ()))
         rest.incidents += [Incident(now(), True, sentence[:1000]) for sentence in damage]
-        if index >= place and (found.data or found.gaps):
+        if index >= count and (found.data or found.gaps):
             left[index] = found
-    end = max(left, default=place if not (line and line[-1].flags & Flags.LAST) else -1)
-    for index in range(place, end + 1):
+    end = max(left, default=count if not (line and line[-1].flags & Flags.LAST) else -1)
+    for index in range(count, end + 1):
         found = left.get(index) or journal.Recovered(stream, index, b"", rest.last, rest.last, (), ())
         rest.gaps += found.gaps
         rest.last = max(rest.last, found.last)
         gaps = sum(gap.stream is stream for gap in rest.gaps)
-        chunk = await trio.to_thread.run_sync(_seal, keys, found, index == end, gaps, places)
+        chunk = await trio.to_thread.run_sync(_seal, keys, found, index == end, gaps, storage)
         chunk = replace(chunk, first=found.first or rest.last, last=found.last or rest.last)
-        await places.ledger.sealed(chunk, found.gaps)
+        await storage.ledger.sealed(chunk, found.gaps)
         rest.chunks.append(chunk)
 
 
-def _seal(keys: SessionKeys, found: journal.Recovered, last: bool, gaps: int, places: SessionStorage) -> Chunk:
+def _seal(keys: SessionKeys, found: journal.Recovered, last: bool, gaps: int, storage: SessionStorage) -> Chunk:
     plain = memoryview(found.data)
-    place = (found.stream, found.index)
-    chunk, sealed = seal_chunk(sealing_buffer(len(plain)), keys, place, plain, last=last, gaps=gaps)
-    places.sink.put(chunk.file, sealed, reserve=True)
+    position = (found.stream, found.index)
+    chunk, sealed = seal_chunk(sealing_buffer(len(plain)), keys, position, plain, last=last, gaps=gaps)
+    storage.sink.put(chunk.file, sealed, reserve=True)
     return chunk

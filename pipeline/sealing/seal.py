@@ -240,7 +240,7 @@ def nonce_entropy(payload: Plaintext) -> bytes:
 def seal(
     out: memoryview,
     keys: SessionKeys,
-    place: tuple[Stream, int],
+    position: tuple[Stream, int],
     plain: Plaintext,
     *,
     last: bool,
@@ -252,12 +252,12 @@ def seal(
     `out` must hold the plaintext length plus OVERHEAD. The result is deterministic unless `draw` is set, which uses a
     random nonce and saves a pass over the payload. The GIL is held only for microseconds at a time.
     """
-    packed = pack(plain, always=place[0] is Stream.AUDIT)
+    packed = pack(plain, always=position[0] is Stream.AUDIT)
     payload = plain if packed is None else in_memory(memoryview(packed))
     flags = (Flags.LAST if last else Flags.NONE) | (Flags.RAW if packed is None else Flags.NONE)
-    header = Header(keys.network, keys.session, *place, flags, gaps, plain.size)
+    header = Header(keys.network, keys.session, *position, flags, gaps, plain.size)
     nonce = keys.nonce(header, nonce_entropy(payload) if draw else payload.read(0, payload.size))
-    return seal_pieces(out, keys.chunk(*place).key, header, nonce, _pieces(payload))
+    return seal_pieces(out, keys.chunk(*position).key, header, nonce, _pieces(payload))
 
 
 def seal_into(

@@ -69,7 +69,7 @@ def listing_entry(file: Digest, key: ChunkKey, header: Header, sealed: memoryvie
 def seal_chunk(
     out: memoryview,
     keys: SessionKeys,
-    place: tuple[Stream, int],
+    position: tuple[Stream, int],
     plain: memoryview | Plaintext,
     *,
     last: bool,
@@ -78,9 +78,9 @@ def seal_chunk(
 ) -> tuple[Chunk, memoryview]:
     """Seal a chunk into `out`. Return its listing entry, with timestamps 0, and its bytes. For `draw`, see `seal`."""
     source = in_memory(plain) if isinstance(plain, memoryview) else plain
-    size, file = seal(out, keys, place, source, last=last, gaps=gaps, draw=draw)
+    size, file = seal(out, keys, position, source, last=last, gaps=gaps, draw=draw)
     sealed = out[:size]
-    return listing_entry(file, keys.chunk(*place), parse(sealed)[0], sealed), sealed
+    return listing_entry(file, keys.chunk(*position), parse(sealed)[0], sealed), sealed
 
 
 def sealing_buffer(plain_bytes: int) -> memoryview:
@@ -96,10 +96,10 @@ def sealing_buffer(plain_bytes: int) -> memoryview:
 
 
 class SealingPool:
-    """A pool of sealing workers with reusable buffers. Its limit, `places`, blocks all sources when it is reached."""
+    """A pool of sealing workers with reusable buffers. Its limit, `slots`, blocks all sources when it is reached."""
 
     def __init__(self, bounds: Bounds, workers: int) -> None:
-        self.places = trio.Semaphore(workers)
+        self.slots = trio.Semaphore(workers)
         self.bounds = bounds
         self._outs = [sealing_buffer(bounds.high) for _ in range(workers)]
         self._plains: list[memoryview] = []
@@ -113,7 +113,7 @@ class SealingPool:
         self._plains.append(buffer)
 
     async def work(self, job: Callable[[memoryview], Made]) -> Made:
-        """Run a job in a thread with one of the output buffers. The caller must have acquired `places`."""
+        """Run a job in a thread with one of the output buffers. The caller must have acquired `slots`."""
         out = self._outs.pop()
         try:
             return await trio.to_thread.run_sync(job, out)
@@ -321,16 +321,16 @@ class Writer:
         if self._journal is not None and self._journalling:
             await self._write_journal(sync=True)
         self._whole = self._journal is not None and self._journalling
-        await self.context.bench.places.acquire()
+        await self.context.bench.slots.acquire()
         opened = self._open
         book = self._journal
         before = self._before
         done = trio.Event()
         if plain is None:
             plain = in_memory(memoryview(b"") if opened.plain is None else opened.plain[: opened.size])
-        place = (self.stream, self.index)
+        position = (self.stream, self.index)
         draw = book is None
-        seal = _SealJob(self.context.keys, place, plain, last, len(self.gaps), draw, self.context.sink)
+        seal = _SealJob(self.context.keys, position, plain, last, len(self.gaps), draw, self.context.sink)
         self.cutter.cut()
         self._open = _OpenChunk()
         self._journal = None
@@ -348,7 +348,7 @@ class Writer:
                 if opened.plain is not None:
                     self.context.bench.release_buffer(opened.plain)
                     opened.plain = None
-                self.context.bench.places.release()
+                self.context.bench.slots.release()
             await before.wait()
             if self.unstored:  # an earlier chunk is missing: this one stays in its journal
                 self.unstored += opened.size
@@ -390,7 +390,7 @@ class _SealJob:
     """A worker's job: read one chunk if it is not in memory, seal it and store it."""
 
     keys: SessionKeys
-    place: tuple[Stream, int]
+    position: tuple[Stream, int]
     plain: Plaintext
     last: bool
     gaps: int
@@ -401,7 +401,7 @@ class _SealJob:
 
     def __call__(self, out: memoryview) -> Chunk:
         chunk, sealed = seal_chunk(
-            out, self.keys, self.place, self.plain, last=self.last, gaps=self.gaps, draw=self.draw
+            out, self.keys, self.position, self.plain, last=self.last, gaps=self.gaps, draw=self.draw
         )
         self.sink.put(chunk.file, sealed, reserve=self.reserve)
         return chunk

@@ -93,9 +93,9 @@ async def x_server(command: Sequence[str], package: str, *settings: str) -> Asyn
         if shutil.which(program) is None:
             raise NoDisplayError(f"{os.path.basename(program)} is not installed: apt-get install {source}")
     cookie = secrets.token_bytes(16)
-    with tempfile.TemporaryDirectory(prefix="lucid-x-") as place:
-        door = os.path.join(place, "door")
-        complaints = os.path.join(place, "complaints")
+    with tempfile.TemporaryDirectory(prefix="lucid-x-") as folder:
+        door = os.path.join(folder, "door")
+        complaints = os.path.join(folder, "complaints")
         _write(door, _entry(b"", cookie).pack())
         reading, writing = os.pipe()
         numbers = trio.lowlevel.FdStream(reading)
@@ -123,7 +123,7 @@ async def x_server(command: Sequence[str], package: str, *settings: str) -> Asyn
             async with numbers, running:
                 os.close(writing)
                 number = await _number(os.path.basename(command[0]), numbers, complaints)
-                with _use_cookie(os.path.join(place, "keys"), number, cookie):
+                with _use_cookie(os.path.join(folder, "keys"), number, cookie):
                     yield f":{number.decode()}"
 
 
@@ -186,9 +186,9 @@ async def virtual_speaker() -> AsyncIterator[None]:
     """Run a private sound server whose output is inaudible but can be recorded. Raises NoSoundError."""
     if shutil.which("pulseaudio") is None:
         raise NoSoundError("sound on a virtual desktop requires pulseaudio: apt-get install pulseaudio")
-    with tempfile.TemporaryDirectory(prefix="lucid-sound-") as place:
-        door = os.path.join(place, "native")
-        command = ["env", f"HOME={place}", f"XDG_RUNTIME_DIR={place}", "pulseaudio", "-n", "--daemonize=no"]
+    with tempfile.TemporaryDirectory(prefix="lucid-sound-") as folder:
+        door = os.path.join(folder, "native")
+        command = ["env", f"HOME={folder}", f"XDG_RUNTIME_DIR={folder}", "pulseaudio", "-n", "--daemonize=no"]
         command += ["--exit-idle-time=-1", "--use-pid-file=no"]
         command += ["-L", f"module-native-protocol-unix socket={door}", "-L", "module-null-sink sink_name=desk"]
         async with child(command):

@@ -15,16 +15,16 @@ class PointerShape(NamedTuple):
     x: int
     y: int
 
-    def place(self, x: int, y: int) -> Rect:
+    def rect_at(self, x: int, y: int) -> Rect:
         """Return the rectangle that the image covers when the tip is at x, y."""
         height, width = self.pixels.shape[:2]
         return Rect(0, 0, width, height).moved(x - self.x, y - self.y)
 
     def draw(self, picture: Pixels, x: int, y: int) -> None:
         """Blend the image into a picture, in place."""
-        place = self.place(x, y)
-        visible = place.within(Rect(0, 0, picture.shape[1], picture.shape[0]))
+        rect = self.rect_at(x, y)
+        visible = rect.within(Rect(0, 0, picture.shape[1], picture.shape[0]))
         if not visible.is_empty:
-            image = self.pixels[visible.moved(-place.left, -place.top).slices].astype(np.uint16)
+            image = self.pixels[visible.moved(-rect.left, -rect.top).slices].astype(np.uint16)
             under = picture[visible.slices][..., :3]
             under[:] = np.minimum(image[..., :3] + (under * (255 - image[..., 3:]) + 127) // 255, 255)

@@ -65,13 +65,13 @@ SCREEN: Final = Rect(0, 0, 1 << 15, 1 << 15)
 """A rectangle larger than any screen."""
 
 
-def paint(picture: Any, places: Iterable[Rect]) -> None:
+def paint(picture: Any, rects: Iterable[Rect]) -> None:
     """Overwrite areas of an array of pixels with stripes, in place, so that none of the original pixels remain."""
     height, width, pixel = picture.shape
     whole = Rect(0, 0, width, height)
     dark, light = (bytes((grey,)) * pixel * STRIPE for grey in _GREYS)
     stripes = (dark + light) * (width // (2 * STRIPE) + 2)
-    cuts = {cut for place in places if not (cut := place.within(whole)).is_empty}
+    cuts = {cut for rect in rects if not (cut := rect.within(whole)).is_empty}
     for top, bottom in pairwise(sorted({edge for cut in cuts for edge in (cut.top, cut.bottom)})):
         painted = 0  # paint each pixel once, even if areas overlap
         for left, right in sorted((cut.left, cut.right) for cut in cuts if cut.top <= top and bottom <= cut.bottom):

@@ -67,24 +67,24 @@ class NoSoundError(LucidError):
 
 def server(named: str | None, runtime: str | None) -> str:
     """Find the sound server's socket: from PULSE_SERVER, else the user's, else the system's. Raises NoSoundError."""
-    places = [one.rpartition("}")[2].removeprefix("unix:") for one in (named or "").split()]
-    if named and not any(place.startswith("/") for place in places):
+    addresses = [one.rpartition("}")[2].removeprefix("unix:") for one in (named or "").split()]
+    if named and not any(address.startswith("/") for address in addresses):
         raise NoSoundError(f"PULSE_SERVER={named} is not on this machine: record on the machine that plays the sound")
     user = os.path.join(runtime or f"/run/user/{os.getuid()}", "pulse/native")
-    for place in [place for place in places if place.startswith("/")] or [user, "/run/pulse/native"]:
-        if os.path.exists(place):
-            return place
+    for path in [address for address in addresses if address.startswith("/")] or [user, "/run/pulse/native"]:
+        if os.path.exists(path):
+            return path
     raise NoSoundError(
-        f"no sound server is running for this user ({places[0] if named else user} is missing): "
+        f"no sound server is running for this user ({addresses[0] if named else user} is missing): "
         "log in on the desktop, or start pipewire-pulse or pulseaudio"
     )
 
 
-def command(place: str, source: str) -> list[str]:
+def command(address: str, source: str) -> list[str]:
     """Return the command that writes a source's sound to stdout as AAC, flushing after each frame."""
     # fmt: off
     return [
-        *_listener(place, source),
+        *_listener(address, source),
         "ffmpeg", "-hide_banner", "-nostats", "-nostdin", "-loglevel", "error", "-fflags", "nobuffer",
         "-probesize", "32", "-analyzeduration", "0", "-f", "s16le", "-ar", str(RATE), "-ac", "2", "-i", "pipe:0",
         "-c:a", "aac", "-b:a", str(BITS), "-f", "adts", "-flush_packets", "1", "pipe:1",
@@ -92,8 +92,8 @@ def command(place: str, source: str) -> list[str]:
     # fmt: on
 
 
-def _listener(place: str, source: str) -> list[str]:
-    return [sys.executable, "-P", "-m", "pipeline.sources.pulse", place, SOURCES.get(source, source)]
+def _listener(address: str, source: str) -> list[str]:
+    return [sys.executable, "-P", "-m", "pipeline.sources.pulse", address, SOURCES.get(source, source)]
 
 
 def frames(pending: bytearray) -> Iterator[bytes]:
@@ -245,7 +245,7 @@ class _SoundSender:
 async def listen(
     send: "trio.MemorySendChannel[Piece]",
     *,
-    place: str,
+    address: str,
     source: str,
     now: Callable[[], Millis],
     since: Millis,
@@ -254,7 +254,7 @@ async def listen(
 ) -> None:
     """Capture sound from a device and send it as MP4 fragments until `stop` is set.
 
-    `place` is the sound server's socket, and `since` is the start of the session. `source` is the device returned by
+    `address` is the sound server's socket, and `since` is the start of the session. `source` is the device returned by
     `check`, or a key of SOURCES. `count` is the number of frames per fragment. If the server exits, stalls or is not
     yet running, a gap is recorded and the connection is retried.
     """
@@ -262,7 +262,7 @@ async def listen(
     wait = RETRY_S[0]
     while True:
         begun = trio.current_time()
-        out.lost = await _run(command(place, source), partial(_forward_frames, out=out, stop=stop), stop) or out.lost
+        out.lost = await _run(command(address, source), partial(_forward_frames, out=out, stop=stop), stop) or out.lost
         if stop.is_set():
             break
         wait = RETRY_S[0] if trio.current_time() - begun > RETRY_S[1] else min(2 * wait, RETRY_S[1])
@@ -271,7 +271,7 @@ async def listen(
     await out.close()
 
 
-async def check(place: str, source: str) -> str:
+async def check(address: str, source: str) -> str:
     """Resolve a source to its device name, and check that it delivers sound. Raises NoSoundError."""
     stop = trio.Event()
     reason = ""
@@ -283,11 +283,13 @@ async def check(place: str, source: str) -> str:
         return _SILENT if data is None else ""
 
     with trio.move_on_after(START_S):
-        found = await trio.run_process(_listener(place, source), capture_stdout=True, capture_stderr=True, check=False)
+        found = await trio.run_process(
+            _listener(address, source), capture_stdout=True, capture_stderr=True, check=False
+        )
         device = found.stdout.decode()
         reason = found.stderr.decode(errors="replace").strip()
         if device:
-            reason = await _run(command(place, device), hear, stop)
+            reason = await _run(command(address, device), hear, stop)
     if not stop.is_set():
         raise NoSoundError(
             f"the sound server delivers no sound ({reason or 'it does not respond'}): check `pactl info`"

@@ -107,8 +107,8 @@ class Card:
         offset = frame * 3 % height
         self._back.copy_area(self._gc, self._page, 0, offset, width, height, 0, 0)
         for number, colour in enumerate((0xC03030, 0x3030C0, 0x30A030)):
-            place = frame * (5 + 2 * number)
-            self._box(colour, _bounce(place, width - 120), height // 3 + _bounce(place // 2, height // 3), 120, 90)
+            moved = frame * (5 + 2 * number)
+            self._box(colour, _bounce(moved, width - 120), height // 3 + _bounce(moved // 2, height // 3), 120, 90)
         for x in range(0, width, _NOISE_SIDE):
             for y in range(height - self._noise_height, height, _NOISE_SIDE):
                 part = min(_NOISE_SIDE, height - y)
@@ -117,7 +117,7 @@ class Card:
                 self._back.copy_area(self._gc, self._noise, left, top, _NOISE_SIDE, part, x, y)
         self._box(0, 0, 0, width, ROWS * (width // 32) + width // 64)
         self._gc.change(foreground=0xFFFFFF)
-        lit = [place for place, bit in zip(squares(width), clock_bits(ms), strict=True) if bit]
+        lit = [square for square, bit in zip(squares(width), clock_bits(ms), strict=True) if bit]
         self._back.poly_fill_rectangle(self._gc, lit)
         self._window.copy_area(self._gc, self._back, 0, 0, width, height, 0, 0)
         self._connection.sync()
@@ -154,8 +154,8 @@ class Card:
         return noise
 
 
-def _bounce(place: int, room: int) -> int:
-    return abs(place % (2 * room) - room)
+def _bounce(moved: int, room: int) -> int:
+    return abs(moved % (2 * room) - room)
 
 
 def main(arguments: Sequence[str] | None = None) -> None:

@@ -204,8 +204,8 @@ class WaylandSession:
             self._awaited = 0
         elif thing in self._described and opcode in {0, 1}:  # its position and its size
             output, pair = self._described[thing], struct.unpack("=ii", body)
-            place = self._logical.get(output, Rect(0, 0, 0, 0))
-            position, size = (pair, place.size) if opcode == 0 else (place[:2], pair)
+            rect = self._logical.get(output, Rect(0, 0, 0, 0))
+            position, size = (pair, rect.size) if opcode == 0 else (rect[:2], pair)
             self._logical[output] = Rect(0, 0, *size).moved(*position)
         elif thing in self._outputs:
             name, transform = self._outputs[thing]
@@ -225,7 +225,7 @@ class _MonitorList(WaylandSession):
 
     def names(self) -> dict[tuple[int, int], str]:
         """Return the monitors' names by their logical positions."""
-        return {place[:2]: name for output, place in self._logical.items() if (name := self._outputs[output][0])}
+        return {rect[:2]: name for output, rect in self._logical.items() if (name := self._outputs[output][0])}
 
     def _select_output(self, portion: CaptureTarget) -> int:  # noqa: ARG002 - no monitor is selected
         return 0

@@ -9,8 +9,8 @@ Zones = Sequence[tuple[int, int, int, int]]
 """Areas as x, y, width and height."""
 
 
-def locate_zones(zones: Zones, logical: Rect | None, place: Rect) -> list[Rect]:
-    """Return the pixels that zones cover of a monitor at `logical` on the desktop and at `place` in the picture.
+def locate_zones(zones: Zones, logical: Rect | None, rect: Rect) -> list[Rect]:
+    """Return the pixels that zones cover of a monitor at `logical` on the desktop and at `rect` in the picture.
 
     Partly covered pixels are included. Raises NoDisplayError if there are zones but the monitor's position is unknown.
     """
@@ -20,12 +20,12 @@ def locate_zones(zones: Zones, logical: Rect | None, place: Rect) -> list[Rect]:
         raise NoDisplayError(
             "the policy has zones, but this desktop does not say where its monitors are: remove zones from the policy"
         )
-    (width, height), (logical_width, logical_height) = place.size, logical.size
+    (width, height), (logical_width, logical_height) = rect.size, logical.size
     found = []
     for x, y, *size in zones:
         part = Rect(0, 0, *size).moved(x, y).within(logical).moved(-logical.left, -logical.top)
         if not part.is_empty:
             left, top = part.left * width // logical_width, part.top * height // logical_height
             right, bottom = -(-part.right * width // logical_width), -(-part.bottom * height // logical_height)
-            found.append(Rect(left, top, right, bottom).moved(place.left, place.top))
+            found.append(Rect(left, top, right, bottom).moved(rect.left, rect.top))
     return found

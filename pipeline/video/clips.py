@@ -76,7 +76,7 @@ def cut_sound(samples: Samples, span: tuple[int, int]) -> None:
     if samples.silence:
         for number in {*range(first), *range(after, len(samples.sizes))} if samples.sizes else ():
             samples.sizes[number] = len(samples.silence)
-            samples.places[number] = NOWHERE
+            samples.offsets[number] = NOWHERE
     else:
         samples.keep(min(first, len(samples.sizes)), samples.time_of(after) - 1)
     samples.epochs = [replace(epoch, edit=0) for epoch in samples.epochs]

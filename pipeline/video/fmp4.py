@@ -64,7 +64,7 @@ def segment_offsets(data: Iterable[bytes]) -> Iterator[int]:
 
     A truncated last box counts if its header is complete. Raises MalformedVideoError for an invalid box.
     """
-    return (place for name, place, _, _ in boxes(data) if name == b"ftyp")
+    return (offset for name, offset, _, _ in boxes(data) if name == b"ftyp")
 
 
 def _header(data: bytearray, at: int) -> tuple[bytes, int] | None:

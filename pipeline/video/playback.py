@@ -70,10 +70,10 @@ class SeekableMovie:
         self._order = order
         self._times: Sequence[int] = ()
         counts = [0] * len(tracks)
-        self._places = list[int]()
+        self._offsets = list[int]()
         self._starts = [len(head)]
         for number in order:
-            self._places.append(counts[number])
+            self._offsets.append(counts[number])
             self._starts.append(self._starts[-1] + tracks[number].lengths[counts[number]])
             counts[number] += 1
 
@@ -95,7 +95,7 @@ class SeekableMovie:
         sources = [track.source() for track in self._tracks]
         while at < len(self._order) and (begins := self._starts[at]) < after:
             number = self._order[at]
-            whole = self._tracks[number].chunk(self._places[at], sources[number])
+            whole = self._tracks[number].chunk(self._offsets[at], sources[number])
             yield whole[max(0, first - begins) : after - begins]
             at += 1
 
@@ -272,12 +272,12 @@ class _Track:
         part = memoryview(b"")
         begins = 0
 
-        def piece(place: int, size: int) -> memoryview:
+        def piece(offset: int, size: int) -> memoryview:
             nonlocal part, begins
-            while place >= begins + len(part):
+            while offset >= begins + len(part):
                 begins += len(part)
                 part = memoryview(next(parts))
-            return part[place - begins : place - begins + size]
+            return part[offset - begins : offset - begins + size]
 
         for first, after in self._bounds():
             yield self.read_samples(first, after, piece)
@@ -289,12 +289,12 @@ class _Track:
         part = memoryview(b"")
         begins = 0
 
-        def piece(place: int, size: int) -> memoryview:
+        def piece(offset: int, size: int) -> memoryview:
             nonlocal part, begins
-            if not begins <= place < begins + len(part):
-                part = memoryview(given(place, sys.maxsize))
-                begins = place
-            return part[place - begins :][:size]
+            if not begins <= offset < begins + len(part):
+                part = memoryview(given(offset, sys.maxsize))
+                begins = offset
+            return part[offset - begins :][:size]
 
         return piece
 
@@ -309,18 +309,18 @@ class _Track:
         samples = self.samples
         pieces = list[bytes | memoryview]()
         for number in range(first, after):
-            place = samples.places[number]
+            offset = samples.offsets[number]
             size = samples.sizes[number]
-            if place == NOWHERE:
+            if offset == NOWHERE:
                 pieces.append(samples.silence)
                 continue
             if sets := self._sets.get(number):
                 pieces.append(sets)
                 size -= len(sets)
             while size:
-                some = piece(place, size)
+                some = piece(offset, size)
                 pieces.append(some)
-                place = place + len(some)
+                offset = offset + len(some)
                 size = size - len(some)
         return b"".join(pieces)
 

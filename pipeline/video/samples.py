@@ -57,7 +57,7 @@ class Samples:
         """The start time in ms of the recording's first sample, even if the table no longer contains it."""
         self.sizes = array("I")
         self.durations = array("Q")
-        self.places = array("Q")
+        self.offsets = array("Q")
         self.shifts = array("i")
         """Composition offsets. Empty if all are zero."""
         self.keys = array("I")
@@ -87,8 +87,8 @@ class Samples:
         self.epochs.append(epoch)
         self._offset = self.ends if start_ms is None else start_ms * self.scale // MS
 
-    def add(self, time: int, run: TrackRun, place: int) -> None:
-        """Add a run of samples that starts at `time` on the current segment's clock and at stream offset `place`."""
+    def add(self, time: int, run: TrackRun, offset: int) -> None:
+        """Add a run of samples that starts at `time` on the current segment's clock and at stream offset `offset`."""
         scale = self.epochs[-1].scale
         at = self._offset + rescale(time, scale, self.scale)
         if at <= self._last:  # the clock went backwards: shift all later samples by that amount
@@ -96,7 +96,7 @@ class Samples:
             at = self._last + 1
         ahead = (self.begins + self._lasted - at) * MS
         if self.silence and self.sizes and ahead > _GAP_MS * self.scale:  # the card's clock has drifted
-            place = place + run.sizes[0]
+            offset = offset + run.sizes[0]
             at = at + rescale(run.durations[0], scale, self.scale)
             run = TrackRun(*(column[1:] for column in run))
         if self.sizes:
@@ -121,8 +121,8 @@ class Samples:
             self._last, at = at, begun + rescale(passed, scale, self.scale)
             self.durations.append(at - self._last)
             self.sizes.append(size)
-            self.places.append(place)
-            place += size
+            self.offsets.append(offset)
+            offset += size
         self._lasted += at - begun
 
     def frames(self, data: bytearray, at: int, position: int) -> int:
@@ -154,7 +154,7 @@ class Samples:
                 self.keys.append(number)
             self.durations.append(duration)
             self.sizes.append(size)
-            self.places.append(position + at + _HEAD.size)
+            self.offsets.append(position + at + _HEAD.size)
             self._lasted += duration
             last = time
             number = number + 1
@@ -181,7 +181,7 @@ class Samples:
                 self.keys.extend(range(len(self.sizes), len(self.sizes) + count))
                 self.durations.extend([each] * count)
                 self.sizes.extend([len(self.silence)] * count)
-                self.places.extend([NOWHERE] * count)
+                self.offsets.extend([NOWHERE] * count)
         self.durations[-1] = time - self._last
 
     def reserve(self, count: int) -> None:
@@ -209,8 +209,8 @@ class Samples:
 
     def finish(self, length: int) -> None:
         """Drop samples beyond the end of the recording. Switch to ms if a long gap overflows a 32-bit duration."""
-        while self.sizes and NOWHERE != self.places[-1] > length - self.sizes[-1]:
-            for column in (self.sizes, self.durations, self.places, self.shifts):
+        while self.sizes and NOWHERE != self.offsets[-1] > length - self.sizes[-1]:
+            for column in (self.sizes, self.durations, self.offsets, self.shifts):
                 del column[-1:]
             for numbers in (self.keys, self.chunks):
                 if numbers and numbers[-1] == len(self.sizes):
@@ -250,8 +250,8 @@ class Samples:
         times = array("Q", accumulate(self.durations, initial=self.begins))
         after = max(first, min(len(self.sizes), bisect_left(times, until_ms * self.scale // MS)))
         self.begins, self._last = times[first], times[max(after, 1) - 1]
-        self.sizes, self.durations, self.places = (
-            column[first:after] for column in (self.sizes, self.durations, self.places)
+        self.sizes, self.durations, self.offsets = (
+            column[first:after] for column in (self.sizes, self.durations, self.offsets)
         )
         self.shifts = self.shifts[first:after]
         self.keys = array("I", (number - first for number in self.keys if first <= number < after))
@@ -293,7 +293,7 @@ class Samples:
         self.begins, self.shifts = times[0], array("i")
         self.durations = array("Q", (after - before for before, after in pairwise(times))) + self.durations
         self.seconds = array("I", (times[chunk] // self.scale for chunk in head.chunks)) + self.seconds
-        self.places = head.places + array("Q", (place + length for place in self.places))
+        self.offsets = head.offsets + array("Q", (offset + length for offset in self.offsets))
         self.keys = head.keys + array("I", (number + count for number in self.keys))
         self.chunks = head.chunks + array("I", (number + count for number in self.chunks))
         self.epochs = head.epochs + [replace(epoch, first=epoch.first + count) for epoch in self.epochs]
@@ -337,20 +337,20 @@ def read(parts: Iterable[bytes], starts: Mapping[int, int], part: tuple[int, int
             yield data
 
     with _translate_range_errors(), contextlib.suppress(_PartReadError):
-        for name, place, size, body in boxes(measured(), {b"ftyp", b"moov", b"moof"}, samples.frames):
+        for name, offset, size, body in boxes(measured(), {b"ftyp", b"moov", b"moof"}, samples.frames):
             if name == b"moof":
-                moof = place, body
+                moof = offset, body
             elif name == b"mdat" and moof[1]:
                 if not samples.epochs:
                     raise MalformedVideoError("a fragment precedes the first moov box")
                 for time, run, at in read_runs(moof[1], moof[0], began, samples.epochs[-1].defaults):
-                    if at < place or at + sum(run.sizes) > place + size:
+                    if at < offset or at + sum(run.sizes) > offset + size:
                         raise MalformedVideoError("a fragment refers to bytes outside its mdat box")
                     samples.reserve(len(run.sizes))
                     samples.add(time, run, at)
                 moof = 0, b""
             elif name == b"ftyp":
-                began = place
+                began = offset
                 timed = is_timed(body)
             elif name == b"moov":
                 samples.begin(*read_track_settings(body, len(samples.sizes)), 0 if timed else starts.get(began))

@@ -50,8 +50,8 @@ class Spool:
 
     def parts(self) -> Iterator[bytes]:
         """Yield the parts from the start."""
-        place = 0
+        offset = 0
         for number, size in enumerate(self._sizes):
-            self._file.seek(place)
+            self._file.seek(offset)
             yield self._cipher.decrypt(number.to_bytes(_NONCE_BYTES), self._file.read(size), None)
-            place += size
+            offset += size

@@ -101,8 +101,8 @@ def _cut(edges: Mask, region: TextRegion) -> list[TextRegion]:
 
 def _runs(used: Mask | np.bool_, gap: int) -> list[tuple[int, int]]:
     """Return the start and length of each run of used places. Runs are separated by at least `gap` unused ones."""
-    places = np.flatnonzero(used)
-    runs = np.split(places, np.flatnonzero(np.diff(places) > gap) + 1) if places.size else []
+    indexes = np.flatnonzero(used)
+    runs = np.split(indexes, np.flatnonzero(np.diff(indexes) > gap) + 1) if indexes.size else []
     return [(int(run[0]), int(run[-1] - run[0]) + 1) for run in runs]
 
 
@@ -168,8 +168,8 @@ class RegionMemory:
 
     def recall(self, grey: Grey, region: TextRegion, ms: int) -> str | None:
         """Return the text of a region, or None if it has not been read."""
-        for known, place in self._candidates(region):
-            pixels = place.crop(grey)
+        for known, rect in self._candidates(region):
+            pixels = rect.crop(grey)
             if pixels.shape == known.pixels.shape and _difference(pixels, known.pixels).max() < _DIFFERENT:
                 known.seen_ms = ms
                 return known.text

@@ -97,15 +97,15 @@ def _edit(moov: bytes, start: int, end: int) -> int:
     return next((time for time in times if time >= 0), 0)
 
 
-def read_runs(moof: bytes, place: int, began: int, defaults: Defaults) -> Iterator[tuple[int, TrackRun, int]]:
+def read_runs(moof: bytes, position: int, began: int, defaults: Defaults) -> Iterator[tuple[int, TrackRun, int]]:
     """Yield each run of samples in a fragment, with its time and its offset in the stream."""
     if (
         moof[24:60] == EMPTY_FRAME[24:60] and moof[68:88] == EMPTY_FRAME[68:88]
     ):  # fast path: written by pipeline.video.boxes
         (time,), (duration, size, flags) = _TIME.unpack_from(moof, 60), _ONE.unpack_from(moof, 88)
-        yield time, TrackRun((duration,), (size,), (flags,), ()), place + len(EMPTY_FRAME)
+        yield time, TrackRun((duration,), (size,), (flags,), ()), position + len(EMPTY_FRAME)
         return
-    base = at = place
+    base = at = position
     time = 0
     for name, start, _ in _leaves(moof, 8, len(moof)):
         if name == b"tfhd":

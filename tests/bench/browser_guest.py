@@ -114,11 +114,11 @@ class TorBrowser:
 
 
 @asynccontextmanager
-async def tor_browser(place: Path, socks: Path) -> AsyncIterator[TorBrowser]:
+async def tor_browser(folder: Path, socks: Path) -> AsyncIterator[TorBrowser]:
     """Run the browser with its profile in a new directory. It reaches only loopback and what `socks` leads to."""
-    place.mkdir()
-    command = browser_command(place / "profile", socks, place, "about:blank")
-    announcement = place / "profile" / "WebDriverBiDiServer.json"
+    folder.mkdir()
+    command = browser_command(folder / "profile", socks, folder, "about:blank")
+    announcement = folder / "profile" / "WebDriverBiDiServer.json"
     async with (
         virtual_display(*SCREEN) as display,
         window_manager(display),

@@ -83,5 +83,5 @@ async def _measure(folder: Path, rounds: int) -> None:
 
 def main(folder: Path, rounds: int) -> None:
     """Run the benchmark and print its table."""
-    with tempfile.TemporaryDirectory(dir=folder) as place:
-        trio.run(_measure, Path(place), rounds)
+    with tempfile.TemporaryDirectory(dir=folder) as directory:
+        trio.run(_measure, Path(directory), rounds)

@@ -140,8 +140,8 @@ class Workload(Card):
         """Draw the band in a single operation."""
         for colour, which in ((0, False), (0xFFFFFF, True)):
             self._gc.change(foreground=colour)
-            places = [n * SIDE for n, lit in enumerate(squares(self._letter, picture)) if lit is which]
-            self._drawn.poly_fill_rectangle(self._gc, [(x, 0, SIDE, SIDE) for x in places])
+            offsets = [n * SIDE for n, lit in enumerate(squares(self._letter, picture)) if lit is which]
+            self._drawn.poly_fill_rectangle(self._gc, [(x, 0, SIDE, SIDE) for x in offsets])
         self._band.copy_area(self._gc, self._drawn, 0, 0, SQUARES * SIDE, SIDE, 0, 0)
 
     def echo_keys(self, until: float, picture: int) -> None:

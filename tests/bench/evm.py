@@ -9,7 +9,7 @@ from typing import Final
 
 from consensus.ids import Address, Digest, session_id
 from node.chain.execution.evm import Evm
-from node.chain.execution.genesis import PLACES
+from node.chain.execution.genesis import ADDRESSES
 from node.chain.execution.rows import MemoryRows
 from tests.bench.measure import spread, table
 from tests.contracts.world import ACCOUNTS, SPEC, encoded
@@ -59,7 +59,7 @@ def main(_folder: Path, rounds: int) -> dict[str, object]:
 def _opening(number: int) -> bytes:
     who = ACCOUNTS[number % len(ACCOUNTS)]
     data = encoded("LucidAnchors", "open", number.to_bytes(16, "big"), bytes(32), bytes(32))
-    return signed(who, number // len(ACCOUNTS), PLACES["LucidAnchors"], data)
+    return signed(who, number // len(ACCOUNTS), ADDRESSES["LucidAnchors"], data)
 
 
 def _head(number: int) -> bytes:
@@ -68,7 +68,7 @@ def _head(number: int) -> bytes:
     before = -(-(COUNT - number % len(ACCOUNTS)) // len(ACCOUNTS))
     session = _session(who.address, number)
     data = encoded("LucidAnchors", "head", session, number, Digest(bytes(32)))
-    return signed(who, before + number // len(ACCOUNTS), PLACES["LucidAnchors"], data)
+    return signed(who, before + number // len(ACCOUNTS), ADDRESSES["LucidAnchors"], data)
 
 
 def _session(owner: bytes, number: int) -> bytes:

@@ -117,31 +117,29 @@ STEPS: Final[dict[str, tuple[Callable[[Path], object], Callable[[Path], Awaitabl
 
 def main(folder: Path, rounds: int) -> None:
     """Run the benchmark and print its table."""
-    place = folder / "largestore"
-    shutil.rmtree(place, ignore_errors=True)
-    place.mkdir()
+    path = folder / "largestore"
+    shutil.rmtree(path, ignore_errors=True)
+    path.mkdir()
 
     def measured(step: Callable[[Path], Awaitable[float]]) -> list[float]:
-        found: list[float] = run_json([sys.executable, "-m", __name__, step.__name__, str(place)], cwd=Path.cwd())
+        found: list[float] = run_json([sys.executable, "-m", __name__, step.__name__, str(path)], cwd=Path.cwd())
         return found
 
     try:
         measured(build)
-        sizes = [
-            sum(file.stat().st_size for file in files) / 1e9 for files in (place.glob("store/*"), [place / "redo"])
-        ]
+        sizes = [sum(file.stat().st_size for file in files) / 1e9 for files in (path.glob("store/*"), [path / "redo"])]
         print(f"store {sizes[0]:.1f} GB, redo log {sizes[1]:.1f} GB")
         lines = [["", "CPU-s", "seconds", "peak, MB", "resident afterwards, MB"]]
         for name, (prepare, step) in STEPS.items():
             runs = []
             for _ in range(rounds):
-                prepare(place)
+                prepare(path)
                 runs.append(measured(step))
             forms = ("{:.3f}", "{:.3f}", "{:.0f}", "{:.0f}")
             lines.append([name, *map(spread, zip(*runs, strict=True), forms)])
         table(lines)
     finally:
-        shutil.rmtree(place, ignore_errors=True)
+        shutil.rmtree(path, ignore_errors=True)
 
 
 if __name__ == "__main__":

@@ -109,13 +109,13 @@ LOOPBACK_MBIT: Final = 1e4
 class Onions:
     """Two hosts on a private Tor network, one for the desktops and one for the guests."""
 
-    def __init__(self, place: Path, host: Tor, guest: Tor) -> None:
-        self._place, self._host, self._guest = place, host, guest
+    def __init__(self, folder: Path, host: Tor, guest: Tor) -> None:
+        self._folder, self._host, self._guest = folder, host, guest
 
     @asynccontextmanager
     async def line(self, dial: Callable[[], Awaitable[Any]]) -> AsyncIterator[Line]:
         """Run a link to the target of `dial` through a new onion service."""
-        door = self._place / secrets.token_hex(4)
+        door = self._folder / secrets.token_hex(4)
         listening = trio.socket.socket(trio.socket.AF_UNIX)
         await listening.bind(str(door))
         listening.listen(16)
@@ -129,15 +129,15 @@ class Onions:
 
 
 @asynccontextmanager
-async def onions(place: Path) -> AsyncIterator[Onions]:
+async def onions(folder: Path) -> AsyncIterator[Onions]:
     """Run the Tor network and both hosts in this directory."""
     async with (
-        tor_network(place / "net") as net,
-        open_tor(ManagedTor(place / "a", net.torrc), TorLimits()) as host,
-        open_tor(ManagedTor(place / "b", net.torrc), TorLimits()) as guest,
+        tor_network(folder / "net") as net,
+        open_tor(ManagedTor(folder / "a", net.torrc), TorLimits()) as host,
+        open_tor(ManagedTor(folder / "b", net.torrc), TorLimits()) as guest,
     ):
         for tor in (host, guest):
             status = tor.status()
             while status.progress != 100:
                 status = await tor.changed(status)
-        yield Onions(place, host, guest)
+        yield Onions(folder, host, guest)

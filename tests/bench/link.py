@@ -108,14 +108,14 @@ async def _round_trip_ms(socks: Path, echo: Onion) -> int:
 
 
 @asynccontextmanager
-async def _share(place: Path, torrc: str, display: str) -> AsyncIterator[tuple[str, float]]:
+async def _share(folder: Path, torrc: str, display: str) -> AsyncIterator[tuple[str, float]]:
     """Run `share --link` in a new data directory. Yield the link and the seconds until it was reachable."""
-    home = place / "home"
+    home = folder / "home"
     home.mkdir(mode=0o700)
     (home / "torrc").write_text(torrc)
-    (place / "passphrase").write_text(secrets.token_hex())
+    (folder / "passphrase").write_text(secrets.token_hex())
     words = ["share", "--link", "--display", display, "--allow", "keyboard", "--allow", "mouse"]
-    words += ["--passphrase-file", str(place / "passphrase")]
+    words += ["--passphrase-file", str(folder / "passphrase")]
     reading, writing = os.pipe()
     started = time.monotonic()
     sharing = child(command(home, words), stdout=writing, stderr=2, ending=signal.SIGTERM)
@@ -145,22 +145,22 @@ async def _visit(browser: TorBrowser, url: str, *, asks_consent: bool) -> tuple[
     return first, round(statistics.median(took)), round(max(took)), sum(map(bool, took))
 
 
-async def _compare(place: Path, added_ms: int, torrc: str, client: Path, host: Tor) -> list[Row]:
+async def _compare(folder: Path, added_ms: int, torrc: str, client: Path, host: Tor) -> list[Row]:
     """Measure both products in one browser, whose link to its tor adds `added_ms` to the round trip."""
-    place.mkdir()
-    socks = place / "socks"
+    folder.mkdir()
+    socks = folder / "socks"
     slow = Line(partial(trio.open_unix_socket, client), added_ms, MBIT)
-    async with _listening(socks, slow.serve), tor_browser(place / "browser", socks) as browser:
-        async with _onion(host, place / "echo", _echo) as echo:
+    async with _listening(socks, slow.serve), tor_browser(folder / "browser", socks) as browser:
+        async with _onion(host, folder / "echo", _echo) as echo:
             round_trip = await _round_trip_ms(socks, echo)
-        async with NOVNC.host(place, SIZE) as vnc, working(vnc.display, "scrolling"):
-            async with _onion(host, place / "vnc", Line(vnc.dial, 0, LOOPBACK_MBIT).serve) as onion:
+        async with NOVNC.host(folder, SIZE) as vnc, working(vnc.display, "scrolling"):
+            async with _onion(host, folder / "vnc", Line(vnc.dial, 0, LOOPBACK_MBIT).serve) as onion:
                 theirs = await _visit(browser, f"http://{onion}.onion/{PAGE}", asks_consent=False)
                 await browser.page.show("about:blank")
         async with (
             virtual_display(*SIZE) as display,
             working(display, "scrolling"),
-            _share(place, torrc, display) as (link, reachable),
+            _share(folder, torrc, display) as (link, reachable),
         ):
             ours = await _visit(browser, link, asks_consent=True)
             decoder = await browser.page.run("return lucid.decoder")
@@ -170,16 +170,19 @@ async def _compare(place: Path, added_ms: int, torrc: str, client: Path, host: T
     ]
 
 
-async def _measure(place: Path, rtts: Sequence[int]) -> list[Row]:
+async def _measure(folder: Path, rtts: Sequence[int]) -> list[Row]:
     rows = list[Row]()
-    async with tor_network(place / "net") as net, open_tor(ManagedTor(place / "host", net.torrc), TorLimits()) as host:
+    async with (
+        tor_network(folder / "net") as net,
+        open_tor(ManagedTor(folder / "host", net.torrc), TorLimits()) as host,
+    ):
         client = await net.client(0)
         status = host.status()
         while status.progress != 100:
             status = await host.changed(status)
         for number, added_ms in enumerate(rtts):
             print(f"  Tor +{added_ms} ms", file=sys.stderr, flush=True)
-            rows += await _compare(place / str(number), added_ms, net.torrc, client.socks, host)
+            rows += await _compare(folder / str(number), added_ms, net.torrc, client.socks, host)
     return rows
 
 
@@ -199,9 +202,9 @@ def main(_folder: Path, _rounds: int, *, rtts: Sequence[int] = (), as_json: bool
     """Measure and print both products at each added round-trip time."""
     if missing := NOVNC.missing_programs:
         sys.exit(f"{' and '.join(missing)} not installed: run ./lucid bench link")
-    with tempfile.TemporaryDirectory(prefix="lb-", ignore_cleanup_errors=True) as place:
-        share_x_cookie(Path(place))
-        rows = trio.run(_measure, Path(place), rtts or RTTS)
+    with tempfile.TemporaryDirectory(prefix="lb-", ignore_cleanup_errors=True) as folder:
+        share_x_cookie(Path(folder))
+        rows = trio.run(_measure, Path(folder), rtts or RTTS)
     if as_json:
         print(json.dumps([asdict(row) for row in rows]))
         return

@@ -23,7 +23,7 @@ from typing import Any, Final, NamedTuple
 
 from consensus.ids import Millis, NodeId
 from node.overlay.kademlia.lookup import Lookup, LookupLimits
-from node.overlay.kademlia.routing import RoutingLimits, Table, place
+from node.overlay.kademlia.routing import RoutingLimits, Table, key_position
 from tests.bench.measure import run_json, spread, table
 from tests.node.overlay.kad_world import START, follow, nodes_of, tor_ms, true_nearest
 from tests.node.overlay.kademlia_package import WideTable, crawl, table_of
@@ -56,9 +56,9 @@ class Network:
     def __init__(self, size: int, seed: int) -> None:
         self.rng = random.Random(seed)
         self.nodes = nodes_of(self.rng, size)
-        self.by_place = {place(node): node for node in self.nodes}
-        everybody = sorted(self.by_place)
-        contacts = {at: _contacts(everybody, at, self.rng) for at in self.by_place}
+        self.by_position = {key_position(node): node for node in self.nodes}
+        everybody = sorted(self.by_position)
+        contacts = {at: _contacts(everybody, at, self.rng) for at in self.by_position}
         self.contacts = statistics.mean(map(len, contacts.values()))
         self.theirs: dict[int, WideTable]
         self.ours: dict[int, Table]
@@ -69,9 +69,9 @@ class Network:
             assert len(self.ours[at]) == sum(map(len, self.theirs[at].buckets)) == len(known)
 
     def _ours(self, at: int, contacts: Sequence[int]) -> Table:
-        made = Table(self.by_place[at], RoutingLimits(bucket=K))
+        made = Table(self.by_position[at], RoutingLimits(bucket=K))
         for contact in contacts:
-            made.on_response(START, self.by_place[contact])
+            made.on_response(START, self.by_position[contact])
         return made
 
     def closest(self, at: int, target: int) -> list[NodeId]:
@@ -84,9 +84,9 @@ class Network:
             found, queries, _, took = crawl(self.theirs, me, target, K, case.alpha, ms)
             return found, queries, took
         limits = LookupLimits(k=K, alpha=case.alpha, paths=case.paths)
-        lookup = Lookup(Millis(0), target, self.closest(me, target), self.by_place[me], limits)
-        ended, _ = follow(lookup, lambda node: (ms(), self.closest(place(node), target)))
-        return [place(node) for node in lookup.nearest()], lookup.queries, ended
+        lookup = Lookup(Millis(0), target, self.closest(me, target), self.by_position[me], limits)
+        ended, _ = follow(lookup, lambda node: (ms(), self.closest(key_position(node), target)))
+        return [key_position(node) for node in lookup.nearest()], lookup.queries, ended
 
 
 def _contacts(everybody: Sequence[int], at: int, rng: random.Random) -> list[int]:
@@ -117,11 +117,11 @@ def _resident_kb() -> float:
 def measure(size: int, seed: int) -> dict[str, Any]:
     """Run one round at one size, and return the measurements of each case."""
     network = Network(size, seed)
-    places = list(network.by_place)
+    positions = list(network.by_position)
     tasks: list[tuple[int, int, list[int]]] = []
     while len(tasks) < LOOK_UPS:
-        me, target = network.rng.choice(places), network.rng.getrandbits(256)
-        truth = [place(node) for node in true_nearest(network.nodes, target, K)]
+        me, target = network.rng.choice(positions), network.rng.getrandbits(256)
+        truth = [key_position(node) for node in true_nearest(network.nodes, target, K)]
         if me not in truth:  # a node is never its own contact
             tasks.append((me, target, truth))
     figures: dict[str, Any] = {"contacts": network.contacts}
@@ -164,7 +164,7 @@ def _answer_recall(network: Network, side: str, at: int, target: int) -> float:
     truth = {*sorted(contacts, key=target.__xor__)[:K]}
     if side == "kademlia":
         return len(truth & {*network.theirs[at].nearest(target, K)}) / len(truth)
-    return len(truth & {place(node) for node in network.closest(at, target)}) / len(truth)
+    return len(truth & {key_position(node) for node in network.closest(at, target)}) / len(truth)
 
 
 COLUMNS: Final = {

@@ -86,8 +86,8 @@ def measure(command: Sequence[str], seed: int, warm_up: int) -> Round:
 def _plan(rng: random.Random, rate: int, numbers: range) -> dict[int, list[tuple[int, float]]]:
     start = time.monotonic() + 0.5
     plan: dict[int, list[tuple[int, float]]] = {}
-    for place, number in enumerate(numbers):
-        plan.setdefault(rng.randrange(NODES), []).append((number, start + place / rate))
+    for index, number in enumerate(numbers):
+        plan.setdefault(rng.randrange(NODES), []).append((number, start + index / rate))
     return plan
 
 

@@ -62,8 +62,8 @@ def _resident_mb(pid: int) -> float:
 
 def main(folder: Path, _: int) -> None:
     """Run the benchmark and print its table."""
-    with tempfile.TemporaryDirectory(dir=folder) as place:
-        daemons, starts = trio.run(_idle, Path(place))
+    with tempfile.TemporaryDirectory(dir=folder) as directory:
+        daemons, starts = trio.run(_idle, Path(directory))
     first, rest = daemons[0], daemons[1:]
     table([
         ("daemons", "peers", "% of a core", "MB"),

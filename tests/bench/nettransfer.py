@@ -177,9 +177,9 @@ async def _fetch_over_slow_link(folder: Path) -> float:
 
 def main(folder: Path, rounds: int) -> dict[str, list[tuple[float, ...]]]:
     """Run the benchmark, print its table and return the measurements of each round."""
-    with tempfile.TemporaryDirectory(dir=folder) as place:
-        found = trio.run(_measure, Path(place), rounds)
-        far = [trio.run(_fetch_over_slow_link, Path(place) / f"far-{number}") for number in range(rounds)]
+    with tempfile.TemporaryDirectory(dir=folder) as directory:
+        found = trio.run(_measure, Path(directory), rounds)
+        far = [trio.run(_fetch_over_slow_link, Path(directory) / f"far-{number}") for number in range(rounds)]
     print(f"  {REPLICAS} × {BYTES >> 20} MiB per round, {rounds} rounds; median [lowest … highest]")
     rows = [(name, *(spread(one, "{:.1f}") for one in zip(*seen, strict=True))) for name, seen in found.items()]
     table([("", "MB/s", "CPU-s/GB, sender", "CPU-s/GB, receiver", "MB per CPU-s, busier side"), *rows])

@@ -30,9 +30,9 @@ async def _guest(port: int) -> AsyncIterator[Guest]:
 
 
 @asynccontextmanager
-async def _host(place: Path, size: Size) -> AsyncIterator[Host]:
-    port, log = free_port(), place / "websockify.log"
-    async with tigervnc(place, size) as vnc:
+async def _host(folder: Path, size: Size) -> AsyncIterator[Host]:
+    port, log = free_port(), folder / "websockify.log"
+    async with tigervnc(folder, size) as vnc:
         async with await vnc.dial() as probe:
             target = probe.socket.getpeername()[1]
         command = ["websockify", "--web", FILES, f"127.0.0.1:{port}", f"127.0.0.1:{target}"]

@@ -58,8 +58,8 @@ def _write(picture: Pixels, x: int, y: int, spans: Sequence[Span], face: str) ->
     """Draw a line of text, and return where it ends."""
     for text, colour in spans:
         cover = np.hstack([_glyph(letter, face) for letter in text])[:, : max(0, WIDTH - x)]
-        place = picture[y : y + _LINE, x : x + cover.shape[1], :3]
-        place[:] = np.rint(place * (1 - cover) + np.array(colour[::-1]) * cover)
+        region = picture[y : y + _LINE, x : x + cover.shape[1], :3]
+        region[:] = np.rint(region * (1 - cover) + np.array(colour[::-1]) * cover)
         x += cover.shape[1]
     return x
 

@@ -261,14 +261,14 @@ async def _listens(port: int) -> bool:
     return True
 
 
-async def _over_tor(place: Path, rounds: int) -> list[dict[str, float]]:
+async def _over_tor(folder: Path, rounds: int) -> list[dict[str, float]]:
     """Measure loading the overview through the node's onion service, in a fresh browser, once the circuit is built."""
     seen, secret = [], secrets.token_bytes(32)
     async with (
-        tor_network(place / "net") as net,
-        open_tor(ManagedTor(place / "reader", net.torrc), TorLimits()) as reader,
+        tor_network(folder / "net") as net,
+        open_tor(ManagedTor(folder / "reader", net.torrc), TorLimits()) as reader,
     ):
-        homes = Homes(place, net.torrc)
+        homes = Homes(folder, net.torrc)
         _create_home(homes)
         async with _daemon_with_web_ui(homes, f'reader = "{reader_key(secret)}"\n'):
             statuses = await homes.until(0, lambda status: status["web"]["onion"] is not None)

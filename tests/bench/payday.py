@@ -82,8 +82,8 @@ async def measure(folder: Path, count: int, speed: int = 1) -> PaydayLoad:
 def main(folder: Path, _rounds: int) -> dict[str, object]:
     """Run a small and a large payday side by side, and print their loads."""
 
-    async def report(place: Path, count: int) -> PaydayLoad:
-        load = await measure(place, count)
+    async def report(folder: Path, count: int) -> PaydayLoad:
+        load = await measure(folder, count)
         print(
             f"{load.paid} of {count} paid in {load.seconds:.0f} s with {load.bans} bans; "
             f"{load.estimated / TRX:.1f} TRX estimated, {load.burned / TRX:.1f} burned"

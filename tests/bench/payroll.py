@@ -17,7 +17,7 @@ import trio
 from consensus.ids import Address, Digest, keccak256
 from node.chain.contract_calls import topic
 from node.chain.execution import index
-from node.chain.execution.genesis import PLACES
+from node.chain.execution.genesis import ADDRESSES
 from node.chain.execution.index import EmittedLog, TransactionReceipt
 from node.chain.execution.rows import UncommittedRows
 from node.network_spec.network_file import Timing
@@ -31,7 +31,7 @@ from tests.node.payouts.test_month_close import CALENDAR, GENESIS, TERMS, Paid
 HOLDERS: Final = 10_000
 SLOTS: Final = 21_600
 WANTED_S: Final = 10
-_TOKEN: Final = PLACES["LucidToken"]
+_TOKEN: Final = ADDRESSES["LucidToken"]
 
 
 def main(folder: Path, rounds: int) -> dict[str, object]:
@@ -95,10 +95,10 @@ def _ended_period() -> Hall:
     return hall
 
 
-def _write(vm: Any, place: bytes, amount: int) -> None:
+def _write(vm: Any, address: bytes, amount: int) -> None:
     """Append an entry to a balance history in the token's storage, and increment its length."""
-    at = int.from_bytes(place, "big")
+    at = int.from_bytes(address, "big")
     before = vm.state.get_storage(_TOKEN, at)
     vm.state.set_storage(_TOKEN, at, before + 1)
-    first = int.from_bytes(keccak256(place), "big")
+    first = int.from_bytes(keccak256(address), "big")
     vm.state.set_storage(_TOKEN, first + before, amount << 48 | 3)

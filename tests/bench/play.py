@@ -29,16 +29,16 @@ SEEKS: Final = (HOURS * 3600 / 2, HOURS * 3600 - 600, 900)
 
 def of_fragments(minute: bytes) -> Iterator[bytes]:
     """Repeat one minute of video as the ffmpeg command would record it, with two fragments per second."""
-    places = [place for name, place, _, _ in boxes([minute]) if name == b"moof"]
+    offsets = [offset for name, offset, _, _ in boxes([minute]) if name == b"moof"]
     (scale,) = struct.unpack_from(">I", minute, minute.index(b"mdhd") + 16)
-    times = [minute.index(b"tfdt", place) + 8 for place in places]
-    yield minute[: places[0]]
+    times = [minute.index(b"tfdt", offset) + 8 for offset in offsets]
+    yield minute[: offsets[0]]
     for number in range(MINUTES):
         again = bytearray(minute)
         for at in times:
             (time,) = struct.unpack_from(">Q", minute, at)
             struct.pack_into(">Q", again, at, time + number * 60 * scale)
-        yield bytes(again[places[0] :])
+        yield bytes(again[offsets[0] :])
 
 
 def of_frames(minute: bytes, minutes: int = MINUTES) -> Iterator[bytes]:
@@ -47,9 +47,9 @@ def of_frames(minute: bytes, minutes: int = MINUTES) -> Iterator[bytes]:
     keys, times = set(samples.keys), list[int]()
     for duration in samples.durations:
         times.append((times[-1] if times else 0) + duration)
-    frames = [minute[place : place + size] for place, size in zip(samples.places, samples.sizes, strict=True)]
+    frames = [minute[offset : offset + size] for offset, size in zip(samples.offsets, samples.sizes, strict=True)]
     starts = [1000 * (time - samples.durations[0]) // samples.scale for time in times]
-    first = next(place for name, place, _, _ in boxes([minute]) if name == b"moof")
+    first = next(offset for name, offset, _, _ in boxes([minute]) if name == b"moof")
     scaled = bytearray(minute[:first])
     struct.pack_into(">I", scaled, scaled.index(b"mdhd") + 16, 1000)
     yield bytes(scaled.replace(b"iso6", b"lucd"))

@@ -149,15 +149,15 @@ async def wait_listening(port: int, name: str, log: Path) -> None:
 
 @asynccontextmanager
 async def _server(
-    command: Sequence[str], viewer: Sequence[str], display: str, place: Path, port: int, size: Size
+    command: Sequence[str], viewer: Sequence[str], display: str, folder: Path, port: int, size: Size
 ) -> AsyncIterator[Host]:
     """Run a program that serves a display on a port."""
-    log = place / "server.log"
+    log = folder / "server.log"
     with log.open("ab") as out:
         async with child(command, stdout=out.fileno(), stderr=out.fileno(), ending=signal.SIGTERM) as serving:
             await wait_listening(port, command[0], log)
             dial = partial(trio.open_tcp_stream, "127.0.0.1", port)
-            yield Host(display, dial, [serving.pid], partial(_viewer, viewer, place / "viewer.log", size))
+            yield Host(display, dial, [serving.pid], partial(_viewer, viewer, folder / "viewer.log", size))
 
 
 SHADOW_SERVER: Final = "freerdp-shadow-cli" if shutil.which("freerdp-shadow-cli") else "freerdp-shadow-cli3"
@@ -169,30 +169,30 @@ XFREERDP: Final = (
 
 
 @asynccontextmanager
-async def tigervnc(place: Path, size: Size) -> AsyncIterator[Host]:
+async def tigervnc(folder: Path, size: Size) -> AsyncIterator[Host]:
     """Serve a new display with TigerVNC."""
     port = free_port()
     async with virtual_display(*size) as display:
         command = ["X0tigervnc", "-display", display, f"-rfbport={port}", "-localhost", "-SecurityTypes=None"]
         viewer = ["xtigervncviewer", "-FullScreen", "-SecurityTypes=None", "127.0.0.1::PORT"]
-        async with _server(command, viewer, display, place, port, size) as host:
+        async with _server(command, viewer, display, folder, port, size) as host:
             yield host
 
 
 @asynccontextmanager
-async def _shadow(place: Path, size: Size) -> AsyncIterator[Host]:
+async def _shadow(folder: Path, size: Size) -> AsyncIterator[Host]:
     port = free_port()
     async with virtual_display(*size) as display:
-        command = ["env", f"DISPLAY={display}", f"HOME={place}", SHADOW_SERVER, f"/port:{port}"]
+        command = ["env", f"DISPLAY={display}", f"HOME={folder}", SHADOW_SERVER, f"/port:{port}"]
         command += ["/bind-address:127.0.0.1", "-auth", "-sec-nla"]
-        async with _server(command, [*XFREERDP, "/sec:tls", "/gfx:AVC420"], display, place, port, size) as host:
+        async with _server(command, [*XFREERDP, "/sec:tls", "/gfx:AVC420"], display, folder, port, size) as host:
             yield host
 
 
 @asynccontextmanager
-async def _xpra(place: Path, size: Size) -> AsyncIterator[Host]:
+async def _xpra(folder: Path, size: Size) -> AsyncIterator[Host]:
     port = free_port()
-    own = ["env", f"HOME={place}", f"XDG_RUNTIME_DIR={place}"]
+    own = ["env", f"HOME={folder}", f"XDG_RUNTIME_DIR={folder}"]
     quiet = [
         "--mmap=no",
         "--opengl=no",
@@ -205,9 +205,9 @@ async def _xpra(place: Path, size: Size) -> AsyncIterator[Host]:
     ]
     async with virtual_display(*size) as display:
         command = [*own, "xpra", "shadow", display, f"--bind-tcp=127.0.0.1:{port}", "--daemon=no", "--html=off"]
-        command += ["--tray=no", f"--socket-dir={place}", *quiet]
+        command += ["--tray=no", f"--socket-dir={folder}", *quiet]
         viewer = [*own, "xpra", "attach", "tcp://127.0.0.1:PORT/", "--tray=no", *quiet]
-        async with _server(command, viewer, display, place, port, size) as host:
+        async with _server(command, viewer, display, folder, port, size) as host:
             yield host
 
 
@@ -253,13 +253,13 @@ code=20
 
 
 @asynccontextmanager
-async def _xorg(place: Path) -> AsyncIterator[str]:
+async def _xorg(folder: Path) -> AsyncIterator[str]:
     """Run xrdp's X server, protected by the cookie."""
     reading, writing = os.pipe()
     # fmt: off
     command = [
-        "env", f"XRDP_SOCKET_PATH={place}", "Xorg", "-config", "xrdp/xorg.conf", "-noreset", "-nolisten", "tcp",
-        "-logfile", str(place / "xorg.log"), "-auth", os.environ["XAUTHORITY"], "-displayfd", str(writing),
+        "env", f"XRDP_SOCKET_PATH={folder}", "Xorg", "-config", "xrdp/xorg.conf", "-noreset", "-nolisten", "tcp",
+        "-logfile", str(folder / "xorg.log"), "-auth", os.environ["XAUTHORITY"], "-displayfd", str(writing),
     ]
     # fmt: on
     async with (
@@ -271,20 +271,20 @@ async def _xorg(place: Path) -> AsyncIterator[str]:
         with trio.move_on_after(START_S):
             number = bytes(await output.receive_some(32)).strip()
         if not number:
-            raise NoDisplayError(f"Xorg did not start: {(place / 'xorg.log').read_text()[-500:]}")
+            raise NoDisplayError(f"Xorg did not start: {(folder / 'xorg.log').read_text()[-500:]}")
         yield f":{number.decode()}"
 
 
 @asynccontextmanager
-async def _xrdp(place: Path, size: Size) -> AsyncIterator[Host]:
+async def _xrdp(folder: Path, size: Size) -> AsyncIterator[Host]:
     port = free_port()
-    files = ["-keyout", str(place / "key"), "-out", str(place / "certificate")]
+    files = ["-keyout", str(folder / "key"), "-out", str(folder / "certificate")]
     made = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=desktop", *files]
     subprocess.run(made, check=True, capture_output=True)
-    async with _xorg(place) as display:
-        (place / "xrdp.ini").write_text(XRDP.format(port=port, place=place, number=display[1:]))
-        command = ["xrdp", "-n", "-c", str(place / "xrdp.ini")]
-        async with _server(command, [*XFREERDP, "/sec:tls", "/rfx"], display, place, port, size) as host:
+    async with _xorg(folder) as display:
+        (folder / "xrdp.ini").write_text(XRDP.format(port=port, place=folder, number=display[1:]))
+        command = ["xrdp", "-n", "-c", str(folder / "xrdp.ini")]
+        async with _server(command, [*XFREERDP, "/sec:tls", "/rfx"], display, folder, port, size) as host:
             async with host.visit(port):  # the first client sets the display's size
                 with trio.fail_after(START_S):
                     while screen_size(display) != size:
@@ -292,12 +292,12 @@ async def _xrdp(place: Path, size: Size) -> AsyncIterator[Host]:
             yield host
 
 
-def share_x_cookie(place: Path) -> None:
+def share_x_cookie(folder: Path) -> None:
     """Make the X servers and clients of this process share one cookie for all display numbers."""
     known = AuthEntry(FAMILY_LOCAL, socket.gethostname().encode(), b"", COOKIE, secrets.token_bytes(16))
-    (place / "keys").write_bytes(known.pack())
-    (place / "keys").chmod(0o600)
-    os.environ["XAUTHORITY"] = str(place / "keys")
+    (folder / "keys").write_bytes(known.pack())
+    (folder / "keys").chmod(0o600)
+    os.environ["XAUTHORITY"] = str(folder / "keys")
 
 
 PEERS: Final = (

@@ -197,12 +197,12 @@ async def _visit(
 
 
 async def _measure(
-    remotes: Sequence[Remote], sizes: Sequence[Size], lines: Mapping[str, Lines], place: Path, *, over_tor: bool
+    remotes: Sequence[Remote], sizes: Sequence[Size], lines: Mapping[str, Lines], directory: Path, *, over_tor: bool
 ) -> list[Row]:
     rows = list[Row]()
     async with AsyncExitStack() as until:
         if over_tor:
-            lines = {"Tor": (await until.enter_async_context(onions(place / "tor"))).line}
+            lines = {"Tor": (await until.enter_async_context(onions(directory / "tor"))).line}
         for size in sizes:
             own = await _own_cost(size)
             for remote in remotes:
@@ -262,10 +262,10 @@ def main(
     lines: Mapping[str, Lines] = {
         f"+{rtt} ms{suffix}": partial(line, rtt_ms=rtt, mbit=mbit or MBIT, jitters=jitters) for rtt in rtts or RTTS
     }
-    with tempfile.TemporaryDirectory(prefix="sb-") as place:
-        share_x_cookie(Path(place))
+    with tempfile.TemporaryDirectory(prefix="sb-") as folder:
+        share_x_cookie(Path(folder))
         rows = _with_ratios(
-            trio.run(partial(_measure, remotes, sizes or [SIZE], lines, Path(place), over_tor=over_tor))
+            trio.run(partial(_measure, remotes, sizes or [SIZE], lines, Path(folder), over_tor=over_tor))
         )
     if as_json:
         print(json.dumps([asdict(row) for row in rows]))

@@ -199,8 +199,8 @@ async def _percent(pid: int) -> float:
 def main(folder: Path, rounds: int, before: str | None = None) -> None:
     """Run the benchmark and print its tables, comparing with the lucid-node in `before` if given."""
     programs = {THIS: str(Path(sys.executable).parent / "lucid-node")} | ({} if before is None else {"before": before})
-    with tempfile.TemporaryDirectory(dir=folder) as place:
-        rows, home = [("CPU-s", "sessions", *programs)], Path(place)
+    with tempfile.TemporaryDirectory(dir=folder) as directory:
+        rows, home = [("CPU-s", "sessions", *programs)], Path(directory)
         for count in COUNTS:
             homes = Homes(home / str(count))
             with redirect_stdout(io.StringIO()), redirect_stderr(io.StringIO()):

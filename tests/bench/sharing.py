@@ -99,19 +99,19 @@ async def _guest(invitation: Invitation, keys: KeyPair, port: int) -> AsyncItera
         nursery.cancel_scope.cancel()
 
 
-async def _connect_guest(place: Path, node: NodeId) -> trio.SocketStream:
+async def _connect_guest(folder: Path, node: NodeId) -> trio.SocketStream:
     """Connect to the session's socket and send the guest's node ID first, as the daemon does."""
-    with short_socket_path(place) as path:
+    with short_socket_path(folder) as path:
         stream: Any = await trio.open_unix_socket(path)
     await stream.send_all(node)
     return stream  # type: ignore[no-any-return]
 
 
 @asynccontextmanager
-async def _shared(place: Path, size: Size, prefix: Sequence[str] = ()) -> AsyncIterator[Host]:
+async def _shared(folder: Path, size: Size, prefix: Sequence[str] = ()) -> AsyncIterator[Host]:
     reading, writing = os.pipe()
     keys = KeyPair.from_seed(os.urandom(32))
-    async with devnet(place, 2, Carrier.LOOPBACK, TIMINGS[Mode.SANDBOX]) as net, virtual_display(*size) as display:
+    async with devnet(folder, 2, Carrier.LOOPBACK, TIMINGS[Mode.SANDBOX]) as net, virtual_display(*size) as display:
         home = net.nodes[1].home
         await connected(net)
         words = ["share", "--display", display, "--allow", "keyboard", "--allow", "mouse"]
@@ -132,12 +132,12 @@ async def _shared(place: Path, size: Size, prefix: Sequence[str] = ()) -> AsyncI
 
 
 @asynccontextmanager
-async def _shared_by_release(place: Path, size: Size) -> AsyncIterator[Host]:
+async def _shared_by_release(folder: Path, size: Size) -> AsyncIterator[Host]:
     """Run the `share` command of release 7bd35fb. The daemons, which are not measured, are those of this checkout."""
     with tarfile.open(RELEASE_SOURCE) as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has none
-        archive.extractall(place / "release")
-    async with _shared(place, size, ["env", f"PYTHONPATH={place / 'release'}"]) as host:
+        archive.extractall(folder / "release")
+    async with _shared(folder, size, ["env", f"PYTHONPATH={folder / 'release'}"]) as host:
         yield host
 
 

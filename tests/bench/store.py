@@ -90,13 +90,13 @@ def main(folder: Path, rounds: int) -> None:
     heads = ["records per second", "one caller", "fifty callers", "100 per commit", "read", "read from MongoDB"]
     found = dict[str, list[list[float]]]()
     with mongod.servers() as one, mongod.servers() as three:
-        places = {
+        urls = {
             "LMDB": None,
             "MongoDB, one member": one.replica_set("one", range(mongod.PORT, mongod.PORT + 1)).format("bench"),
             "MongoDB, three members": three.replica_set("three", range(mongod.PORT, mongod.PORT + 3)).format("bench"),
         }
         for _ in range(rounds):
-            for name, url in places.items():
+            for name, url in urls.items():
                 found.setdefault(name, []).append(trio.run(once, url))
     shutil.rmtree(folder / "store", ignore_errors=True)
     cells = {name: [spread(one, "{:,.0f}") for one in zip(*runs, strict=True)] for name, runs in found.items()}

@@ -56,19 +56,19 @@ class _Holder:
         return Source(self.node, what, lambda data, at: encode(data, self._key, at))
 
 
-async def _rounds(place: Path, rounds: int) -> dict[int, list[float]]:
+async def _rounds(folder: Path, rounds: int) -> dict[int, list[float]]:
     sealed = os.urandom(BYTES)
     holders = [_Holder(number, sealed) for number in range(1, 1 + HOLDERS)]
     asker = KeyPair.from_seed(bytes([99]) * 32)
     where = dict[NodeId, tuple[bytes, ...]]()
     rates: dict[int, list[float]] = {count: [] for count in range(1, 1 + HOLDERS)}
     async with AsyncExitStack() as stack:
-        net = await stack.enter_async_context(tor_network(place / "net"))
+        net = await stack.enter_async_context(tor_network(folder / "net"))
         nursery = await stack.enter_async_context(trio.open_nursery())
         swarms = []
         for number, keys in enumerate([asker, *(one.keys for one in holders)]):
-            tor = await stack.enter_async_context(open_tor(ManagedTor(place / str(number), net.torrc), LIMITS))
-            onions = OnionTransport(tor, bytes([number]) * 32, place / f"{number}.socket")
+            tor = await stack.enter_async_context(open_tor(ManagedTor(folder / str(number), net.torrc), LIMITS))
+            onions = OnionTransport(tor, bytes([number]) * 32, folder / f"{number}.socket")
             swarm = Libp2pSwarm(keys, onions, lambda node: where.get(node, ()), random.Random(number))
             if number:
                 swarm.serve_streams(PROTOCOL, holders[number - 1].handle, 8)
@@ -94,8 +94,8 @@ async def _rounds(place: Path, rounds: int) -> dict[int, list[float]]:
 
 def main(_: Path, rounds: int) -> None:
     """Print the MiB/s for each number of storage nodes, and the speed-up over one node."""
-    with tempfile.TemporaryDirectory(prefix="ts") as place:  # short, because socket paths are limited to 107 bytes
-        rates = trio.run(_rounds, Path(place), rounds)
+    with tempfile.TemporaryDirectory(prefix="ts") as folder:  # short, because socket paths are limited to 107 bytes
+        rates = trio.run(_rounds, Path(folder), rounds)
     alone = rates[1]
     rows = [
         (str(count), spread(seen), spread([one / base for one, base in zip(seen, alone, strict=True)]))

@@ -66,15 +66,15 @@ async def _signal(folder: Path, number: signal.Signals) -> None:
         os.kill(int(await control.info("process/pid")), number)
 
 
-async def _round(place: Path) -> dict[str, float]:
+async def _round(folder: Path) -> dict[str, float]:
     laps = Laps()
-    async with tor_network(place / "net") as net:
+    async with tor_network(folder / "net") as net:
         laps.mark("network")
         async with (
-            echo_at(place / "echo") as target,
+            echo_at(folder / "echo") as target,
             road() as way,
-            open_tor(ManagedTor(place / "a", net.torrc + way.torrc), LIMITS) as server,
-            open_tor(ManagedTor(place / "b", net.torrc), LIMITS) as client,
+            open_tor(ManagedTor(folder / "a", net.torrc + way.torrc), LIMITS) as server,
+            open_tor(ManagedTor(folder / "b", net.torrc), LIMITS) as client,
         ):
             for tor in (server, client):
                 await _until(tor, lambda status: status.progress == 100)
@@ -87,7 +87,7 @@ async def _round(place: Path) -> dict[str, float]:
             laps.seconds["total"] = laps.last - laps.began
             await _dial_until_echo(client, onion, "a")
             laps.mark("dialled again")
-            await _signal(place / "a", signal.SIGKILL)
+            await _signal(folder / "a", signal.SIGKILL)
             laps.mark("")
             await _until(server, lambda status: status.state is not TorState.UP)
             await _until(server, lambda status: status.state is TorState.UP)
@@ -97,8 +97,8 @@ async def _round(place: Path) -> dict[str, float]:
             way.leave()
             await _dial_until_echo(client, onion, "a")
             laps.mark("moved: dialled")
-            await _signal(place / "a", signal.SIGSTOP)
-            async with open_tor(ManagedTor(place / "c", net.torrc), LIMITS) as elsewhere:
+            await _signal(folder / "a", signal.SIGSTOP)
+            async with open_tor(ManagedTor(folder / "c", net.torrc), LIMITS) as elsewhere:
                 await elsewhere.serve(service)
                 laps.mark("")
                 await _dial_until_echo(client, onion, "a")
@@ -110,6 +110,6 @@ def main(_: Path, rounds: int) -> None:
     """Print the seconds of each stage."""
     seen = []
     for _number in range(rounds):
-        with tempfile.TemporaryDirectory(prefix="tb") as place:  # short, because socket paths are limited to 107 bytes
-            seen.append(trio.run(_round, Path(place)))
+        with tempfile.TemporaryDirectory(prefix="tb") as folder:  # short, because socket paths are limited to 107 bytes
+            seen.append(trio.run(_round, Path(folder)))
     table([("stage", "seconds"), *((name, spread([laps[name] for laps in seen])) for name in seen[0])])

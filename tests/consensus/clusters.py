@@ -150,9 +150,7 @@ class Cluster:
         signing = {one: self.keys[members[one].era_key].signing for one in members}
         drawn = witnesses(NETWORK, at.seed, epoch, node, at.registry.entities, at.registry.order)
         root = Digest(bytes(32))
-        said = {
-            place: sign_statement(signing[one], NETWORK, node, epoch, root, work) for place, one in enumerate(drawn)
-        }
+        said = {rank: sign_statement(signing[one], NETWORK, node, epoch, root, work) for rank, one in enumerate(drawn)}
         made = assemble(node, epoch, root, said)
         return SignedReport(made, signing[node].sign_as_is(report_signable(made, NETWORK)))
 

@@ -10,31 +10,31 @@ from consensus.replicas.placement import REPLICAS, Registrant, next_holder, orde
 from consensus.rewards.facts import _bind, _node
 
 
-def is_fact(root: Digest, place: int, leaf: Digest, proof: Sequence[Digest]) -> bool:
-    """Return whether a leaf is at index `place` of the facts tree. A malformed proof is False."""
-    return 0 <= place < 4 and _climbed(4, place, leaf, proof) == root
+def is_fact(root: Digest, index: int, leaf: Digest, proof: Sequence[Digest]) -> bool:
+    """Return whether a leaf is at index `index` of the facts tree. A malformed proof is False."""
+    return 0 <= index < 4 and _climbed(4, index, leaf, proof) == root
 
 
-def is_listed(root: Digest, count: int, place: int, entry: Digest, proof: Sequence[Digest]) -> bool:
-    """Return whether an entry is at index `place` of a list of `count` entries. A malformed proof is False."""
-    if not 0 <= place < count < 1 << 256:
+def is_listed(root: Digest, count: int, index: int, entry: Digest, proof: Sequence[Digest]) -> bool:
+    """Return whether an entry is at index `index` of a list of `count` entries. A malformed proof is False."""
+    if not 0 <= index < count < 1 << 256:
         return False
-    top = _climbed(count, place, entry, proof)
+    top = _climbed(count, index, entry, proof)
     return top is not None and _bind(count, top) == root
 
 
-def _climbed(count: int, place: int, leaf: Digest, proof: Sequence[Digest]) -> Digest | None:
+def _climbed(count: int, index: int, leaf: Digest, proof: Sequence[Digest]) -> Digest | None:
     """Return the top of the tree above a leaf, or None if the siblings have the wrong number or size."""
     if any(len(one) != 32 for one in (leaf, *proof)):
         return None
     node, width, used = leaf, count, 0
     while width > 1:
-        if place ^ 1 < width:  # else promoted: this level has no sibling for it
+        if index ^ 1 < width:  # else promoted: this level has no sibling for it
             if used == len(proof):
                 return None
-            node = _node(proof[used], node) if place & 1 else _node(node, proof[used])
+            node = _node(proof[used], node) if index & 1 else _node(node, proof[used])
             used += 1
-        place, width = place >> 1, (width + 1) >> 1
+        index, width = index >> 1, (width + 1) >> 1
     return node if used == len(proof) else None
 
 

@@ -67,8 +67,8 @@ POOL = PoolRegistration(
 def test_proof_of_work_is_bound_to_network_node_and_checkpoint() -> None:
     works = [work_of(NETWORK, ME, CHECKPOINT, number.to_bytes(16, "big")) for number in range(4)]
     assert len({*works}) == len(works)
-    place = min(range(4), key=works.__getitem__)
-    nonce, most = place.to_bytes(16, "big"), (1 << 256) // works[place]
+    index = min(range(4), key=works.__getitem__)
+    nonce, most = index.to_bytes(16, "big"), (1 << 256) // works[index]
     assert most >= 2
     assert is_proof(NETWORK, ME, CHECKPOINT, nonce, most)
     assert not is_proof(NETWORK, ME, CHECKPOINT, nonce, most + 1)
@@ -77,7 +77,7 @@ def test_proof_of_work_is_bound_to_network_node_and_checkpoint() -> None:
         work_of(NETWORK, NodeId(named(9)), CHECKPOINT, nonce),
         work_of(NETWORK, ME, named(9), nonce),
     ]
-    assert len({*elsewhere, works[place]}) == 4
+    assert len({*elsewhere, works[index]}) == 4
 
 
 def test_work_matches_openssl_argon2id() -> None:
@@ -126,9 +126,9 @@ KEYS = [key(number) for number in range(5)]
 PUBLIC = [one.public for one in KEYS]
 
 
-def signatures(places: Sequence[int]) -> SignatureList:
+def signatures(indexes: Sequence[int]) -> SignatureList:
     return SignatureList(
-        sum(1 << place for place in places), tuple(KEYS[place].sign_as_is(MESSAGE) for place in sorted(places))
+        sum(1 << index for index in indexes), tuple(KEYS[index].sign_as_is(MESSAGE) for index in sorted(indexes))
     )
 
 
@@ -137,8 +137,8 @@ def is_signed(one: SignatureList, threshold: int = 2, keys: Sequence[bytes] = PU
 
 
 @given(st.sets(st.integers(0, 4)), st.integers(1, 6))
-def test_signature_list_requires_threshold(places: set[int], threshold: int) -> None:
-    assert is_signed(signatures([*places]), threshold) == (len(places) >= threshold)
+def test_signature_list_requires_threshold(indexes: set[int], threshold: int) -> None:
+    assert is_signed(signatures([*indexes]), threshold) == (len(indexes) >= threshold)
 
 
 def test_every_signature_must_be_valid_and_match_the_mask() -> None:
@@ -205,10 +205,10 @@ def test_invalid_registration_bytes_are_malformed() -> None:
 # ------------------------------------------------------------------ pools
 
 
-def sign_pool(pool: PoolRegistration, places: Sequence[int], keys: Sequence[KeyPair] = KEYS) -> SignedPool:
+def sign_pool(pool: PoolRegistration, indexes: Sequence[int], keys: Sequence[KeyPair] = KEYS) -> SignedPool:
     message = pool_signable(pool, NETWORK)
-    made = tuple(keys[place].sign_as_is(message) for place in places)
-    return SignedPool(pool, SignatureList(sum(1 << place for place in places), made))
+    made = tuple(keys[index].sign_as_is(message) for index in indexes)
+    return SignedPool(pool, SignatureList(sum(1 << index for index in indexes), made))
 
 
 def test_pool_id_depends_only_on_keys_threshold_and_network() -> None:

@@ -228,10 +228,10 @@ BYTES = pack(HONEST)
 
 
 @given(st.integers(0, len(BYTES) - 1), st.integers(0, 7))
-def test_block_with_flipped_bit_is_rejected_or_decodes_differently(place: int, bit: int) -> None:
+def test_block_with_flipped_bit_is_rejected_or_decodes_differently(index: int, bit: int) -> None:
     """Any block that decodes re-encodes to the same bytes; only its header and signature can differ."""
     data = bytearray(BYTES)
-    data[place] ^= 1 << bit
+    data[index] ^= 1 << bit
     try:
         read = read_block(bytes(data))
     except MalformedError:

@@ -96,8 +96,8 @@ def test_response_ends_before_missing_block() -> None:
 def test_locator_lists_recent_then_even_then_doubling_steps_and_genesis() -> None:
     recent = list(reversed(OURS[1_000:1_100]))
     asked = unpack(BlockQuestion, build_locator(recent, ancestry_of(OURS[:1_001]))).known
-    places = [OURS.index(name) for name in asked]
-    nearest, even, chain = places[:8], places[8:21], places[21:]
+    indexes = [OURS.index(name) for name in asked]
+    nearest, even, chain = indexes[:8], indexes[8:21], indexes[21:]
     assert nearest == [*range(1_099, 1_091, -1)]
     assert even == [*range(1_085, 1_000, -7)]
     assert chain == [1_000, 999, 997, 993, 985, 969, 937, 873, 745, 489, 0]

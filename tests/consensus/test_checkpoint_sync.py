@@ -287,11 +287,11 @@ def rehashed(data: bytes) -> bytes:
 def test_mutated_file_is_rejected(source: SyncSource, data: st.DataObject) -> None:
     """Mutate bytes and fix the row hash: the file is either unchanged or rejected with a proper error."""
     parts = [*source.last]
-    place = data.draw(st.integers(0, len(parts) - 1))
-    part = bytearray(parts[place] if place == 0 else parts[place][33:])
+    index = data.draw(st.integers(0, len(parts) - 1))
+    part = bytearray(parts[index] if index == 0 else parts[index][33:])
     for _ in range(data.draw(st.integers(1, 3))):
         part[data.draw(st.integers(0, len(part) - 1))] = data.draw(st.integers(0, 255))
-    parts[place] = bytes(part) if place == 0 else rehashed(bytes(part))
+    parts[index] = bytes(part) if index == 0 else rehashed(bytes(part))
     if parts == source.last:
         return
     with pytest.raises((MalformedError, InvalidProofError)):

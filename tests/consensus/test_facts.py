@@ -79,19 +79,19 @@ def test_root_matches_pinned_value() -> None:
 
 
 @given(FACTS, st.sampled_from([BLOCK, REWARD, CREDITS, VOTERS]), st.data())
-def test_fact_proof_verifies_only_for_its_index_leaf_and_root(summary: Facts, place: int, data: st.DataObject) -> None:
+def test_fact_proof_verifies_only_for_its_index_leaf_and_root(summary: Facts, index: int, data: st.DataObject) -> None:
     leaves = facts_leaves(summary)
     assume(len({*leaves}) == 4)  # identical lists would verify at both indices
-    root, leaf, proof = facts_root(summary), leaves[place], facts_proof(summary, place)
-    assert is_fact(root, place, leaf, proof)
-    for other in {-1, 0, 1, 2, 3, 4, 5, place + 4, place - 4} - {place}:
+    root, leaf, proof = facts_root(summary), leaves[index], facts_proof(summary, index)
+    assert is_fact(root, index, leaf, proof)
+    for other in {-1, 0, 1, 2, 3, 4, 5, index + 4, index - 4} - {index}:
         assert not is_fact(root, other, leaf, proof)
-    assert not is_fact(data.draw(HASHES.filter(lambda one: one != root)), place, leaf, proof)
-    assert not is_fact(root, place, data.draw(HASHES.filter(lambda one: one != leaf)), proof)
+    assert not is_fact(data.draw(HASHES.filter(lambda one: one != root)), index, leaf, proof)
+    assert not is_fact(root, index, data.draw(HASHES.filter(lambda one: one != leaf)), proof)
     for false in ((), proof[:1], (*proof, NONE), proof[::-1], (proof[0], NONE), (NONE, proof[1])):
-        assert not is_fact(root, place, leaf, false)
-    assert not is_fact(root, place, leaf, (Digest(proof[0] + b"\0"), proof[1]))
-    assert not is_fact(root, place, Digest(leaf[1:]), proof)
+        assert not is_fact(root, index, leaf, false)
+    assert not is_fact(root, index, leaf, (Digest(proof[0] + b"\0"), proof[1]))
+    assert not is_fact(root, index, Digest(leaf[1:]), proof)
 
 
 @given(FACTS, FACTS)
@@ -101,10 +101,10 @@ def test_different_facts_have_different_roots(one: Facts, other: Facts) -> None:
     assert (facts_root(one) == facts_root(swapped)) == (one.credits == one.voters)
 
 
-@pytest.mark.parametrize("place", [-1, 4, -4])
-def test_out_of_range_fact_index_is_rejected(place: int) -> None:
+@pytest.mark.parametrize("index", [-1, 4, -4])
+def test_out_of_range_fact_index_is_rejected(index: int) -> None:
     with pytest.raises(IndexError):
-        facts_proof(SAMPLE_FACTS, place)
+        facts_proof(SAMPLE_FACTS, index)
 
 
 @pytest.mark.parametrize(
@@ -163,16 +163,16 @@ def test_every_entry_proof_verifies(count: int) -> None:
     root, proofs = list_root(below), list_proofs(below)
     assert root == hashed(2, count.to_bytes(32, "big"), top(below))
     assert len(proofs) == count
-    for place, proof in enumerate(proofs):
+    for index, proof in enumerate(proofs):
         assert len(proof) <= (count - 1).bit_length()
-        assert is_listed(root, count, place, below[place], proof)
+        assert is_listed(root, count, index, below[index], proof)
 
 
 @pytest.mark.parametrize("count", range(1, 8))
 def test_proof_fails_for_other_entry_index_count_or_root(count: int) -> None:
     below = entries(count)
     root, other = list_root(below), list_root(entries(count + 1))
-    for place, proof in enumerate(list_proofs(below)):
+    for index, proof in enumerate(list_proofs(below)):
         holding = [
             (claimed, at, number)
             for claimed in range(2 * count + 3)
@@ -180,24 +180,24 @@ def test_proof_fails_for_other_entry_index_count_or_root(count: int) -> None:
             for number in range(count)
             if is_listed(root, claimed, at, below[number], proof)
         ]
-        assert holding == [(count, place, place)]
-        assert not is_listed(other, count, place, below[place], proof)
+        assert holding == [(count, index, index)]
+        assert not is_listed(other, count, index, below[index], proof)
 
 
 @given(st.integers(1, 40), st.data())
 def test_modified_proof_fails(count: int, data: st.DataObject) -> None:
     below = entries(count)
-    root, place = list_root(below), data.draw(st.integers(0, count - 1))
-    proof = list_proofs(below)[place]
+    root, index = list_root(below), data.draw(st.integers(0, count - 1))
+    proof = list_proofs(below)[index]
     at = data.draw(st.integers(0, len(proof)))
     more = data.draw(st.sampled_from([NONE, Digest(b""), root, *proof]))
-    assert not is_listed(root, count, place, below[place], (*proof[:at], more, *proof[at:]))
+    assert not is_listed(root, count, index, below[index], (*proof[:at], more, *proof[at:]))
     if proof:
         at = data.draw(st.integers(0, len(proof) - 1))
         flipped = bytearray(proof[at])
         flipped[data.draw(st.integers(0, 31))] ^= 1 << data.draw(st.integers(0, 7))
         for false in ((), (Digest(bytes(flipped)),), (Digest(proof[at][:31]),), (Digest(proof[at] + b"\0"),)):
-            assert not is_listed(root, count, place, below[place], (*proof[:at], *false, *proof[at + 1 :]))
+            assert not is_listed(root, count, index, below[index], (*proof[:at], *false, *proof[at + 1 :]))
 
 
 def test_count_beyond_uint256_fails() -> None:
@@ -232,7 +232,7 @@ def test_different_lists_have_different_roots(count: int, data: st.DataObject) -
 
 
 def test_leaf_order_matches_index_constants() -> None:
-    assert [Facts._fields[place] for place in (BLOCK, REWARD, CREDITS, VOTERS)] == [
+    assert [Facts._fields[index] for index in (BLOCK, REWARD, CREDITS, VOTERS)] == [
         "block",
         "reward",
         "credits",

@@ -297,9 +297,9 @@ def test_random_bytes_are_not_a_vote(noise: bytes) -> None:
 
 
 @given(votes, st.integers(0, 2_000), st.integers(1, 255))
-def test_vote_with_changed_byte_is_rejected_or_decodes_differently(one: Vote, place: int, change: int) -> None:
+def test_vote_with_changed_byte_is_rejected_or_decodes_differently(one: Vote, index: int, change: int) -> None:
     data = bytearray(pack(SignedVote(one, bytes(64))))
-    data[place % len(data)] ^= change
+    data[index % len(data)] ^= change
     try:
         read = read_vote(bytes(data))
     except MalformedError:

@@ -65,11 +65,11 @@ def test_proof_fails_for_other_leaf_index_count_or_root(count: int) -> None:
     top, other = root(below), root(leaves(count + 1))
     for index, proof in enumerate(prove_all(below)):
         holding = [
-            (claimed, place, number)
+            (claimed, position, number)
             for claimed in range(2 * count + 3)
-            for place in range(-2, claimed + 2)
+            for position in range(-2, claimed + 2)
             for number in range(count)
-            if included(top, claimed, place, below[number], proof)
+            if included(top, claimed, position, below[number], proof)
         ]
         assert holding == [(count, index, index)]
         assert not included(other, count, index, below[index], proof)

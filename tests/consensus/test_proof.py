@@ -144,10 +144,10 @@ class SyntheticChain:
             self._add(at, 2, tuple(cast))
         self.points.append(Point(epoch + 1, self.chain[-1][1].id))
 
-    def _add(self, at: Checkpoint, place: int, votes: tuple[SignedVote, ...]) -> None:
+    def _add(self, at: Checkpoint, index: int, votes: tuple[SignedVote, ...]) -> None:
         parent = self.chain[-1][1].id if self.chain else self.genesis.id
         nothing = Digest(bytes(32))
-        header = BlockHeader(4 * at.epoch + place, 0, parent, self.spec.server, bytes(80), nothing, nothing, nothing)
+        header = BlockHeader(4 * at.epoch + index, 0, parent, self.spec.server, bytes(80), nothing, nothing, nothing)
         block = Block(SignedHeader(header, SignatureList(1, (bytes(64),))), BlockBody(votes))
         self.chain.append(
             (
@@ -167,9 +167,9 @@ class SyntheticChain:
         """The trust point at the chain's genesis."""
         return genesis_trust(self.spec)
 
-    def proof(self, place: int, trust: TrustPoint | None = None) -> ChainProof:
-        """Return the proof of the block at index `place`."""
-        made = prove(trust or self.trust, self.chain, self.chain[place][1].id)
+    def proof(self, index: int, trust: TrustPoint | None = None) -> ChainProof:
+        """Return the proof of the block at index `index`."""
+        made = prove(trust or self.trust, self.chain, self.chain[index][1].id)
         assert made is not None
         return made
 
@@ -184,7 +184,7 @@ def synthetic_chain(size: int = 9) -> SyntheticChain:
 def simulated_chain() -> tuple[SharedConsensusSetup, Chain]:
     """Simulate seven nodes for ten epochs (six slots each, three per era) and return the first node's chain."""
     society = SharedConsensusSetup(1, 7, 7, replace(MAINNET, era_hours=3, hour_slots=6, report_slots=12, voter_hours=0))
-    number = {node: place for place, node in enumerate(society.ids)}
+    number = {node: index for index, node in enumerate(society.ids)}
     world = World(1, lambda me, _rng, rows: ConsensusOnlyNode(society, number[me], rows, Work(1_000, 0, 1_000)), LINKS)
     for node in society.ids:
         world.add(node)
@@ -409,10 +409,10 @@ def test_old_blocks_are_proved_without_their_states(quiet: tuple[int, ...]) -> N
 
 def test_epochs_without_quorum_are_skipped() -> None:
     synthetic = SyntheticChain(9, 14, quiet=(4,), weak=(7,))
-    for place in range(24):
-        proof = synthetic.proof(place)
+    for index in range(24):
+        proof = synthetic.proof(index)
         verdict = check(proof, synthetic.trust, verify)
-        assert verdict.block == synthetic.chain[place][1].id
+        assert verdict.block == synthetic.chain[index][1].id
         assert verdict.final.hour not in {3, 4, 6, 7, 10}
     assert [one.finality.point.hour for one in synthetic.proof(18).hand_overs] == [5, 9]
 
@@ -464,17 +464,17 @@ def with_first(proof: ChainProof, **changes: Any) -> ChainProof:
     return replace(proof, finality=replace(finality, justifies=replace(finality.justifies, **changes)))
 
 
-def with_hand_over(proof: ChainProof, place: int, **changes: Any) -> ChainProof:
+def with_hand_over(proof: ChainProof, index: int, **changes: Any) -> ChainProof:
     """Return the proof with changes to one handover."""
     made = [*proof.hand_overs]
-    made[place] = replace(made[place], **changes)
+    made[index] = replace(made[index], **changes)
     return replace(proof, hand_overs=tuple(made))
 
 
-def with_header(proof: ChainProof, place: int, **changes: Any) -> ChainProof:
+def with_header(proof: ChainProof, index: int, **changes: Any) -> ChainProof:
     """Return the proof with changes to one header."""
     made = [*proof.headers]
-    made[place] = replace(made[place], **changes)
+    made[index] = replace(made[index], **changes)
     return replace(proof, headers=tuple(made))
 
 
@@ -762,8 +762,8 @@ def test_random_bytes_are_rejected(data: bytes) -> None:
 def test_spliced_proof_is_rejected(data: st.DataObject) -> None:
     synthetic = synthetic_chain(5)
     spelled = pack(synthetic.proof(6))
-    places = st.integers(0, len(spelled))
-    start, end, into = (data.draw(places) for _ in range(3))
+    offsets = st.integers(0, len(spelled))
+    start, end, into = (data.draw(offsets) for _ in range(3))
     made = spelled[:into] + data.draw(st.one_of(st.just(spelled[start:end]), st.binary(max_size=8))) + spelled[into:]
     cut = data.draw(st.integers(0, 70))
     made = made[:into] + made[into + cut :]
@@ -801,9 +801,9 @@ def test_part_of_other_state_or_index_is_rejected() -> None:
             part_of(header.state, network, others, 6, part)
     with pytest.raises(InvalidProofError, match="do not match the state"):
         part_of(header.body, network, parts, 6, part)
-    for place, data in ((5, part), (-6, part), (12, part), (6, part + b"\0")):
-        with pytest.raises(InvalidProofError, match=f"do not match the digest of part {place}"):
-            part_of(header.state, network, parts, place, data)
+    for index, data in ((5, part), (-6, part), (12, part), (6, part + b"\0")):
+        with pytest.raises(InvalidProofError, match=f"do not match the digest of part {index}"):
+            part_of(header.state, network, parts, index, data)
 
 
 # ------------------------------------------------------------------ independent checks
@@ -812,7 +812,7 @@ def test_part_of_other_state_or_index_is_rejected() -> None:
 def test_certificate_signatures_verify_over_original_vote_bytes() -> None:
     synthetic = synthetic_chain()
     one = finality_of(synthetic.proof(0)).justifies
-    voted = [voter for place, voter in enumerate(synthetic.voters(0)) if one.voted[place // 8] >> place % 8 & 1]
+    voted = [voter for index, voter in enumerate(synthetic.voters(0)) if one.voted[index // 8] >> index % 8 & 1]
     assert len(voted) == 7
     for at, voter in enumerate(voted):
         vote = {

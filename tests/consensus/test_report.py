@@ -38,11 +38,11 @@ LARGEST = Work(MB_MAX, MB_MAX, 1_000)
 works = st.builds(Work, st.integers(0, MB_MAX), st.integers(0, MB_MAX), st.integers(0, 1_000))
 
 
-def report_with(*works_by_place: Work | None) -> HourReport:
+def report_with(*works_by_index: Work | None) -> HourReport:
     """Return a report with a statement from each witness whose work is not None."""
     stated = {
-        place: sign_statement(WITNESS_KEYS[place], NETWORK, ME, EPOCH, ROOT, work)
-        for place, work in enumerate(works_by_place)
+        index: sign_statement(WITNESS_KEYS[index], NETWORK, ME, EPOCH, ROOT, work)
+        for index, work in enumerate(works_by_index)
         if work is not None
     }
     return assemble(ME, EPOCH, ROOT, stated)
@@ -81,8 +81,8 @@ def test_witness_selection_is_uniform_and_depends_on_node_epoch_and_seed() -> No
     )
     assert counts.keys() == {*nodes} - {nodes[5]}
     assert all(125 <= count <= 240 for count in counts.values())  # 180 ± 4.5 σ
-    places = Counter(witnesses(NETWORK, named(0), epoch, nodes[5], entity_of, nodes)[0] for epoch in range(1_180))
-    assert max(places.values()) <= 42  # 20 ± 5 σ
+    by_index = Counter(witnesses(NETWORK, named(0), epoch, nodes[5], entity_of, nodes)[0] for epoch in range(1_180))
+    assert max(by_index.values()) <= 42  # 20 ± 5 σ
     drawn = {
         witnesses(NETWORK, seed, epoch, node, entity_of, nodes)
         for seed in (named(0), named(1))
@@ -143,7 +143,7 @@ def test_statement_signs_node_epoch_root_and_work() -> None:
 @given(st.lists(st.one_of(st.none(), works), min_size=9, max_size=9))
 def test_report_yields_median_or_too_few_witnesses(spoke: list[Work | None]) -> None:
     report = report_with(*spoke)
-    assert report.mask == sum(1 << place for place, work in enumerate(spoke) if work is not None)
+    assert report.mask == sum(1 << index for index, work in enumerate(spoke) if work is not None)
     found = median([work for work in spoke if work is not None], WITNESSES)
     assert verified_work(report) == (Reason.FEW_WITNESSES if found is None else found)
 
@@ -222,10 +222,10 @@ def test_oversized_or_invalid_report_is_malformed() -> None:
 
 
 @given(st.integers(0, 2_000), st.integers(1, 255))
-def test_report_with_changed_byte_is_malformed_or_fails_signature(place: int, change: int) -> None:
+def test_report_with_changed_byte_is_malformed_or_fails_signature(index: int, change: int) -> None:
     report = signed(report_with(*[FULL] * 5))
     data = bytearray(pack(report))
-    data[place % len(data)] ^= change
+    data[index % len(data)] ^= change
     try:
         read = read_report(bytes(data))
     except MalformedError:

@@ -44,7 +44,7 @@ def chain() -> tuple[State, ...]:
     return (*made, V.after(made[-1], 12), V.after(V.after(made[-1], 12), 14, rank=SERVER_RANK))
 
 
-states = st.sampled_from(range(7)).map(lambda place: chain()[place])
+states = st.sampled_from(range(7)).map(lambda index: chain()[index])
 
 
 @given(states, st.integers(0, 30), st.integers(0, 30))

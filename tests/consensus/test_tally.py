@@ -50,9 +50,9 @@ def test_lying_minority_cannot_move_median_outside_honest_range(said: list[Work]
     lied = [*data.draw(st.lists(works, min_size=liars, max_size=liars)), *said[liars:]]
     found = median(lied, len(lied))
     assert found is not None
-    for place in range(3):
-        honest = [one[place] for one in said[liars:]]
-        assert min(honest) <= found[place] <= max(honest)
+    for index in range(3):
+        honest = [one[index] for one in said[liars:]]
+        assert min(honest) <= found[index] <= max(honest)
 
 
 @given(works, st.integers(0, 1_000), st.integers(0, CAP))

@@ -71,23 +71,23 @@ def make_context(founders: int = 7, difficulty: int = 1) -> BlockContext:
 
 
 @pytest.fixture(scope="module")
-def place() -> BlockContext:
+def context() -> BlockContext:
     return make_context()
 
 
 @pytest.fixture(scope="module")
-def after_expulsion(place: BlockContext) -> BlockContext:
+def after_expulsion(context: BlockContext) -> BlockContext:
     """The context after voter 6 has been expelled and a new epoch has started; the next slot is 13, not SLOT."""
-    state = place.builder.after(place.parent, SLOT, BlockBody(double_votes=(double_vote(place, 6),)))
-    return place._replace(parent=place.builder.after(state, 12))
+    state = context.builder.after(context.parent, SLOT, BlockBody(double_votes=(double_vote(context, 6),)))
+    return context._replace(parent=context.builder.after(state, 12))
 
 
-def double_vote(place: BlockContext, voter: int) -> DoubleVote:
-    return DoubleVote(place.builder.vote(place.now, voter), place.builder.vote(place.now, voter, head=named(1)))
+def double_vote(context: BlockContext, voter: int) -> DoubleVote:
+    return DoubleVote(context.builder.vote(context.now, voter), context.builder.vote(context.now, voter, head=named(1)))
 
 
-def double_proposal(place: BlockContext, entity: bytes | None = None, slot: int = SLOT) -> DoubleProposal:
-    header = place.builder.header(place.parent, SLOT, BlockBody())
+def double_proposal(context: BlockContext, entity: bytes | None = None, slot: int = SLOT) -> DoubleProposal:
+    header = context.builder.header(context.parent, SLOT, BlockBody())
     header = replace(header, slot=slot, entity=header.entity if entity is None else entity)
     return DoubleProposal(
         resigned(header, header.entity, BlockBody()).signed,
@@ -95,9 +95,9 @@ def double_proposal(place: BlockContext, entity: bytes | None = None, slot: int 
     )
 
 
-def other(place: BlockContext) -> bytes:
+def other(context: BlockContext) -> bytes:
     """Return a leader other than the slot's first rank."""
-    return leaders(place.builder.spec, place.now, SLOT)[1]
+    return leaders(context.builder.spec, context.now, SLOT)[1]
 
 
 def pool(era: int = 1, **changes: Any) -> PoolRegistration:
@@ -113,28 +113,28 @@ def sign_pool(one: PoolRegistration, *numbers: int) -> SignedPool:
     return SignedPool(one, SignatureList(mask, signatures))
 
 
-def vote(place: BlockContext, **changes: Any) -> SignedVote:
-    good = place.builder.vote(place.now, 6)
+def vote(context: BlockContext, **changes: Any) -> SignedVote:
+    good = context.builder.vote(context.now, 6)
     return sign_vote(replace(good.vote, **changes), key(6), NETWORK)
 
 
-def report(place: BlockContext, *, epoch: int = 1, number: int = 0, **changes: Any) -> SignedReport:
-    made = replace(place.builder.report(place.now, epoch, number).report, **changes)
+def report(context: BlockContext, *, epoch: int = 1, number: int = 0, **changes: Any) -> SignedReport:
+    made = replace(context.builder.report(context.now, epoch, number).report, **changes)
     return SignedReport(made, key(number).sign_as_is(report_signable(made, NETWORK)))
 
 
-def registration_of(place: BlockContext, number: int = 20, by: int | None = None, **changes: Any) -> Any:
-    made = replace(place.builder.registration(place.now, number).registration, **changes)
+def registration_of(context: BlockContext, number: int = 20, by: int | None = None, **changes: Any) -> Any:
+    made = replace(context.builder.registration(context.now, number).registration, **changes)
     return sign_registration(made, key(number if by is None else by))
 
 
-def uncle_header(place: BlockContext, rank: int, slot: int = 5) -> SignedHeader:
+def uncle_header(context: BlockContext, rank: int, slot: int = 5) -> SignedHeader:
     """Return the header of a skipped rank in `slot`, on top of the fork."""
-    return place.builder.block(place.fork, slot, rank=rank).signed
+    return context.builder.block(context.fork, slot, rank=rank).signed
 
 
-def mask_of(place: BlockContext, mask: int, signatures: int) -> Block:
-    block = place.block()
+def mask_of(context: BlockContext, mask: int, signatures: int) -> Block:
+    block = context.block()
     signed = SignatureList(mask, block.signed.signatures.signatures * signatures)
     return Block(replace(block.signed, signatures=signed), block.body)
 
@@ -331,49 +331,49 @@ BROKEN: dict[str, tuple[str, Callable[[BlockContext], Block]]] = {
 
 
 @pytest.mark.parametrize("name", BROKEN)
-def test_rule_violation_is_named_and_leaves_state_unchanged(place: BlockContext, name: str) -> None:
+def test_rule_violation_is_named_and_leaves_state_unchanged(context: BlockContext, name: str) -> None:
     sentence, made = BROKEN[name]
-    block, before = made(place), deepcopy(place.parent)
+    block, before = made(context), deepcopy(context.parent)
     with pytest.raises(InvalidBlockError, match=sentence):
-        extend(place.rules, place.parent, block)
-    assert place.parent == before
+        extend(context.rules, context.parent, block)
+    assert context.parent == before
 
 
-def test_valid_block_with_every_record_type_is_applied(place: BlockContext) -> None:
-    found = double_vote(place, 5)
-    block = place.block(
-        votes=(vote(place),),
-        reports=(report(place), report(place, epoch=0, number=2)),
-        registrations=(registration_of(place),),
+def test_valid_block_with_every_record_type_is_applied(context: BlockContext) -> None:
+    found = double_vote(context, 5)
+    block = context.block(
+        votes=(vote(context),),
+        reports=(report(context), report(context, epoch=0, number=2)),
+        registrations=(registration_of(context),),
         pools=(sign_pool(pool()),),
         double_votes=(found,),
-        double_proposals=(double_proposal(place),),
-        uncles=(uncle_header(place, 1), uncle_header(place, 0)),
+        double_proposals=(double_proposal(context),),
+        uncles=(uncle_header(context, 1), uncle_header(context, 0)),
         payload=b"anything",
     )
-    before = deepcopy(place.parent)
-    state = extend(place.rules, place.parent, block)
-    assert place.parent == before
-    assert (state.slot, state.height, state.rank) == (SLOT, place.parent.height + 1, 0)
-    assert state.happened.votes[2, place.builder.nodes[6]] == Point(1, place.now.checkpoint.points[1])
-    assert {place.builder.nodes[0], place.builder.nodes[2]} == {node for _, node in state.happened.reports}
+    before = deepcopy(context.parent)
+    state = extend(context.rules, context.parent, block)
+    assert context.parent == before
+    assert (state.slot, state.height, state.rank) == (SLOT, context.parent.height + 1, 0)
+    assert state.happened.votes[2, context.builder.nodes[6]] == Point(1, context.now.checkpoint.points[1])
+    assert {context.builder.nodes[0], context.builder.nodes[2]} == {node for _, node in state.happened.reports}
     assert {one.includer for one in state.happened.reports.values()} == {block.header.entity}
     assert [*state.happened.registrations] == [key(20).public]
     assert [*state.happened.pools] == [pool_id(pool(), NETWORK)]
-    assert state.happened.expelled == (place.builder.nodes[5], block.header.entity)
+    assert state.happened.expelled == (context.builder.nodes[5], block.header.entity)
     assert next(one for one in state.published if one.slot == 5).uncles == (1, 0)
     with pytest.raises(InvalidBlockError, match="duplicate uncle"):
-        extend(place.rules, state, place.builder.block(state, 11, BlockBody(uncles=(uncle_header(place, 1),))))
+        extend(context.rules, state, context.builder.block(state, 11, BlockBody(uncles=(uncle_header(context, 1),))))
     for slot in (11, 13):  # in this epoch and in the next
-        for body in (BlockBody(registrations=(registration_of(place),)), BlockBody(pools=(sign_pool(pool()),))):
+        for body in (BlockBody(registrations=(registration_of(context),)), BlockBody(pools=(sign_pool(pool()),))):
             with pytest.raises(InvalidBlockError, match="duplicate registration"):
-                extend(place.rules, state, place.builder.block(state, slot, body, SERVER_RANK))
+                extend(context.rules, state, context.builder.block(state, slot, body, SERVER_RANK))
         with pytest.raises(InvalidBlockError, match="duplicate report"):
-            again = BlockBody(reports=(report(place),))
-            extend(place.rules, state, place.builder.block(state, slot, again, SERVER_RANK))
+            again = BlockBody(reports=(report(context),))
+            extend(context.rules, state, context.builder.block(state, slot, again, SERVER_RANK))
         with pytest.raises(InvalidBlockError, match="already expelled"):
             again = BlockBody(double_votes=(found,))
-            extend(place.rules, state, place.builder.block(state, slot, again, SERVER_RANK))
+            extend(context.rules, state, context.builder.block(state, slot, again, SERVER_RANK))
 
 
 EXPELLED_CASES: dict[str, tuple[str, Callable[[BlockContext, State], BlockBody]]] = {
@@ -418,32 +418,32 @@ def test_expelled_node_cannot_propose_even_if_elected(after_expulsion: BlockCont
     assert all(outcast not in leaders(after_expulsion.builder.spec, after, slot) for slot in range(24, 28))
 
 
-def test_expelled_pool_cannot_register_again(place: BlockContext) -> None:
-    at = replace(place.now.checkpoint, expelled={pool_id(pool(), NETWORK): 1})
-    parent = replace(place.parent, recent=(*place.parent.recent[:-1], at))
+def test_expelled_pool_cannot_register_again(context: BlockContext) -> None:
+    at = replace(context.now.checkpoint, expelled={pool_id(pool(), NETWORK): 1})
+    parent = replace(context.parent, recent=(*context.parent.recent[:-1], at))
     with pytest.raises(InvalidBlockError, match="from an expelled node"):
-        extend(place.rules, parent, place.block(pools=(sign_pool(pool()),)))
+        extend(context.rules, parent, context.block(pools=(sign_pool(pool()),)))
 
 
 def test_registration_without_enough_work_is_rejected() -> None:
-    place = make_context(difficulty=1 << 30)
+    context = make_context(difficulty=1 << 30)
     with pytest.raises(InvalidBlockError, match="below the minimum difficulty"):
-        extend(place.rules, place.parent, place.block(registrations=(registration_of(place),)))
+        extend(context.rules, context.parent, context.block(registrations=(registration_of(context),)))
 
 
 def test_work_valid_in_another_era_is_not_blamed() -> None:
-    place = make_context(difficulty=2)
-    one = registration_of(place).registration
+    context = make_context(difficulty=2)
+    one = registration_of(context).registration
     enough = next(
         nonce
         for nonce in (number.to_bytes(16, "big") for number in range(99))
         if is_proof(NETWORK, one.node, one.checkpoint, nonce, 2)
     )
-    signed = registration_of(place, nonce=enough)
-    assert check_registration(place.rules, place.now, signed) is None
-    harder = replace(place.now.checkpoint, difficulty=1 << 60)
-    now = replace(place.now, recent=(*place.now.recent[:-1], harder))
-    assert check_registration(place.rules, now, signed) is Reason.NO_WORK
+    signed = registration_of(context, nonce=enough)
+    assert check_registration(context.rules, context.now, signed) is None
+    harder = replace(context.now.checkpoint, difficulty=1 << 60)
+    now = replace(context.now, recent=(*context.now.recent[:-1], harder))
+    assert check_registration(context.rules, now, signed) is Reason.NO_WORK
 
 
 def test_rank_beyond_number_of_founders_has_no_proposer() -> None:
@@ -454,45 +454,47 @@ def test_rank_beyond_number_of_founders_has_no_proposer() -> None:
         extend(builder.rules, builder.genesis, resigned(header, header.entity, block.body))
 
 
-def test_signature_checks_are_bounded_by_block_content(place: BlockContext) -> None:
+def test_signature_checks_are_bounded_by_block_content(context: BlockContext) -> None:
     asked: list[bytes] = []
 
     def counted(public: bytes, signature: bytes, message: bytes) -> bool:
         asked.append(signature)
         return verify(public, signature, message)
 
-    rules = Rules(place.rules.spec, counted, verify_proof)
+    rules = Rules(context.rules.spec, counted, verify_proof)
     costs: dict[str, tuple[Any, int]] = {
-        "votes": ((vote(place),), 1),
-        "reports": ((report(place),), 1 + 6),
-        "registrations": ((registration_of(place),), 1),
+        "votes": ((vote(context),), 1),
+        "reports": ((report(context),), 1 + 6),
+        "registrations": ((registration_of(context),), 1),
         "pools": ((sign_pool(pool()),), 2),
-        "double_votes": ((double_vote(place, 6),), 2),
-        "double_proposals": ((double_proposal(place),), 2),
-        "uncles": ((uncle_header(place, 0),), 1),
+        "double_votes": ((double_vote(context, 6),), 2),
+        "double_proposals": ((double_proposal(context),), 2),
+        "uncles": ((uncle_header(context, 0),), 1),
     }
     for name, (carried, cost) in costs.items():
         asked.clear()
-        extend(rules, place.parent, place.block(0, **{name: carried}))
+        extend(rules, context.parent, context.block(0, **{name: carried}))
         assert len(asked) == 1 + cost, name
-    spam = tuple(DoubleVote(vote(place), sign_vote(vote(place, head=named(n)).vote, key(5), NETWORK)) for n in range(9))
+    spam = tuple(
+        DoubleVote(vote(context), sign_vote(vote(context, head=named(n)).vote, key(5), NETWORK)) for n in range(9)
+    )
     asked.clear()
     with pytest.raises(InvalidBlockError):
-        extend(rules, place.parent, place.block(double_votes=spam))
+        extend(rules, context.parent, context.block(double_votes=spam))
     assert len(asked) == 3  # validation stops at the first invalid record
 
 
-def test_miss_is_charged_after_busy_block_without_uncle_in_eight_slots(place: BlockContext) -> None:
+def test_miss_is_charged_after_busy_block_without_uncle_in_eight_slots(context: BlockContext) -> None:
     """Rank 3 published an empty block in slot 2, and rank 2 a busy block in slot 5."""
-    builder = place.builder
-    zero, one, *_ = next(published.drawn for published in place.parent.published if published.slot == 5)
-    assert 2 in {published.slot for published in place.parent.published}
-    at_13 = builder.after(place.parent, 13)
+    builder = context.builder
+    zero, one, *_ = next(published.drawn for published in context.parent.published if published.slot == 5)
+    assert 2 in {published.slot for published in context.parent.published}
+    at_13 = builder.after(context.parent, 13)
     assert (at_13.happened.misses, at_13.published[0].slot) == ({}, 5)
-    assert builder.after(place.parent, 14).happened.misses == {zero: 1, one: 1}
-    saved = builder.after(place.parent, 13, BlockBody(uncles=(uncle_header(place, 1),)))
+    assert builder.after(context.parent, 14).happened.misses == {zero: 1, one: 1}
+    saved = builder.after(context.parent, 13, BlockBody(uncles=(uncle_header(context, 1),)))
     assert builder.after(saved, 14).happened.misses == {zero: 1}
-    both = builder.after(place.parent, 13, BlockBody(uncles=(uncle_header(place, 1), uncle_header(place, 0))))
+    both = builder.after(context.parent, 13, BlockBody(uncles=(uncle_header(context, 1), uncle_header(context, 0))))
     assert builder.after(both, 14).happened.misses == {}
     charged = builder.at(builder.after(saved, 14), 16).checkpoint
     assert charged.misses == {zero: (3,)}
@@ -611,6 +613,6 @@ def test_pool_proposes_with_multisig_and_is_expelled_as_a_whole() -> None:
         builder.after(led, slot + 1, half, SERVER_RANK)
 
 
-def test_header_commits_to_body_digest(place: BlockContext) -> None:
-    block = place.block(votes=(vote(place),))
+def test_header_commits_to_body_digest(context: BlockContext) -> None:
+    block = context.block(votes=(vote(context),))
     assert block.header.body == body_digest(block.body) != body_digest(BlockBody())

@@ -100,9 +100,9 @@ class ChainBuilder:
         node, root = self.nodes[number], named(0)
         drawn = witnesses(NETWORK, at.seed, epoch, node, at.registry.entities, at.registry.order)
         said = {
-            place: sign_statement(self.keys[one], NETWORK, node, epoch, root, work)
-            for place, one in enumerate(drawn)
-            if place not in silent
+            rank: sign_statement(self.keys[one], NETWORK, node, epoch, root, work)
+            for rank, one in enumerate(drawn)
+            if rank not in silent
         }
         made = assemble(node, epoch, root, said)
         return SignedReport(made, key(number).sign_as_is(report_signable(made, NETWORK)))

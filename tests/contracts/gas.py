@@ -18,7 +18,7 @@ from consensus.rewards.facts import (
     list_root,
     voters_entries,
 )
-from node.chain.execution.genesis import PLACES
+from node.chain.execution.genesis import ADDRESSES
 from tests.contracts.world import ACCOUNTS, World, encoded
 
 OWNER, OTHER, *_ = ACCOUNTS
@@ -49,7 +49,7 @@ def _minted() -> World:
 NODES: Final = sorted(Address(keccak256(bytes([number]))[12:]) for number in range(100))
 LIST: Final = voters_entries(dict.fromkeys(NODES, True))
 VOTER_PROOFS: Final = list_proofs(LIST)
-PROPOSED: Final = (PLACES["ParamRegistry"], encoded("ParamRegistry", "set", b"cooldownSlots".ljust(32, b"\0"), 20))
+PROPOSED: Final = (ADDRESSES["ParamRegistry"], encoded("ParamRegistry", "set", b"cooldownSlots".ljust(32, b"\0"), 20))
 
 
 def _facts(slot: int = 0) -> Facts:
@@ -89,7 +89,7 @@ def _commit_epoch() -> int:
 
 def _enrol(count: int) -> int:
     world, summary = World(), _facts()
-    entries = [(place, account, True) for place, account in enumerate(NODES[:count])]
+    entries = [(index, account, True) for index, account in enumerate(NODES[:count])]
     call = (
         *summary.voters,
         world.start_block_with(summary),

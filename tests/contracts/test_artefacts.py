@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from node.chain.execution.genesis import PLACES, REPLACEMENTS
+from node.chain.execution.genesis import ADDRESSES, REPLACEMENTS
 from tests.contracts.compiler import ENERGY, GAS, GENESIS, PACKAGES, TRON, Target, compile_into
 from tests.contracts.energy import energies
 from tests.contracts.gas import measured
@@ -16,7 +16,7 @@ from tests.contracts.gas import measured
 pytestmark = pytest.mark.component
 
 CODE_BYTES_MAX = 24_576  # EIP-170
-IN_GENESIS = {*PLACES, *(name for replaced in REPLACEMENTS.values() for name in replaced.values())}
+IN_GENESIS = {*ADDRESSES, *(name for replaced in REPLACEMENTS.values() for name in replaced.values())}
 
 
 @pytest.mark.parametrize("target", [GENESIS, TRON], ids=lambda target: target.name)

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.ids import Address, keccak256, session_id
-from node.chain.execution.genesis import PLACES
+from node.chain.execution.genesis import ADDRESSES
 from tests.contracts.world import ACCOUNTS, SLOT_S, ContractEvent, Reverted, World
 
 pytestmark = pytest.mark.component
@@ -282,5 +282,5 @@ def test_only_governance_rotates_three_distinct_signers(world: World) -> None:
 
 
 def test_contract_addresses_are_distinct_and_prefixed(world: World) -> None:
-    assert len({*PLACES.values()}) == len(PLACES)
-    assert all(place.startswith(b"Lucid") and len(place) == 20 for place in PLACES.values())
+    assert len({*ADDRESSES.values()}) == len(ADDRESSES)
+    assert all(address.startswith(b"Lucid") and len(address) == 20 for address in ADDRESSES.values())

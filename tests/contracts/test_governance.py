@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from consensus.ids import keccak256
-from node.chain.execution.genesis import PLACES
+from node.chain.execution.genesis import ADDRESSES
 from tests.contracts.world import ACCOUNTS, Account, CallResult, ContractEvent, Reverted, World, encoded
 from tests.examples import examples
 
@@ -23,7 +23,7 @@ AGAINST, FOR, ABSTAIN = range(3)
 ANYBODY, *NODES = ACCOUNTS
 KEY: Final = b"cooldownSlots".ljust(32, b"\0")
 DEFAULT_COOLDOWN: Final = 16
-PARAMS, SIGNERS = PLACES["ParamRegistry"], PLACES["SignerRegistry"]
+PARAMS, SIGNERS = ADDRESSES["ParamRegistry"], ADDRESSES["SignerRegistry"]
 THREE: Final = [one.address for one in NODES[:3]]
 
 
@@ -228,9 +228,9 @@ def test_voter_votes_once_with_one_of_three_options(world: World) -> None:
         Call(SIGNERS, rotating(THREE).data[:-1]),
         Call(SIGNERS, rotating(THREE).data + bytes(32)),
         Call(SIGNERS, encoded("SignerRegistry", "isSigner", THREE[0]) + bytes(64)),
-        *(Call(place, setting(20).data) for place in PLACES.values() if place != PARAMS),
-        *(Call(place, rotating(THREE).data) for place in PLACES.values() if place != SIGNERS),
-        Call(PLACES["LucidToken"], encoded("LucidToken", "mint", THREE[0], 1)),
+        *(Call(address, setting(20).data) for address in ADDRESSES.values() if address != PARAMS),
+        *(Call(address, rotating(THREE).data) for address in ADDRESSES.values() if address != SIGNERS),
+        Call(ADDRESSES["LucidToken"], encoded("LucidToken", "mint", THREE[0], 1)),
         Call(NODES[0].address, b""),
         Call(bytes(20), setting(20).data),
     ],

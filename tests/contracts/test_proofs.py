@@ -109,7 +109,7 @@ def test_mint_without_valid_proof_reverts(world: World) -> None:
         (slot, payee, amount, time, zeros),
         (slot, payee, amount, time, (proof[0], bytes(32))),
         (slot, payee, amount, time, (bytes(32), proof[1])),
-        *((slot, payee, amount, time, facts_proof(summary, place)) for place in (0, CREDITS, VOTERS)),
+        *((slot, payee, amount, time, facts_proof(summary, index)) for index in (0, CREDITS, VOTERS)),
     ]
     for said in refused:
         assert world.refusal(ANYBODY, "RewardMinter", "mint", *said) == ("NotAFact", (REWARD, said[3]))
@@ -195,17 +195,17 @@ def test_epoch_credits_are_committed_once_and_each_is_provable(world: World) -> 
     assert done.events == (ContractEvent("CreditsCommitted", {"hour": 3, "root": root, "count": count}),)
     assert [world.ask("WorkCreditsOracle", "creditsRoot", epoch) for epoch in (2, 3)] == [bytes(32), root]
     proofs = list_proofs(credits_entries(CREDITED))
-    for place, account in enumerate(sorted(CREDITED)):
-        said = (3, account, CREDITED[account], place, count, proofs[place])
+    for index, account in enumerate(sorted(CREDITED)):
+        said = (3, account, CREDITED[account], index, count, proofs[index])
         assert world.ask("WorkCreditsOracle", "hasCredits", *said)
         for changed in (
             (3, PAYEES[0] if account != PAYEES[0] else PAYEES[1], *said[2:]),
             (3, account, CREDITED[account] + 1, *said[3:]),
-            (*said[:3], place ^ 1, count, proofs[place]),
-            (*said[:4], count + 1, proofs[place]),
-            (*said[:4], count - 1, proofs[place]),
-            (*said[:5], proofs[place][:-1]),
-            (*said[:5], (*proofs[place], bytes(32))),
+            (*said[:3], index ^ 1, count, proofs[index]),
+            (*said[:4], count + 1, proofs[index]),
+            (*said[:4], count - 1, proofs[index]),
+            (*said[:5], proofs[index][:-1]),
+            (*said[:5], (*proofs[index], bytes(32))),
         ):
             assert not world.ask("WorkCreditsOracle", "hasCredits", *changed)
     with pytest.raises(Reverted, match="HourUnknown"):
@@ -246,14 +246,14 @@ def test_contract_accepts_same_proofs_as_reference(count: int, data: st.DataObje
     number = data.draw(st.integers(0, count - 1))
     account = sorted(credited)[number]
     proof = list(list_proofs(entries)[number])
-    place, claimed = number, count
+    index, claimed = number, count
     if not (is_whole := data.draw(st.booleans())):
-        place, claimed = data.draw(st.integers(0, count)), data.draw(st.integers(0, 2 * count))
+        index, claimed = data.draw(st.integers(0, count)), data.draw(st.integers(0, 2 * count))
         parts = st.sampled_from([bytes(32), *proof]).map(Digest)
         proof = data.draw(st.sampled_from([proof, proof[1:], proof[:-1], proof[::-1], [*proof, data.draw(parts)]]))
-    expected = is_listed(summary.credits.root, claimed, place, entries[number], proof)
+    expected = is_listed(summary.credits.root, claimed, index, entries[number], proof)
     assert expected or not is_whole
-    said = (1, account, credited[account], place, claimed, proof)
+    said = (1, account, credited[account], index, claimed, proof)
     assert world.ask("WorkCreditsOracle", "hasCredits", *said) == expected
 
 
@@ -269,10 +269,10 @@ def enrol_call(world: World, era: int, eligible: dict[Address, bool], accounts: 
     """Start a block with the voter list and return the call that enrols `accounts` in the given order."""
     summary, ordered = voters_facts(era, eligible), sorted(eligible)
     proofs = list_proofs(voters_entries(eligible))
-    places = [ordered.index(account) for account in accounts]
-    entries = [(place, ordered[place], eligible[ordered[place]]) for place in places]
+    indexes = [ordered.index(account) for account in accounts]
+    entries = [(index, ordered[index], eligible[ordered[index]]) for index in indexes]
     time, proof = world.start_block_with(summary), facts_proof(summary, VOTERS)
-    return "WorkCreditsOracle", "enrol", *summary.voters, time, proof, entries, [proofs[place] for place in places]
+    return "WorkCreditsOracle", "enrol", *summary.voters, time, proof, entries, [proofs[index] for index in indexes]
 
 
 def votes(world: World) -> list[int]:
@@ -336,15 +336,15 @@ def test_enrol_without_valid_proofs_reverts(world: World) -> None:
     assert refused(era, root, count, time + 1, proof, entries, proofs) == ("NoBlockAt", (time + 1,))
     assert refused(*fact, entries, proofs[:-1]) == ("LengthsDiffer", (5, 4))
     assert refused(*fact, entries[1:], proofs) == ("LengthsDiffer", (4, 5))
-    place, account, eligible = entries[-1]
+    index, account, eligible = entries[-1]
     for false, its in (
-        ((place, account, not eligible), proofs[-1]),
-        ((place, ANYBODY.address, eligible), proofs[-1]),
-        ((place ^ 1, account, eligible), proofs[-1]),
+        ((index, account, not eligible), proofs[-1]),
+        ((index, ANYBODY.address, eligible), proofs[-1]),
+        ((index ^ 1, account, eligible), proofs[-1]),
         ((count, account, eligible), proofs[-1]),
-        ((place, account, eligible), proofs[-1][:-1]),
-        ((place, account, eligible), (*proofs[-1], bytes(32))),
-        ((place, account, eligible), proofs[0]),
+        ((index, account, eligible), proofs[-1][:-1]),
+        ((index, account, eligible), (*proofs[-1], bytes(32))),
+        ((index, account, eligible), proofs[0]),
     ):
         assert refused(*fact, [*entries[:-1], false], [*proofs[:-1], its]) == ("NotListed", (false[0],))
     assert votes(world) == [0] * 7  # the entries before the invalid one are reverted too

@@ -52,7 +52,7 @@ from tests.contracts.tvm import (
 
 pytestmark = pytest.mark.component
 
-EACH = pytest.mark.parametrize("place", [V0, KYC_ROUTER, PLAIN_2, KYC_2], ids=["V0", "KYC", "2", "KYC2"])
+EACH = pytest.mark.parametrize("router", [V0, KYC_ROUTER, PLAIN_2, KYC_2], ids=["V0", "KYC", "2", "KYC2"])
 USDT_1 = 10**6
 
 
@@ -70,100 +70,100 @@ def revert_message(done: Any) -> str:
 
 
 @EACH
-def test_payment_succeeds_and_emits_event_although_usdt_returns_false(tron: Tron, place: Address) -> None:
+def test_payment_succeeds_and_emits_event_although_usdt_returns_false(tron: Tron, router: Address) -> None:
     said = tron.send(ISSUER, USDT, call("transfer(address,uint256)", OTHER.address, 1))
     assert (said.result, said.output) == ("SUCCESS", bytes(32))  # USDT returns false on success
     made = payment(1, amount=123_456_789)._replace(reason=PayoutReason.CORRECTION)
-    done = tron.pay(place, made)
+    done = tron.pay(router, made)
     assert done.result == "SUCCESS"
     assert tron.has(VOLUNTEER.address) == 123_456_789
-    assert tron.has(place) == SUPPLY // 10 - 123_456_789
+    assert tron.has(router) == SUPPLY // 10 - 123_456_789
     events = [parse_paid_event([topic.to_bytes(32, "big") for topic in topics], data) for _, topics, data in done.logs]
     assert events == [None, made]  # USDT's own event, then the router's
 
 
 @EACH
-def test_payment_id_is_never_paid_twice(tron: Tron, place: Address) -> None:
-    assert tron.pay(place, payment(1)).result == "SUCCESS"
-    assert tron.ask(place, "paid(bytes32)", payment(1).id) == 1
+def test_payment_id_is_never_paid_twice(tron: Tron, router: Address) -> None:
+    assert tron.pay(router, payment(1)).result == "SUCCESS"
+    assert tron.ask(router, "paid(bytes32)", payment(1).id) == 1
     tron.now_s += 1_000 * DAY_S
-    again = revert_message(tron.pay(place, payment(1, OTHER, 1)))
+    again = revert_message(tron.pay(router, payment(1, OTHER, 1)))
     assert again == "payment 000000000000 was already made and is not repeated"
 
 
 @EACH
-def test_payment_daily_and_recipient_caps_apply_until_midnight(tron: Tron, place: Address) -> None:
-    assert revert_message(tron.pay(place, payment(1, amount=CAPS.payment + 1))).startswith(
+def test_payment_daily_and_recipient_caps_apply_until_midnight(tron: Tron, router: Address) -> None:
+    assert revert_message(tron.pay(router, payment(1, amount=CAPS.payment + 1))).startswith(
         "1000.000001 USDT is more than the router's cap of 1000 USDT per payment: split the payment"
     )
     for number, amount in ((2, CAPS.payment), (3, CAPS.recipient - CAPS.payment)):
-        assert tron.pay(place, payment(number, amount=amount)).result == "SUCCESS"
+        assert tron.pay(router, payment(number, amount=amount)).result == "SUCCESS"
     tron.now_s += DAY_S - 1
-    assert revert_message(tron.pay(place, payment(4, amount=1))) == (
+    assert revert_message(tron.pay(router, payment(4, amount=1))) == (
         f"0.000001 USDT is more than the 0 USDT left of the daily cap for {format_address(VOLUNTEER.address)}: "
         "continue after midnight UTC"
     )
-    left = tron.send(OTHER, place, call("leftToday(address)", OTHER.address)).output
+    left = tron.send(OTHER, router, call("leftToday(address)", OTHER.address)).output
     assert [int.from_bytes(left[at : at + 32], "big") for at in (0, 32)] == [500 * USDT_1, 1_500 * USDT_1]
-    assert tron.pay(place, payment(5, OTHER, 500 * USDT_1)).result == "SUCCESS"
+    assert tron.pay(router, payment(5, OTHER, 500 * USDT_1)).result == "SUCCESS"
     assert "more than the 0 USDT left of the router's daily cap" in revert_message(
-        tron.pay(place, payment(6, OTHER, 1))
+        tron.pay(router, payment(6, OTHER, 1))
     )
     tron.now_s += 1
-    assert tron.pay(place, payment(6, amount=CAPS.payment)).result == "SUCCESS"
+    assert tron.pay(router, payment(6, amount=CAPS.payment)).result == "SUCCESS"
 
 
 @EACH
-def test_only_pauser_pauses_and_only_disburser_pays_and_reclaims(tron: Tron, place: Address) -> None:
+def test_only_pauser_pauses_and_only_disburser_pays_and_reclaims(tron: Tron, router: Address) -> None:
     for who in (OTHER, DISBURSER, COMPLIANCE):
-        assert "only the router's pauser" in revert_message(tron.send(who, place, PAUSE))
-        assert "only the router's pauser" in revert_message(tron.send(who, place, UNPAUSE))
+        assert "only the router's pauser" in revert_message(tron.send(who, router, PAUSE))
+        assert "only the router's pauser" in revert_message(tron.send(who, router, UNPAUSE))
     for who in (OTHER, PAUSER, COMPLIANCE):
-        assert "only the router's disburser" in revert_message(tron.pay(place, payment(1), who))
-        assert "only the router's disburser" in revert_message(tron.send(who, place, reclaim(1)))
-    assert tron.send(PAUSER, place, PAUSE).result == "SUCCESS"
-    assert "is paused" in revert_message(tron.pay(place, payment(1)))
-    assert tron.send(DISBURSER, place, reclaim(7)).result == "SUCCESS"
+        assert "only the router's disburser" in revert_message(tron.pay(router, payment(1), who))
+        assert "only the router's disburser" in revert_message(tron.send(who, router, reclaim(1)))
+    assert tron.send(PAUSER, router, PAUSE).result == "SUCCESS"
+    assert "is paused" in revert_message(tron.pay(router, payment(1)))
+    assert tron.send(DISBURSER, router, reclaim(7)).result == "SUCCESS"
     assert tron.has(DISBURSER.address) == 7
-    assert tron.send(PAUSER, place, UNPAUSE).result == "SUCCESS"
-    assert tron.pay(place, payment(1)).result == "SUCCESS"
+    assert tron.send(PAUSER, router, UNPAUSE).result == "SUCCESS"
+    assert tron.pay(router, payment(1)).result == "SUCCESS"
 
 
 # ------------------------------------------------------------------ USDT failure modes
 
 
 @EACH
-def test_rejected_or_reduced_usdt_transfer_leaves_id_unpaid(tron: Tron, place: Address) -> None:
+def test_rejected_or_reduced_usdt_transfer_leaves_id_unpaid(tron: Tron, router: Address) -> None:
     def owner(function: str, *said: Any) -> None:
         assert tron.send(ISSUER, USDT, call(function, *said)).result == "SUCCESS"
 
     for off, on, said in (
         ("pause()", "unpause()", ()),
-        ("addBlackList(address)", "removeBlackList(address)", (place,)),
+        ("addBlackList(address)", "removeBlackList(address)", (router,)),
     ):
         owner(off, *said)
-        assert "USDT rejected the transfer" in revert_message(tron.pay(place, payment(1)))
+        assert "USDT rejected the transfer" in revert_message(tron.pay(router, payment(1)))
         owner(on, *said)
     owner("setParams(uint256,uint256)", 10, 1)
     assert f"{format_address(VOLUNTEER.address)} would receive only 9.99 USDT of 10 USDT" in revert_message(
-        tron.pay(place, payment(1))
+        tron.pay(router, payment(1))
     )
     assert (
-        tron.send(DISBURSER, place, reclaim(SUPPLY // 10 - 1)).result == "SUCCESS"
+        tron.send(DISBURSER, router, reclaim(SUPPLY // 10 - 1)).result == "SUCCESS"
     )  # a transfer fee does not block reclaiming
     owner("setParams(uint256,uint256)", 0, 0)
-    assert "the router's balance is too low" in revert_message(tron.pay(place, payment(1)))
-    assert tron.ask(place, "paid(bytes32)", payment(1).id) == tron.has(VOLUNTEER.address) == 0
-    assert tron.pay(place, payment(1, amount=1)).result == "SUCCESS"
+    assert "the router's balance is too low" in revert_message(tron.pay(router, payment(1)))
+    assert tron.ask(router, "paid(bytes32)", payment(1).id) == tron.has(VOLUNTEER.address) == 0
+    assert tron.pay(router, payment(1, amount=1)).result == "SUCCESS"
 
 
 @EACH
-def test_payment_to_frozen_recipient_reverts_and_id_stays_usable(tron: Tron, place: Address) -> None:
+def test_payment_to_frozen_recipient_reverts_and_id_stays_usable(tron: Tron, router: Address) -> None:
     tron.send(ISSUER, USDT, call("addBlackList(address)", VOLUNTEER.address))
     assert tron.send(ISSUER, USDT, call("transfer(address,uint256)", VOLUNTEER.address, 1)).result == "SUCCESS"
     assert tron.send(VOLUNTEER, USDT, call("transfer(address,uint256)", OTHER.address, 1)).result == "REVERT"
-    assert f"USDT has frozen {format_address(VOLUNTEER.address)}" in revert_message(tron.pay(place, payment(1)))
-    assert tron.pay(place, payment(1, OTHER)).result == "SUCCESS"
+    assert f"USDT has frozen {format_address(VOLUNTEER.address)}" in revert_message(tron.pay(router, payment(1)))
+    assert tron.pay(router, payment(1, OTHER)).result == "SUCCESS"
 
 
 def test_zero_amount_and_payment_to_router_revert(tron: Tron) -> None:
@@ -174,13 +174,13 @@ def test_zero_amount_and_payment_to_router_revert(tron: Tron) -> None:
 # ------------------------------------------------------------------ attestations
 
 
-@pytest.mark.parametrize("place", [KYC_ROUTER, KYC_2], ids=["KYC", "KYC2"])
-def test_attestation_is_bound_to_payment_and_router_and_expires(tron: Tron, place: Address) -> None:
+@pytest.mark.parametrize("router", [KYC_ROUTER, KYC_2], ids=["KYC", "KYC2"])
+def test_attestation_is_bound_to_payment_and_router_and_expires(tron: Tron, router: Address) -> None:
     right = payment(1)
-    word = tron.attest(right, router=place)
+    word = tron.attest(right, router=router)
 
     def tried(made: Disbursement, with_word: Attestation) -> str:
-        return revert_message(tron.send(DISBURSER, place, routers.disburse_kyc(made, with_word)))
+        return revert_message(tron.send(DISBURSER, router, routers.disburse_kyc(made, with_word)))
 
     for made, said in (
         (right._replace(id=payment(2).id), word),
@@ -189,16 +189,16 @@ def test_attestation_is_bound_to_payment_and_router_and_expires(tron: Tron, plac
         (right, word._replace(kyc=Digest(bytes(32)))),
         (right, word._replace(expires_s=word.expires_s + 1)),
         (right, word._replace(signature=bytes(65))),
-        (right, tron.attest(right, by=OTHER, router=place)),
+        (right, tron.attest(right, by=OTHER, router=router)),
         (right, tron.attest(right, router=V0)),
     ):
         assert "has not attested a payment of this amount to this recipient" in tried(made, said)
-    elsewhere = routers.attestation(Digest(bytes(32)), place, right, KYC, word.expires_s)
+    elsewhere = routers.attestation(Digest(bytes(32)), router, right, KYC, word.expires_s)
     assert "has not attested" in tried(right, word._replace(signature=sign_digest(COMPLIANCE.secret, elsewhere)))
     tron.now_s = word.expires_s + 1
     assert "expired" in tried(right, word)
     tron.now_s = word.expires_s
-    assert tron.send(DISBURSER, place, routers.disburse_kyc(right, word)).result == "SUCCESS"
+    assert tron.send(DISBURSER, router, routers.disburse_kyc(right, word)).result == "SUCCESS"
 
 
 # ------------------------------------------------------------------ creation
@@ -268,7 +268,7 @@ class RouterModel:
 @EACH
 @given(steps=st.lists(STEPS, min_size=25, max_size=25), recipient=st.sampled_from([1_200, 2_000]))
 def test_no_call_sequence_pays_twice_exceeds_cap_or_leaks_funds(
-    place: Address, steps: list[Any], recipient: int
+    router: Address, steps: list[Any], recipient: int
 ) -> None:
     caps = Caps(1_000, 2_000, recipient)
     tron, books, back = Tron(caps), RouterModel(), 0
@@ -276,14 +276,14 @@ def test_no_call_sequence_pays_twice_exceeds_cap_or_leaks_funds(
         match step:
             case "pay", number, to, amount:
                 wanted = books.pays(tron.now_s // DAY_S, number, to, amount, caps)
-                done = tron.pay(place, payment(number, to, amount))
+                done = tron.pay(router, payment(number, to, amount))
             case "steal", who, number:
-                wanted, done = False, tron.pay(place, payment(number, who, 1), who)
+                wanted, done = False, tron.pay(router, payment(number, who, 1), who)
             case ("pause" | "unpause") as name, who:
-                wanted, done = who is PAUSER, tron.send(who, place, call(f"{name}()"))
+                wanted, done = who is PAUSER, tron.send(who, router, call(f"{name}()"))
                 books.paused = name == "pause" if wanted else books.paused
             case "reclaim", who, amount:
-                wanted, done = who is DISBURSER, tron.send(who, place, reclaim(amount))
+                wanted, done = who is DISBURSER, tron.send(who, router, reclaim(amount))
                 back += amount * wanted
             case _, seconds:
                 tron.now_s += seconds
@@ -292,7 +292,7 @@ def test_no_call_sequence_pays_twice_exceeds_cap_or_leaks_funds(
     for who in VOLUNTEERS:
         assert tron.has(who.address) == books.got.get(who.address, 0)
     assert tron.has(DISBURSER.address) == back
-    assert tron.has(place) == SUPPLY // 10 - back - sum(books.got.values())
+    assert tron.has(router) == SUPPLY // 10 - back - sum(books.got.values())
 
 
 def test_attestation_digest_matches_contract_on_test_chain(tron: Tron) -> None:

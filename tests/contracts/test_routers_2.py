@@ -60,8 +60,8 @@ def test_routers_keep_their_bytecode() -> None:
 
 def test_treasury_replaces_both_keys_after_the_delay_although_they_resist(tron: Tron) -> None:
     assert tron.ask(PLAIN_2, "changeDelay()") == CHANGE_DELAY_S
-    for place in (PLAIN_2, KYC_2):
-        assert tron.send(PAUSER, place, PAUSE).result == "SUCCESS"
+    for router in (PLAIN_2, KYC_2):
+        assert tron.send(PAUSER, router, PAUSE).result == "SUCCESS"
     execute(tron, PROPOSE)
     tron.now_s += CHANGE_DELAY_S - 1
     assert "must wait 48 hours" in revert_message(tron.send(DISBURSER, PLAIN_2, APPLY))
@@ -70,10 +70,10 @@ def test_treasury_replaces_both_keys_after_the_delay_although_they_resist(tron: 
         assert "only the router's disburser" in revert_message(tron.send(who, PLAIN_2, data))
     assert tron.ask(KYC_2, "pauser()") == int.from_bytes(PAUSER.address)
     execute(tron, APPLY)
-    for place in (PLAIN_2, KYC_2):
-        assert "only the router's pauser" in revert_message(tron.send(PAUSER, place, PAUSE))
-        assert tron.send(NEW_PAUSER, place, UNPAUSE).result == "SUCCESS"
-        assert tron.ask(place, "compliance()") == int.from_bytes(NEW_COMPLIANCE.address)
+    for router in (PLAIN_2, KYC_2):
+        assert "only the router's pauser" in revert_message(tron.send(PAUSER, router, PAUSE))
+        assert tron.send(NEW_PAUSER, router, UNPAUSE).result == "SUCCESS"
+        assert tron.ask(router, "compliance()") == int.from_bytes(NEW_COMPLIANCE.address)
     large = payment(1, amount=WANTED.caps.payment)
     assert "has not attested" in revert_message(tron.pay(KYC_2, large))
     attested = routers.disburse_kyc(large, tron.attest(large, NEW_COMPLIANCE, KYC_2))
@@ -110,8 +110,8 @@ def test_cap_below_what_was_paid_today_leaves_nothing(tron: Tron) -> None:
 
 
 def test_token_routers_and_zero_address_are_refused_as_recipients(tron: Tron) -> None:
-    for place, to in product((PLAIN_2, KYC_2), (USDT, PLAIN_2, KYC_2, NOBODY)):
-        assert "must name a wallet" in revert_message(tron.pay(place, payment(1)._replace(to=to)))
+    for router, to in product((PLAIN_2, KYC_2), (USDT, PLAIN_2, KYC_2, NOBODY)):
+        assert "must name a wallet" in revert_message(tron.pay(router, payment(1)._replace(to=to)))
     assert tron.ask(PLAIN_2, "paid(bytes32)", payment(1).id) == 0
 
 
@@ -120,9 +120,9 @@ def test_no_router_repeats_a_payment_of_its_twin_or_of_any_predecessor(tron: Tro
     tron.create_pair(*THIRD, earlier=[SECOND[0]])
     for number, first in enumerate((V0, KYC_ROUTER, *SECOND, *THIRD)):
         assert tron.pay(first, payment(number)).result == "SUCCESS"
-        for place in THIRD:
-            assert tron.ask(place, "paid(bytes32)", payment(number).id) == 1
-            assert "already made" in revert_message(tron.pay(place, payment(number, OTHER)))
+        for router in THIRD:
+            assert tron.ask(router, "paid(bytes32)", payment(number).id) == 1
+            assert "already made" in revert_message(tron.pay(router, payment(number, OTHER)))
 
 
 @pytest.mark.parametrize("first", THIRD, ids=["plain", "KYC"])
@@ -131,9 +131,9 @@ def test_first_payment_retires_all_predecessors_which_still_return_funds(tron: T
     tron.create_pair(*THIRD, earlier=[SECOND[0]])
     assert tron.pay(PLAIN_2, payment(0)).result == "SUCCESS"
     assert tron.pay(first, payment(1)).result == "SUCCESS"
-    for place in (PLAIN_2, KYC_2, *SECOND):
-        assert "newer routers have replaced" in revert_message(tron.pay(place, payment(1)))
-        assert tron.send(DISBURSER, place, reclaim(1)).result == "SUCCESS"
+    for router in (PLAIN_2, KYC_2, *SECOND):
+        assert "newer routers have replaced" in revert_message(tron.pay(router, payment(1)))
+        assert tron.send(DISBURSER, router, reclaim(1)).result == "SUCCESS"
 
 
 def test_others_cannot_retire_pair_or_mark_payments(tron: Tron) -> None:

@@ -27,7 +27,7 @@ def _send(tron: Tron, who: Party, function: str, *arguments: Any) -> CodeRun:
 def _amounts(ran: CodeRun, event: str, token: Address = USDT) -> list[int]:
     """Return the amounts in a token's events of one kind."""
     topic = int.from_bytes(keccak256(event.encode()))
-    return [int.from_bytes(data) for place, topics, data in ran.logs if (place, topics[0]) == (token, topic)]
+    return [int.from_bytes(data) for address, topics, data in ran.logs if (address, topics[0]) == (token, topic)]
 
 
 def test_anyone_can_log_a_transfer_of_zero_from_any_account(tron: Tron) -> None:

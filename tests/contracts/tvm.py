@@ -73,8 +73,8 @@ class Tron:
         }
         self._plain = {V0}
         self.created |= self.create_pair(PLAIN_2, KYC_2, SETTINGS._replace(caps=caps))
-        for place in (V0, KYC_ROUTER):
-            self.send(ISSUER, USDT, call("transfer(address,uint256)", place, SUPPLY // 10))
+        for address in (V0, KYC_ROUTER):
+            self.send(ISSUER, USDT, call("transfer(address,uint256)", address, SUPPLY // 10))
 
     def create_pair(
         self, plain: Address, kyc: Address, settings: RouterSettings = SETTINGS, earlier: Sequence[Address] = ()
@@ -86,13 +86,13 @@ class Tron:
         }
         assert {deployment.result for deployment in done.values()} == {"SUCCESS"}
         self._plain.add(plain)
-        for place in (plain, kyc):
-            self.send(ISSUER, USDT, call("transfer(address,uint256)", place, SUPPLY // 10))
+        for address in (plain, kyc):
+            self.send(ISSUER, USDT, call("transfer(address,uint256)", address, SUPPLY // 10))
         return {name: deployment.energy for name, deployment in done.items()}
 
-    def create(self, who: Party, place: Address, code: bytes) -> CodeRun:
+    def create(self, who: Party, address: Address, code: bytes) -> CodeRun:
         """Deploy a contract at the given address."""
-        return self._run(who, place, b"", code)
+        return self._run(who, address, b"", code)
 
     def send(self, who: Party, contract: Address, data: bytes) -> CodeRun:
         """Call a contract from an account."""
@@ -106,11 +106,11 @@ class Tron:
         """Return an account's balance in micro-USDT."""
         return self.ask(USDT, "balanceOf(address)", account)
 
-    def pay(self, place: Address, payment: Disbursement, who: Party = DISBURSER) -> CodeRun:
+    def pay(self, address: Address, payment: Disbursement, who: Party = DISBURSER) -> CodeRun:
         """Pay through a router, with an attestation if the router requires one."""
-        if place in self._plain:
-            return self.send(who, place, disburse(payment))
-        return self.send(who, place, disburse_kyc(payment, self.attest(payment, router=place)))
+        if address in self._plain:
+            return self.send(who, address, disburse(payment))
+        return self.send(who, address, disburse_kyc(payment, self.attest(payment, router=address)))
 
     def attest(self, payment: Disbursement, by: Party = COMPLIANCE, router: Address = KYC_ROUTER) -> Attestation:
         """Return an attestation for a payment, valid for one hour."""
@@ -119,10 +119,10 @@ class Tron:
             KYC, expires_s, sign_digest(by.secret, attestation(GENESIS, router, payment, KYC, expires_s))
         )
 
-    def _run(self, who: Party, place: Address, data: bytes, code: bytes | None) -> CodeRun:
+    def _run(self, who: Party, address: Address, data: bytes, code: bytes | None) -> CodeRun:
         state = state_at(self._db, self._root, 1, 1_000 * self.now_s, bytes(20), chain_id(GENESIS), 100)
         state.factors = self.factors
-        done = run(state, who.address, place, data, 0, ENERGY, code)
+        done = run(state, who.address, address, data, 0, ENERGY, code)
         self._root = state.make_state_root()
         state.persist()
         return done

@@ -14,7 +14,7 @@ from eth_keys.datatypes import PrivateKey
 
 from consensus.ids import Address, keccak256
 from consensus.rewards.facts import Facts, facts_root
-from node.chain.execution.genesis import GAS_LIMIT, PLACES, ChainSpec, allocation, artefact
+from node.chain.execution.genesis import ADDRESSES, GAS_LIMIT, ChainSpec, allocation, artefact
 
 SLOT_S: Final = 120
 CALL_GAS: Final = 10_000_000
@@ -96,7 +96,7 @@ def signed(who: Account, nonce: int, to: bytes, data: bytes = b"", gas: int = CA
 def _genesis() -> Any:  # py-evm's annotations are narrower than what it accepts
     kind: Any = MiningChain.configure("Lucid", vm_configuration=((0, PragueVM),), chain_id=SPEC.chain_id)
     system = {Address(BEACON_ROOTS_ADDRESS): BEACON_ROOTS_CONTRACT_CODE}
-    accounts: Any = {place: one._asdict() | {"storage": {}} for place, one in allocation(SPEC, system).items()}
+    accounts: Any = {address: one._asdict() | {"storage": {}} for address, one in allocation(SPEC, system).items()}
     params = {"difficulty": 0, "gas_limit": GAS_LIMIT, "timestamp": BEGAN, "base_fee_per_gas": 7}
     return kind.from_genesis(AtomicDB(), params, accounts)
 
@@ -145,7 +145,7 @@ class World:
         """Send a transaction in the current block. On failure raise Reverted; only the nonce and balance change."""
         found, data = _call(contract, function, said)
         nonce = self._vm.state.get_nonce(who.address)
-        transaction = signed(who, nonce, PLACES[contract], data)
+        transaction = signed(who, nonce, ADDRESSES[contract], data)
         header = self._vm.get_header().copy(gas_used=0)
         receipt, computation = self._vm.apply_transaction(header, transaction)
         if computation.is_error:
@@ -163,7 +163,7 @@ class World:
     def act(self, contract: str, by: str, function: str, *said: Any) -> CallResult:
         """Call a contract with the genesis contract `by` as the sender."""
         found, data = _call(contract, function, said)
-        computation = self._run(PLACES[by], PLACES[contract], data)
+        computation = self._run(ADDRESSES[by], ADDRESSES[contract], data)
         if computation.is_error:
             raise _reverted(contract, computation.output)
         logs = computation.get_log_entries()
@@ -172,7 +172,7 @@ class World:
     def ask(self, contract: str, function: str, *said: Any) -> Any:
         """Call a view and return its single value, or a tuple of several."""
         found, data = _call(contract, function, said)
-        computation = self._run(ACCOUNTS[-1].address, PLACES[contract], data)
+        computation = self._run(ACCOUNTS[-1].address, ADDRESSES[contract], data)
         if computation.is_error:
             raise _reverted(contract, computation.output)
         answered = _returned(found, computation.output)
@@ -204,7 +204,7 @@ def _returned(function: Mapping[str, Any], output: bytes) -> tuple[Any, ...]:
 
 def _reverted(contract: str, output: bytes) -> Reverted:
     """Decode an error of the contract or of any contract it called. Others, such as a panic, are named "unknown"."""
-    for name in (contract, *PLACES):
+    for name in (contract, *ADDRESSES):
         for one in abi_of(name):
             if one["type"] == "error" and _signature(one)[:4] == output[:4]:
                 return Reverted(one["name"], decode(_types(one["inputs"]), output[4:]))
@@ -217,7 +217,7 @@ def _receipt_events(logs: Any) -> tuple[ContractEvent, ...]:
 
 def _decode_events(logs: Any) -> tuple[ContractEvent, ...]:
     made = []
-    names = {place: name for name, place in PLACES.items()}
+    names = {address: name for name, address in ADDRESSES.items()}
     for address, topics, data in logs:
         abi = abi_of(names[address])
         one = next(one for one in abi if one["type"] == "event" and _signature(one) == topics[0].to_bytes(32, "big"))

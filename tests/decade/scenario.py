@@ -110,9 +110,9 @@ async def decade(folder: Path, size: Size, report: Report) -> AsyncIterator[Rest
         log = EventLog("error", out=stack.enter_context((folder / "holders.log").open("w")))
         homes, stores = [], dict[NodeId, Store]()
         for number, secrets in enumerate(holders):
-            (place := folder / "holders" / str(number)).mkdir(parents=True)
-            store = await stack.enter_async_context(LmdbStore.open(place / "store", map_bytes=1 << 35))
-            homes.append(holder_home(place, secrets, store))
+            (path := folder / "holders" / str(number)).mkdir(parents=True)
+            store = await stack.enter_async_context(LmdbStore.open(path / "store", map_bytes=1 << 35))
+            homes.append(holder_home(path, secrets, store))
             stores[NodeId(secrets.identity.public)] = store
         async with open_for_writing(Home(old), replace(Home(old).config(), web_listen=""), owner) as open_home:
             await history.write(

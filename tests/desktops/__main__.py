@@ -15,10 +15,10 @@ from jeepney import DBusErrorResponse
 from node.exits import DONE, UNAVAILABLE
 from tests.desktops.desktop import MONITORS, Size
 from tests.desktops.real.gnome import GnomeOwner, real_gnome
-from tests.desktops.real.root import PLACE, NoRootError, find_root
+from tests.desktops.real.root import FOLDER, NoRootError, find_root
 
 PROGRAM = ".venv/bin/python -m tests.desktops"
-CONTROL = PLACE / "control"
+CONTROL = FOLDER / "control"
 ACTION_S = 60
 
 
@@ -190,7 +190,7 @@ def main() -> int:
         connection.close()
         return fail(f"a desktop is already running: stop it with `{PROGRAM} quit`")
     else:
-        PLACE.mkdir(parents=True, exist_ok=True)
+        FOLDER.mkdir(parents=True, exist_ok=True)
         print("starting GNOME Shell", file=sys.stderr)
         trio.run(serve, args.monitor or MONITORS, args.minutes)
     return DONE

@@ -367,8 +367,8 @@ async def guest_can_press_the_button_of_a_notification(desktop: Desktop, bus: Bu
     question = "Probe", 0, "", "Title", "Body", ["yes", "Allow", "no", "Deny"], {"urgency": ("y", 2)}, 0
 
     async def press_as_guest(label: str) -> None:
-        await probe.point(*(place := await desktop.owner.find_button(label)))
-        await becomes(desktop.owner.pointer, place)
+        await probe.point(*(position := await desktop.owner.find_button(label)))
+        await becomes(desktop.owner.pointer, position)
         await probe.click()
 
     for press, label, action in ((press_as_guest, "Allow", "yes"), (desktop.owner.press_button, "Deny", "no")):

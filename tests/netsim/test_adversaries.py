@@ -16,7 +16,7 @@ from netsim.peers.adversaries import HOARD_MAX, KNOWN_MAX, Intruder, MeshSpam, R
 from netsim.peers.setup import Stage, stage
 from netsim.scenarios import keys_of, named, recipe
 from node.overlay.feeds.logs import Learned
-from node.overlay.kademlia.routing import place
+from node.overlay.kademlia.routing import key_position
 from node.overlay.machine import Rejected
 from node.overlay.peer import DIRECTORY, Blocked, Peer
 from node.overlay.pubsub.topics import Delivered, Graylisted
@@ -125,8 +125,10 @@ def test_eclipse_fails_with_adversaries_in_every_routing_table() -> None:
 def test_node_hidden_from_lookups_is_still_in_every_directory() -> None:
     attack = run_attack("sybil-flood")
     crew = attack.intruders()[0].crew
-    aim = place(crew.target)
-    nearest = sorted((place(node.id) ^ aim, node.id) for node in attack.stage.world.nodes if node.id != crew.target)
+    aim = key_position(crew.target)
+    nearest = sorted(
+        (key_position(node.id) ^ aim, node.id) for node in attack.stage.world.nodes if node.id != crew.target
+    )
     assert sum(node in crew.members for _, node in nearest[: len(crew.members)]) >= len(crew.members) - 1
     assert len(attack.stage.measures.sought) == 40  # the outcome is irrelevant: nothing critical depends on it
     newest = [peer.logs.directory.chain(crew.target) for peer in attack.peers()]
@@ -188,14 +190,14 @@ def test_adversary_state_is_bounded(name: str) -> None:
 
 def test_ground_ids_are_close_to_target_and_deterministic() -> None:
     target = NodeId(keys_of(1, SEEDS).public)
-    aim, nodes, count = place(target), 60, 8
+    aim, nodes, count = key_position(target), 60, 8
     made = [NodeId(pair.public) for pair in grind_keys(1, aim, count, nodes)]
     honest = [NodeId(keys_of(1, number).public) for number in range(nodes) if number != SEEDS]
-    nearest = sorted((place(node) ^ aim, node) for node in (*made, *honest))[:count]
+    nearest = sorted((key_position(node) ^ aim, node) for node in (*made, *honest))[:count]
     assert sum(node in made for _, node in nearest) >= count - 1
     assert made == [NodeId(pair.public) for pair in grind_keys(1, aim, count, nodes)]
 
 
 def test_grinding_terminates_for_any_network_size(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(adversaries, "GRIND_MAX", 50)
-    assert len(grind_keys(1, place(NodeId(keys_of(1, SEEDS).public)), 3, 10**9)) == 3
+    assert len(grind_keys(1, key_position(NodeId(keys_of(1, SEEDS).public)), 3, 10**9)) == 3

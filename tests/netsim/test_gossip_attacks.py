@@ -56,8 +56,8 @@ def test_no_message_is_lost_under_published_attacks(name: str) -> None:
     assert ledger.wanted == len(ledger.sent) * (NODES - 1) > 0
     hostile = sum(isinstance(node.machine, Sybil) for node in found.world.nodes)
     assert hostile == len(ledger.sybils) == (0 if name == "gossip-calm" else 18)
-    places = max((one.sybils for one in ledger.watched), default=0)
-    assert (places > 0) == (name != "gossip-calm")
+    most = max((one.sybils for one in ledger.watched), default=0)
+    assert (most > 0) == (name != "gossip-calm")
 
 
 def test_lost_deliveries_count_with_the_time_that_they_have_waited() -> None:

@@ -180,7 +180,7 @@ def test_terminal_table_matches_html_table(tmp_path: Path, capsys: pytest.Captur
     shown = next(line for line in capsys.readouterr().out.splitlines() if line.startswith("  upper tenth  "))
     cells = re.split(r" {2,}", shown.strip())
     assert len(cells) == 12
-    row = "".join(f"<td{' class=n' if place > 1 else ''}>{cell}</td>" for place, cell in enumerate(cells))
+    row = "".join(f"<td{' class=n' if column > 1 else ''}>{cell}</td>" for column, cell in enumerate(cells))
     assert f"<tr>{row}</tr>" in (tmp_path / NAME).read_text()
 
 

@@ -64,8 +64,8 @@ def test_finality_resumes_after_voters_are_restored_without_journals(
     options = {"era_hours": 4, "hour_slots": 4, "report_slots": 8}
     epoch, epochs = 4 * 120_000, 12 + away_epochs + 8
     restores = tuple(
-        Restore(number, 12 * epoch + place * epoch // len(lost) + 47_000, 60_000 + away_epochs * epoch)
-        for place, number in enumerate(lost)
+        Restore(number, 12 * epoch + index * epoch // len(lost) + 47_000, 60_000 + away_epochs * epoch)
+        for index, number in enumerate(lost)
     )
     made = stage(Recipe("agree-steady", 1, nodes, epochs * epoch, tuple(sorted(options.items())), Plan(restores)))
     world = made.world

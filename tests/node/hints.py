@@ -17,7 +17,7 @@ _HINT: Final = re.compile(
 
 
 class Hint(NamedTuple):
-    place: str
+    location: str
     command: str
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from node.cli import main, parser
-from node.commands.installation.completion import PLACES, install, remove
+from node.commands.installation.completion import PATHS, install, remove
 
 pytestmark = pytest.mark.component
 
@@ -20,10 +20,10 @@ printf '%s\\n' "${COMPREPLY[@]}"
 
 
 @pytest.fixture(scope="module")
-def places(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
+def paths(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
     share = tmp_path_factory.mktemp("share")
     found = install(parser(), share)
-    assert {shell: str(place.relative_to(share)) for shell, place in found.items()} == PLACES
+    assert {shell: str(path.relative_to(share)) for shell, path in found.items()} == PATHS
     return found
 
 
@@ -39,21 +39,21 @@ def places(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
     ],
 )
 def test_bash_completes_commands_options_choices_and_files(
-    places: dict[str, Path], typed: str, offered: set[str]
+    paths: dict[str, Path], typed: str, offered: set[str]
 ) -> None:
-    command = ["bash", "-c", ASK, "bash", str(places["bash"]), "lucid-node", *typed.split()]
+    command = ["bash", "-c", ASK, "bash", str(paths["bash"]), "lucid-node", *typed.split()]
     root = Path(__file__).parents[2]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=20, cwd=root)
     assert set(done.stdout.split()) == offered, done.stderr
 
 
-def test_every_shell_script_contains_every_command(places: dict[str, Path], capsys: pytest.CaptureFixture[str]) -> None:
+def test_every_shell_script_contains_every_command(paths: dict[str, Path], capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
         main(["--help"])
     commands = re.findall(r"^    ([a-z]+)\b", capsys.readouterr().out, flags=re.MULTILINE)
     assert len(commands) > 20
-    for place in places.values():
-        assert set(commands) <= set(re.findall(r"[a-z]+", place.read_text()))
+    for path in paths.values():
+        assert set(commands) <= set(re.findall(r"[a-z]+", path.read_text()))
 
 
 def test_completion_requires_shell_name_or_install(capsys: pytest.CaptureFixture[str]) -> None:

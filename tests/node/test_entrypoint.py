@@ -43,10 +43,10 @@ def test_expected_errors_are_not_reported_as_crashes(error: BaseException, code:
 
 def test_crash_has_own_exit_code_and_writes_private_report(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
-    for folders, place in ((["gone", "."], "crash.txt"), (["gone"], "lucid-crash-")):
+    for folders, expected in ((["gone", "."], "crash.txt"), (["gone"], "lucid-crash-")):
         sentence, code = explain(ZeroDivisionError("planted"), [tmp_path / folder for folder in folders])
         assert code == CRASHED
-        (written,) = [file for file in tmp_path.iterdir() if place in file.name]
+        (written,) = [file for file in tmp_path.iterdir() if expected in file.name]
         assert str(written) in sentence
         assert "ZeroDivisionError: planted" in written.read_text()
         assert written.stat().st_mode & 0o077 == 0

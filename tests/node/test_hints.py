@@ -60,7 +60,7 @@ def refusal(command: str) -> str:
 
 
 def test_every_suggested_command_parses() -> None:
-    hints = {(hint.place.partition(":")[0], hint.command) for hint in source_hints()}
+    hints = {(hint.location.partition(":")[0], hint.command) for hint in source_hints()}
     assert len(hints) > 200
     refused = {hint: reason for hint in hints - NOT_HINTS.keys() if (reason := refusal(hint[1]))}
     assert not refused, "\n".join(map(str, refused.items()))

@@ -26,8 +26,8 @@ def expected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Expect:
     monkeypatch.setattr(mounts, "FSTAB", table)
     monkeypatch.setattr(mounts, "UNITS", units)
 
-    def expect(place: Path) -> None:
-        escaped = str(place).replace(" ", r"\040")
+    def expect(path: Path) -> None:
+        escaped = str(path).replace(" ", r"\040")
         table.write_text(
             f"# <file system> <mount point>\nUUID=1 / ext4 defaults 0 1\nUUID=2 {escaped} ext4 nofail 0 2\n"
         )
@@ -55,7 +55,7 @@ def test_data_directory_on_unmounted_disk_is_not_created_or_used(
     assert code == 1
     assert [one["code"] for one in found["findings"] if one["check"] == "home and settings"] == ["home.unmounted"]
     assert [*disk.iterdir()] == []
-    monkeypatch.setattr("os.path.ismount", lambda place: Path(place) in {disk, Path("/")})
+    monkeypatch.setattr("os.path.ismount", lambda path: Path(path) in {disk, Path("/")})
     assert typed("--home", there, "init", "--insecure-plaintext-keys")[0] == 0
 
 
@@ -78,7 +78,7 @@ def test_mount_units_and_removable_media_count_like_fstab(
     assert mounts.missing_mount(tmp_path / "a" / "b") == tmp_path / "a"
     monkeypatch.setattr(mounts, "REMOVABLE_MEDIA", (tmp_path,))
     assert mounts.missing_mount(tmp_path / "ann" / "STICK" / "lucid") == tmp_path / "ann" / "STICK"
-    monkeypatch.setattr("os.path.ismount", lambda place: Path(place).name in {"", "STICK"})
+    monkeypatch.setattr("os.path.ismount", lambda path: Path(path).name in {"", "STICK"})
     assert mounts.missing_mount(tmp_path / "ann" / "STICK" / "lucid") is None
 
 

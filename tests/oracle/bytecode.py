@@ -49,7 +49,7 @@ class Bytecode:
 
     def __init__(self, rng: Random) -> None:
         self._rng = rng
-        self.places = [Address(b"\xc0\xde" + rng.randbytes(18)) for _ in range(COUNT)]
+        self.addresses = [Address(b"\xc0\xde" + rng.randbytes(18)) for _ in range(COUNT)]
         self._others = [Address(number.to_bytes(20, "big")) for number in range(0x13)]
 
     def runtime(self) -> bytes:
@@ -74,14 +74,14 @@ class Bytecode:
             if rng.random() < 0.03:
                 init = init.ljust(INITCODE_BYTES_MAX + rng.choice((0, 1)), b"\0")
                 gas = 5_000_000
-            self.places.append(senders.next_creation(who))
+            self.addresses.append(senders.next_creation(who))
             return senders.sign(who, b"", init, value, gas)
         if kind < 0.3:
             return senders.sign(who, rng.choice(self._others[1:]), self._input(), value, gas)
         if kind < 0.35:
             return senders.sign(who, senders.address(), rng.randbytes(rng.choice((0, 10, 900))), value, gas)
         gas = 4_000_000 if rng.random() < 0.05 else gas
-        return senders.sign(who, rng.choice(self.places), self._input(), value, gas)
+        return senders.sign(who, rng.choice(self.addresses), self._input(), value, gas)
 
     def _input(self) -> bytes:
         """Return call data that is occasionally valid input for a precompile."""
@@ -102,12 +102,12 @@ class Bytecode:
         return rng.choice(
             (
                 *(0, 1, 2, 32, rng.randrange(64), rng.randrange(300)),
-                *(rng.getrandbits(256), 2**256 - 1, 2**255, int.from_bytes(self._place(), "big")),
+                *(rng.getrandbits(256), 2**256 - 1, 2**255, int.from_bytes(self._address(), "big")),
             )
         )
 
-    def _place(self) -> Address:
-        return self._rng.choice(self.places if self._rng.random() < 0.7 else self._others)
+    def _address(self) -> Address:
+        return self._rng.choice(self.addresses if self._rng.random() < 0.7 else self._others)
 
     def _small(self) -> bytes:
         """Return a PUSH of a memory offset or size, occasionally too large to pay for."""
@@ -156,7 +156,7 @@ class Bytecode:
         value = push(rng.choice((0, 0, 1, 10**7))) if kind in {CALL, CALLCODE} else b""
         gas = rng.choice((GAS, GAS, push(rng.choice((0, 2_300, 30_000, 2**70)))))
         windows = b"".join(self._small() for _ in range(4))
-        made = windows + value + push(int.from_bytes(self._place(), "big")) + gas + bytes([kind])
+        made = windows + value + push(int.from_bytes(self._address(), "big")) + gas + bytes([kind])
         return made + rng.choice((POP, push(rng.randrange(6)) + SSTORE))
 
     def _creation(self) -> bytes:
@@ -183,5 +183,5 @@ class Bytecode:
         window = self._small() * 2
         end = rng.choice((RETURN, RETURN, RETURN, REVERT, 0x00, INVALID, SELFDESTRUCT))
         if end == SELFDESTRUCT:
-            return push(int.from_bytes(self._place(), "big")) + bytes([end])
+            return push(int.from_bytes(self._address(), "big")) + bytes([end])
         return (window if end in {RETURN, REVERT} else b"") + bytes([end])

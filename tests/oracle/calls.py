@@ -9,15 +9,15 @@ from typing import Any, Final, NamedTuple
 from eth_abi.abi import encode
 
 from consensus.ids import Address, session_id
-from node.chain.execution.genesis import CONSOLIDATIONS, PLACES, WITHDRAWALS
+from node.chain.execution.genesis import ADDRESSES, CONSOLIDATIONS, WITHDRAWALS
 from tests.contracts import world
 from tests.contracts.world import Account, abi_of, encoded
 from tests.oracle.senders import Senders
 from tests.vectors.payloads import BEACON_ROOTS, BLOCK_HASHES
 
-FUNCTIONS: Final = [(name, one) for name in PLACES for one in abi_of(name) if one["type"] == "function"]
+FUNCTIONS: Final = [(name, one) for name in ADDRESSES for one in abi_of(name) if one["type"] == "function"]
 KEYS: Final = (b"slotTimeoutMs", b"dMinPpm", b"maxChunkBytes", b"nothing")
-PLACE_LIST: Final = (*PLACES.values(), WITHDRAWALS, CONSOLIDATIONS, BEACON_ROOTS, BLOCK_HASHES)
+ADDRESS_LIST: Final = (*ADDRESSES.values(), WITHDRAWALS, CONSOLIDATIONS, BEACON_ROOTS, BLOCK_HASHES)
 
 
 class Call(NamedTuple):
@@ -58,7 +58,7 @@ class Calls:
         data = world._signature(function)[:4] + encode(
             world._types(function["inputs"]), [self._value(one) for one in function["inputs"]]
         )
-        return Call(who, PLACES[name], data if kind < 0.87 else self._garbled(data), rng.choice((0, 0, 0, 0, 1)))
+        return Call(who, ADDRESSES[name], data if kind < 0.87 else self._garbled(data), rng.choice((0, 0, 0, 0, 1)))
 
     def _session(self, who: Account) -> Call:
         """Return a session operation, occasionally from a non-owner or repeated."""
@@ -66,7 +66,7 @@ class Calls:
         if not self._sessions or rng.random() < 0.3:
             uuid, key = rng.randbytes(16), rng.randbytes(32)
             self._sessions.append(OpenedSession(who, uuid, key))
-            return Call(who, PLACES["LucidAnchors"], encoded("LucidAnchors", "open", uuid, key, rng.randbytes(32)))
+            return Call(who, ADDRESSES["LucidAnchors"], encoded("LucidAnchors", "open", uuid, key, rng.randbytes(32)))
         one = rng.choice(self._sessions[-8:])
         owner = one.owner if rng.random() < 0.9 else who
         match rng.randrange(8):
@@ -82,8 +82,8 @@ class Calls:
                 ]
                 data = encoded("LucidChunkStore", "commit", one.id, one.chunks, chunks)
                 one.chunks += count
-                return Call(owner, PLACES["LucidChunkStore"], data)
-        return Call(owner, PLACES["LucidAnchors"], data)
+                return Call(owner, ADDRESSES["LucidChunkStore"], data)
+        return Call(owner, ADDRESSES["LucidAnchors"], data)
 
     def _prague(self, who: Account, time: int, number: int) -> Call:
         """Return a call to a Prague system contract: beacon roots, block hashes, or the requests that this chain
@@ -112,7 +112,7 @@ class Calls:
             case "tuple":
                 return [self._value(one) for one in of["components"]]
             case "address":
-                return rng.choice((self._senders.address(), rng.choice(PLACE_LIST), bytes(20), rng.randbytes(20)))
+                return rng.choice((self._senders.address(), rng.choice(ADDRESS_LIST), bytes(20), rng.randbytes(20)))
             case "bool":
                 return rng.random() < 0.5
             case "string":

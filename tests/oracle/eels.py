@@ -57,31 +57,31 @@ class Oracle:
             "timestamp": spec.began_s,
             "gas_limit": GAS_LIMIT,
             "base_fee": BASE_FEE,
-            "accounts": {place.hex(): [one.balance, one.nonce, one.code.hex()] for place, one in accounts.items()},
+            "accounts": {address.hex(): [one.balance, one.nonce, one.code.hex()] for address, one in accounts.items()},
         }
         return Digest(bytes.fromhex(self._ask(said)["name"]))
 
     def execute(self, payload: bytes, left_out: Sequence[tuple[int, bytes]] = ()) -> Mapping[str, Any]:
         """Execute a payload on top of the last block; return the result or the reason for rejection (see replay.py)."""
-        return self._ask({"payload": payload.hex(), "left_out": [(place, data.hex()) for place, data in left_out]})
+        return self._ask({"payload": payload.hex(), "left_out": [(index, data.hex()) for index, data in left_out]})
 
     def agree(self, payload: bytes, left_out: Sequence[tuple[int, bytes]] = ()) -> None:
         """Raise Disagreement if the payload's header differs from the EELS result, or EELS accepts an omitted
         transaction.
         """
         header, found = rlp.decode(payload, PragueBlock).header, self.execute(payload, left_out)
-        place = f"block {header.block_number}"
+        label = f"block {header.block_number}"
         if "refused" in found:
-            raise Disagreement(f"{place} is refused by EELS: {found['refused']}")
+            raise Disagreement(f"{label} is refused by EELS: {found['refused']}")
         said = {name: getattr(header, name) for name in ROOTS} | {
             "bloom": header.bloom.to_bytes(256, "big"),
             "name": header.hash,
         }
         for name, value in said.items():
             if found[name] != (value.hex() if isinstance(value, bytes) else value):
-                raise Disagreement(f"{place} has another {name} in EELS; its receipts there: {found['gas']}")
+                raise Disagreement(f"{label} has another {name} in EELS; its receipts there: {found['gas']}")
         if found["taken"]:
-            raise Disagreement(f"{place} could have had these in EELS: {found['taken']}")
+            raise Disagreement(f"{label} could have had these in EELS: {found['taken']}")
 
     def _ask(self, said: Mapping[str, Any]) -> Mapping[str, Any]:
         self._input.write(json.dumps(said) + "\n")
@@ -145,7 +145,7 @@ class Comparison:
         except InvalidPayloadError as error:
             raise Disagreement(f"block {done.number} cannot be executed as it was built: {error}") from error
         left_out = _left_out(payload, offered)
-        self._oracle.agree(payload, [(place, data) for place, data in left_out if not self._is_against_our_rules(data)])
+        self._oracle.agree(payload, [(index, data) for index, data in left_out if not self._is_against_our_rules(data)])
         self.head = name
         failed = sum(not receipt.ok for receipt in done.receipts)
         self.tally = self.tally.plus(Tally(1, len(done.receipts), failed, len(left_out)))
@@ -164,13 +164,13 @@ class Comparison:
 
 def _left_out(payload: bytes, offered: Sequence[bytes]) -> list[tuple[int, bytes]]:
     """Return the offered transactions missing from a payload, each with the number of included ones before it."""
-    taken, place, found = [one.encode() for one in rlp.decode(payload, PragueBlock).transactions], 0, []
+    taken, index, found = [one.encode() for one in rlp.decode(payload, PragueBlock).transactions], 0, []
     for data in offered:
-        if place < len(taken) and taken[place] == data:
-            place += 1
+        if index < len(taken) and taken[index] == data:
+            index += 1
         else:
-            found.append((place, data))
-    if place != len(taken):
+            found.append((index, data))
+    if index != len(taken):
         raise Disagreement("a transaction is in a block in another spelling than it was offered in")
     return found
 

@@ -10,7 +10,7 @@ from node.chain.execution.genesis import GenesisAccount
 from node.chain.execution.rows import MemoryRows
 from tests.contracts.world import BEGAN, SLOT_S, SPEC
 from tests.oracle.bytecode import INITCODE_BYTES_MAX, Bytecode
-from tests.oracle.calls import PLACE_LIST, Calls
+from tests.oracle.calls import ADDRESS_LIST, Calls
 from tests.oracle.eels import Comparison, Oracle, Tally
 from tests.oracle.senders import Senders
 from tests.vectors.payloads import Allotted
@@ -34,7 +34,7 @@ class UnrestrictedEvm(Allotted):
 def calls(oracle: Oracle, seed: int, blocks: int, size: int) -> Tally:
     """Compare a chain of random calls to Lucid's contracts. Raise Disagreement on a mismatch."""
     rng = Random(f"calls {seed}")
-    senders = Senders(rng, PLACE_LIST, ("legacy", "unprotected", "listed", "priced", "priced"))
+    senders = Senders(rng, ADDRESS_LIST, ("legacy", "unprotected", "listed", "priced", "priced"))
     caller = Calls(rng, senders)
     comparison = Comparison(oracle, SPEC, lambda: Evm(MemoryRows(), SPEC))
 
@@ -42,7 +42,7 @@ def calls(oracle: Oracle, seed: int, blocks: int, size: int) -> Tally:
         made = [caller.draw(time, comparison.tally.blocks + 1) for _ in range(size)]
         return [senders.sign(one.who, one.to, one.data, one.value, rng.choice(CALL_GAS)) for one in made]
 
-    _run(comparison, rng, senders, PLACE_LIST, blocks, offer)
+    _run(comparison, rng, senders, ADDRESS_LIST, blocks, offer)
     return comparison.tally
 
 
@@ -50,9 +50,9 @@ def code(oracle: Oracle, seed: int, blocks: int, size: int) -> Tally:
     """Compare a chain of random bytecode. Raise Disagreement on a mismatch."""
     rng = Random(f"code {seed}")
     author = Bytecode(rng)
-    senders = Senders(rng, author.places, ("legacy", "unprotected", "listed", "priced", "priced"))
+    senders = Senders(rng, author.addresses, ("legacy", "unprotected", "listed", "priced", "priced"))
     accounts = dict(Evm(MemoryRows(), SPEC)._accounts(SPEC)) | {
-        place: GenesisAccount(rng.choice((0, 0, 10**6)), 1, author.runtime()) for place in author.places
+        address: GenesisAccount(rng.choice((0, 0, 10**6)), 1, author.runtime()) for address in author.addresses
     }
     comparison = Comparison(oracle, SPEC, lambda: UnrestrictedEvm(MemoryRows(), SPEC, accounts))
 
@@ -60,7 +60,7 @@ def code(oracle: Oracle, seed: int, blocks: int, size: int) -> Tally:
         del time
         return [author.transaction(senders) for _ in range(size)]
 
-    _run(comparison, rng, senders, author.places, blocks, offer)
+    _run(comparison, rng, senders, author.addresses, blocks, offer)
     return comparison.tally
 
 
@@ -68,7 +68,7 @@ def _run(
     comparison: Comparison,
     rng: Random,
     senders: Senders,
-    places: Sequence[Address],
+    addresses: Sequence[Address],
     blocks: int,
     offer: Callable[[int], list[bytes]],
 ) -> None:
@@ -80,7 +80,7 @@ def _run(
         offered = offer(time)
         time += SLOT_S * rng.choice((1, 1, 1, 2, 50))
         anybody = (
-            *places,
+            *addresses,
             senders.address(),
             *(Address(one) for one in (rng.randbytes(20), bytes(20), bytes(19) + b"\2")),
         )

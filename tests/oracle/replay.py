@@ -92,10 +92,10 @@ def execute(chain: BlockChain, payload: bytes, left_out: list[tuple[int, bytes]]
     output, taken = vm.BlockOutput(), []
     process_unchecked_system_transaction(environment, BEACON_ROOTS_ADDRESS, block.header.parent_beacon_block_root)
     process_unchecked_system_transaction(environment, HISTORY_STORAGE_ADDRESS, environment.block_hashes[-1])
-    for place in range(len(block.transactions) + 1):
-        taken += [data.hex() for at, data in left_out if at == place and is_includable(environment, output, data)]
-        if place < len(block.transactions):
-            process_transaction(environment, output, read(environment, block.transactions[place]), Uint(place))
+    for position in range(len(block.transactions) + 1):
+        taken += [data.hex() for at, data in left_out if at == position and is_includable(environment, output, data)]
+        if position < len(block.transactions):
+            process_transaction(environment, output, read(environment, block.transactions[position]), Uint(position))
     process_withdrawals(environment, output, block.withdrawals)
     process_general_purpose_requests(environment, output)
     chain.blocks = [*chain.blocks[-255:], block]
@@ -164,7 +164,7 @@ def main() -> None:
             chain, answer = start_chain(said)
         else:
             assert chain is not None
-            left_out = [(place, bytes.fromhex(data)) for place, data in said["left_out"]]
+            left_out = [(index, bytes.fromhex(data)) for index, data in said["left_out"]]
             try:
                 answer = execute(chain, bytes.fromhex(said["payload"]), left_out)
             except (EthereumException, RLPException) as error:

@@ -21,9 +21,9 @@ FAULTY: Final = 0.1
 class Senders:
     """The founders' accounts and one account without coins."""
 
-    def __init__(self, rng: Random, places: Sequence[Address], kinds: Sequence[str]) -> None:
-        """Use `places` in access lists. `kinds` may contain legacy, unprotected, listed and priced."""
-        self._rng, self._places, self._kinds = rng, places, kinds
+    def __init__(self, rng: Random, addresses: Sequence[Address], kinds: Sequence[str]) -> None:
+        """Use `addresses` in access lists. `kinds` may contain legacy, unprotected, listed and priced."""
+        self._rng, self._addresses, self._kinds = rng, addresses, kinds
         self._nonces: dict[bytes, int] = {}
         self.accounts = [*ACCOUNTS, *ACCOUNTS, Account(1_000)]
 
@@ -88,7 +88,10 @@ class Senders:
     def _warm(self) -> list[tuple[bytes, list[int]]]:
         rng = self._rng
         return [
-            (rng.choice(self._places), [rng.choice((0, 1, 2, rng.getrandbits(256))) for _ in range(rng.randrange(4))])
+            (
+                rng.choice(self._addresses),
+                [rng.choice((0, 1, 2, rng.getrandbits(256))) for _ in range(rng.randrange(4))],
+            )
             for _ in range(rng.choice((0, 0, 1, 2, 4)))
         ]
 

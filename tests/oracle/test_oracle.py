@@ -45,8 +45,8 @@ def test_chain_with_current_contracts_matches_eels(oracle: Oracle) -> None:
         (BEACON_ROOTS, slots()[-1].attributes.timestamp, slots()[-1].attributes.beacon_root),
         (BLOCK_HASHES, BLOCKS - 1, done[-2].name),
     ]
-    for place, word, answer in asked:
-        assert view.call(Address(NEWCOMER.address), place, word.to_bytes(32, "big")).output == answer
+    for address, word, answer in asked:
+        assert view.call(Address(NEWCOMER.address), address, word.to_bytes(32, "big")).output == answer
 
 
 @pytest.mark.parametrize("seed", range(4))

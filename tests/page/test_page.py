@@ -171,8 +171,8 @@ def mutate_value(value: Value, rng: random.Random) -> Value:
         case int() if rng.random() < 0.7:
             return max(0, value + rng.choice([-1, 1, 2**53]))
         case bytes() if value and rng.random() < 0.7:
-            place = rng.randrange(len(value))
-            return value[:place] + bytes([value[place] ^ 1]) + value[place + 1 :]
+            index = rng.randrange(len(value))
+            return value[:index] + bytes([value[index] ^ 1]) + value[index + 1 :]
         case _:
             return rng.choice(strange)
 
@@ -183,14 +183,14 @@ def corrupt_layout(rng: random.Random) -> bytes:
         list(SOUND.parts().items()),
         [*OTHER.parts().items(), ("a'b", b"x"), (HANDOVER, b""), (DELETION, b"\xa0")],
     )
-    place = rng.randrange(len(parts))
+    index = rng.randrange(len(parts))
     match rng.randrange(5):
         case 0:
-            del parts[place]
+            del parts[index]
         case 1:
-            parts[place] = (parts[place][0], rng.choice(strange)[1])
+            parts[index] = (parts[index][0], rng.choice(strange)[1])
         case 2:
-            parts.insert(place, rng.choice([*parts, *strange]))
+            parts.insert(index, rng.choice([*parts, *strange]))
         case 3:
             rng.shuffle(parts)
         case _:

@@ -72,7 +72,7 @@ def tracks(film: bytes) -> list[Track]:
     """Parse the tracks of an MP4 file using only its sample tables."""
     boxes = list(leaves(film, 0, len(film)))
     assert [name for name, _ in boxes if name in {b"ftyp", b"moov", b"mdat"}] == [b"ftyp", b"moov", b"mdat"]
-    starts = [place for place, (name, _) in enumerate(boxes) if name == b"trak"]
+    starts = [index for index, (name, _) in enumerate(boxes) if name == b"trak"]
     return [
         track(film, dict(boxes[first:after])) for first, after in zip(starts, [*starts[1:], len(boxes)], strict=True)
     ]
@@ -85,11 +85,11 @@ def track(film: bytes, found: dict[bytes, bytes]) -> Track:
     keys = set(numbers(found[b"stss"], 8)) if b"stss" in found else set(range(1, len(sizes) + 1))
     samples, time = list[tuple[int, bytes, bool]](), 0
     for chunk, offset in enumerate(offsets, 1):
-        place = offset
+        position = offset
         for _ in range(next(count for first, count in reversed(rows) if first <= chunk)):
             size = sizes[len(samples)]
-            samples.append((time, film[place : place + size], len(samples) + 1 in keys))
-            time, place = time + durations[len(samples) - 1], place + size
+            samples.append((time, film[position : position + size], len(samples) + 1 in keys))
+            time, position = time + durations[len(samples) - 1], position + size
     assert len(samples) == len(sizes) == len(durations)
     edits = [struct.unpack_from(">QqI", found[b"elst"], at) for at in range(8, len(found[b"elst"]), 20)]
     entry, entries = 8, []

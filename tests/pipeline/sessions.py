@@ -351,7 +351,7 @@ class Disk:
     died_at: Millis | None = None
 
     @property
-    def places(self) -> SessionStorage:
+    def storage(self) -> SessionStorage:
         return SessionStorage(self, self, self.folder)
 
     def copy(self, folder: Path, dies_at: int | None = None) -> "Disk":
@@ -480,10 +480,10 @@ def steady(data: bytes, piece: int, every: float) -> list[Piece | float]:
 
 async def recording(
     of: RecordingParams,
-    places: SessionStorage,
+    storage: SessionStorage,
     sources: Mapping[Stream, Source | int],
     stop: trio.Event | None = None,
     **options: Any,
 ) -> Manifest:
     """Call `record` with virtual time and, by default, a new stop event."""
-    return await record(of, places, sources, stop=trio.Event() if stop is None else stop, **({"now": now} | options))
+    return await record(of, storage, sources, stop=trio.Event() if stop is None else stop, **({"now": now} | options))

@@ -20,27 +20,27 @@ SLICE = RATE // 100
 @asynccontextmanager
 async def sound_server(folder: Path) -> AsyncIterator[str]:
     """Run a private PulseAudio server for the duration of the context, and yield its socket path."""
-    place = folder / "native"
+    path = folder / "native"
     command = ["env", f"HOME={folder}", f"XDG_RUNTIME_DIR={folder}", "pulseaudio", "-n", "--daemonize=no"]
     command += ["--exit-idle-time=-1", "--use-pid-file=no"]
-    command += ["-L", f"module-native-protocol-unix socket={place}", "-L", "module-null-sink sink_name=desk"]
+    command += ["-L", f"module-native-protocol-unix socket={path}", "-L", "module-null-sink sink_name=desk"]
     async with child(command):
         while True:
             with trio.socket.socket(trio.socket.AF_UNIX) as door:
                 try:
-                    await door.connect(os.fspath(place))
+                    await door.connect(os.fspath(path))
                     break
                 except OSError:
                     await trio.sleep(0.05)
-        yield str(place)
+        yield str(path)
 
 
-async def beep(place: str, beeps: list[int], now: Callable[[], int], every_s: int = 2) -> None:
+async def beep(address: str, beeps: list[int], now: Callable[[], int], every_s: int = 2) -> None:
     """Play a 0.1 s tone every `every_s` seconds until cancelled, and append each start time to `beeps`."""
     tone = b"".join(struct.pack("<h", int(12_000 * math.sin(math.tau * 1000 * n / RATE))) for n in range(SLICE))
     reading, writing = os.pipe()
     fcntl.fcntl(writing, fcntl.F_SETPIPE_SZ, 4096)  # 43 ms: buffered data adds permanent latency
-    command = ["env", f"PULSE_SERVER=unix:{place}", "pacat", "--latency-msec=20", f"--rate={RATE}", "--channels=1"]
+    command = ["env", f"PULSE_SERVER=unix:{address}", "pacat", "--latency-msec=20", f"--rate={RATE}", "--channels=1"]
     command += ["--format=s16le", "--raw", f"/dev/fd/{reading}"]
     async with trio.lowlevel.FdStream(writing) as out, child(command, pass_fds=(reading,)):
         os.close(reading)

@@ -138,9 +138,9 @@ def test_missing_moved_duplicated_or_replaced_file_is_a_fault(name: str) -> None
     assert not missing.valid
     if chunk:
         assert Fault("chunk", "missing", chunk) in missing.faults
-    for place in range(len(parts)):
-        assert verify_bytes(archived([*without[:place], entry, *without[place:]])).valid == (place == at)
-        twice = verify_bytes(archived([*parts[:place], entry, *parts[place:]]))
+    for index in range(len(parts)):
+        assert verify_bytes(archived([*without[:index], entry, *without[index:]])).valid == (index == at)
+        twice = verify_bytes(archived([*parts[:index], entry, *parts[index:]]))
         assert any(fault.reason == f"{name} is in the bundle twice" for fault in twice.faults)
     for other in range(len(parts)):
         if other != at:  # swap the two files' names
@@ -392,10 +392,10 @@ def test_unknown_or_mismatched_layout_version_is_explained() -> None:
 
 
 @given(st.binary(max_size=2000), st.integers(0, 4))
-def test_verifier_never_raises_on_arbitrary_bytes(data: bytes, place: int) -> None:
+def test_verifier_never_raises_on_arbitrary_bytes(data: bytes, offset: int) -> None:
     assert not verify_bytes(data).valid
     fields = ("opening", "heads", "listing", "manifest", "rendered")
-    assert not verify(INTACT.evidence(**{fields[place]: data})).valid
+    assert not verify(INTACT.evidence(**{fields[offset]: data})).valid
 
 
 values = st.recursive(

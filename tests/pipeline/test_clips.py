@@ -67,7 +67,7 @@ def test_a_clip_has_exactly_the_frames_of_its_span(encoder: str, since: int, unt
 
 def test_frames_from_next_keyframe_are_copied_across_resize(tmp_path: Path) -> None:
     video = since_opening(numbered(3), 0) + since_opening(numbered(2, size="96x64"), 3000)
-    takes = [RecordedStream(lambda: [video], piece=lambda place, size: video[place : place + size])]
+    takes = [RecordedStream(lambda: [video], piece=lambda offset, size: video[offset : offset + size])]
     (whole,) = tracks(b"".join(movie(takes).parts))
     file = clip(tmp_path, takes, (1500, 3500))
     assert numbers(file) == [*range(15, 30), *range(5)]

@@ -95,9 +95,9 @@ def test_remote_display_is_rejected(name: str) -> None:
         open_display(name)
 
 
-async def _opened(monkeypatch: pytest.MonkeyPatch, place: Path, door: list[AuthEntry], known: list[AuthEntry]) -> None:
+async def _opened(monkeypatch: pytest.MonkeyPatch, path: Path, door: list[AuthEntry], known: list[AuthEntry]) -> None:
     """Start an X server that accepts the entries in `door`, and connect with the entries in `known`."""
-    server, ours = place / "server", place / "ours"
+    server, ours = path / "server", path / "ours"
     server.write_bytes(b"".join(entry.pack() for entry in door))
     ours.write_bytes(b"".join(entry.pack() for entry in known))
     monkeypatch.setenv("XAUTHORITY", str(ours))

@@ -46,14 +46,14 @@ def test_create_writes_complete_file_and_no_temporary_file(disk: str, tmp_path: 
 
 @pytest.mark.parametrize("there", ["file", "folder", "link to nothing"])
 def test_existing_path_is_never_replaced(there: str, disk: str, tmp_path: Path) -> None:
-    place, late = tmp_path / "taken", tmp_path / "late"
+    path, late = tmp_path / "taken", tmp_path / "late"
     if there == "file":
-        place.write_text("mine")
+        path.write_text("mine")
     elif there == "folder":
-        place.mkdir()
+        path.mkdir()
     else:
-        place.symlink_to("nowhere")
-    with pytest.raises(FileExistsError), durable.new(place):
+        path.symlink_to("nowhere")
+    with pytest.raises(FileExistsError), durable.new(path):
         pytest.fail("nothing is begun for a name that is taken")
     with pytest.raises(FileExistsError), durable.new(late) as out:
         out.write(DATA)
@@ -79,7 +79,7 @@ def test_oversized_file_is_refused_before_writing(disk: str, tmp_path: Path) -> 
 
 def test_kill_at_any_point_leaves_no_partial_file(disk: str, tmp_path: Path) -> None:
     """Kill the process before each C call in turn. Only the filesystem with plain rename may leave an empty file."""
-    place, call = tmp_path / "new", 0
+    path, call = tmp_path / "new", 0
     while True:
         call += 1
         if (child := os.fork()) == 0:
@@ -93,15 +93,15 @@ def test_kill_at_any_point_leaves_no_partial_file(disk: str, tmp_path: Path) -> 
                         os.kill(os.getpid(), signal.SIGKILL)
 
             sys.setprofile(count)
-            durable.create(place, DATA)
+            durable.create(path, DATA)
             os._exit(0)
         if not os.WIFSIGNALED(os.waitpid(child, 0)[1]):
             break
-        if place.exists():
-            assert place.read_bytes() in ({DATA, b""} if disk == "exFAT by FUSE" else {DATA})
-            place.unlink()
+        if path.exists():
+            assert path.read_bytes() in ({DATA, b""} if disk == "exFAT by FUSE" else {DATA})
+            path.unlink()
     assert call > 10
-    assert place.read_bytes() == DATA
+    assert path.read_bytes() == DATA
 
 
 def test_replace_follows_symlink(tmp_path: Path) -> None:

@@ -106,8 +106,8 @@ async def test_pause_stops_capture_and_leaves_gap_in_every_stream(
         times = [one.first - machine.opened for one in pieces if isinstance(one, Fragment)]
         assert not [at for at in times if 3_200 < at < 63_200]
         # The gap is in order: all earlier pieces were captured before the pause.
-        place = next(number for number, one in enumerate(pieces) if isinstance(one, Gap))
-        assert all(one.last - machine.opened <= 3_200 for one in pieces[:place])
+        index = next(number for number, one in enumerate(pieces) if isinstance(one, Gap))
+        assert all(one.last - machine.opened <= 3_200 for one in pieces[:index])
 
 
 async def test_session_ending_in_a_pause_records_the_gap(autojump_clock: trio.testing.MockClock) -> None:

@@ -84,7 +84,7 @@ def test_any_byte_range_can_be_read_independently(
 ) -> None:
     times = accumulate(step for step, _, _ in steps)
     data = recorded({ms: key + data for ms, (_, key, data) in zip(times, steps, strict=True)})
-    take = RecordedStream(lambda: [data], piece=lambda place, size: data[place : place + min(size, most)])
+    take = RecordedStream(lambda: [data], piece=lambda offset, size: data[offset : offset + min(size, most)])
     whole, made = b"".join(movie([take]).parts), seekable([take])
     assert made.size == len(whole)
     assert b"".join(made.read(first, first + length)) == whole[first : first + length]

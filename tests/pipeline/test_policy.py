@@ -81,7 +81,7 @@ async def test_recovery_includes_policy_stored_with_journals(
     if left is not None:
         (tmp_path / POLICY_FILE).write_bytes(sign_policy(left, of.identity, opening.network))
     interrupted = disk.ledger.interrupted(opening)
-    manifest = await recovery.close(interrupted, of.secret, of.identity, disk.places, lambda: Millis(STARTED + 9))
+    manifest = await recovery.close(interrupted, of.secret, of.identity, disk.storage, lambda: Millis(STARTED + 9))
     assert (extract_policy(manifest.incidents) is None) is (found is None)
     verdict = verify(disk.ledger.evidence(disk.chunks))
     assert (verdict.faults, verdict.policy) == ((), found)

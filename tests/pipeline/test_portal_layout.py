@@ -28,15 +28,15 @@ def test_streams_without_positions_stand_side_by_side() -> None:
 def test_no_monitor_hides_another(monitors: list[tuple[int, int, float]]) -> None:
     streams = [PortalStream(1, (400 * x, 300 * y), (800, 600)) for x, y, _ in monitors]
     sizes = [(int(800 * scale), int(600 * scale)) for _, _, scale in monitors]
-    places = arrange(streams, sizes)
-    assert [place.size for place in places] == sizes
-    assert (min(place.left for place in places), min(place.top for place in places)) == (0, 0)
-    assert all(one.within(other).is_empty for one, other in combinations(places, 2))
+    rects = arrange(streams, sizes)
+    assert [rect.size for rect in rects] == sizes
+    assert (min(rect.left for rect in rects), min(rect.top for rect in rects)) == (0, 0)
+    assert all(one.within(other).is_empty for one, other in combinations(rects, 2))
 
 
 def test_zone_covers_every_pixel_that_it_touches() -> None:
-    logical, place = Rect(1000, 0, 2280, 720), Rect(50, 0, 1970, 1080)
-    assert locate_zones([(1001, 1, 2, 2), (0, 0, 1000, 720)], logical, place) == [Rect(51, 1, 55, 5)]
+    logical, rect = Rect(1000, 0, 2280, 720), Rect(50, 0, 1970, 1080)
+    assert locate_zones([(1001, 1, 2, 2), (0, 0, 1000, 720)], logical, rect) == [Rect(51, 1, 55, 5)]
 
 
 def test_zones_are_refused_if_the_monitor_has_no_position() -> None:

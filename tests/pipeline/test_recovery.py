@@ -60,7 +60,7 @@ CONTENT = {Stream.VIDEO: VIDEO, Stream.AUDIT: AUDIT}
 
 def slow(job: object) -> float:
     """Return a job's delay. Sealing is slow, and some chunks finish after later ones."""
-    return (0.6, 0.2, 0.7)[job.place[1] % 3] if isinstance(job, _SealJob) else 0.001
+    return (0.6, 0.2, 0.7)[job.position[1] % 3] if isinstance(job, _SealJob) else 0.001
 
 
 async def crashed(disk: Disk, run: Callable[[], Awaitable[object]]) -> None:
@@ -73,7 +73,7 @@ async def crashed(disk: Disk, run: Callable[[], Awaitable[object]]) -> None:
 
 
 async def recorded(disk: Disk) -> None:
-    await crashed(disk, lambda: recording(OF, disk.places, {s: script(*pieces) for s, pieces in SCRIPTS.items()}))
+    await crashed(disk, lambda: recording(OF, disk.storage, {s: script(*pieces) for s, pieces in SCRIPTS.items()}))
 
 
 def unrecorded(disk: Disk) -> dict[tuple[Stream, int], list[Digest]]:
@@ -89,7 +89,7 @@ def unrecorded(disk: Disk) -> dict[tuple[Stream, int], list[Digest]]:
 async def recovered(disk: Disk) -> None:
     found, sealed = disk.ledger.interrupted(OF.opening), unrecorded(disk)
     at = lambda: Millis(STARTED)  # noqa: E731
-    await crashed(disk, lambda: recovery.close(found, OF.secret, OF.identity, disk.places, at, sealed))
+    await crashed(disk, lambda: recovery.close(found, OF.secret, OF.identity, disk.storage, at, sealed))
 
 
 def streams(disk: Disk) -> dict[Stream, bytes]:
@@ -206,7 +206,7 @@ async def closed(disk: Disk, sealed: recovery.SealedFiles = MappingProxyType({})
     """Run recovery. Return the manifest and the reasons of any verification faults."""
     found = disk.ledger.interrupted(VIDEO_ONLY.opening)
     at = lambda: Millis(STARTED + 9)  # noqa: E731
-    manifest = await recovery.close(found, VIDEO_ONLY.secret, VIDEO_ONLY.identity, disk.places, at, sealed)
+    manifest = await recovery.close(found, VIDEO_ONLY.secret, VIDEO_ONLY.identity, disk.storage, at, sealed)
     return manifest, [fault.reason for fault in verify(disk.ledger.evidence(disk.chunks)).faults]
 
 
@@ -455,7 +455,7 @@ async def test_no_plaintext_reaches_disk_during_or_after_recording(tmp_path: Pat
     with inline(slow):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(watch)
-            await recording(OF, disk.places, sources)
+            await recording(OF, disk.storage, sources)
             nursery.cancel_scope.cancel()
     searched()
     assert seen[0] > 20_000

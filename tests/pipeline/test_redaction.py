@@ -11,8 +11,8 @@ from pipeline.sources.x11.stacking import Stack, _Window
 SIDE = 12
 
 
-def cells(places: Iterable[Rect]) -> set[tuple[int, int]]:
-    return {cell for one in places for cell in product(range(one.left, one.right), range(one.top, one.bottom))}
+def cells(rects: Iterable[Rect]) -> set[tuple[int, int]]:
+    return {cell for one in rects for cell in product(range(one.left, one.right), range(one.top, one.bottom))}
 
 
 def random_rect(rng: random.Random) -> Rect:
@@ -37,11 +37,11 @@ def test_exactly_the_visible_parts_of_hidden_windows_are_covered() -> None:
         stack, top = Stack(alone=rng.random() < 0.5), dict[tuple[int, int], bool]()
         shown = dict.fromkeys(cells([screen]), stack._alone)
         for number in range(1, 6):
-            place, is_hidden, solid = random_rect(rng), rng.random() < 0.4, random_rect(rng)
-            one = _Window(place, rng.random() < 0.8, is_hidden, [solid.within(Rect(0, 0, *place.size))])
+            rect, is_hidden, solid = random_rect(rng), rng.random() < 0.4, random_rect(rng)
+            one = _Window(rect, rng.random() < 0.8, is_hidden, [solid.within(Rect(0, 0, *rect.size))])
             stack.windows[number] = one
             if one.is_shown:
-                over = [place] if is_hidden else [part.moved(place.left, place.top) for part in one.solid]
+                over = [rect] if is_hidden else [part.moved(rect.left, rect.top) for part in one.solid]
                 top |= dict.fromkeys(cells(over), is_hidden)
         assert cells(stack.covers(screen)) == {cell for cell, hides in (shown | top).items() if hides}
 

@@ -185,9 +185,9 @@ def test_keyframes_are_sent_on_request_and_periodically(played: Callable[..., Si
         at: lambda simulation: setattr(simulation, "shade", 21 - simulation.shade) for at in range(10, 20_000, INTERVAL)
     }
     flags = [flags for _, flags in pictures(played(20_000, busy))]
-    places = [place for place, flag in enumerate(flags) if flag & Flag.KEY]
-    assert [later - earlier for earlier, later in pairwise(places)] == [KEY_PICTURES] * (len(places) - 1)
-    assert len(places) == 3
+    indexes = [index for index, flag in enumerate(flags) if flag & Flag.KEY]
+    assert [later - earlier for earlier, later in pairwise(indexes)] == [KEY_PICTURES] * (len(indexes) - 1)
+    assert len(indexes) == 3
 
 
 def test_resize_starts_new_segment_without_gap(played: Callable[..., Simulation]) -> None:

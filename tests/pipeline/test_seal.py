@@ -66,11 +66,11 @@ def reference_seal(
     keys: SessionKeys, stream: int, index: int, payload: bytes, flags: int, gaps: int, plain: int
 ) -> bytes:
     """Build a sealed chunk as docs/formats.md describes it, without the production code."""
-    place = bytes([stream]) + index.to_bytes(8, "big")
+    position = bytes([stream]) + index.to_bytes(8, "big")
     counts = gaps.to_bytes(4, "big") + plain.to_bytes(8, "big")
-    _, both = make.hkdf(keys.session, keys.secret, b"lucid/chunk/v1" + place, 64)
+    _, both = make.hkdf(keys.session, keys.secret, b"lucid/chunk/v1" + position, 64)
     _, nonce_key = make.hkdf(keys.session, keys.secret, b"lucid/nonce/v1", 32)
-    associated = b"lucid/chunk/v2" + keys.network + keys.session + place + bytes([flags]) + counts
+    associated = b"lucid/chunk/v2" + keys.network + keys.session + position + bytes([flags]) + counts
     nonce = blake3(associated + payload, key=nonce_key).digest()[:24]
     cipher = nacl.bindings.crypto_aead_xchacha20poly1305_ietf_encrypt(payload, associated, nonce, both[:32])
     lengths = gaps.to_bytes(4, "big") + index.to_bytes(8, "big") + plain.to_bytes(8, "big")
@@ -133,12 +133,12 @@ def test_ciphertext_shorter_than_tag_fails_authentication(size: int) -> None:
 
 
 plains = st.binary(max_size=400) | st.binary(max_size=20).map(lambda data: data * 100)
-places = st.tuples(st.sampled_from(Stream), st.integers(0, (1 << 64) - 1))
+positions = st.tuples(st.sampled_from(Stream), st.integers(0, (1 << 64) - 1))
 
 
-@given(plains, places, st.booleans(), st.integers(0, (1 << 32) - 1))
-def test_sealed_chunk_round_trips(plain: bytes, place: tuple[Stream, int], last: bool, gaps: int) -> None:
-    stream, index = place
+@given(plains, positions, st.booleans(), st.integers(0, (1 << 32) - 1))
+def test_sealed_chunk_round_trips(plain: bytes, position: tuple[Stream, int], last: bool, gaps: int) -> None:
+    stream, index = position
     data = sealed(plain, stream, index, last=last, gaps=gaps)
     assert data == sealed(plain, stream, index, last=last, gaps=gaps)
     assert len(data) <= len(plain) + OVERHEAD
@@ -150,11 +150,11 @@ def test_sealed_chunk_round_trips(plain: bytes, place: tuple[Stream, int], last:
 
 
 @settings(max_examples=examples(50))
-@given(st.binary(max_size=300), places, st.booleans(), st.integers(0, (1 << 32) - 1))
+@given(st.binary(max_size=300), positions, st.booleans(), st.integers(0, (1 << 32) - 1))
 def test_sealed_bytes_match_second_implementation(
-    plain: bytes, place: tuple[Stream, int], last: bool, gaps: int
+    plain: bytes, position: tuple[Stream, int], last: bool, gaps: int
 ) -> None:
-    stream, index = place
+    stream, index = position
     noise = blake3(plain).digest(length=len(plain))  # does not compress
     assert sealed(noise, stream, index, last=last, gaps=gaps) == reference_seal(
         KEYS, stream, index, noise, 2 | last, gaps, len(noise)
@@ -273,10 +273,10 @@ def test_keys_are_hkdf_of_label_and_position() -> None:
     def derived(info: bytes, size: int) -> bytes:
         return make.hkdf(KEYS.session, KEYS.secret, info, size)[1]
 
-    place = b"\x01" + (1 << 40).to_bytes(8, "big")
-    both = derived(b"lucid/chunk/v1" + place, 64)
+    position = b"\x01" + (1 << 40).to_bytes(8, "big")
+    both = derived(b"lucid/chunk/v1" + position, 64)
     assert KEYS.chunk(Stream.AUDIT, 1 << 40) == ChunkKey(both[:32], both[32:])
-    both = derived(b"lucid/journal/v1" + place, 64)
+    both = derived(b"lucid/journal/v1" + position, 64)
     assert KEYS.journal(Stream.AUDIT, 1 << 40) == (both[:32], both[32:])
     assert KEYS.nonce_key == derived(b"lucid/nonce/v1", 32)
     assert KEYS.cut_seed == derived(b"lucid/cut/v1", 32)

@@ -71,7 +71,7 @@ async def recovered(disk: Disk, of: RecordingParams) -> Manifest:
     """Run recovery on the disk and return the manifest."""
     again = disk.reborn()
     with again.watched():
-        return await recovery.close(again.ledger.interrupted(of.opening), of.secret, of.identity, again.places, now)
+        return await recovery.close(again.ledger.interrupted(of.opening), of.secret, of.identity, again.storage, now)
 
 
 async def test_data_is_journalled_within_250_ms_and_synced_every_second(autojump_clock: MockClock, disk: Disk) -> None:
@@ -84,7 +84,7 @@ async def test_data_is_journalled_within_250_ms_and_synced_every_second(autojump
             await trio.sleep(0.04 if at % 360 else 0.7)
         await trio.sleep(20)
 
-    await recording(of, disk.places, {Stream.VIDEO: source})
+    await recording(of, disk.storage, {Stream.VIDEO: source})
     taken, total = list[tuple[float, int]](), 0
     for time, _, data in disk.journalled:
         total += len(data)
@@ -103,7 +103,7 @@ async def test_data_is_journalled_within_250_ms_and_synced_every_second(autojump
 async def test_chunks_are_cut_at_their_target_or_after_300_seconds(autojump_clock: MockClock, disk: Disk) -> None:
     of = terms(streams=VIDEO)
     pieces = [*steady(DATA[:70], 1, 10), *steady(DATA[70:30_070], 100, 0.01)]
-    await recording(of, disk.places, {Stream.VIDEO: script(*pieces)})
+    await recording(of, disk.storage, {Stream.VIDEO: script(*pieces)})
     chunks = disk.ledger.chunks
     assert [chunk.plain for chunk in chunks[:2]] == [30, 30]
     assert [chunk.first for chunk in chunks[:3]] == [STARTED, STARTED + 300_000, STARTED + 600_000]
@@ -147,7 +147,7 @@ async def test_heads_every_30_seconds_attest_sealed_and_synced_data(
 
     monkeypatch.setattr(disk.ledger, "headed", watched)
     video, audit = steady(DATA[:20_000], 40, 0.4), steady(b"line\n" * 100, 5, 2)
-    await recording(of, disk.places, {Stream.VIDEO: script(*video), Stream.AUDIT: script(*audit)})
+    await recording(of, disk.storage, {Stream.VIDEO: script(*video), Stream.AUDIT: script(*audit)})
     assert [head.at - STARTED for head in heads] == [30_000, 60_000, 90_000, 120_000, 150_000, 180_000, 200_000]
     assert [len(head.tails) for head in heads] == [2] * 6 + [0]
     leaves = [leaf for head in heads for leaf in head.leaves]
@@ -160,7 +160,7 @@ async def test_clock_set_back_does_not_invalidate_session(autojump_clock: MockCl
     of = terms(streams=VIDEO)
     await recording(
         of,
-        disk.places,
+        disk.storage,
         {Stream.VIDEO: script(fragment(b"x"), 100)},
         now=lambda: Millis(STARTED - round(trio.current_time() * 1000)),
     )
@@ -180,7 +180,7 @@ async def test_gaps_are_counted_per_chunk_listed_and_reported(autojump_clock: Mo
         fragment(b""),
         gap(),
     ]
-    await recording(of, disk.places, {Stream.VIDEO: script(*pieces)}, noted=reported.append)
+    await recording(of, disk.storage, {Stream.VIDEO: script(*pieces)}, noted=reported.append)
     manifest = valid_manifest(disk)
     assert list(manifest.gaps) == reported
     assert [(note.offset, note.reason) for note in reported] == [(0, "late"), (100, "x" * 200), (9000, "it died")]
@@ -194,7 +194,7 @@ async def test_gap_limit_ends_session_and_keeps_recorded_data(autojump_clock: Mo
     """The source is still sending at that point. Its broken channel must not count as a source failure."""
     of = terms(streams=VIDEO)
     pieces: list[Piece | float] = [fragment(b"first"), *[gap()] * (GAPS_MAX + 50), fragment(b"never")]
-    manifest = await recording(of, disk.places, {Stream.VIDEO: script(*pieces)})
+    manifest = await recording(of, disk.storage, {Stream.VIDEO: script(*pieces)})
     assert manifest == valid_manifest(disk)
     assert not manifest.complete
     assert manifest.reason == "16384 gaps in the video, the limit of a session: start a new one"
@@ -204,7 +204,7 @@ async def test_gap_limit_ends_session_and_keeps_recorded_data(autojump_clock: Mo
 
 async def test_an_empty_stream_is_one_empty_last_chunk(autojump_clock: MockClock, disk: Disk) -> None:
     of = terms()
-    await recording(of, disk.places, {Stream.VIDEO: script(), Stream.AUDIT: script(fragment(b""), 3, fragment(b""))})
+    await recording(of, disk.storage, {Stream.VIDEO: script(), Stream.AUDIT: script(fragment(b""), 3, fragment(b""))})
     assert [(chunk.name, chunk.plain, bool(chunk.flags & Flags.LAST)) for chunk in disk.ledger.chunks] == [
         ("video/0", 0, True),
         ("audit/0", 0, True),
@@ -218,7 +218,7 @@ def delays(*seconds: float) -> Callable[[object], float]:
 
     def delay(job: object) -> float:
         if isinstance(job, _SealJob):
-            index = job.place[1]
+            index = job.position[1]
             return seconds[index] if index < len(seconds) else 0
         return 0
 
@@ -230,7 +230,7 @@ async def test_chunks_are_listed_in_order_even_if_stored_out_of_order(
 ) -> None:
     disk, of = Disk(tmp_path), terms(streams=VIDEO)
     with inline(delays(3, 1, 0, 0.5, 0.1)), disk.watched():
-        await recording(of, disk.places, {Stream.VIDEO: script(*steady(DATA[:40_000], 500, 0))})
+        await recording(of, disk.storage, {Stream.VIDEO: script(*steady(DATA[:40_000], 500, 0))})
     assert len(disk.ledger.rows) > 5
     assert disk.steps.index("put") < disk.steps.index("sealed")
     assert disk.steps[: disk.steps.index("sealed")].count("put") >= 2  # chunk 1 was stored before chunk 0
@@ -243,7 +243,7 @@ async def test_no_journal_is_created_until_previous_chunk_is_durable(tmp_path: P
     disk, of = Disk(tmp_path), terms(streams=VIDEO)
     pieces: list[Piece | float] = [fragment(DATA[:8000]), 0.1, *steady(DATA[8000:9000], 50, 0.2), 5]
     with inline(delays(2)), disk.watched():
-        await recording(of, disk.places, {Stream.VIDEO: script(*pieces)})
+        await recording(of, disk.storage, {Stream.VIDEO: script(*pieces)})
     assert disk.steps.index("sealed") < disk.steps.index("create")
     first = disk.journalled[0][0]
     assert 2 <= first <= 2.06  # as soon as chunk 0 has its record
@@ -263,7 +263,7 @@ async def test_journal_holds_whole_chunk_before_it_is_sealed(
         put(digest, sealed, reserve=reserve)
 
     monkeypatch.setattr(disk.chunks, "put", watched)
-    await recording(of, disk.places, {Stream.VIDEO: script(*steady(DATA[:20_000], 100, 0.02))})
+    await recording(of, disk.storage, {Stream.VIDEO: script(*steady(DATA[:20_000], 100, 0.02))})
     assert held == plain(disk, of)
 
 
@@ -288,7 +288,7 @@ async def test_full_disk_ends_session_and_seals_rest_using_reserve(
 ) -> None:
     of = terms(streams=VIDEO)
     monkeypatch.setattr(disk.chunks, "put", Failing(disk.chunks.put, NO_ROOM))
-    manifest = await recording(of, disk.places, {Stream.VIDEO: script(*PIECES)})
+    manifest = await recording(of, disk.storage, {Stream.VIDEO: script(*PIECES)})
     assert manifest == valid_manifest(disk)
     assert (manifest.complete, manifest.reason) == (False, "the disk is full")
     assert [(incident.damaging, incident.what) for incident in manifest.incidents] == [(False, "the disk is full")]
@@ -314,7 +314,7 @@ async def test_unstorable_chunk_stays_in_journal_for_recovery(
 
     setattr(owner, step, fails)
     with pytest.raises(SessionNotClosedError, match="could not be stored"):
-        await recording(of, disk.places, {Stream.VIDEO: script(*PIECES)})
+        await recording(of, disk.storage, {Stream.VIDEO: script(*PIECES)})
     assert disk.ledger.manifest is None
     assert len(disk.ledger.rows) == 1
     setattr(owner, step, works)
@@ -340,7 +340,7 @@ async def test_failing_chunk_does_not_block_earlier_chunks(
 
     monkeypatch.setattr(disk.chunks, "put", second_fails)
     with inline(delays(3)), disk.watched(), pytest.raises(SessionNotClosedError):
-        await recording(of, disk.places, {Stream.VIDEO: script(*steady(DATA[:20_000], 500, 0))})
+        await recording(of, disk.storage, {Stream.VIDEO: script(*steady(DATA[:20_000], 500, 0))})
     assert [chunk.index for chunk in disk.ledger.chunks] == [0]
 
 
@@ -360,7 +360,7 @@ async def test_reserve_goes_to_the_earliest_chunk(
 
     monkeypatch.setattr(disk.chunks, "put", takes_one)
     with inline(delays(seed)), disk.watched(), pytest.raises(SessionNotClosedError):
-        await recording(of, disk.places, {Stream.VIDEO: script(*steady(DATA[:20_000], 500, 0))})
+        await recording(of, disk.storage, {Stream.VIDEO: script(*steady(DATA[:20_000], 500, 0))})
     assert [chunk.index for chunk in disk.ledger.chunks] == [0]
 
 
@@ -371,7 +371,7 @@ async def test_journal_failure_ends_session_without_data_loss(
     of = terms(streams=VIDEO)
     failing = Failing(getattr(Journal, step), BROKEN)
     monkeypatch.setattr(Journal, step, failing)
-    manifest = await recording(of, disk.places, {Stream.VIDEO: script(*PIECES)})
+    manifest = await recording(of, disk.storage, {Stream.VIDEO: script(*PIECES)})
     assert manifest == valid_manifest(disk)
     assert manifest.reason == str(BROKEN)
     assert DATA.startswith(b"".join(plain(disk, of)))
@@ -394,7 +394,7 @@ async def test_failed_journal_gets_no_further_writes(
     monkeypatch.setattr(Journal, "append", ninth_fails)
     scope = trio.CancelScope(deadline=trio.current_time() + 45)
     with scope:  # a source that ignores `stop` keeps the session open until after a head
-        await recording(of, disk.places, {Stream.VIDEO: script(*steady(DATA[:3000], 10, 0.2), 100)})
+        await recording(of, disk.storage, {Stream.VIDEO: script(*steady(DATA[:3000], 10, 0.2), 100)})
     assert scope.cancelled_caught
     assert calls[0] == 9
     ((stream, index, file),) = find(disk.folder)
@@ -412,7 +412,7 @@ async def test_failure_to_store_manifest_leaves_session_open(
     of = terms(streams=VIDEO)
     monkeypatch.setattr(disk.ledger, "closed", Failing(disk.ledger.closed, BROKEN))
     with pytest.raises(OSError, match="Input/output"):
-        await recording(of, disk.places, {Stream.VIDEO: script(*PIECES)})
+        await recording(of, disk.storage, {Stream.VIDEO: script(*PIECES)})
     await recovered(disk, of)
     assert valid_manifest(disk).chunk_count == len(disk.ledger.rows)
     assert b"".join(plain(disk, of)) == DATA[:20_000]
@@ -428,7 +428,7 @@ async def test_failure_to_store_head_ends_session_with_intact_chain(
         await send.send(Fragment(b"picture", now(), now()))
         await stop.wait()
 
-    manifest = await recording(of, disk.places, {Stream.VIDEO: source}, stop)
+    manifest = await recording(of, disk.storage, {Stream.VIDEO: source}, stop)
     assert manifest == valid_manifest(disk)
     assert manifest.ended == STARTED + 30_000
     assert manifest.reason == "the disk is full"
@@ -450,7 +450,7 @@ async def test_lost_source_ends_all_streams_with_its_reason(
         await stop.wait()
         await send.send(Fragment(b"end\n", now(), now()))
 
-    manifest = await recording(of, disk.places, {Stream.VIDEO: lost, Stream.AUDIT: other}, stop)
+    manifest = await recording(of, disk.storage, {Stream.VIDEO: lost, Stream.AUDIT: other}, stop)
     assert manifest == valid_manifest(disk)
     assert not manifest.complete
     assert "the screen is gone" in manifest.reason
@@ -471,7 +471,7 @@ async def test_stop_ends_a_session_as_complete(autojump_clock: MockClock, disk: 
             await trio.sleep(7)
             stop.set()
 
-        manifest = await recording(of, disk.places, {Stream.VIDEO: source}, stop)
+        manifest = await recording(of, disk.storage, {Stream.VIDEO: source}, stop)
     assert manifest == valid_manifest(disk)
     assert (manifest.complete, manifest.reason, manifest.ended) == (True, "closed by the recorder", STARTED + 7000)
 
@@ -484,12 +484,12 @@ async def test_opening_is_stored_before_sources_start(
     async def source(_send: trio.MemorySendChannel[Piece]) -> None:
         assert disk.steps == ["opened"]
 
-    await recording(of, disk.places, {Stream.VIDEO: source})
+    await recording(of, disk.storage, {Stream.VIDEO: source})
     assert disk.steps == ["opened", "put", "sealed", "headed", "closed"]
     refused = Disk(disk.folder)
     monkeypatch.setattr(refused.ledger, "opened", Failing(refused.ledger.opened, NO_ROOM))
     with pytest.raises(NoSpaceError):
-        await recording(of, refused.places, {Stream.VIDEO: source})
+        await recording(of, refused.storage, {Stream.VIDEO: source})
     assert refused.steps == ["opened"]
 
 
@@ -528,13 +528,13 @@ async def test_pipe_and_file_input_give_same_chunk_boundaries(autojump_clock: Mo
         os.pwrite(file, DATA[:length], 0)
         whole = disk.reborn()
         whole.ledger = type(disk.ledger)()
-        await recording(of, whole.places, {Stream.VIDEO: file}, exact=True)
+        await recording(of, whole.storage, {Stream.VIDEO: file}, exact=True)
         assert b"".join(plain(whole, of)) == DATA[:length]
         assert all(chunk.plain for chunk in whole.ledger.chunks) or length == 0
         for sizes in ([1 << 18], [7000], [1, 4096, 3]):
             other = disk.reborn()
             other.ledger = type(disk.ledger)()
-            await recording(of, other.places, {Stream.VIDEO: pipe(DATA[:length], sizes)}, exact=True)
+            await recording(of, other.storage, {Stream.VIDEO: pipe(DATA[:length], sizes)}, exact=True)
             assert cut(other) == cut(whole), (length, sizes)
             assert b"".join(plain(other, of)) == DATA[:length]
             assert valid_manifest(other).chunk_count == valid_manifest(whole).chunk_count
@@ -551,7 +551,7 @@ async def test_shrinking_input_file_leaves_recoverable_session(
             os.truncate(file, 20_000)
 
     with pytest.raises(SessionNotClosedError, match="the input became shorter while it was being recorded"):
-        await recording(of, disk.places, {Stream.VIDEO: file}, exact=True, stored=stored)
+        await recording(of, disk.storage, {Stream.VIDEO: file}, exact=True, stored=stored)
     manifest = await recovered(disk, of)
     assert manifest == valid_manifest(disk)
     found = b"".join(plain(disk, of))
@@ -562,7 +562,7 @@ async def test_shrinking_input_file_leaves_recoverable_session(
 async def test_stop_ends_file_input_at_chunk_boundary(autojump_clock: MockClock, disk: Disk, file: int) -> None:
     of, stop = terms(streams=VIDEO), trio.Event()
     manifest = await recording(
-        of, disk.places, {Stream.VIDEO: file}, stop, exact=True, stored=lambda _chunk: stop.set()
+        of, disk.storage, {Stream.VIDEO: file}, stop, exact=True, stored=lambda _chunk: stop.set()
     )
     assert manifest == valid_manifest(disk)
     assert DATA.startswith(b"".join(plain(disk, of)))
@@ -574,7 +574,7 @@ async def test_stop_ends_file_input_at_chunk_boundary(autojump_clock: MockClock,
 async def test_cancelled_recording_leaves_journal_and_no_manifest(autojump_clock: MockClock, disk: Disk) -> None:
     of = terms(streams=VIDEO, bounds=Bounds(4096, 8192, 300_000))
     with trio.move_on_after(31.5) as scope:
-        await recording(of, disk.places, {Stream.VIDEO: script(*steady(DATA[:20_000], 100, 0.5))})
+        await recording(of, disk.storage, {Stream.VIDEO: script(*steady(DATA[:20_000], 100, 0.5))})
     assert scope.cancelled_caught
     assert disk.ledger.manifest is None
     manifest = await recovered(disk, of)
@@ -610,7 +610,7 @@ async def test_session_is_closed_before_reaching_chunk_limit(
             await trio.sleep(of.bounds.age_ms / 1000 + 1)
 
     with trio.fail_after(20 * of.bounds.age_ms / 1000):
-        manifest = await record(of, disk.places, {Stream.VIDEO: endless}, stop=stop, now=now)
+        manifest = await record(of, disk.storage, {Stream.VIDEO: endless}, stop=stop, now=now)
     assert manifest == valid_manifest(disk)
     assert (manifest.complete, manifest.reason) == (False, "nearly 12 chunks, the limit of a session: start a new one")
     assert 8 <= manifest.chunk_count <= 12

@@ -187,21 +187,21 @@ async def test_beeps_are_recorded_in_sync_across_server_restart(tmp_path: Path) 
         async for piece in receive:
             pieces.append(piece)
 
-    async def run(place: str) -> None:
+    async def run(address: str) -> None:
         async with send:
             live = FRAMES_LIVE  # test_lips covers the longer fragments
-            await listen(send, place=place, source="desktop", now=clock.now, since=since, stop=stop, count=live)
+            await listen(send, address=address, source="desktop", now=clock.now, since=since, stop=stop, count=live)
 
     died = since
     with trio.fail_after(PATIENCE_S):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(collect)
             for turn in (1, 2):
-                async with sound_server(tmp_path) as place, trio.open_nursery() as playing:
+                async with sound_server(tmp_path) as address, trio.open_nursery() as playing:
                     if turn == 1:
-                        await check(place, "desktop")
-                        nursery.start_soon(run, place)
-                    playing.start_soon(beep, place, beeps, now)
+                        await check(address, "desktop")
+                        nursery.start_soon(run, address)
+                    playing.start_soon(beep, address, beeps, now)
                     while len(beeps) < 3 * turn:
                         await trio.sleep(0.1)
                     await trio.sleep(1)

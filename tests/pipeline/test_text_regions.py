@@ -13,10 +13,10 @@ def draw_window(screen: Image.Image, left: int, top: int, paper: int, lines: lis
     """Draw a window, and return the bounding box of each line."""
     draw = ImageDraw.Draw(screen)
     draw.rectangle((left, top, left + 220, top + 110), paper, outline=128)
-    places = [((left + 8, top + 8 + 22 * number), line) for number, line in enumerate(lines)]
-    for place, line in places:
-        draw.text(place, line, 255 - paper, FONT)
-    return [draw.textbbox(place, line, FONT) for place, line in places]
+    positions = [((left + 8, top + 8 + 22 * number), line) for number, line in enumerate(lines)]
+    for position, line in positions:
+        draw.text(position, line, 255 - paper, FONT)
+    return [draw.textbbox(position, line, FONT) for position, line in positions]
 
 
 def test_each_line_of_overlapping_windows_on_a_busy_wallpaper_is_a_region() -> None:

@@ -26,9 +26,9 @@ def zone(root, number, kind, **trips):
     folder = root / f"thermal_zone{number}"
     folder.mkdir()
     (folder / "type").write_text(f"{kind}\n")
-    for place, (name, temperature) in enumerate(trips.items()):
-        (folder / f"trip_point_{place}_type").write_text(f"{name}\n")
-        (folder / f"trip_point_{place}_temp").write_text(f"{temperature}\n")
+    for index, (name, temperature) in enumerate(trips.items()):
+        (folder / f"trip_point_{index}_type").write_text(f"{name}\n")
+        (folder / f"trip_point_{index}_temp").write_text(f"{temperature}\n")
     return folder / "temp"
 
 

@@ -89,13 +89,13 @@ def listing(cards):
 @pytest.mark.parametrize("offset", [0, 5, 16, 31])
 def test_text_card_is_legible_within_a_second(encoder, offset):
     card, recording = as_bgra(text_card()), Recording(501, 133, encoder)
-    place = slice(offset, offset + HEIGHT), slice(offset, offset + WIDTH)
+    region = slice(offset, offset + HEIGHT), slice(offset, offset + WIDTH)
     recording.step()
-    recording.screen[place] = card
+    recording.screen[region] = card
     recording.rest()
     (viewer,) = recording.viewers
-    assert psnr(viewer.video[place], card) < 22, "without tiles the card is illegible"
-    assert psnr(viewer.sharp[place], card) >= LEGIBLE_DB
+    assert psnr(viewer.video[region], card) < 22, "without tiles the card is illegible"
+    assert psnr(viewer.sharp[region], card) >= LEGIBLE_DB
 
 
 @pytest.mark.parametrize(("is_live", "size"), [(True, (1280, 720)), (False, (1920, 1080))])

@@ -21,11 +21,11 @@ async def test_each_change_is_reported_once_and_wakes_the_waiter() -> None:
         assert view.changed(), "nobody has seen it yet"
         while view.changed():
             drawing.sync()
-        for place in range(5):
+        for index in range(5):
             news = view.change_fd()
             assert news is not None
             assert not select.select([news], [], [], 0)[0], "nothing has changed yet"
-            root.fill_rectangle(pen, 20 * place, 0, 10, 10)
+            root.fill_rectangle(pen, 20 * index, 0, 10, 10)
             drawing.sync()
             assert select.select([news], [], [], 10)[0]
             assert view.change_fd() is None

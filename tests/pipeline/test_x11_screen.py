@@ -49,8 +49,8 @@ async def test_partial_grabs_add_up_to_the_screen(depth, options):
                         cursor=font.create_glyph_cursor(font, shape, shape + 1, (0,) * 3, (65535,) * 3)
                     )
                 else:
-                    places = [(x + 3 * at, y + 2 * at, rng.randrange(60), 1) for at in range(rng.choice([2, 80]))]
-                    root.poly_fill_rectangle(root.create_gc(foreground=rng.getrandbits(depth)), places)
+                    positions = [(x + 3 * at, y + 2 * at, rng.randrange(60), 1) for at in range(rng.choice([2, 80]))]
+                    root.poly_fill_rectangle(root.create_gc(foreground=rng.getrandbits(depth)), positions)
                 drawing.sync()
                 screen._connection.sync()  # the events have arrived
                 screen.changed()

@@ -128,8 +128,8 @@ class ForeignEvm(Evm):
         header = block.header.copy(gas_used=0, state_root=before.state_root)
         vm = self._fork(rlp.encode(block))(header, chaindb, self._context, None)
         computation = None
-        for place, one in enumerate(block.transactions[: at + 1]):
-            if place == at and watch is not None:
+        for position, one in enumerate(block.transactions[: at + 1]):
+            if position == at and watch is not None:
                 watch(vm.state)
             receipt, computation = vm.apply_transaction(header, one)
             header = vm.add_receipt_to_header(header, receipt)

@@ -7,14 +7,14 @@ from eth_account import Account
 
 from consensus.ids import Address
 from node.chain.contract_calls import open_session
-from node.chain.execution.genesis import PLACES
+from node.chain.execution.genesis import ADDRESSES
 from node.chain.execution.transactions import read, sign
 from node.chain.jsonrpc.views import RpcError
 from tests.rpc.stage import ACCOUNTS, SECRETS, SPEC, Served
 
 pytestmark = pytest.mark.component
 
-ANCHORS = "0x" + PLACES["LucidAnchors"].hex()
+ANCHORS = "0x" + ADDRESSES["LucidAnchors"].hex()
 ME, OTHER = ("0x" + one.hex() for one in ACCOUNTS[:2])
 STRANGE = "0x" + "aa" * 20
 NUMBER, TIMESTAMP, SLOT_1 = ("0x" + code + "5f5260205ff3" for code in ("43", "42", "600154"))

@@ -14,13 +14,13 @@ from web3 import HTTPProvider, Web3
 from web3.exceptions import ContractCustomError
 
 from node.chain.contract_calls import open_session
-from node.chain.execution.genesis import PLACES, artefact
+from node.chain.execution.genesis import ADDRESSES, artefact
 from tests.rpc.stage import ACCOUNTS, SECRETS, SPEC, Served, served
 
 pytestmark = pytest.mark.component
 
 INSTALLED = Path(__file__).parents[2] / ".venv" / "rpc"
-ANCHORS = "0x" + PLACES["LucidAnchors"].hex()
+ANCHORS = "0x" + ADDRESSES["LucidAnchors"].hex()
 NODE = Path(ROOT_DIR) / "bin" / "node"
 CASTS = {"x86_64": "amd64", "aarch64": "arm64"}
 

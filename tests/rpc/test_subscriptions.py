@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from trio_websocket import ConnectionClosed, WebSocketConnection, wrap_client_stream
 
-from node.chain.execution.genesis import PLACES
+from node.chain.execution.genesis import ADDRESSES
 from tests.rpc.stage import Served, served
 from tests.rpc.test_calls import send_opening
 from tests.rpc.test_server import call, exchange, post
@@ -20,7 +20,7 @@ from tests.websocket_client import websocket
 
 pytestmark = pytest.mark.component
 
-ANCHORS = "0x" + PLACES["LucidAnchors"].hex()
+ANCHORS = "0x" + ADDRESSES["LucidAnchors"].hex()
 Ask = Callable[..., Awaitable[Any]]
 
 
@@ -110,9 +110,9 @@ def test_oversized_message_closes_connection_with_1009(monkeypatch: pytest.Monke
 
     async def main() -> None:
         async with served(Served()) as url, trio.open_nursery() as nursery:
-            place, _, port = url.removeprefix("http://").rpartition(":")
-            stream = await trio.open_tcp_stream(place, int(port))
-            socket = await wrap_client_stream(nursery, stream, f"{place}:{port}", "/")
+            host, _, port = url.removeprefix("http://").rpartition(":")
+            stream = await trio.open_tcp_stream(host, int(port))
+            socket = await wrap_client_stream(nursery, stream, f"{host}:{port}", "/")
             await socket.send_message("x" * 2_000)
             with pytest.raises(ConnectionClosed) as ended, trio.fail_after(PATIENCE_S):
                 await socket.get_message()

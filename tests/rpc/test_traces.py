@@ -12,7 +12,7 @@ from consensus.rewards.facts import REWARD, BlockReward, Facts, facts_proof, fac
 from node.chain.contract_calls import Order, calldata, mint, open_session
 from node.chain.engine import Engine
 from node.chain.execution.evm import Evm
-from node.chain.execution.genesis import PLACES, ChainSpec
+from node.chain.execution.genesis import ADDRESSES, ChainSpec
 from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import hash_of, sign
 from node.chain.execution.worker_protocol import encode_terms
@@ -62,7 +62,7 @@ def test_call_frame_gas_matches_receipt() -> None:
     engine, (opening, _, _) = chain()
     found = trace(engine, opening, CALLS)
     assert (found["type"], found["from"], found["value"]) == ("CALL", "0x" + ME.hex(), "0x0")
-    assert found["to"] == "0x" + PLACES["LucidAnchors"].hex()
+    assert found["to"] == "0x" + ADDRESSES["LucidAnchors"].hex()
     assert found["input"].startswith("0x" + calldata("LucidAnchors", "open", bytes(16), bytes(32), bytes(32))[:4].hex())
     assert (found["gas"], found["gasUsed"]) == (hex(75_000), receipt(engine, opening)["gasUsed"])
     assert "calls" not in found
@@ -109,7 +109,7 @@ def test_inner_calls_are_nested_in_frame() -> None:
     engine, (_, _, minting) = chain()
     found = trace(engine, minting, CALLS)
     kinds = [(one["type"], one["from"], one["to"]) for one in found["calls"]]
-    minter, token = ("0x" + PLACES[name].hex() for name in ("RewardMinter", "LucidToken"))
+    minter, token = ("0x" + ADDRESSES[name].hex() for name in ("RewardMinter", "LucidToken"))
     beacon = "0x000f3df6d732807ef1319fb7b8bb8522d0beac02"
     assert kinds == [("STATICCALL", minter, beacon), ("CALL", minter, token)]
     assert found["calls"][0]["output"] != "0x"

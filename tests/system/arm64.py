@@ -25,7 +25,7 @@ from node.exits import DONE, UNAVAILABLE, UnavailableError
 from node.updates.build import own_wheel, wheelhouse
 
 ROOT: Final = Path(__file__).parents[2]
-PLACE: Final = ROOT / ".run" / "arm64"
+FOLDER: Final = ROOT / ".run" / "arm64"
 PYTHON_VERSION: Final = "3.11"
 TEST_PACKAGES: Final = (
     "cbor2",
@@ -42,10 +42,10 @@ TEST_PACKAGES: Final = (
 
 def unpack_debian() -> Path:
     """Unpack Debian's Python for arm64, unless an earlier run did, and return the root of the tree."""
-    tree = PLACE / "debian"
+    tree = FOLDER / "debian"
     if tree.exists():
         return tree
-    with tempfile.TemporaryDirectory(dir=PLACE) as name:
+    with tempfile.TemporaryDirectory(dir=FOLDER) as name:
         archive, partial = Path(name) / "debian.tar", Path(name) / "tree"
         include = f"--include=python{PYTHON_VERSION},libstdc++6"
         command = ["mmdebstrap", "--quiet", "--variant=extract", "--architectures=arm64", include, "bookworm", archive]
@@ -63,10 +63,10 @@ def build_environment(tree: Path) -> Path:
     """Install this checkout and the arm64 wheels in a new environment, and return its interpreter."""
     pins = (ROOT / "requirements-dev.lock").read_text().replace("\\\n", " ").splitlines()
     wanted = [line for line in pins if re.match(rf"({'|'.join(TEST_PACKAGES)})==", line)]
-    lock = PLACE / "lock"
+    lock = FOLDER / "lock"
     lock.write_text("\n".join([(ROOT / "requirements.lock").read_text(), *wanted]))
-    wheels = [*wheelhouse(lock, PYTHON_VERSION, "aarch64", PLACE / "wheels"), own_wheel(ROOT, PLACE)]
-    venv, emulated = PLACE / "venv", tree / "usr" / "bin" / f"python{PYTHON_VERSION}"
+    wheels = [*wheelhouse(lock, PYTHON_VERSION, "aarch64", FOLDER / "wheels"), own_wheel(ROOT, FOLDER)]
+    venv, emulated = FOLDER / "venv", tree / "usr" / "bin" / f"python{PYTHON_VERSION}"
     shutil.rmtree(venv, ignore_errors=True)
     # The programs in bin/ are not used, so the path in their first line does not matter.
     make_environment(venv, Path("/unused"), emulated, PYTHON_VERSION, wheels)
@@ -107,7 +107,7 @@ def check_round_trip(pythons: dict[str, Path], directory: Path) -> None:
 
 def main() -> int:
     """Run the check. Exit with 1 if it fails, and with 3 if the arm64 environment cannot be built."""
-    PLACE.mkdir(parents=True, exist_ok=True)
+    FOLDER.mkdir(parents=True, exist_ok=True)
     os.environ.pop("PYTHONPATH", None)
     print("building the arm64 environment", flush=True)
     if missing := [name for name in ("mmdebstrap", "qemu-aarch64") if shutil.which(name) is None]:

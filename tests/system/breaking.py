@@ -50,15 +50,15 @@ def lossy(percent: int) -> Iterator[None]:
 class NodeDisk:
     """A tmpfs mounted at a new directory."""
 
-    def __init__(self, place: Path) -> None:
-        self._place = place
-        place.mkdir()
-        subprocess.run(["mount", "-t", "tmpfs", "-o", f"mode=700,size={ROOMY}", "chaos", place], check=True)
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        folder.mkdir()
+        subprocess.run(["mount", "-t", "tmpfs", "-o", f"mode=700,size={ROOMY}", "chaos", folder], check=True)
 
     def fill(self) -> None:
         """Shrink the disk to its contents, so that it is full. Space freed later is usable."""
         while True:
-            disk = os.statvfs(self._place)
+            disk = os.statvfs(self._folder)
             used = (disk.f_blocks - disk.f_bfree) * disk.f_frsize
             if self._resized(used):
                 return
@@ -68,9 +68,9 @@ class NodeDisk:
         assert self._resized(ROOMY)
 
     def _resized(self, size: int) -> bool:
-        command = ["mount", "-o", f"remount,size={size}", self._place]  # fails if more than that is in use
+        command = ["mount", "-o", f"remount,size={size}", self._folder]  # fails if more than that is in use
         return subprocess.run(command, capture_output=True, check=False).returncode == 0
 
     def remove(self) -> None:
         """Unmount the disk and discard its contents."""
-        subprocess.run(["umount", "--lazy", self._place], check=True)
+        subprocess.run(["umount", "--lazy", self._folder], check=True)

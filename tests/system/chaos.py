@@ -166,8 +166,8 @@ class Chaos:
 
     async def fault(self, count: int) -> None:
         """Inject one fault into one node while some node records. The seed and `count` determine the choice."""
-        turn, place = divmod(count, len(self.faults))  # every fault occurs once before any repeats
-        what = random.Random(f"{self._seed} turn {turn}").sample([*self.faults], len(self.faults))[place]
+        turn, index = divmod(count, len(self.faults))  # every fault occurs once before any repeats
+        what = random.Random(f"{self._seed} turn {turn}").sample([*self.faults], len(self.faults))[index]
         self._draw = random.Random(f"{self._seed} {count}")
         number = self._draw.randrange(1, NODES) if turn % FOUNDER_ROUNDS else FOUNDER
         owner = self._draw.randrange(NODES)
@@ -205,9 +205,9 @@ class Chaos:
     async def _disk_lost(self, number: int) -> None:
         """Wipe a node's disk just after a backup, and restore from that backup."""
         await self.promises.agreed()  # backups do not contain the chain, so other nodes must have it
-        home, place = Home(self.homes.path(number)), DirectoryObjectStore(self.homes.folder / "backups")
-        place.root.mkdir(exist_ok=True)
-        await self.promises.typed(number, "backup", "--chunks", "--to", place.title)
+        home, store = Home(self.homes.path(number)), DirectoryObjectStore(self.homes.folder / "backups")
+        store.root.mkdir(exist_ok=True)
+        await self.promises.typed(number, "backup", "--chunks", "--to", store.title)
         vault, log = home.vault.read_bytes(), home.log.readlink()
         signal_all(self._processes(number), signal.SIGKILL)
         await self.running[number].wait()
@@ -216,7 +216,7 @@ class Chaos:
         secrets = open_vault(vault, None)
         found = OpenedSeries(SnapshotSeries.of(secrets), secrets, vault)
         await trio.to_thread.run_sync(
-            restore, home, found, place, found.series.list_snapshots(place)[-1], lambda *_: None
+            restore, home, found, store, found.series.list_snapshots(store)[-1], lambda *_: None
         )
         home.log.symlink_to(log)
         await self._start(number)
@@ -359,8 +359,8 @@ def keep_data_directories(homes: Homes, seed: int) -> None:
     kept = KEPT / str(seed)
     shutil.rmtree(kept, ignore_errors=True)
     kept.mkdir(parents=True)
-    for place in (*map(homes.path, range(NODES)), *homes.folder.glob("log*")):
-        subprocess.run(["cp", "-a", "--sparse=always", place, kept], check=False)
+    for path in (*map(homes.path, range(NODES)), *homes.folder.glob("log*")):
+        subprocess.run(["cp", "-a", "--sparse=always", path, kept], check=False)
     report(f"the nodes' data directories and logs are kept in {kept}")
 
 

@@ -73,7 +73,7 @@ def last_clock(video: Path, width: int = WIDTH, height: int = HEIGHT) -> int | N
     return None
 
 
-def _run_round(home: Path, display: str, delay: float, number: int, place: Path, outcome: Outcome) -> None:
+def _run_round(home: Path, display: str, delay: float, number: int, folder: Path, outcome: Outcome) -> None:
     command = [sys.executable, "-m", "node", "--home", str(home), "record", "--display", display]
     recorder = subprocess.Popen(
         command + (["--chunk-bytes", SMALL] if number % 2 else []), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
@@ -104,7 +104,7 @@ def _run_round(home: Path, display: str, delay: float, number: int, place: Path,
     if not verdict["valid"] or verdict["complete"]:
         outcome.broken.append(f"after {delay:.2f} s: {verdict['faults']}, complete {verdict['complete']}")
         return
-    video = place / "recovered.mp4"
+    video = folder / "recovered.mp4"
     video.unlink(missing_ok=True)
     played = lucid(home, "play", session, "--out", str(video))
     if played.returncode:

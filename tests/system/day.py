@@ -216,7 +216,7 @@ def frames(day: Day, video: Path) -> Iterator[tuple[int, int | None]]:
         "csv=p=0",
         str(video),
     ]
-    places = sorted(
+    times = sorted(
         float(one.strip(","))
         for one in subprocess.run(asked, capture_output=True, text=True, check=True).stdout.split()
     )
@@ -233,12 +233,12 @@ def frames(day: Day, video: Path) -> Iterator[tuple[int, int | None]]:
     command += ["-fps_mode", "passthrough", "-enc_time_base", "1:1000", "-f", "rawvideo", "-pix_fmt", "gray", "-"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stdin=subprocess.DEVNULL) as decoding:
         assert decoding.stdout is not None
-        for place in places:
+        for time_s in times:
             frame = decoding.stdout.read(width * height)
             if len(frame) < width * height:
-                day.wrong.append(f"the frame at {place:.3f} s cannot be decoded")
+                day.wrong.append(f"the frame at {time_s:.3f} s cannot be decoded")
                 break
-            yield round(1000 * place), read_clock(frame, width, height)
+            yield round(1000 * time_s), read_clock(frame, width, height)
 
 
 def compare(day: Day, home: Path, session: str, result: list[dict[str, Any]]) -> None:
@@ -251,15 +251,15 @@ def compare(day: Day, home: Path, session: str, result: list[dict[str, Any]]) ->
             return
     shown = list(frames(day, video))
     day.frames = len(shown)
-    apart = [clock - place for place, clock in shown if clock is not None]
+    apart = [clock - time_s for time_s, clock in shown if clock is not None]
     if len(apart) < 2:
         day.wrong.append("no frame shows a clock")
         return
     begun = statistics.median(apart)
     day.away = [round(one - begun) for one in apart]
-    for place, clock in shown:
-        if clock is not None and abs(clock - place - begun) > AWAY_MS:
-            day.wrong.append(f"the frame at {place / 1000:.3f} s shows {(clock - begun) / 1000:.3f} s")
+    for time_s, clock in shown:
+        if clock is not None and abs(clock - time_s - begun) > AWAY_MS:
+            day.wrong.append(f"the frame at {time_s / 1000:.3f} s shows {(clock - begun) / 1000:.3f} s")
     lines = [json.loads(one) for one in trail.read_text().splitlines()]
     heard = sum(one["n"].get("fn", 0) for one in lines if one["k"] == "key")
     if heard != day.keys:

@@ -54,16 +54,16 @@ async def enclosed(command: Sequence[str], shared: Sequence[tuple[str, int]], st
             _, fds, _, _ = await trio.to_thread.run_sync(socket.recv_fds, ours, 1, _SHARED_MAX)
             assert len(fds) == len(shared), "the namespace was refused: see the log"
             async with trio.open_nursery() as nursery:
-                for fd, place in zip(fds, shared, strict=True):
+                for fd, address in zip(fds, shared, strict=True):
                     listener = trio.SocketListener(trio.socket.from_stdlib_socket(socket.socket(fileno=fd)))
-                    nursery.start_soon(trio.serve_listeners, partial(_hand_over, place), [listener])
+                    nursery.start_soon(trio.serve_listeners, partial(_hand_over, address), [listener])
                 yield running
                 nursery.cancel_scope.cancel()
 
 
-async def _hand_over(place: tuple[str, int], inner: trio.SocketStream) -> None:
+async def _hand_over(address: tuple[str, int], inner: trio.SocketStream) -> None:
     with suppress(OSError, trio.BrokenResourceError):
-        async with inner, await trio.open_tcp_stream(*place) as outer, trio.open_nursery() as nursery:
+        async with inner, await trio.open_tcp_stream(*address) as outer, trio.open_nursery() as nursery:
             nursery.start_soon(_copy, inner, outer, nursery.cancel_scope)
             await _copy(outer, inner, nursery.cancel_scope)
 
@@ -84,10 +84,10 @@ def main(words: Sequence[str]) -> None:
     if shared:
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as any_socket:
             fcntl.ioctl(any_socket, _SIOCSIFFLAGS, struct.pack("16sh14x", b"lo", _IFF_UP))
-    for place in (OFF_THIS_MACHINE, *(() if shared else (("127.0.0.1", 9),))):
+    for address in (OFF_THIS_MACHINE, *(() if shared else (("127.0.0.1", 9),))):
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-            assert probe.connect_ex(place) == errno.ENETUNREACH, f"{place} is reachable"
-    listeners = [socket.create_server(place) for place in shared]
+            assert probe.connect_ex(address) == errno.ENETUNREACH, f"{address} is reachable"
+    listeners = [socket.create_server(address) for address in shared]
     with socket.socket(fileno=int(words[0])) as out:
         socket.send_fds(out, [b"."], [listener.fileno() for listener in listeners])
     os.execvp(words[cut + 1], list(words[cut + 1 :]))
@@ -96,8 +96,8 @@ def main(words: Sequence[str]) -> None:
 def relays_of(folder: Path) -> list[tuple[str, int]]:
     """Return the addresses of the relays of the private Tor network in a directory."""
     lines = [line.split() for torrc in folder.glob("*/torrc") for line in torrc.read_text().splitlines()]
-    places = [words[1].rpartition(":") for words in lines if words[:1] in (["ORPort"], ["DirPort"])]
-    return [(host, int(port)) for host, _, port in places]
+    addresses = [words[1].rpartition(":") for words in lines if words[:1] in (["ORPort"], ["DirPort"])]
+    return [(host, int(port)) for host, _, port in addresses]
 
 
 if __name__ == "__main__":

@@ -176,11 +176,11 @@ async def test_missing_record_extension_logs_gap_and_auditing_continues() -> Non
 
 
 @asynccontextmanager
-async def x_server(number: int, place: Path) -> AsyncIterator[int]:
-    """Run an X server on a fixed, reusable display number with a new cookie in `place`, and yield its PID."""
+async def x_server(number: int, folder: Path) -> AsyncIterator[int]:
+    """Run an X server on a fixed, reusable display number with a new cookie in `folder`, and yield its PID."""
     key = AuthEntry(FAMILY_LOCAL, socket.gethostname().encode(), b"", COOKIE, os.urandom(16)).pack()
-    place.write_bytes(key)
-    door = place.with_suffix(f".{os.urandom(4).hex()}")
+    folder.write_bytes(key)
+    door = folder.with_suffix(f".{os.urandom(4).hex()}")
     door.write_bytes(key)
     reading, writing = os.pipe()
     # fmt: off

@@ -163,12 +163,12 @@ async def check_image_clipboard(page: Browser, display: str, folder: Path) -> No
         assert await awaited("the copied image", take) == len(picture)
 
 
-async def check_audio(page: Browser, sharing: Program, place: str) -> None:
+async def check_audio(page: Browser, sharing: Program, address: str) -> None:
     """Check that the guest receives a 1,000 Hz tone played on the desktop."""
     await page.run(MEASURE_PITCH)
     await sharing.type("allow sound")
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(beep, place, list[int](), lambda: 0)
+        nursery.start_soon(beep, address, list[int](), lambda: 0)
         # A busy machine drops parts of the audio, and the pitch measured across such a splice is wrong.
         assert await wait_for_script(page, "return pitch.filter(one => one > 990 && one < 1010).length > 3")
         nursery.cancel_scope.cancel()
@@ -212,7 +212,7 @@ async def test_shared_session_enforces_rights_and_records_guest_signature(folder
         browser() as page,
         virtual_display(640, 360) as display,
         window_manager(display),
-        sound_server(folder) as place,
+        sound_server(folder) as address,
         child(
             [
                 "xterm",
@@ -239,7 +239,7 @@ async def test_shared_session_enforces_rights_and_records_guest_signature(folder
             "--files",
             str(folder / "kept"),
             "--sound",
-            PULSE_SERVER=place,
+            PULSE_SERVER=address,
         ) as sharing:
             invitation = (await sharing.until("lucid-node connect ")).split()[-1]
             async with program(guest.home.path, "connect", invitation, "--no-browser") as visiting:
@@ -269,7 +269,7 @@ async def test_shared_session_enforces_rights_and_records_guest_signature(folder
                 assert received.read_text() == "grüß €\n"
                 await check_text_clipboard(page, sharing, display, received)
                 assert received.read_text() == "grüß €\n\x16von hier"
-                await check_audio(page, sharing, place)
+                await check_audio(page, sharing, address)
                 await check_file_transfer(page, sharing, folder / "kept")
                 await sharing.type("deny keyboard")
                 await wait_for_script(page, "return lucid.allowed.length === 3")

@@ -111,8 +111,8 @@ async def test_daemon_survives_garbage_on_every_advertised_protocol(folder: Path
 
         silent = await strangers.one()  # opens a stream for each protocol and sends nothing
         until.push_async_callback(silent.raw.aclose)
-        for place, protocol in enumerate(protocols):
-            await silent.open(2 * place + 1, protocol)
+        for index, protocol in enumerate(protocols):
+            await silent.open(2 * index + 1, protocol)
 
         for protocol in protocols:
             for garbage in GARBAGE.values():

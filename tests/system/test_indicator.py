@@ -93,8 +93,8 @@ async def test_grant_requires_deliberate_click(monkeypatch: pytest.MonkeyPatch) 
             window = connection.create_resource_object("window", first.id)
             for button in window.query_tree().children:
                 for kind, mask in ((event.ButtonPress, X.ButtonPressMask), (event.ButtonRelease, X.ButtonReleaseMask)):
-                    places = {"root_x": 0, "root_y": 0, "event_x": 2, "event_y": 2, "same_screen": 1, "state": 0}
-                    button.send_event(kind(time=0, root=0, window=button, child=0, detail=1, **places), mask)
+                    position = {"root_x": 0, "root_y": 0, "event_x": 2, "event_y": 2, "same_screen": 1, "state": 0}
+                    button.send_event(kind(time=0, root=0, window=button, child=0, detail=1, **position), mask)
             connection.sync()
         await click_button(display, "revoke")
         await calls.expect("revoke")

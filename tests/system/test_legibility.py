@@ -73,9 +73,9 @@ def is_green(pixels):
     return (pixels[..., 1].astype(int) - np.maximum(pixels[..., 0], pixels[..., 2]) > 60).any()
 
 
-def has_colour(layer, place):
+def has_colour(layer, rect):
     """Return whether a layer has anything but the grey stripes in a rectangle, even in transparent pixels."""
-    return np.ptp(layer[place.slices][..., :3], axis=2).any()
+    return np.ptp(layer[rect.slices][..., :3], axis=2).any()
 
 
 @pytest.mark.parametrize("is_covered", [True, False])
@@ -109,4 +109,4 @@ async def test_covered_text_reaches_neither_the_video_nor_any_tile(is_covered):
     in_tiles = any(is_green(pixels) for state in tile_states(film) for pixels in state)
     assert (in_video, in_tiles) == (not is_covered, not is_covered)
     if is_covered:
-        assert not any(has_colour(layer, place) for layer in last_state(film)[:2] for place in (zone, window))
+        assert not any(has_colour(layer, rect) for layer in last_state(film)[:2] for rect in (zone, window))

@@ -91,7 +91,7 @@ async def play_tone(desk):
 class TorWindow(Window):
     """A window whose page is told that it is at the corner of the screen, so its real position is measured."""
 
-    async def place(self, selector, pixel=None):
+    async def locate(self, selector, pixel=None):
         await self.page.run("window.pointed = null; onpointermove = event => { pointed = [event.x, event.y] }")
 
         async def point():
@@ -99,7 +99,7 @@ class TorWindow(Window):
             return await self.page.run("return pointed")
 
         left, top = await awaited("pointer in the page", point)
-        x, y = await super().place(selector, pixel)
+        x, y = await super().locate(selector, pixel)
         return [x + 700 - round(left), y + 500 - round(top)]
 
 

@@ -63,7 +63,7 @@ async def flashes(video: Path) -> list[int]:
 async def test_audio_and_video_are_in_sync(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     home, beeps = tmp_path / "home", list[int]()
     assert lucid(home, "init", "--insecure-plaintext-keys").returncode == 0
-    async with virtual_display(320, 240) as display, sound_server(tmp_path) as place, trio.open_nursery() as nursery:
+    async with virtual_display(320, 240) as display, sound_server(tmp_path) as address, trio.open_nursery() as nursery:
         lamp = Lamp(display)
 
         async def dim() -> None:
@@ -73,13 +73,13 @@ async def test_audio_and_video_are_in_sync(tmp_path: Path, capsys: pytest.Captur
                     lamp.light(0x101010)
 
         nursery.start_soon(dim)
-        nursery.start_soon(beep, place, beeps, lambda: lamp.light(0xFFFFFF))
+        nursery.start_soon(beep, address, beeps, lambda: lamp.light(0xFFFFFF))
         words = ["--home", str(home), "--json", "record", "--display", display, "--sound"]
         recorder = subprocess.Popen(
             [sys.executable, "-m", "node", *words],
             stdout=subprocess.PIPE,
             text=True,
-            env={**os.environ, "PULSE_SERVER": f"unix:{place}"},
+            env={**os.environ, "PULSE_SERVER": f"unix:{address}"},
         )
         await awaited("sound", lambda: recorder.poll() is not None or list(home.rglob("2-*.journal")))
         assert recorder.poll() is None, recorder.communicate()[0]

@@ -24,8 +24,8 @@ pytestmark = pytest.mark.system
 def use_s3_servers(folder: Path) -> None:
     with seaweedfs(folder / "weed", volumes=2) as (first, _), rclone(folder / "rclone") as second:
         for port in (first, second):
-            with closing(bucket(port)) as place:
-                place.put("name", b"data")
+            with closing(bucket(port)) as store:
+                store.put("name", b"data")
         # The master sends its first report too late for a test to observe, so its command line is checked.
         siblings = Path("/proc/thread-self/children").read_text().split()
         commands = [Path(f"/proc/{pid}/cmdline").read_text().split("\0") for pid in siblings]

@@ -84,18 +84,18 @@ async def test_every_page_loads_is_accessible_and_its_forms_work(folder: Path) -
         made_by = (await homes.until(0, lambda status: status["chain"]["height"] > 0))[-1]["account"]["address"]
         made = await typed(homes.path(0), "record", "--input", str(folder / "input"))
         await _take_sample(Home(homes.path(0)))
-        place, where = f"/sessions/{made['session']}", f"http://127.0.0.1:{port}"
+        path, where = f"/sessions/{made['session']}", f"http://127.0.0.1:{port}"
         link = Accounts(Home(homes.path(0)).web).create_link("operator")
         async with httpx.AsyncClient(base_url=where, follow_redirects=True, timeout=60) as person:
             assert "No recordings yet" not in (await person.post(f"/link/{link}")).text
-            shown = {page: await person.get(page) for page in (*PAGES, place)}
+            shown = {page: await person.get(page) for page in (*PAGES, path)}
             assert {page: answer.status_code for page, answer in shown.items()} == dict.fromkeys(shown, 200)
             assert re.findall(r'id="chart-(\w+)"', shown["/"].text) == ["storage", "traffic", "earnings", "finality"]
-            csrf = re.search(r'name="csrf" value="([^"]+)"', shown[place].text)
+            csrf = re.search(r'name="csrf" value="([^"]+)"', shown[path].text)
             assert csrf is not None
             for do, text in (("label", LABEL), ("note", "as agreed"), ("hold", "case 7")):
                 sent = {"csrf": csrf[1], "do": do, "text": text}
-                answer = await person.post(place, data=sent)
+                answer = await person.post(path, data=sent)
                 assert answer.status_code == 200
                 assert text in unescape(answer.text)
             assert LABEL not in answer.text
@@ -106,11 +106,11 @@ async def test_every_page_loads_is_accessible_and_its_forms_work(folder: Path) -
                 ("to=2020-01-01", False),
             ):
                 listed = await person.get(f"/sessions?{query}")
-                assert (place in listed.text) == is_there, query
-            (folder / "proof.tar").write_bytes((await person.get(f"/api/v1{place}/proof?chunks=true")).content)
+                assert (path in listed.text) == is_there, query
+            (folder / "proof.tar").write_bytes((await person.get(f"/api/v1{path}/proof?chunks=true")).content)
             assert (await typed(homes.path(0), "verify", str(folder / "proof.tar")))["valid"]
-            assert (await person.post(place, data={"do": "label", "text": "of another page"})).status_code == 403
-            await _check_in_browser(where, [*PAGES, place], Home(homes.path(0)), folder)
+            assert (await person.post(path, data={"do": "label", "text": "of another page"})).status_code == 403
+            await _check_in_browser(where, [*PAGES, path], Home(homes.path(0)), folder)
         await homes.until(0, lambda status: status["account"]["address"] != made_by)
 
 
@@ -198,19 +198,19 @@ async def _until(tab: Browser, holds: str) -> None:
     await awaited(f"true value of {holds}", lambda: tab.run(holds))
 
 
-async def _check_auditor_link(tab: Browser, where: str, place: str) -> None:
+async def _check_auditor_link(tab: Browser, where: str, path: str) -> None:
     """Check that an auditor link opens a self-verifying proof without sign-in, until the link is revoked."""
-    await tab.show(where + place)
-    await tab.send(f"{place}/link")
+    await tab.show(where + path)
+    await tab.send(f"{path}/link")
     await tab.says("Link for an auditor")
     link = await tab.run("return document.querySelector('main a').href")
     await tab.show(link)
     await tab.says("Intact")
-    await tab.says(place.removeprefix("/sessions/"))
+    await tab.says(path.removeprefix("/sessions/"))
     async with httpx.AsyncClient(base_url=where, timeout=60) as auditor:
-        assert [(await auditor.get(one)).status_code for one in (link, link[:-1], place)] == [200, 403, 303]
+        assert [(await auditor.get(one)).status_code for one in (link, link[:-1], path)] == [200, 403, 303]
         assert (await auditor.post(link.replace("/proof/", "/link/"))).status_code == 403
-        await tab.show(where + place)
+        await tab.show(where + path)
         await tab.says("Revoke 1 link")
         await tab.press(label="Revoke 1 link")
         await _until(tab, "return !document.querySelector('button[formaction]')")

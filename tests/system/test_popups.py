@@ -97,8 +97,8 @@ class Watch:
         await self.opens("a drag image", *_move(drag), "mousedown", 1, *pull, then=("key", "Escape", "mouseup", 1))
 
 
-def _move(place: list[int]) -> tuple[object, ...]:
-    return "mousemove", *place, "sleep", 0.1, "mousemove_relative", 2, 1, "sleep", 0.1
+def _move(box: list[int]) -> tuple[object, ...]:
+    return "mousemove", *box, "sleep", 0.1, "mousemove_relative", 2, 1, "sleep", 0.1
 
 
 @pytest.fixture(autouse=True)
@@ -139,7 +139,7 @@ async def test_popups_of_redacted_browser_window_are_redacted(kind: str, tmp_pat
         await window.xdotool("search", "--sync", "--onlyvisible", "--name", "My Bank")
         await window.xdotool("search", "--name", "My Bank", "windowsize", 560, 500)
         await window.until("innerWidth < 600 || !window.chrome")  # Firefox stays maximised
-        choice, text, field, drag = [await window.place(name) for name in ("select", "p", "input", "div")]
+        choice, text, field, drag = [await window.locate(name) for name in ("select", "p", "input", "div")]
         by_class = RedactionRules(windows=("firefox-esr", "chromium*"))  # newer builds have the class Chromium-browser
         with ExitStack() as stack:
             watch = Watch(window.display, [BY_TITLE, by_class, RedactionRules(applications=("xterm",))], stack)

@@ -102,8 +102,8 @@ def shows(colour: Colour, x: int = 100, y: int = 300) -> Callable[[Image.Image],
     return lambda picture: near(picture.getpixel((x, y)), colour)
 
 
-def is_plain(picture: Image.Image, place: Rect, colour: Colour) -> bool:
-    lowest, highest = zip(*picture.crop(place).getextrema(), strict=True)
+def is_plain(picture: Image.Image, rect: Rect, colour: Colour) -> bool:
+    lowest, highest = zip(*picture.crop(rect).getextrema(), strict=True)
     return near(lowest, colour) and near(highest, colour)
 
 
@@ -117,7 +117,7 @@ async def test_monitors_of_different_scales_form_one_picture_with_zones_and_poin
 
         async def act(film: CapturedStream) -> None:
             assert portal.is_live
-            assert [stream.place for stream in portal.streams] == [Rect(0, 0, 800, 600), Rect(800, 0, 2080, 720)]
+            assert [stream.rect for stream in portal.streams] == [Rect(0, 0, 800, 600), Rect(800, 0, 2080, 720)]
             await owner.show(RED, 0)
             await owner.show(GREEN, 1)
             await owner.move_pointer(800 + 400, 320)
@@ -127,8 +127,8 @@ async def test_monitors_of_different_scales_form_one_picture_with_zones_and_poin
             assert picture.size == (2080, 720)
             covered = picture.crop((762, 102, 798, 178)), picture.crop((802, 128, 898, 222))
             assert all(part.convert("HSV").getextrema()[1][1] < 60 for part in covered), "zones are grey"
-            assert all(shows(RED, *place)(picture) for place in ((752, 140), (780, 92), (780, 188)))
-            assert all(shows(GREEN, *place)(picture) for place in ((908, 170), (850, 117), (850, 233)))
+            assert all(shows(RED, *point)(picture) for point in ((752, 140), (780, 92), (780, 188)))
+            assert all(shows(GREEN, *point)(picture) for point in ((908, 170), (850, 117), (850, 233)))
 
         async with desktop.agreeing(), user.portal() as portal:
             film = await capture_during(DISPLAY, act, portal=portal, hidden=hidden)
@@ -142,14 +142,14 @@ async def test_pointer_is_drawn_from_metadata_as_on_plasma(
 ) -> None:
     async def act(film: CapturedStream) -> None:
         await desktop.owner.show(GREEN)
-        for here, there in (places, places[::-1]):
+        for here, there in (rects, rects[::-1]):
             await desktop.owner.move_pointer(here.left + 10, here.top + 10)  # arrives in buffers without a picture
             await wait_for_picture(film, partial(has_moved, here, there))
 
     def has_moved(here: Rect, there: Rect, picture: Image.Image) -> bool:
         return is_plain(picture, there, GREEN) and not is_plain(picture, here, GREEN)
 
-    places = Rect(200, 200, 240, 240), Rect(500, 400, 540, 440)
+    rects = Rect(200, 200, 240, 240), Rect(500, 400, 540, 440)
     monkeypatch.setattr(dialog, "_PLASMA", BACKEND_NAME)
     async with user.at(start([SMALL])) as desktop, desktop.agreeing(), user.portal() as portal:
         assert portal.abilities.pointer_mode == 4

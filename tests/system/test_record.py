@@ -150,22 +150,22 @@ def test_full_disk_ends_session_and_keeps_sealed_data(others: int, tmp_path: Pat
 
     At that point its journal holds 7 MB, more than releasing the records' own reserve would free.
     """
-    whole, place = tmp_path / "input", tmp_path / "disk"
+    whole, disk = tmp_path / "input", tmp_path / "disk"
     whole.write_bytes(os.urandom(60_000_000))
-    place.mkdir()
-    lucid_node = f"{sys.executable} -m node --home {place}/home --json"
+    disk.mkdir()
+    lucid_node = f"{sys.executable} -m node --home {disk}/home --json"
     script = f"""
-        mount -t tmpfs -o size=90m tmpfs {place} || exit 77
+        mount -t tmpfs -o size=90m tmpfs {disk} || exit 77
         {lucid_node} init --insecure-plaintext-keys >/dev/null 2>&1 || exit 70
         (head -c 15000000 {whole}
-         while ! ls {place}/home/chunks/??/* >/dev/null 2>&1; do sleep 0.1; done  # its chunk, that is: the folder comes before
-         while [ "$(cat {place}/home/journals/*/0-000000000001.journal 2>/dev/null | wc -c)" -lt 6900000 ]; do sleep 0.1; done
-         [ {others} = 0 ] || head -c {others}000000 /dev/zero >{place}/others 2>/dev/null
+         while ! ls {disk}/home/chunks/??/* >/dev/null 2>&1; do sleep 0.1; done  # its chunk, that is: the folder comes before
+         while [ "$(cat {disk}/home/journals/*/0-000000000001.journal 2>/dev/null | wc -c)" -lt 6900000 ]; do sleep 0.1; done
+         [ {others} = 0 ] || head -c {others}000000 /dev/zero >{disk}/others 2>/dev/null
          tail -c +15000001 {whole}) |
             {lucid_node} record --input - --chunk-bytes 8000000:8000002 >{tmp_path}/record 2>{tmp_path}/said; echo $? >{tmp_path}/code
-        [ {others} != 0 ] || head -c 20000000 /dev/zero >{place}/more  # what its chunks left
+        [ {others} != 0 ] || head -c 20000000 /dev/zero >{disk}/more  # what its chunks left
         {lucid_node} record --input {whole} >/dev/null 2>{tmp_path}/refused; echo $? >>{tmp_path}/code
-        mount -o remount,size=300m {place}
+        mount -o remount,size=300m {disk}
         {lucid_node} recover >{tmp_path}/recover || exit 71
         session=$({lucid_node} sessions | sed 's/.*"session": "//; s/".*//')
         {lucid_node} verify $session >{tmp_path}/verify

@@ -337,8 +337,8 @@ async def test_colours_follow_bt709() -> None:
     async with virtual_display(*SCREEN) as display:
         film = await capture_during(display, act)
     width, height, pictures = decoded(film.fragments, "yuv420p")
-    places = width * height // 4, width * height + width * height // 8, width * height * 5 // 4 + 99
-    found = [tuple(picture[place] for place in places) for picture in pictures]
+    offsets = width * height // 4, width * height + width * height // 8, width * height * 5 // 4 + 99
+    found = [tuple(picture[offset] for offset in offsets) for picture in pictures]
     for red, green, blue in colours:
         luma = 0.2126 * red + 0.7152 * green + 0.0722 * blue
         wanted = (

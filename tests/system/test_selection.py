@@ -38,7 +38,7 @@ __all__ = ["_ready"]
 
 pytestmark = pytest.mark.system
 
-PLACE = (20, 20, 200, 160)
+BOX = (20, 20, 200, 160)
 CLOSED = "the window “report” was closed"
 
 
@@ -92,13 +92,13 @@ async def wait_until_viewable(display: str, window: Any) -> None:
 async def test_window_is_tracked_across_rename_minimise_and_pause() -> None:
     async with virtual_display(*SCREEN) as display, window_manager(display):
         with closing(open_display(display)) as connection:
-            chosen = create_window(connection, "report", OPEN, PLACE)
+            chosen = create_window(connection, "report", OPEN, BOX)
             await wait_until_viewable(display, chosen)
             async with recording(display, DesktopOptions(window="report", titles=True)) as (recorder, films):
                 video, trail = films[Stream.VIDEO], films[Stream.AUDIT]
                 chosen.set_wm_name("another tab")
                 chosen.set_wm_class("tab", "Tab")
-                other = create_window(connection, "report", SECRET, PLACE)
+                other = create_window(connection, "report", SECRET, BOX)
                 other.set_wm_name("report of salaries")
                 await wait_until_viewable(display, other)
                 await xdotool(display, "windowminimize", chosen.id)
@@ -119,7 +119,7 @@ async def test_new_window_reusing_id_and_title_is_not_recorded() -> None:
         chosen.destroy()
         connection.display.free_resource_id(chosen.id)
         connection.display.last_resource_id = chosen.id & connection.display.info.resource_id_mask
-        assert create_window(connection, "report", SECRET, PLACE).id == chosen.id
+        assert create_window(connection, "report", SECRET, BOX).id == chosen.id
         await film.until(lambda: film.missing.count(CLOSED) > 1)
         os.kill(film.pids[0], signal.SIGKILL)
         await film.until(lambda: len(film.pids) > 1)
@@ -128,7 +128,7 @@ async def test_new_window_reusing_id_and_title_is_not_recorded() -> None:
 
     async with virtual_display(*SCREEN) as display:
         with closing(open_display(display)) as connection:
-            chosen = create_window(connection, "report", OPEN, PLACE)
+            chosen = create_window(connection, "report", OPEN, BOX)
             film = await capture_during(display, act, window="report")
     assert count_secret_pixels(film) == 0
     assert [gap.reason for gap in film.gaps] == [CLOSED]
@@ -151,7 +151,7 @@ async def test_slow_repaint_does_not_leak_overlapping_window() -> None:
 
     async with virtual_display(*SCREEN) as display:
         with closing(open_display(display)) as connection:
-            chosen = create_window(connection, "report", OPEN, PLACE)
+            chosen = create_window(connection, "report", OPEN, BOX)
             chosen.change_attributes(background_pixmap=X.NONE)
             pen = chosen.create_gc(foreground=int.from_bytes(bytes(OPEN), "big"))
             create_window(connection, "secret", SECRET, (100, 60, 300, 200))
@@ -164,9 +164,7 @@ async def test_slow_repaint_does_not_leak_overlapping_window() -> None:
 async def test_ambiguous_window_name_is_rejected_with_candidates() -> None:
     async with virtual_display(*SCREEN) as display:
         with closing(open_display(display)) as connection:
-            first, _, second = (
-                create_window(connection, name, OPEN, PLACE) for name in ("report", "mail", "old report")
-            )
+            first, _, second = (create_window(connection, name, OPEN, BOX) for name in ("report", "mail", "old report"))
             with pytest.raises(NoDisplayError) as refused:
                 await resolve(display, CaptureView(window="port"))
             assert f"{display}: {first.id:#x} “report window”, {second.id:#x} “old report window”;" in str(
@@ -196,8 +194,8 @@ async def test_unplugged_audio_device_leaves_gap_until_reconnected(
     async def pactl(*words: str) -> str:
         return (await trio.run_process(["pactl", *words], capture_stdout=True)).stdout.decode()
 
-    async with virtual_display(*SCREEN) as display, sound_server(tmp_path) as place:
-        monkeypatch.setenv("PULSE_SERVER", f"unix:{place}")
+    async with virtual_display(*SCREEN) as display, sound_server(tmp_path) as address:
+        monkeypatch.setenv("PULSE_SERVER", f"unix:{address}")
         headset = await pactl("load-module", "module-null-sink", "sink_name=headset")
         await pactl("load-module", "module-null-source", "source_name=microphone")
         await pactl("set-default-sink", "headset")

@@ -26,12 +26,12 @@ COMPOSITORS = (128, 128, 128)
 
 
 def create_window(
-    connection: Any, name: str, colour: tuple[int, int, int], place: tuple[int, int, int, int], **more: Any
+    connection: Any, name: str, colour: tuple[int, int, int], box: tuple[int, int, int, int], **more: Any
 ) -> Any:
     """Create and map a window with the given class and a background colour that the server paints."""
     shade = int.from_bytes(bytes(colour), "big")
     screen = connection.screen()
-    window = screen.root.create_window(*place, 0, screen.root_depth, background_pixel=shade, **more)
+    window = screen.root.create_window(*box, 0, screen.root_depth, background_pixel=shade, **more)
     window.set_wm_class(name, name.title())
     window.set_wm_name(f"{name} window")
     window.map()

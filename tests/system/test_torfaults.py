@@ -91,7 +91,7 @@ async def test_replication_uses_only_tor_even_without_network_interface(homes: H
         await check_onion_responds(private_tor, sealed["addresses"][0])
     calls = addressed_calls(trace)
     assert {(call, family) for _, call, family, _ in calls} >= {("connect", "AF_UNIX"), ("bind", "AF_UNIX")}
-    assert str(private_tor.socks[0]) in [place for *_, place in calls], "it dialled nobody through tor"
+    assert str(private_tor.socks[0]) in [address for *_, address in calls], "it dialled nobody through tor"
     past = [call for call in calls if call[2] != "AF_UNIX" and call[1:] not in IPV6_PROBE]
     assert past == []
 

@@ -31,12 +31,12 @@ exec foot sh -c 'stty -icanon -echo; printf "\\033[?1000h"; cat > received'
 
 @pytest.fixture
 def folder(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    place = Path("/tmp") / f"lucid-hands-{os.getpid()}"  # must be accessible to a non-root user
-    place.mkdir(mode=0o700)
+    runtime = Path("/tmp") / f"lucid-hands-{os.getpid()}"  # must be accessible to a non-root user
+    runtime.mkdir(mode=0o700)
     monkeypatch.setattr(test_wayland, "SESSION", TERMINAL)
-    monkeypatch.setenv("XDG_RUNTIME_DIR", str(place))
-    yield place
-    shutil.rmtree(place)
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(runtime))
+    yield runtime
+    shutil.rmtree(runtime)
 
 
 async def test_keyboard_mouse_and_clipboard_work_on_wayland(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -102,7 +102,7 @@ class Typist:
             before = await self._settled_text_area()
             with within(lambda: "the owner's editor does not scroll"):
                 while self._text_area() == before:
-                    await self._window.xdotool("mousemove", *await self._window.place("canvas"))
+                    await self._window.xdotool("mousemove", *await self._window.locate("canvas"))
                     await self._window.xdotool("click", "--repeat", 3, "--delay", 100, button)
                     await trio.sleep(1.5)
             self.counts["scrolls"] += 1

@@ -67,7 +67,7 @@ REPORT: Final = assemble(
     ME,
     1 << 33,
     named(7),
-    {place: sign_statement(key(10 + place), NETWORK, ME, 1 << 33, named(7), WORK) for place in (0, 2, 3, 5, 8)},
+    {index: sign_statement(key(10 + index), NETWORK, ME, 1 << 33, named(7), WORK) for index in (0, 2, 3, 5, 8)},
 )
 SIGNED_REPORT: Final = SignedReport(REPORT, key(1).sign_as_is(report_signable(REPORT, NETWORK)))
 REGISTRATION: Final = Registration(

@@ -108,8 +108,8 @@ def sealed_v2() -> dict[str, Any]:
     chunks = []
     for what, stream, index, plain, last, gaps in SEALED:
         data = sealed(stream, index, plain, last=last, gaps=gaps)
-        place = {"what": what, "stream": int(stream), "index": index, "last": last, "gaps": gaps}
-        chunks.append(place | {"plain": plain.hex(), "sealed": data.hex()})
+        position = {"what": what, "stream": int(stream), "index": index, "last": last, "gaps": gaps}
+        chunks.append(position | {"plain": plain.hex(), "sealed": data.hex()})
     session = {"network": NETWORK.hex(), "session": SESSION.hex(), "secret": SECRET.hex()}
     return {"origin": "Sealed chunks of version 2 as first released, made by make.py."} | session | {"chunks": chunks}
 

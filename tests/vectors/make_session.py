@@ -47,7 +47,7 @@ async def made(folder: Path) -> Disk:
     """Record the session into `folder`."""
     disk = Disk(folder)
     with inline():
-        await recording(golden_terms(), disk.places, {stream: script(*pieces) for stream, pieces in scripts().items()})
+        await recording(golden_terms(), disk.storage, {stream: script(*pieces) for stream, pieces in scripts().items()})
     return disk
 
 

@@ -16,7 +16,7 @@ from eth.vm.forks.prague.transactions import PragueTransactionBuilder
 
 from consensus.ids import Address, Digest, session_id
 from node.chain.execution.evm import Attributes, Evm, Executed, Grant
-from node.chain.execution.genesis import CONSOLIDATIONS, PLACES, WITHDRAWALS, ChainSpec, GenesisAccount
+from node.chain.execution.genesis import ADDRESSES, CONSOLIDATIONS, WITHDRAWALS, ChainSpec, GenesisAccount
 from node.chain.execution.rows import ChainRows, MemoryRows
 from tests.contracts.world import ACCOUNTS, BEGAN, SLOT_S, SPEC, Account, encoded
 from tests.vectors.stored import FOLDER, vector
@@ -27,7 +27,7 @@ BLOCKS: Final = 20
 LEADERS: Final = tuple(Address(bytes([0xE0 + number]) * 20) for number in range(3))
 NEWCOMER: Final = Account(100)
 """An account that has no coins until a block grants some."""
-ANCHORS, CHUNKS, TOKEN = PLACES["LucidAnchors"], PLACES["LucidChunkStore"], PLACES["LucidToken"]
+ANCHORS, CHUNKS, TOKEN = ADDRESSES["LucidAnchors"], ADDRESSES["LucidChunkStore"], ADDRESSES["LucidToken"]
 
 
 class Slot(NamedTuple):
@@ -99,7 +99,7 @@ def _calls(number: int, author: TransactionSigner) -> list[bytes]:
     opens = encoded("LucidAnchors", "open", uuid, key, derived_bytes("policy"))
     head = encoded("LucidAnchors", "head", session, number, derived_bytes("head", number))
     chunks = [
-        (derived_bytes("chunk", number, place), 8_000_000 + place, [bytes(32)] * 3) for place in range(number % 3 + 1)
+        (derived_bytes("chunk", number, index), 8_000_000 + index, [bytes(32)] * 3) for index in range(number % 3 + 1)
     ]
     commits = encoded("LucidChunkStore", "commit", session, 0, chunks)
     closes = encoded("LucidAnchors", "close", session, derived_bytes("manifest"), derived_bytes("root"), 4, 2)
@@ -128,7 +128,7 @@ def _other_calls(number: int, somebody: Address) -> Sequence[tuple[Address, byte
         (TOKEN, encoded("LucidToken", "transfer", somebody, number % 2), 0),  # no account holds tokens
         (TOKEN, encoded("LucidToken", "approve", somebody, 1 << number), 0),
         (TOKEN, encoded("LucidToken", "mint", somebody, 1), 0),
-        (PLACES["ParamRegistry"], encoded("ParamRegistry", "set", b"dMinPpm".ljust(32, b"\0"), 1), 0),
+        (ADDRESSES["ParamRegistry"], encoded("ParamRegistry", "set", b"dMinPpm".ljust(32, b"\0"), 1), 0),
         (BEACON_ROOTS, before, 0),
         (BLOCK_HASHES, (number - 1).to_bytes(32, "big"), 0),
         (WITHDRAWALS, derived_bytes("validator") + bytes(24), 2),
@@ -162,7 +162,7 @@ def payloads_v1() -> dict[str, Any]:
         "chain_id": SPEC.chain_id,
         "began_s": SPEC.began_s,
         "accounts": {
-            place.hex(): [one.balance, one.nonce, one.code.hex()] for place, one in evm._accounts(SPEC).items()
+            address.hex(): [one.balance, one.nonce, one.code.hex()] for address, one in evm._accounts(SPEC).items()
         },
         "genesis": evm.genesis.hex(),
         "blocks": blocks,
@@ -222,8 +222,8 @@ def recorded(name: str) -> Recorded:
         for one in said["blocks"]
     ]
     accounts = {
-        Address(bytes.fromhex(place)): GenesisAccount(balance, nonce, bytes.fromhex(code))
-        for place, (balance, nonce, code) in said["accounts"].items()
+        Address(bytes.fromhex(address)): GenesisAccount(balance, nonce, bytes.fromhex(code))
+        for address, (balance, nonce, code) in said["accounts"].items()
     }
     spec = ChainSpec(said["chain_id"], said["began_s"], ())
     return Recorded(spec, accounts, Digest(bytes.fromhex(said["genesis"])), blocks)

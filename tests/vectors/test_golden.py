@@ -56,9 +56,9 @@ def test_record_id_is_domain_separated_hash_of_its_bytes(entry: dict[str, Any]) 
             by_hand = blake3(b"lucid/" + name[entry["class"]] + b"/v1" + make.NETWORK + packed).digest()
             assert identity(record, make.NETWORK).hex() == entry["identity"] == by_hand.hex()
         case Chunk():
-            place = bytes([fields["stream"]]) + fields["index"].to_bytes(8, "big")
+            position = bytes([fields["stream"]]) + fields["index"].to_bytes(8, "big")
             hashes = bytes.fromhex(fields["file"] + fields["commitment"] + fields["segments"])
-            by_hand = blake3(b"\x00" + place + hashes + fields["size"].to_bytes(8, "big")).digest()
+            by_hand = blake3(b"\x00" + position + hashes + fields["size"].to_bytes(8, "big")).digest()
             assert record.leaf().hex() == entry["leaf"] == by_hand.hex()
         case Signed():
             signer = bytes.fromhex(entry["signer"])

@@ -36,18 +36,18 @@ def test_tron_outbox_entry_matches_stored_encoding() -> None:
 
 
 async def test_redo_log_replays_latest_value_of_each_row(tmp_path: Path) -> None:
-    assert [row_key(*place) for place in ROWS] == [*KEYS]
+    assert [row_key(*row) for row in ROWS] == [*KEYS]
     (tmp_path / "redo").write_bytes(STORED["redo"])
     logged = await LoggedStore.open(MemoryStore(), tmp_path / "redo")
-    assert {place: logged.peek(*place) for place in ROWS} == ROWS
+    assert {row: logged.peek(*row) for row in ROWS} == ROWS
 
 
 def test_video_and_audio_samples_have_stored_offsets_and_times() -> None:
     pictures, heard = read([STORED["video"]], {}), read([STORED["sound"]], {})
     starts = [sum(pictures.durations[:at]) for at in range(len(PICTURES))]
     assert [pictures.begins + start for start in starts] == [*PICTURES]
-    places = zip(pictures.places, pictures.sizes, strict=True)
-    assert [STORED["video"][at : at + size] for at, size in places] == [*PICTURES.values()]
+    spans = zip(pictures.offsets, pictures.sizes, strict=True)
+    assert [STORED["video"][at : at + size] for at, size in spans] == [*PICTURES.values()]
     assert (pictures.handler, pictures.scale, [*pictures.keys]) == (b"vide", 1000, [0])
     assert (heard.handler, heard.scale, heard.silence, heard.ends) == (b"soun", 48_000, SILENCE, 49_024)
 

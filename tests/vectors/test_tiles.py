@@ -20,7 +20,7 @@ VIDEO = bytes.fromhex(STORED["video"])
 def test_stored_updates_of_every_kind_give_the_stored_layers() -> None:
     assert shown_layers(VIDEO) == STORED["shown"]
     samples = read([VIDEO], {})
-    frames = (VIDEO[place : place + size] for place, size in zip(samples.places, samples.sizes, strict=True))
+    frames = (VIDEO[offset : offset + size] for offset, size in zip(samples.offsets, samples.sizes, strict=True))
     updates = [astuple(parse_update(payload, WIDTH, HEIGHT)[1]) for frame in frames for payload in payloads(frame)]
     assert all(any(kind) for kind in zip(*updates, strict=True))
 

@@ -21,8 +21,8 @@ WIDTH, HEIGHT = 64, 48
 def shown_layers(video: bytes) -> list[str]:
     """Return the SHA-256 of the shown layer, as rows of RGBA, for each frame."""
     samples, layer, digests = read([video], {}), TileLayer(WIDTH, HEIGHT), list[str]()
-    for number, (place, size) in enumerate(zip(samples.places, samples.sizes, strict=True)):
-        layer.advance([*payloads(video[place : place + size])], is_key=number in samples.keys)
+    for number, (offset, size) in enumerate(zip(samples.offsets, samples.sizes, strict=True)):
+        layer.advance([*payloads(video[offset : offset + size])], is_key=number in samples.keys)
         digests.append(sha256(layer.shown[..., [2, 1, 0, 3]].tobytes()).hexdigest())
     return digests
 

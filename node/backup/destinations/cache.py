@@ -35,9 +35,9 @@ MACHINE_ID: Final = Path("/etc/machine-id")
 class DestinationCache:
     """The local cache for one destination."""
 
-    def __init__(self, paths: BackupPaths, place: ObjectStore) -> None:
-        self._place = place
-        self._folder = _folder(paths.state, place.title)
+    def __init__(self, paths: BackupPaths, store: ObjectStore) -> None:
+        self._store = store
+        self._folder = _folder(paths.state, store.title)
         self._destinations = paths.state / "destinations"
         # A data directory that was copied to another machine or directory must not claim the snapshots of the original.
         writer = blake3(_contents(MACHINE_ID) + os.fsencode(paths.root.resolve())).hexdigest(length=8)
@@ -45,12 +45,12 @@ class DestinationCache:
 
     def marker_id(self) -> str | None:
         """Return the ID of the marker object, which identifies a destination, that was last seen at this location."""
-        return self._marker_ids().get(_location(self._place.title))
+        return self._marker_ids().get(_location(self._store.title))
 
     def save_marker_id(self, marker_id: str) -> None:
         """Remember the ID that identifies the destination at this location."""
         if self.marker_id() != marker_id:
-            ids = self._marker_ids() | {_location(self._place.title): marker_id}
+            ids = self._marker_ids() | {_location(self._store.title): marker_id}
             _write(self._destinations, json.dumps(ids).encode())
 
     def _marker_ids(self) -> dict[str, str]:
@@ -75,7 +75,7 @@ class DestinationCache:
         """Return a snapshot from the cache, else from the destination. Raises ObjectChangedError, UnavailableError."""
         with suppress(OSError, MalformedError):
             return unpack(HomeCopy, self._file(name).read_bytes())
-        found = series.read(self._place, name)
+        found = series.read(self._store, name)
         self.save_snapshot(name, found)
         return found
 

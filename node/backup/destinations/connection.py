@@ -10,7 +10,7 @@ from node.exits import UnavailableError, UsageError, reason
 from node.home import mounts
 from node.home.settings import Config
 from node.net.endpoints import Endpoint
-from node.objectstore.backends import DirectoryObjectStore, ObjectStore, place_at, warnings_of
+from node.objectstore.backends import DirectoryObjectStore, ObjectStore, store_at, warnings_of
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
 
 PROBE: Final = "lucid-connection-test"
@@ -23,7 +23,7 @@ def open_destination(
 ) -> Iterator[ObjectStore]:
     """Open the configured destination. Only a bucket needs `open_socks`, and errors name `option`."""
     with ExitStack() as stack:
-        store = place_at(
+        store = store_at(
             config.backup_to,
             config.backup_keys_file,
             lambda: stack.enter_context(open_socks()),

@@ -38,24 +38,24 @@ class DestinationKey:
         """The name of the marker object."""
         return f"destination-{self.owner}"
 
-    def put(self, place: ObjectStore, name: str, plain: bytes) -> None:
+    def put(self, store: ObjectStore, name: str, plain: bytes) -> None:
         """Encrypt and store an object."""
-        place.put(name, self.key.seal(plain, name.encode()))
+        store.put(name, self.key.seal(plain, name.encode()))
 
-    def get(self, place: ObjectStore, name: str) -> bytes:
+    def get(self, store: ObjectStore, name: str) -> bytes:
         """Fetch and decrypt an object. Raises ObjectNotFoundError, ObjectChangedError, UnavailableError."""
-        return read_sealed(place, name, lambda sealed: self.key.open(sealed, name.encode()))
+        return read_sealed(store, name, lambda sealed: self.key.open(sealed, name.encode()))
 
-    def marker_id(self, place: ObjectStore) -> str | None:
+    def marker_id(self, store: ObjectStore) -> str | None:
         """Return the ID in a destination's marker, or None if the marker is missing or damaged."""
         try:
-            return self.get(place, self.marker).hex()
+            return self.get(store, self.marker).hex()
         except (ObjectNotFoundError, ObjectChangedError):
             return None
 
 
 def identify(
-    status_directory: Path, secrets: Secrets, place: ObjectStore, known: DestinationCache, *, init: bool = False
+    status_directory: Path, secrets: Secrets, store: ObjectStore, known: DestinationCache, *, init: bool = False
 ) -> list[str]:
     """Check that a destination is one of this node's, and mark a new one. Return warnings.
 
@@ -63,19 +63,19 @@ def identify(
     set.
     """
     key = DestinationKey.of(secrets)
-    found = key.marker_id(place)
+    found = key.marker_id(store)
     expected = known.marker_id()
     cached = known.cached_snapshots()
     is_replaced = None not in (found, expected) and found != expected
     if found is None:
         account = load_backup_status(status_directory)
-        expects_backups = bool(cached) or expected is not None or (account.made > 0 and account.place == place.title)
+        expects_backups = bool(cached) or expected is not None or (account.made > 0 and account.place == store.title)
     else:
         expects_backups = bool(cached) and not is_replaced
-    if expects_backups and not any(series.list_snapshots(place) for series in SnapshotSeries.all_of(secrets)):
+    if expects_backups and not any(series.list_snapshots(store) for series in SnapshotSeries.all_of(secrets)):
         if not init:
             raise UnavailableError(
-                f"{place.title} has none of the snapshots that this node stored there, so nothing was written: mount "
+                f"{store.title} has none of the snapshots that this node stored there, so nothing was written: mount "
                 "its disk or check its name. To start a new backup there on purpose, add --init to `lucid-node backup`"
             )
         known.clear()
@@ -84,10 +84,10 @@ def identify(
         known.claim(sorted(cached))  # earlier releases had no marker and kept only this cache
     if found is None:
         found = expected or os.urandom(16).hex()
-        key.put(place, key.marker, bytes.fromhex(found))
+        key.put(store, key.marker, bytes.fromhex(found))
     warnings = []
     if is_replaced:
         known.clear()
-        warnings.append(f"{place.title} holds a different backup of this node than last time, such as a second disk")
+        warnings.append(f"{store.title} holds a different backup of this node than last time, such as a second disk")
     known.save_marker_id(found)
     return warnings

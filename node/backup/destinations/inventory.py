@@ -95,10 +95,10 @@ class Coverage:
     """A comparison of snapshots with one reference snapshot. Pieces that they share with it are not fetched."""
 
     def __init__(
-        self, place: ObjectStore, inventory: SessionInventory, series: SnapshotSeries, copy: HomeCopy, end: int
+        self, store: ObjectStore, inventory: SessionInventory, series: SnapshotSeries, copy: HomeCopy, end: int
     ) -> None:
         """Set the reference. `end` is the number of pieces in its inventory, or 0 if it has none."""
-        self._place = place
+        self._store = store
         self._inventory = inventory
         self._results = {
             series.object_of(piece): _PieceResult(True, number == end) for number, piece in enumerate(copy.pieces, 1)
@@ -106,16 +106,16 @@ class Coverage:
         self._lacking = set[bytes]()
 
     @classmethod
-    def load(cls, place: ObjectStore, series: SnapshotSeries, copy: HomeCopy) -> "Coverage":
+    def load(cls, store: ObjectStore, series: SnapshotSeries, copy: HomeCopy) -> "Coverage":
         """Use a stored snapshot as the reference. Raises ObjectChangedError if it is damaged."""
         inventory = SessionInventory()
         for number, digest in enumerate(copy.pieces, 1):
-            piece = fetch_piece(series, place, series.object_of(digest))
+            piece = fetch_piece(series, store, series.object_of(digest))
             for key, value in rows_in(piece):
                 inventory.observe(key, value)
             if _ends_inventory(piece):
-                return cls(place, inventory, series, copy, number)
-        return cls(place, inventory, series, copy, 0)
+                return cls(store, inventory, series, copy, number)
+        return cls(store, inventory, series, copy, 0)
 
     def compare(self, series: SnapshotSeries, copy: HomeCopy) -> SnapshotComparison:
         """Compare a snapshot with the reference. If its inventory is damaged, its records are compared instead."""
@@ -143,16 +143,16 @@ class Coverage:
 
     def _result(self, series: SnapshotSeries, name: str) -> _PieceResult:
         if name not in self._results:
-            piece = fetch_piece(series, self._place, name)
+            piece = fetch_piece(series, self._store, name)
             lacking = set(self._inventory.missing_sessions(piece))
             self._lacking |= lacking
             self._results[name] = _PieceResult(not lacking, _ends_inventory(piece))
         return self._results[name]
 
 
-def fetch_piece(series: SnapshotSeries, place: ObjectStore, name: str) -> bytes:
+def fetch_piece(series: SnapshotSeries, store: ObjectStore, name: str) -> bytes:
     """Fetch a piece (a batch of snapshot rows). Raises ObjectChangedError if it is damaged or missing."""
     try:
-        return series.get(place, name)
+        return series.get(store, name)
     except ObjectNotFoundError:
-        raise ObjectChangedError(name, place.title, "is missing") from None
+        raise ObjectChangedError(name, store.title, "is missing") from None

@@ -27,10 +27,10 @@ _SHARD_OBJECTS: Final = 40
 """With more in the first of the 256 shards, there are over 10,000 chunks, and they are listed shard by shard."""
 
 
-def list_chunks(series: SnapshotSeries, place: ObjectStore) -> DigestTable:
+def list_chunks(series: SnapshotSeries, store: ObjectStore) -> DigestTable:
     """Return the size of every chunk that is backed up under one master key (`series`), keyed by chunk ID."""
     table = DigestTable()
-    for objects in _listings(series, place):
+    for objects in _listings(series, store):
         for name, size in objects.items():
             table.put(digest_of(name), size)
     return table
@@ -41,17 +41,17 @@ def digest_of(name: str) -> bytes:
     return bytes.fromhex(name[-64:])
 
 
-def _listings(series: SnapshotSeries, place: ObjectStore) -> Iterator[dict[str, int]]:
-    first = series.objects(place, "chunks", "00")
+def _listings(series: SnapshotSeries, store: ObjectStore) -> Iterator[dict[str, int]]:
+    first = series.objects(store, "chunks", "00")
     if len(first) <= _SHARD_OBJECTS:
-        yield series.objects(place, "chunks")
+        yield series.objects(store, "chunks")
     else:
         yield first
-        yield from as_finished(partial(series.objects, place, "chunks"), (f"{shard:02x}" for shard in range(1, 256)))
+        yield from as_finished(partial(series.objects, store, "chunks"), (f"{shard:02x}" for shard in range(1, 256)))
 
 
 def cached_chunks(
-    series: SnapshotSeries, place: ObjectStore, known: DestinationCache, snapshots: Collection[str], now: Millis
+    series: SnapshotSeries, store: ObjectStore, known: DestinationCache, snapshots: Collection[str], now: Millis
 ) -> tuple[Millis, DigestTable]:
     """Return the chunks that are backed up under one master key (`series`), and when they were listed.
 
@@ -64,21 +64,21 @@ def cached_chunks(
     listed = Millis(int.from_bytes(body[:8], "big"))
     if check == _check(series, snapshots, body) and 0 <= now - listed < CACHED_MS:
         table = DigestTable(body[8:])
-        if len(table) and _sample_matches(series, place, table):
+        if len(table) and _sample_matches(series, store, table):
             return listed, table
-    return now, list_chunks(series, place)
+    return now, list_chunks(series, store)
 
 
 def cache_chunks(
     series: SnapshotSeries,
-    place: ObjectStore,
+    store: ObjectStore,
     known: DestinationCache,
     snapshots: Collection[str],
     listed: Millis,
     table: DigestTable,
 ) -> None:
     """Cache the listing at the end of a successful run, unless listing again is cheap."""
-    if isinstance(place, DirectoryObjectStore):
+    if isinstance(store, DirectoryObjectStore):
         return
     if len(table) > SMALL_OBJECTS or sum(size for _, size in table.entries()) > SMALL_BYTES:
         body = listed.to_bytes(8, "big") + table.dump()
@@ -89,10 +89,10 @@ def _check(series: SnapshotSeries, snapshots: Collection[str], body: bytes | mem
     return blake3(" ".join([series.name, *sorted(snapshots)]).encode()).update(body).digest()
 
 
-def _sample_matches(series: SnapshotSeries, place: ObjectStore, table: DigestTable) -> bool:
+def _sample_matches(series: SnapshotSeries, store: ObjectStore, table: DigestTable) -> bool:
     """Compare one shard, which reveals a loss of many objects, as by a bucket's lifecycle rule."""
     shard = next(islice(table.entries(), secrets.randbelow(len(table)), None))[0][0]
     stored = DigestTable()
-    for name, size in series.objects(place, "chunks", f"{shard:02x}").items():
+    for name, size in series.objects(store, "chunks", f"{shard:02x}").items():
         stored.put(digest_of(name), size)
     return all(stored.get(digest) == size for digest, size in table.entries() if digest[0] == shard)

@@ -73,9 +73,9 @@ class DestinationLocks:
     """The locks of one owner at one destination. `known` is None for a restore, which has no local cache."""
 
     def __init__(
-        self, place: ObjectStore, key: DestinationKey, known: DestinationCache | None, *, append_only: bool = False
+        self, store: ObjectStore, key: DestinationKey, known: DestinationCache | None, *, append_only: bool = False
     ) -> None:
-        self._place = place
+        self._store = store
         self._key = key
         self._known = known
         self._append_only = append_only
@@ -97,12 +97,12 @@ class DestinationLocks:
                     yield
                     return
             time.sleep(secrets.randbelow(500 * attempt) / 1000)  # both started together, and both have stepped back
-        raise LockedError(f"other machines keep locking {self._place.title}: try again later")
+        raise LockedError(f"other machines keep locking {self._store.title}: try again later")
 
     @contextmanager
     def reading(self) -> Iterator[None]:
         """Hold a read lock if the destination accepts one: a restore must also work with read-only access."""
-        if self._key.marker_id(self._place) is None:
+        if self._key.marker_id(self._store) is None:
             yield
             return
         with self._held("read"):
@@ -116,7 +116,7 @@ class DestinationLocks:
             ours = [lock for lock in locks if lock.lock_id == self._id and not lock.is_released]
             if not ours or self._name(self._number) not in ours[0].objects:
                 raise LockLostError(
-                    f"this backup lost its lock on {self._place.title}, so it stopped: the disk was unplugged, "
+                    f"this backup lost its lock on {self._store.title}, so it stopped: the disk was unplugged, "
                     "or another "
                     "machine took over while this one was asleep. Run the command again"
                 )
@@ -150,7 +150,7 @@ class DestinationLocks:
                 self._remove(lock)
             elif lock.is_write:
                 raise LockedError(
-                    f"{self._place.title} is locked by {described}: wait for that backup to end. If it is not running, "
+                    f"{self._store.title} is locked by {described}: wait for that backup to end. If it is not running, "
                     f"the lock expires after {STALE_MS // 60_000} minutes; "
                     "`lucid-node backup unlock --all` removes it now"
                 )
@@ -160,7 +160,7 @@ class DestinationLocks:
         if self._known is not None and lock.lock_id in self._known.read_note("lock"):
             return None  # left by an earlier run in this data directory, whose backup lock we hold now
         try:
-            holder = LockHolder(**json.loads(self._key.get(self._place, lock.objects[-1])))
+            holder = LockHolder(**json.loads(self._key.get(self._store, lock.objects[-1])))
         except ObjectNotFoundError:  # renewed or released just now
             return "another process"
         except (ObjectChangedError, UnavailableError, ValueError, TypeError):
@@ -226,7 +226,7 @@ class DestinationLocks:
 
     def _put(self, number: int) -> None:
         holder = LockHolder(wall_ms(), os.uname().nodename, os.getpid(), _system())
-        self._key.put(self._place, self._name(number), json.dumps(asdict(holder)).encode())
+        self._key.put(self._store, self._name(number), json.dumps(asdict(holder)).encode())
 
     def _remove(self, lock: StoredLock) -> None:
         released = f"{self._folder}{lock.lock_id}-released"
@@ -234,12 +234,12 @@ class DestinationLocks:
             if lock.is_released:
                 self._delete(released)
         elif not lock.is_released:
-            self._key.put(self._place, released, b"")
+            self._key.put(self._store, released, b"")
 
     def _delete(self, name: str) -> bool:
         if not self._append_only:
             try:
-                self._place.remove(name)
+                self._store.remove(name)
             except DeleteRefusedError:
                 self._append_only = True  # do not try again for each lock of earlier runs
         return not self._append_only
@@ -249,7 +249,7 @@ class DestinationLocks:
 
     def _list(self) -> list[StoredLock]:
         groups = dict[str, list[re.Match[str]]]()
-        for name in self._place.names(self._folder):
+        for name in self._store.names(self._folder):
             if match := _NAME.fullmatch(name.removeprefix(self._folder)):
                 groups.setdefault(match[1], []).append(match)
         locks = []

@@ -36,8 +36,8 @@ _Plain = TypeVar("_Plain")
 class ObjectChangedError(CheckFailedError):
     """An object is missing or differs from the one that was stored."""
 
-    def __init__(self, name: str, place: str, what: str = "was changed or damaged") -> None:
-        super().__init__(f"{name} at {place} {what}")
+    def __init__(self, name: str, location: str, what: str = "was changed or damaged") -> None:
+        super().__init__(f"{name} at {location} {what}")
         self.name = name
 
 
@@ -106,22 +106,22 @@ class SnapshotSeries:
         name = self.chunk_id(file).hex()
         return f"{self.prefix('chunks')}{name[:2]}/{name}"
 
-    def objects(self, place: ObjectStore, kind: str, shard: str = "") -> dict[str, int]:
+    def objects(self, store: ObjectStore, kind: str, shard: str = "") -> dict[str, int]:
         """List the `copies`, `pieces` or `chunks` with their sizes. Foreign files are omitted, so they are kept."""
-        found = place.names(self.prefix(kind) + (f"{shard}/" if shard else ""))
+        found = store.names(self.prefix(kind) + (f"{shard}/" if shard else ""))
         return {name: size for name, size in found.items() if _OBJECT.fullmatch(name)}
 
-    def put(self, place: ObjectStore, name: str, plain: bytes) -> int:
+    def put(self, store: ObjectStore, name: str, plain: bytes) -> int:
         """Encrypt and upload an object, and return its stored size."""
         sealed = self.key.seal(plain, name.encode())
-        place.put(name, sealed)
+        store.put(name, sealed)
         return len(sealed)
 
-    def get(self, place: ObjectStore, name: str) -> bytes:
+    def get(self, store: ObjectStore, name: str) -> bytes:
         """Fetch and decrypt an object. Raises ObjectNotFoundError, ObjectChangedError, UnavailableError."""
-        return read_sealed(place, name, lambda sealed: self.key.open(sealed, name.encode()))
+        return read_sealed(store, name, lambda sealed: self.key.open(sealed, name.encode()))
 
-    def get_into(self, place: ObjectStore, name: str, room: memoryview) -> memoryview:
+    def get_into(self, store: ObjectStore, name: str, room: memoryview) -> memoryview:
         """Fetch and decrypt an object into the start of a buffer. An object that does not fit counts as damaged."""
 
         def decrypt(sealed: bytes) -> memoryview:
@@ -129,45 +129,45 @@ class SnapshotSeries:
                 raise ChunkAuthenticationError
             return self.key.open_into(sealed, name.encode(), room)
 
-        return read_sealed(place, name, decrypt)
+        return read_sealed(store, name, decrypt)
 
-    def list_snapshots(self, place: ObjectStore) -> list[str]:
+    def list_snapshots(self, store: ObjectStore) -> list[str]:
         """Return the names of the snapshots, oldest first."""
-        return sorted(self.objects(place, "copies"))
+        return sorted(self.objects(store, "copies"))
 
-    def read(self, place: ObjectStore, name: str) -> HomeCopy:
+    def read(self, store: ObjectStore, name: str) -> HomeCopy:
         """Fetch a snapshot by name. Raises ObjectChangedError, UnavailableError."""
         try:
-            return unpack(HomeCopy, self.get(place, name))
+            return unpack(HomeCopy, self.get(store, name))
         except ObjectNotFoundError:
-            raise UnavailableError(f"the snapshot {name} was removed from {place.title} meanwhile: try again") from None
+            raise UnavailableError(f"the snapshot {name} was removed from {store.title} meanwhile: try again") from None
         except MalformedError as error:
             raise UnavailableError(
                 f"{name} was written by a newer lucid-node ({error}): update this program"
             ) from error
 
-    def write(self, place: ObjectStore, copy: HomeCopy, last: str = "") -> str:
+    def write(self, store: ObjectStore, copy: HomeCopy, last: str = "") -> str:
         """Store a snapshot whose pieces have all been uploaded, and return its name.
 
         The name sorts after `last` even if the clock has gone backwards.
         """
         name = f"{self.prefix('copies')}{max(copy.at, int(last.rpartition('/')[2] or '0', 16) + 1):016x}"
-        self.put(place, name, pack(copy))
-        if self.read(place, name) != copy:  # older snapshots are deleted on the strength of this one
-            raise ObjectChangedError(name, place.title)
+        self.put(store, name, pack(copy))
+        if self.read(store, name) != copy:  # older snapshots are deleted on the strength of this one
+            raise ObjectChangedError(name, store.title)
         return name
 
 
-def read_sealed(place: ObjectStore, name: str, decrypt: Callable[[bytes], _Plain]) -> _Plain:
+def read_sealed(store: ObjectStore, name: str, decrypt: Callable[[bytes], _Plain]) -> _Plain:
     """Fetch and decrypt an object, retrying if it fails authentication. Raises ObjectNotFoundError, ObjectChangedError,
     UnavailableError.
     """
     for _ in range(READ_ATTEMPTS):
-        sealed = place.get(name)
+        sealed = store.get(name)
         with suppress(ChunkAuthenticationError):
             if len(sealed) >= OVERHEAD:
                 return decrypt(sealed)
-    raise ObjectChangedError(name, place.title)
+    raise ObjectChangedError(name, store.title)
 
 
 def select_retained(copies: Mapping[str, HomeCopy], days: int, weeks: int, months: int) -> set[str]:

@@ -47,19 +47,19 @@ class StoredSnapshot:
 class SnapshotCatalog:
     """All snapshots of some series, the oldest first. With `known`, cached snapshots are not fetched."""
 
-    def __init__(self, place: ObjectStore, series: list[SnapshotSeries], known: DestinationCache | None = None) -> None:
-        self.place = place
+    def __init__(self, store: ObjectStore, series: list[SnapshotSeries], known: DestinationCache | None = None) -> None:
+        self.store = store
         self.series = series
         self.readable = dict[str, StoredSnapshot]()
         self.damaged = dict[str, int]()
         """The sizes of the snapshots that fail authentication."""
         sizes = dict[str, int]()
-        for listed in in_order(lambda key_series: key_series.objects(place, "copies"), series):
+        for listed in in_order(lambda key_series: key_series.objects(store, "copies"), series):
             sizes |= listed
         for name in sorted(sizes, key=lambda name: name.rpartition("/")[2]):
             owner = self.series_of(name)
             try:
-                copy = owner.read(place, name) if known is None else known.read(owner, name)
+                copy = owner.read(store, name) if known is None else known.read(owner, name)
             except ObjectChangedError:
                 self.damaged[name] = sizes[name]
             else:
@@ -78,7 +78,7 @@ class SnapshotCatalog:
         """Return the names of the snapshots with an ID. Raises UsageError if there is none."""
         found = [name for name in self.names() if snapshot_id(name).lstrip("0") == wanted.strip().lower().lstrip("0")]
         if not found:
-            raise UsageError(f"{self.place.title} has no snapshot {wanted}: `lucid-node backup list` shows their IDs")
+            raise UsageError(f"{self.store.title} has no snapshot {wanted}: `lucid-node backup list` shows their IDs")
         return found
 
     def unreferenced(self, series: SnapshotSeries, pieces: Iterable[str]) -> set[str]:
@@ -113,7 +113,7 @@ def choose(catalog: SnapshotCatalog) -> RestoreChoice:
 
     Raises UnavailableError if there is none, and ObjectChangedError if the newest is damaged.
     """
-    place = catalog.place
+    store = catalog.store
     snapshots = list(reversed(catalog.readable.values()))
     if not snapshots:
         raise no_snapshot(catalog)
@@ -135,7 +135,7 @@ def choose(catalog: SnapshotCatalog) -> RestoreChoice:
             for other, count in others
         )
         choice.faults.extend(_lost_with_damaged(catalog, coverage))
-    if place.names(catalog.series[0].rotated):
+    if store.names(catalog.series[0].rotated):
         choice.faults.append(
             "the backups continue under a newer master key than these keys hold: restore with the vault's passphrase, "
             "or with keys that were exported after the last `keys rotate`"
@@ -146,14 +146,14 @@ def choose(catalog: SnapshotCatalog) -> RestoreChoice:
 def no_snapshot(catalog: SnapshotCatalog) -> UnavailableError:
     """Return the error for a destination without a readable snapshot."""
     return UnavailableError(
-        f"{catalog.place.title} has no {'intact ' if catalog.damaged else ''}snapshot that these keys open: check that "
+        f"{catalog.store.title} has no {'intact ' if catalog.damaged else ''}snapshot that these keys open: check that "
         "its disk is mounted, and that exported keys are newer than the last `keys rotate`"
     )
 
 
 def _uncovered(catalog: SnapshotCatalog, chosen: StoredSnapshot) -> tuple[Coverage, list[tuple[StoredSnapshot, int]]]:
     """Return the snapshots that add sessions to `chosen`, the newest first, and how many each adds."""
-    coverage = Coverage.load(catalog.place, chosen.series, chosen.copy)
+    coverage = Coverage.load(catalog.store, chosen.series, chosen.copy)
     snapshots = list(reversed(catalog.readable.values()))
     shrinking = [
         older for newer, older in pairwise(snapshots[COMPARED_MAX - 1 :]) if older.copy.sessions > newer.copy.sessions
@@ -167,7 +167,7 @@ def _uncovered(catalog: SnapshotCatalog, chosen: StoredSnapshot) -> tuple[Covera
 def _lost_with_damaged(catalog: SnapshotCatalog, coverage: Coverage) -> list[str]:
     """Report damaged snapshots whose pieces contain sessions that are missing from the chosen snapshot."""
     for series in dict.fromkeys(map(catalog.series_of, catalog.damaged)):
-        for piece in sorted(catalog.unreferenced(series, series.objects(catalog.place, "pieces"))):
+        for piece in sorted(catalog.unreferenced(series, series.objects(catalog.store, "pieces"))):
             with suppress(ObjectChangedError):
                 if not coverage.covers_piece(series, piece):
                     return [

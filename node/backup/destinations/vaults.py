@@ -35,28 +35,28 @@ class OpenedSeries:
     """The vault file for the restored data directory, protected by the passphrase that opened the backup."""
 
 
-def vault_names(place: ObjectStore, prefix: str = "") -> list[str]:
+def vault_names(store: ObjectStore, prefix: str = "") -> list[str]:
     """List the vaults of the series whose names start with `prefix`."""
-    return sorted(name for name in place.names("keys/") if _NAME.fullmatch(name) and name.startswith(f"keys/{prefix}"))
+    return sorted(name for name in store.names("keys/") if _NAME.fullmatch(name) and name.startswith(f"keys/{prefix}"))
 
 
-def has_vault(series: SnapshotSeries, place: ObjectStore, vault: bytes) -> bool:
+def has_vault(series: SnapshotSeries, store: ObjectStore, vault: bytes) -> bool:
     """Return whether the destination holds exactly this vault."""
     for name in (series.vault, _variant(series, vault)):
         with suppress(ObjectNotFoundError):
-            if any(place.get(name) == vault for _ in range(READ_ATTEMPTS)):
+            if any(store.get(name) == vault for _ in range(READ_ATTEMPTS)):
                 return True
     return False
 
 
-def store_vault(series: SnapshotSeries, place: ObjectStore, vault: bytes) -> bool:
+def store_vault(series: SnapshotSeries, store: ObjectStore, vault: bytes) -> bool:
     """Store a vault and read it back. Return False for a vault without a passphrase, which is never uploaded."""
     if not needs_passphrase(vault):
         return False
-    if not has_vault(series, place, vault):
-        place.put(_variant(series, vault) if place.names(series.vault) else series.vault, vault)
-        if not has_vault(series, place, vault):
-            raise UnavailableError(f"{place.title} does not return the key vault that was just stored there")
+    if not has_vault(series, store, vault):
+        store.put(_variant(series, vault) if store.names(series.vault) else series.vault, vault)
+        if not has_vault(series, store, vault):
+            raise UnavailableError(f"{store.title} does not return the key vault that was just stored there")
     return True
 
 
@@ -65,7 +65,7 @@ def _variant(series: SnapshotSeries, vault: bytes) -> str:
 
 
 def open_series(
-    place: ObjectStore, exported: tuple[str, bytes] | None, option: str | None, wanted: str = ""
+    store: ObjectStore, exported: tuple[str, bytes] | None, option: str | None, wanted: str = ""
 ) -> OpenedSeries:
     """Open the backups with exported keys, or else with a passphrase alone. Raises UsageError, UnavailableError.
 
@@ -76,33 +76,33 @@ def open_series(
         phrase = passphrase_of(data, option, name)
         secrets = replace(open_vault(data, phrase), eras=None)
         return OpenedSeries(SnapshotSeries.of(secrets), secrets, seal_vault(secrets, phrase))
-    found = list({opened.secrets: opened for opened in _open_all(place, option, wanted)}.values())
+    found = list({opened.secrets: opened for opened in _open_all(store, option, wanted)}.values())
     newest = [opened for opened in found if not any(_supersedes(other.secrets, opened.secrets) for other in found)]
     if len({opened.series.name for opened in newest}) > 1:
         names = ", ".join(sorted({opened.series.name[:8] for opened in newest}))
         raise UsageError(
-            f"this passphrase opens the backups of several nodes at {place.title}: choose one of {names} with --node"
+            f"this passphrase opens the backups of several nodes at {store.title}: choose one of {names} with --node"
         )
     return max(newest, key=lambda opened: len(opened.secrets.former))
 
 
-def _open_all(place: ObjectStore, option: str | None, wanted: str) -> Iterator[OpenedSeries]:
+def _open_all(store: ObjectStore, option: str | None, wanted: str) -> Iterator[OpenedSeries]:
     """Yield at least one vault that the passphrase opens."""
     phrase: bytes | None = None
     failure: Exception = UsageError(
-        f"no backup with a key vault was found at {place.title}: check the path and that its disk is mounted; "
+        f"no backup with a key vault was found at {store.title}: check the path and that its disk is mounted; "
         "to open the backup of a node that had no passphrase, give its exported keys with --keys"
     )
-    if wanted and not vault_names(place, wanted) and vault_names(place):
+    if wanted and not vault_names(store, wanted) and vault_names(store):
         raise UsageError(
-            f"{place.title} has no key vault of a node whose ID starts with {wanted}: "
+            f"{store.title} has no key vault of a node whose ID starts with {wanted}: "
             "check --node, or give that node's exported keys with --keys"
         )
-    for name in vault_names(place, wanted):
-        if (data := _fetch(place, name)) is None:
+    for name in vault_names(store, wanted):
+        if (data := _fetch(store, name)) is None:
             if not isinstance(failure, WrongPassphraseError):
                 failure = UnavailableError(
-                    f"the key vault {name} at {place.title} is damaged: name exported keys with --keys"
+                    f"the key vault {name} at {store.title} is damaged: name exported keys with --keys"
                 )
             continue
         try:
@@ -117,11 +117,11 @@ def _open_all(place: ObjectStore, option: str | None, wanted: str) -> Iterator[O
         raise failure
 
 
-def _fetch(place: ObjectStore, name: str) -> bytes | None:
+def _fetch(store: ObjectStore, name: str) -> bytes | None:
     """Fetch a vault, or return None if the object is not one that a backup can have stored."""
     for _ in range(READ_ATTEMPTS):
         with suppress(UsageError, ObjectNotFoundError):
-            if needs_passphrase(data := place.get(name)):
+            if needs_passphrase(data := store.get(name)):
                 return data
     return None
 

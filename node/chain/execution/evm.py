@@ -40,7 +40,7 @@ from consensus.errors import LucidError
 from consensus.ids import Address, Digest
 from node.chain.execution import index
 from node.chain.execution.genesis import BASE_FEE, GAS_LIMIT, PRECOMPILES, ChainSpec, GenesisAccount, allocation
-from node.chain.execution.index import EmittedLog, TransactionPlace, TransactionReceipt
+from node.chain.execution.index import EmittedLog, TransactionLocation, TransactionReceipt
 from node.chain.execution.receipts import on_branch
 from node.chain.execution.rlp_limits import check_depth, decode_rlp
 from node.chain.execution.rows import ChainRows, UncommittedRows
@@ -118,10 +118,10 @@ class Evm:
         """Create the genesis block, store it if it is new, and return its hash."""
         layer = UncommittedRows(self._rows)
         state = _Vm.build_state(AtomicDB(layer), _before(), self._context)
-        for place, account in self._accounts(spec).items():
-            state.set_balance(place, account.balance)  # type: ignore[arg-type]
-            state.set_nonce(place, account.nonce)  # type: ignore[arg-type]
-            state.set_code(place, account.code)  # type: ignore[arg-type]
+        for address, account in self._accounts(spec).items():
+            state.set_balance(address, account.balance)  # type: ignore[arg-type]
+            state.set_nonce(address, account.nonce)  # type: ignore[arg-type]
+            state.set_code(address, account.code)  # type: ignore[arg-type]
         state.persist()
         header = _Vm.create_genesis_header(
             difficulty=0,
@@ -256,8 +256,8 @@ class Evm:
         vm.block_preprocessing(vm.get_block())
         header = vm.get_block().header.copy(gas_used=0)
         computation = None
-        for place, transaction in enumerate(block.transactions[: at + 1]):
-            if place == at and watch is not None:
+        for position, transaction in enumerate(block.transactions[: at + 1]):
+            if position == at and watch is not None:
                 watch(vm.state)
             receipt, computation = vm.apply_transaction(header, transaction)
             header = vm.add_receipt_to_header(header, receipt)
@@ -305,7 +305,7 @@ class Evm:
         """Return whether a payload opened, advanced or closed any session."""
         return self._rows.get(index.anchors_key(name)) is not None
 
-    def place(self, transaction: bytes) -> TransactionPlace | None:
+    def locate(self, transaction: bytes) -> TransactionLocation | None:
         """Return the block and index of a transaction on the current chain, or None."""
         return next((position for position, _ in on_branch(transaction, self._rows.get)), None)
 

@@ -28,7 +28,7 @@ CONTRACTS: Final = (
     "Governance",
 )
 """The contracts in address order. One without a compiled artefact is an address without code."""
-PLACES: Final = {name: Address(b"Lucid" + number.to_bytes(15, "big")) for number, name in enumerate(CONTRACTS, 1)}
+ADDRESSES: Final = {name: Address(b"Lucid" + number.to_bytes(15, "big")) for number, name in enumerate(CONTRACTS, 1)}
 WITHDRAWALS: Final = Address(bytes.fromhex("00000961ef480eb55e80d19ad83579a64c007002"))
 CONSOLIDATIONS: Final = Address(bytes.fromhex("0000bbddc7ce488642fb579f8b00f3a590007251"))
 PRECOMPILES: Final = 0x11
@@ -121,12 +121,12 @@ def allocation(spec: ChainSpec, system: Mapping[Address, bytes]) -> dict[Address
         WITHDRAWALS: bytes.fromhex(_system()["withdrawals"]),
         CONSOLIDATIONS: bytes.fromhex(_system()["consolidations"]),
         **{
-            place: bytes.fromhex(found["code"])
-            for name, place in PLACES.items()
+            address: bytes.fromhex(found["code"])
+            for name, address in ADDRESSES.items()
             if (found := artefact(REPLACEMENTS[spec.contracts].get(name, name))) is not None
         },
     }
     return {
-        **{place: GenesisAccount(nonce=1, code=code) for place, code in made.items()},
+        **{address: GenesisAccount(nonce=1, code=code) for address, code in made.items()},
         **{founder: GenesisAccount(FOUNDER_WEI) for founder in spec.founders},
     }

@@ -13,11 +13,11 @@ from typing import Any, Final, NamedTuple
 
 from consensus.encoding import decode, encode
 from consensus.ids import Address, Digest
-from node.chain.execution.genesis import PLACES
+from node.chain.execution.genesis import ADDRESSES
 
 HEAD: Final = b"head"
 ACCOUNTS: Final = b"accounts"
-_PLACE_BYTES: Final = 36
+_LOCATION_BYTES: Final = 36
 
 
 class EmittedLog(NamedTuple):
@@ -36,7 +36,7 @@ class TransactionReceipt(NamedTuple):
     logs: tuple[EmittedLog, ...]
 
 
-class TransactionPlace(NamedTuple):
+class TransactionLocation(NamedTuple):
     """A transaction's payload hash and its index in that payload."""
 
     name: Digest
@@ -70,7 +70,7 @@ def receipts_key(name: Digest) -> bytes:
     return b"receipts" + name
 
 
-def places_key(transaction: bytes) -> bytes:
+def locations_key(transaction: bytes) -> bytes:
     """Return the database key that lists the blocks containing a transaction, with its index in each."""
     return b"tx" + transaction
 
@@ -90,11 +90,11 @@ def number_key(number: int) -> bytes:
     return b"number" + number.to_bytes(8, "big")
 
 
-def places(row: bytes | None) -> list[TransactionPlace]:
+def read_locations(row: bytes | None) -> list[TransactionLocation]:
     """Decode the list of blocks, on any fork, that contain a transaction, with its index in each."""
     kept = row or b""
-    parts = [kept[at : at + _PLACE_BYTES] for at in range(0, len(kept), _PLACE_BYTES)]
-    return [TransactionPlace(Digest(part[:32]), int.from_bytes(part[32:], "big")) for part in parts]
+    parts = [kept[at : at + _LOCATION_BYTES] for at in range(0, len(kept), _LOCATION_BYTES)]
+    return [TransactionLocation(Digest(part[:32]), int.from_bytes(part[32:], "big")) for part in parts]
 
 
 def rows_of(
@@ -102,14 +102,14 @@ def rows_of(
 ) -> list[tuple[bytes, bytes]]:
     """Return the index rows for a new payload. `transactions` are its transaction hashes, in order."""
     rows = [(receipts_key(name), receipts_row(receipts))]
-    if any(log.address == PLACES["LucidAnchors"] for receipt in receipts for log in receipt.logs):
+    if any(log.address == ADDRESSES["LucidAnchors"] for receipt in receipts for log in receipt.logs):
         rows.append((anchors_key(name), b""))
     for at, transaction in enumerate(transactions):
-        key = places_key(transaction)
-        place = name + at.to_bytes(4, "big")
+        key = locations_key(transaction)
+        entry = name + at.to_bytes(4, "big")
         before = get(key) or b""
-        if TransactionPlace(name, at) not in places(before):
-            rows.append((key, before + place))
+        if TransactionLocation(name, at) not in read_locations(before):
+            rows.append((key, before + entry))
     return rows
 
 

@@ -19,11 +19,11 @@ from consensus.ids import Address, keccak256
 from node.chain.execution.index import (
     EmittedLog,
     Get,
-    TransactionPlace,
+    TransactionLocation,
     TransactionReceipt,
+    locations_key,
     number_key,
-    places,
-    places_key,
+    read_locations,
 )
 from node.chain.execution.rlp_limits import decode_rlp
 
@@ -106,14 +106,14 @@ def number_of(header: bytes) -> int:
     return int.from_bytes(rlp.decode(header)[NUMBER], "big")
 
 
-def on_branch(transaction: bytes, get: Get) -> Iterator[tuple[TransactionPlace, int]]:
+def on_branch(transaction: bytes, get: Get) -> Iterator[tuple[TransactionLocation, int]]:
     """Yield a transaction's position on the canonical branch, with its block number.
 
     Payloads on other branches are eventually pruned without updating the position index, so stale entries are skipped.
     """
-    for place in places(get(places_key(transaction))):
-        if (header := get(place.name)) is not None and get(number_key(number := number_of(header))) == place.name:
-            yield place, number
+    for location in read_locations(get(locations_key(transaction))):
+        if (header := get(location.name)) is not None and get(number_key(number := number_of(header))) == location.name:
+            yield location, number
 
 
 def header_fields(header: bytes, name: bytes) -> list[bytes]:

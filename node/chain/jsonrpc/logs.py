@@ -127,13 +127,13 @@ class ChainLogs:
         return found
 
     def _of(self, name: Digest, row: bytes, wanted: EthLogFilter, *, removed: bool) -> list[Any]:
-        numbered = [(place, log) for place, receipt in enumerate(index.read_receipts(row)) for log in receipt.logs]
-        taken = [(at, place, log) for at, (place, log) in enumerate(numbered) if wanted.matches(log)]
+        numbered = [(order, log) for order, receipt in enumerate(index.read_receipts(row)) for log in receipt.logs]
+        taken = [(at, order, log) for at, (order, log) in enumerate(numbered) if wanted.matches(log)]
         if not taken:
             return []
         header = self._evm.header(name)
         sent = self._evm.block(name).transactions
-        return [log_of(log, name, header, sent[place], place, at) | {"removed": removed} for at, place, log in taken]
+        return [log_of(log, name, header, sent[order], order, at) | {"removed": removed} for at, order, log in taken]
 
     # ------------------------------------------------------------------ filters
 

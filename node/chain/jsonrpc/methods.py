@@ -20,7 +20,7 @@ from eth_utils.address import to_checksum_address
 
 from consensus.ids import Digest, keccak256
 from node.chain.execution.evm import Evm
-from node.chain.execution.index import ACCOUNTS, TransactionPlace
+from node.chain.execution.index import ACCOUNTS, TransactionLocation
 from node.chain.execution.receipts import encode_receipts
 from node.chain.jsonrpc import proofs
 from node.chain.jsonrpc.calls import SimulatedCall, Simulation, header_of, read_call
@@ -108,10 +108,10 @@ class EthereumMethods:
             "eth_getUncleCountByBlockNumber": lambda at: None if self._resolve_block(at) is None else "0x0",
             "eth_getUncleCountByBlockHash": lambda name: None if by_hash(name) is None else "0x0",
             "eth_getTransactionByHash": self._transaction,
-            "eth_getTransactionByBlockNumberAndIndex": lambda at, place: self._transaction_at(
-                self._resolve_block(at), place
+            "eth_getTransactionByBlockNumberAndIndex": lambda at, index: self._transaction_at(
+                self._resolve_block(at), index
             ),
-            "eth_getTransactionByBlockHashAndIndex": lambda name, place: self._transaction_at(by_hash(name), place),
+            "eth_getTransactionByBlockHashAndIndex": lambda name, index: self._transaction_at(by_hash(name), index),
             "eth_getTransactionReceipt": self._receipt,
             "eth_getBlockReceipts": self._receipts,
             "debug_traceTransaction": self._trace,
@@ -253,19 +253,19 @@ class EthereumMethods:
     def _transaction(self, wanted: Any, waiting: Any = None) -> Any:
         """Return an included transaction, or else the pending one whose bytes the caller passed as `waiting`."""
         name = as_hash(wanted)
-        place = self._evm.place(name)
-        if place is not None:
-            return self._transaction_at(place.name, quantity(place.at))
+        location = self._evm.locate(name)
+        if location is not None:
+            return self._transaction_at(location.name, quantity(location.at))
         return None if waiting is None else transaction_of(self._evm.transaction(as_bytes(waiting)))
 
-    def _transaction_at(self, name: Digest | None, place: Any) -> Any:
-        at = as_quantity(place)
+    def _transaction_at(self, name: Digest | None, index: Any) -> Any:
+        at = as_quantity(index)
         taken = () if name is None else self._transactions_in(name)
         return None if name is None or at >= len(taken) else transaction_of(taken[at], name, self._evm.header(name), at)
 
     def _raw_transaction(self, wanted: Any) -> str | None:
-        place = self._evm.place(as_hash(wanted))
-        return None if place is None else data(self._transactions_in(place.name)[place.at].encode())
+        location = self._evm.locate(as_hash(wanted))
+        return None if location is None else data(self._transactions_in(location.name)[location.at].encode())
 
     def _raw_receipts(self, at: Any) -> list[str]:
         name = self._require_block(at)
@@ -273,8 +273,8 @@ class EthereumMethods:
         return [*map(data, encode_receipts(self._evm.receipts(name), kinds))]
 
     def _receipt(self, wanted: Any) -> Any:
-        place = self._evm.place(as_hash(wanted))
-        return None if place is None else self._all_receipts(place.name)[place.at]
+        location = self._evm.locate(as_hash(wanted))
+        return None if location is None else self._all_receipts(location.name)[location.at]
 
     def _receipts(self, at: Any) -> Any:
         name = self._resolve_block(at)
@@ -285,29 +285,29 @@ class EthereumMethods:
 
     def _trace(self, wanted: Any, tracer_options: Any = None) -> Any:
         options = read_tracer(tracer_options or {})
-        place = self._evm.place(as_hash(wanted))
-        if place is None:
+        location = self._evm.locate(as_hash(wanted))
+        if location is None:
             raise RpcError(REFUSED, "transaction not found")
-        return self._trace_at(place, options)
+        return self._trace_at(location, options)
 
     def _traces(self, name: Digest, tracer_options: Any) -> list[Any]:
         if name == self._evm.genesis:
             raise RpcError(REFUSED, "genesis is not traceable")
         options = read_tracer(tracer_options or {})
         return [
-            {"txHash": data(transaction.hash), "result": self._trace_at(TransactionPlace(name, at), options)}
+            {"txHash": data(transaction.hash), "result": self._trace_at(TransactionLocation(name, at), options)}
             for at, transaction in enumerate(self._transactions_in(name))
         ]
 
-    def _trace_at(self, place: TransactionPlace, options: TraceOptions) -> Any:
-        receipt = self._evm.receipts(place.name)[place.at]
+    def _trace_at(self, location: TransactionLocation, options: TraceOptions) -> Any:
+        receipt = self._evm.receipts(location.name)[location.at]
         if options.calls:
-            ran = self._evm.rerun_transaction(place.name, place.at)
+            ran = self._evm.rerun_transaction(location.name, location.at)
             return frame_of(
-                ran, self._transactions_in(place.name)[place.at].gas, receipt.gas_used, whole=not options.is_top
+                ran, self._transactions_in(location.name)[location.at].gas, receipt.gas_used, whole=not options.is_top
             )
         steps = StepTracer(options)
-        return steps.to_json(self._evm.rerun_transaction(place.name, place.at, steps.watch), receipt.gas_used)
+        return steps.to_json(self._evm.rerun_transaction(location.name, location.at, steps.watch), receipt.gas_used)
 
     def _format_txpool(self, ready: Sequence[Any], queued: Sequence[Any]) -> dict[str, dict[str, dict[str, object]]]:
         """Format the pending transactions that the caller passed as bytes, by sender and nonce."""

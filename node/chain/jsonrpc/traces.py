@@ -121,7 +121,7 @@ class StepTracer:
         options = self._options
         taken = self._taken
         step: TraceStep = {
-            "pc": self._place(name, computation),
+            "pc": self._counter(name, computation),
             "op": _NAMES.get(name, name),
             "gas": computation.get_gas_remaining(),
             "gasCost": 0,
@@ -148,12 +148,12 @@ class StepTracer:
         taken.append(step)
         return step
 
-    def _place(self, name: str, computation: Any) -> int:
+    def _counter(self, name: str, computation: Any) -> int:
         """Return the opcode's offset. py-evm's counter does not advance to the implicit STOP after the code."""
         code = computation.code
-        place = int(computation.code.program_counter) - 1
-        is_there = name != "STOP" or (computation.msg.code[place] == 0 and code.is_valid_opcode(place))
-        return place + (not is_there)
+        counter = int(computation.code.program_counter) - 1
+        is_there = name != "STOP" or (computation.msg.code[counter] == 0 and code.is_valid_opcode(counter))
+        return counter + (not is_there)
 
     def _words_of(self, computation: Any, slot: int, written: int | None) -> dict[str, str]:
         """Return the storage slots that a contract has read or written so far, including this step's."""

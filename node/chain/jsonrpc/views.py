@@ -197,8 +197,8 @@ def rewards_of(
         for transaction, receipt in zip(taken, receipts, strict=True)
     )
     used = [*accumulate(gas for _, gas in paid)]
-    places = [bisect_left(used, header.gas_used * share / 100) for share in percentiles]
-    return [quantity(paid[min(at, len(paid) - 1)][0] if paid else 0) for at in places]
+    indexes = [bisect_left(used, header.gas_used * share / 100) for share in percentiles]
+    return [quantity(paid[min(at, len(paid) - 1)][0] if paid else 0) for at in indexes]
 
 
 def receipt_of(
@@ -235,8 +235,8 @@ def receipt_of(
     return found
 
 
-def log_of(log: EmittedLog, name: Digest, header: Any, transaction: Any, place: int, at: int) -> dict[str, object]:
-    """Format a log. `place` is its transaction's index and `at` its own index in the payload."""
+def log_of(log: EmittedLog, name: Digest, header: Any, transaction: Any, position: int, at: int) -> dict[str, object]:
+    """Format a log. `position` is its transaction's index and `at` its own index in the payload."""
     return {
         "address": data(log.address),
         "topics": [data(topic) for topic in log.topics],
@@ -245,7 +245,7 @@ def log_of(log: EmittedLog, name: Digest, header: Any, transaction: Any, place: 
         "blockNumber": quantity(header.block_number),
         "blockTimestamp": quantity(header.timestamp),
         "transactionHash": data(transaction.hash),
-        "transactionIndex": quantity(place),
+        "transactionIndex": quantity(position),
         "logIndex": quantity(at),
         "removed": False,
     }

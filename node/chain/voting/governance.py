@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, Protocol, TypedDict
 from consensus.ids import Address, Digest, keccak256
 from node.abi import decode
 from node.chain.contract_calls import calldata, topic
-from node.chain.execution.genesis import PLACES, artefact
+from node.chain.execution.genesis import ADDRESSES, artefact
 from node.chain.execution.view import ContractCallResult
 from node.chain.execution.worker_protocol import number_of
 from node.chain.voting.governance_calls import ProposedChange
@@ -93,17 +93,17 @@ class LogSource(Protocol):
 
 def set_parameter(name: str, value: int) -> tuple[Address, bytes]:
     """Return the target and calldata that set a parameter."""
-    return PLACES["ParamRegistry"], calldata("ParamRegistry", "set", name.encode(), value)
+    return ADDRESSES["ParamRegistry"], calldata("ParamRegistry", "set", name.encode(), value)
 
 
 def rotate_signers(signers: Sequence[Address]) -> tuple[Address, bytes]:
     """Return the target and calldata that replace the payout signers."""
-    return PLACES["SignerRegistry"], calldata("SignerRegistry", "rotate", list(signers))
+    return ADDRESSES["SignerRegistry"], calldata("SignerRegistry", "rotate", list(signers))
 
 
 def change_of(target: Address, data: bytes) -> ProposedChange:
     """Decode a proposed call into the parameter and value, or the signers, that it would set."""
-    if target == PLACES["ParamRegistry"]:
+    if target == ADDRESSES["ParamRegistry"]:
         key, value = decode(["bytes32", "uint256"], data[4:])
         return {"parameter": _word(key), "value": value}
     (signers,) = decode(["address[3]"], data[4:])
@@ -122,14 +122,14 @@ class RecordedParameter(TypedDict):
 
 async def parameters(views: GovernanceViews, head: Digest) -> list[RecordedParameter]:
     """Return every parameter with its recorded value, default and bounds."""
-    place = PLACES["ParamRegistry"]
-    (listed,) = await views.calls(head, place, [calldata("ParamRegistry", "keys")])
+    address = ADDRESSES["ParamRegistry"]
+    (listed,) = await views.calls(head, address, [calldata("ParamRegistry", "keys")])
     words = listed or b""
     keys = [
         words[at : at + 32] for at in range(0, len(words), 32)
     ]  # a fixed array, whose length depends on the genesis
-    values = await views.calls(head, place, [calldata("ParamRegistry", "get", key) for key in keys])
-    bounds = await views.calls(head, place, [calldata("ParamRegistry", "boundsOf", key) for key in keys])
+    values = await views.calls(head, address, [calldata("ParamRegistry", "get", key) for key in keys])
+    bounds = await views.calls(head, address, [calldata("ParamRegistry", "boundsOf", key) for key in keys])
     made: list[RecordedParameter] = []
     for key, value, of in zip(keys, values, bounds, strict=True):
         usual, low, high = decode(["uint256"] * 3, of or b"")
@@ -139,7 +139,7 @@ async def parameters(views: GovernanceViews, head: Digest) -> list[RecordedParam
 
 async def signers_of(views: GovernanceViews, head: Digest) -> list[Address]:
     """Return the payout signers. The list is empty until a vote has appointed them."""
-    (found,) = await views.calls(head, PLACES["SignerRegistry"], [calldata("SignerRegistry", "signers")])
+    (found,) = await views.calls(head, ADDRESSES["SignerRegistry"], [calldata("SignerRegistry", "signers")])
     (signers,) = decode(["address[3]"], found or b"")
     return [Address(bytes.fromhex(signer[2:])) for signer in signers if int(signer, 16)]
 
@@ -150,7 +150,7 @@ async def voters(views: GovernanceViews, head: Digest, snapshot: int, account: A
         calldata("EligibilityManager", "getPastTotalSupply", snapshot),
         calldata("EligibilityManager", "getPastVotes", account, snapshot),
     ]
-    total, own = await views.calls(head, PLACES["EligibilityManager"], asked)
+    total, own = await views.calls(head, ADDRESSES["EligibilityManager"], asked)
     return number_of(total or b""), number_of(own or b"") != 0
 
 
@@ -160,14 +160,14 @@ async def voters(views: GovernanceViews, head: Digest, snapshot: int, account: A
 async def periods_of(views: GovernanceViews, head: Digest) -> Periods:
     """Return the periods of the governance contract, which are shorter on a devnet."""
     asked = [calldata("Governance", name) for name in ("VOTING", "DELAY", "EXECUTION")]
-    return Periods(*(number_of(found or b"") for found in await views.calls(head, PLACES["Governance"], asked)))
+    return Periods(*(number_of(found or b"") for found in await views.calls(head, ADDRESSES["Governance"], asked)))
 
 
 async def proposals(chain: LogSource, height: int, blocks: int) -> list[Proposal]:
     """Return the proposals that were made at most `blocks` blocks before `height`, oldest first."""
     first = max(0, height - blocks)
     wanted = {
-        "address": "0x" + PLACES["Governance"].hex(),
+        "address": "0x" + ADDRESSES["Governance"].hex(),
         "topics": ["0x" + topic("Governance", "ProposalMade").hex()],
         "fromBlock": hex(first),
     }
@@ -183,8 +183,8 @@ async def proposals(chain: LogSource, height: int, blocks: int) -> list[Proposal
 def read_proposal(topics: Sequence[bytes], data: bytes) -> Proposal:
     """Decode a Governance.ProposalMade event."""
     target, call, description, snapshot = decode(["address", "bytes", "bytes", "uint256"], data)
-    place = Address(bytes.fromhex(target[2:]))
-    return Proposal(Digest(topics[1]), Address(topics[2][12:]), place, call, description, snapshot)
+    address = Address(bytes.fromhex(target[2:]))
+    return Proposal(Digest(topics[1]), Address(topics[2][12:]), address, call, description, snapshot)
 
 
 async def tallies(
@@ -196,7 +196,7 @@ async def tallies(
         for proposal in voted
         for function, arguments in (("state", ()), ("tallyOf", ()), ("hasVoted", (account,)))
     ]
-    found = iter(await views.calls(head, PLACES["Governance"], asked))
+    found = iter(await views.calls(head, ADDRESSES["Governance"], asked))
     made = []
     for state, tally, has in zip(found, found, found, strict=True):
         _, against, in_favour, abstaining = decode(["uint256"] * 4, tally or b"")
@@ -207,7 +207,7 @@ async def tallies(
 
 async def proposal_id(views: GovernanceViews, head: Digest, proposal: Proposal) -> Digest:
     """Return the ID that a proposal will have."""
-    (found,) = await views.calls(head, PLACES["Governance"], [calldata("Governance", "idOf", *_parts(proposal))])
+    (found,) = await views.calls(head, ADDRESSES["Governance"], [calldata("Governance", "idOf", *_parts(proposal))])
     return Digest(found or b"")
 
 

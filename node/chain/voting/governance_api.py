@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 from consensus.ids import Address, Digest, Millis, keccak256
 from node.amounts import format_coins
 from node.chain.contract_calls import Order, calldata
-from node.chain.execution.genesis import PLACES, ContractSet
+from node.chain.execution.genesis import ADDRESSES, ContractSet
 from node.chain.execution.transactions import FEE_WEI, intrinsic_gas
 from node.chain.follower import Chain
 from node.chain.outbox import IN_BLOCK, CallState, Outbox
@@ -238,7 +238,7 @@ class GovernanceApi:
         # Releases 0.1.0 and 0.2.0 propose any value that their contract accepts, so there it is only a warning.
         if problem and self._chain.executor.spec.contracts is not ContractSet.RULES_1:
             raise UsageError(problem)
-        made = await self._chain.executor.simulate(self._chain.head, *change, PLACES["Governance"])
+        made = await self._chain.executor.simulate(self._chain.head, *change, ADDRESSES["Governance"])
         if not made.ok:
             raise UsageError(_explain_refusal(*decode_revert(made)))
         return *change, problem
@@ -257,10 +257,10 @@ class GovernanceApi:
     async def _dry_run(self, call: _GovernanceCall) -> Order:
         """Dry-run a contract call and return it with its gas limit. Raises CheckFailedError or UnavailableError."""
         account, data = self._outbox.address, call.data
-        made = await self._chain.executor.simulate(self._chain.head, PLACES["Governance"], data, account)
+        made = await self._chain.executor.simulate(self._chain.head, ADDRESSES["Governance"], data, account)
         if not made.ok:
             raise CheckFailedError(await self._explain(call.proposal, *decode_revert(made)))
-        order = Order(PLACES["Governance"], data, intrinsic_gas(data) + made.gas_used * 3 // 2)
+        order = Order(ADDRESSES["Governance"], data, intrinsic_gas(data) + made.gas_used * 3 // 2)
         _, wei = await self._chain.account_of(account)
         if wei < order.gas * FEE_WEI:
             raise UnavailableError(

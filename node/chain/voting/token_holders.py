@@ -16,7 +16,7 @@ from consensus.ids import Digest, keccak256
 from consensus.rewards.facts import NOBODY
 from node.chain.contract_calls import topic
 from node.chain.execution.evm import Evm
-from node.chain.execution.genesis import PLACES
+from node.chain.execution.genesis import ADDRESSES
 from node.chain.execution.index import read_receipts, receipts_key
 from node.chain.execution.rlp_limits import decode_rlp
 from node.chain.execution.worker_protocol import encode_uint256, number_of
@@ -70,7 +70,7 @@ def blocks_between(evm: Evm, begins_s: int, ends_s: int) -> list[Any]:
 
 def accounts_in(evm: Evm, first: int, last: int) -> list[list[bytes]]:
     """Return the accounts that received LUCID in blocks `first` to `last`, and those given registration grants."""
-    token = PLACES["LucidToken"]
+    token = ADDRESSES["LucidToken"]
     transfer = topic("LucidToken", "Transfer")
     given = set[bytes]()
     registered = set[bytes]()
@@ -91,7 +91,7 @@ def accounts_in(evm: Evm, first: int, last: int) -> list[list[bytes]]:
 def approvals_in(evm: Evm, first: int, last: int, spender: bytes) -> list[list[bytes]]:
     """Return [owner, amount] for the last allowance that each owner gave `spender` in blocks `first` to `last`."""
     approval = topic("LucidToken", "Approval")
-    wanted = (PLACES["LucidToken"], (approval,), (spender.rjust(32, b"\0"),))
+    wanted = (ADDRESSES["LucidToken"], (approval,), (spender.rjust(32, b"\0"),))
     found = dict[bytes, bytes]()
     for number in range(first, last + 1):
         name = evm.canonical_hash(number)
@@ -109,8 +109,8 @@ def allowances(evm: Evm, name: Digest, pairs: Sequence[Sequence[bytes]]) -> list
     word = _token_storage(evm, name)
 
     def allowance(owner: bytes, spender: bytes) -> int:
-        place = keccak256(owner.rjust(32, b"\0") + encode_uint256(_ALLOWANCES))
-        return word(number_of(keccak256(spender.rjust(32, b"\0") + place)))
+        slot = keccak256(owner.rjust(32, b"\0") + encode_uint256(_ALLOWANCES))
+        return word(number_of(keccak256(spender.rjust(32, b"\0") + slot)))
 
     found = [encode_uint256(allowance(*pair)) for pair in pairs]
     _node.cache_clear()
@@ -122,10 +122,10 @@ def balances(evm: Evm, name: Digest, block: int, accounts: Sequence[bytes]) -> l
     word = _token_storage(evm, name)
 
     def had(account: bytes) -> int:
-        place = keccak256(account.rjust(32, b"\0") + encode_uint256(_TRACES))
-        first = number_of(keccak256(place))
+        slot = keccak256(account.rjust(32, b"\0") + encode_uint256(_TRACES))
+        first = number_of(keccak256(slot))
         low = 0
-        high = word(number_of(place))
+        high = word(number_of(slot))
         found = 0
         while low < high:  # find the last entry at or before that block, usually the newest
             middle = high - 1 if high - low < _FEW else (low + high) // 2
@@ -144,7 +144,7 @@ def balances(evm: Evm, name: Digest, block: int, accounts: Sequence[bytes]) -> l
 
 def _token_storage(evm: Evm, name: Digest) -> Callable[[int], int]:
     """Return a function that reads a slot of LucidToken's storage after the payload `name`."""
-    token = _trie_get(evm, evm.header(name).state_root, PLACES["LucidToken"])
+    token = _trie_get(evm, evm.header(name).state_root, ADDRESSES["LucidToken"])
     storage = bytes(rlp.decode(token)[_STORAGE])
     return lambda slot: number_of(rlp.decode(_trie_get(evm, storage, encode_uint256(slot)) or _NOTHING))
 

@@ -16,7 +16,7 @@ from node.exits import DONE, UnavailableError, UsageError
 from node.home.data_directory import Home
 from pipeline import durable
 
-PLACES: Final = {
+PATHS: Final = {
     # Paths below a shared data directory. The shells search them automatically, except for a per-user zsh.
     "bash": "bash-completion/completions/lucid-node",
     "zsh": "zsh/site-functions/_lucid-node",
@@ -28,23 +28,23 @@ def complete(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """Print one shell's script, or install or remove all scripts and the man pages."""
     if args.remove:
         gone = [*remove(), *man_pages.remove(_shared_directory())]
-        for place in gone:
-            console.say(f"Removed {place}.")
-        console.result({"removed": [str(place) for place in gone]})
+        for path in gone:
+            console.say(f"Removed {path}.")
+        console.result({"removed": [str(path) for path in gone]})
         return DONE
     if args.install:
         parser = args.full_parser()
-        places = install(parser)
-        for place in places.values():
-            console.say(f"Wrote {place}.")
+        paths = install(parser)
+        for path in paths.values():
+            console.say(f"Wrote {path}.")
         manual = man_pages.install(parser, _shared_directory())
         console.say(f"Wrote the man pages to {manual}.")
         if os.geteuid():
-            console.say(f"For zsh, add this to ~/.zshrc before `compinit`: fpath+=({places['zsh'].parent})")
-        console.result({shell: str(place) for shell, place in places.items()})
+            console.say(f"For zsh, add this to ~/.zshrc before `compinit`: fpath+=({paths['zsh'].parent})")
+        console.result({shell: str(path) for shell, path in paths.items()})
         return DONE
     if args.shell is None:
-        raise UsageError(f"name a shell ({', '.join(PLACES)}), or use --install for all of them")
+        raise UsageError(f"name a shell ({', '.join(PATHS)}), or use --install for all of them")
     text = script(args.full_parser(), args.shell)
     console.say(text.rstrip("\n"))
     console.result({"shell": args.shell, "script": text})
@@ -53,25 +53,25 @@ def complete(args: argparse.Namespace, _home: Home, console: Console) -> int:
 
 def install(parser: argparse.ArgumentParser, share: Path | None = None) -> dict[str, Path]:
     """Install each shell's script: for all users as root, else for this user. Raise UnavailableError on failure."""
-    places = _places(share)
-    for shell, place in places.items():
+    paths = _paths(share)
+    for shell, path in paths.items():
         try:
-            place.parent.mkdir(parents=True, exist_ok=True)
-            durable.replace(place, script(parser, shell).encode(), 0o644)
+            path.parent.mkdir(parents=True, exist_ok=True)
+            durable.replace(path, script(parser, shell).encode(), 0o644)
         except OSError as error:
-            raise UnavailableError(f"{place} cannot be written: {error.strerror}") from error
-    return places
+            raise UnavailableError(f"{path} cannot be written: {error.strerror}") from error
+    return paths
 
 
 def remove(share: Path | None = None) -> list[Path]:
     """Remove the scripts and any directories left empty, and return the removed files. Raise UnavailableError."""
-    gone = [place for place in _places(share).values() if place.exists()]
-    for place in gone:
+    gone = [path for path in _paths(share).values() if path.exists()]
+    for path in gone:
         try:
-            place.unlink()
+            path.unlink()
         except OSError as error:
-            raise UnavailableError(f"{place} cannot be removed: {error.strerror}") from error
-        for folder in list(place.parents)[:2]:
+            raise UnavailableError(f"{path} cannot be removed: {error.strerror}") from error
+        for folder in list(path.parents)[:2]:
             with suppress(OSError):  # the directory contains other programs' files
                 folder.rmdir()
     return gone
@@ -81,9 +81,9 @@ def _shared_directory() -> Path:
     return Path.home() / ".local/share" if os.geteuid() else Path("/usr/local/share")
 
 
-def _places(share: Path | None) -> dict[str, Path]:
+def _paths(share: Path | None) -> dict[str, Path]:
     share = share or _shared_directory()
-    return {shell: share / place for shell, place in PLACES.items()}
+    return {shell: share / path for shell, path in PATHS.items()}
 
 
 def script(parser: argparse.ArgumentParser, shell: str) -> str:

@@ -53,8 +53,8 @@ async def _run(args: argparse.Namespace, folder: Path, console: Console) -> int:
         async with devnet(folder, nodes, Carrier[args.transport.upper()]) as net:
             await _watch(net, console, once=args.once or args.drill)
             if args.drill:
-                with TemporaryDirectory(prefix="drill-") as place:
-                    reported = await drill(net, Path(place), console)
+                with TemporaryDirectory(prefix="drill-") as directory:
+                    reported = await drill(net, Path(directory), console)
                 console.result({**net.status(), **reported})
             elif args.once:
                 console.result(net.status())

@@ -56,9 +56,9 @@ def seed(args: argparse.Namespace, _home: Home, console: Console) -> int:
         releases=args.releases,
         root=read_input(args.root, FILE_BYTES_MAX, "root.json") if args.root else b"",
     )
-    place = Path(args.place)
-    write_seed(made, Path(args.package), place)
-    console.say(f"Wrote the files for a Raspberry Pi with Ubuntu Server to {place}: version {about['Version']}.")
+    target = Path(args.place)
+    write_seed(made, Path(args.package), target)
+    console.say(f"Wrote the files for a Raspberry Pi with Ubuntu Server to {target}: version {about['Version']}.")
     if f"+py{UBUNTU_PYTHON}" not in about["Version"] or about["Architecture"] != "arm64":
         console.warn(
             f"this package ({about['Architecture']}, {about['Version']}) does not match Ubuntu Server 24.04 on a "
@@ -72,7 +72,7 @@ def seed(args: argparse.Namespace, _home: Home, console: Console) -> int:
     )
     console.say("  1. moved the directory lucid-recovery-… from the card to another computer, and")
     console.say("  2. copied the file lucid-receipt-….txt from that directory back to the card.")
-    console.result({"place": str(place), "files": [*made.files(), made.package], "version": about["Version"]})
+    console.result({"place": str(target), "files": [*made.files(), made.package], "version": about["Version"]})
     return DONE
 
 

@@ -109,13 +109,13 @@ def _list_chain(args: argparse.Namespace, home: Home, console: Console) -> int:
     if rows:
         console.say(f"{'session':<14}{'owner account':<17}{'state':<11}{'opened':<34}{'last seen':<34}closed")
     for row in rows:
-        places = [
+        blocks = [
             _format_block(row["opened_block"], row["opened"]),
             _format_block(row["seen_block"], row["seen"]),
             _format_block(row["closed_block"], row["closed"]),
         ]
         owner = f"0x{row['owner'][:12]}"
-        console.say(f"{row['session'][:12]:<14}{owner:<17}{row['state']:<11}{places[0]:<34}{places[1]:<34}{places[2]}")
+        console.say(f"{row['session'][:12]:<14}{owner:<17}{row['state']:<11}{blocks[0]:<34}{blocks[1]:<34}{blocks[2]}")
         if row["storage"] is not None:
             console.say(f"  {_format_storage(row['storage'])}")
     if rows:

@@ -71,17 +71,17 @@ def _socks(home: Home, config: Config, console: Console) -> Iterator[Endpoint]:
 
 
 @_with_destination
-def backup(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
+def backup(args: argparse.Namespace, home: Home, console: Console, store: ObjectStore) -> int:
     """Create a snapshot. Exit with 1 if it is incomplete."""
     home.check()
     options = replace(options_from_config(_settings(args, home), chunks=args.chunks, chain=args.chain), init=args.init)
     secrets = unlock(home, args.passphrase_file)
-    made = back_up_and_record(BackupSource.of(home), secrets, place, options, _progress(console, "sent"))
+    made = back_up_and_record(BackupSource.of(home), secrets, store, options, _progress(console, "sent"))
     sessions = format_count(made.copy.sessions, "session is", "sessions are")
     if made.faults:
-        console.say(f"INCOMPLETE: {sessions} in the new snapshot at {place.title}, but the items below are missing.")
+        console.say(f"INCOMPLETE: {sessions} in the new snapshot at {store.title}, but the items below are missing.")
     else:
-        console.say(f"{sessions} backed up at {place.title}; {size(made.sent)} were sent.")
+        console.say(f"{sessions} backed up at {store.title}; {size(made.sent)} were sent.")
     if made.left_out:
         console.say(
             f"The recordings themselves ({size(made.left_out)} on this disk) are not included: "
@@ -89,23 +89,23 @@ def backup(args: argparse.Namespace, home: Home, console: Console, place: Object
         )
     for fault in made.faults:
         console.warn(f"not in this snapshot: {fault}")
-    warnings = [*made.warnings, *destination_warnings(place, home.path)]
+    warnings = [*made.warnings, *destination_warnings(store, home.path)]
     for warning in warnings:
         console.warn(warning)
     sizes = {"at": made.copy.at, "sessions": made.copy.sessions, "chunks": made.copy.chunks, "bytes": made.copy.size}
     sizes |= {"sent": made.sent, "left_out": made.left_out, "removed": made.removed}
     console.result(
-        {"place": place.title, "snapshot": snapshot_id(made.name), **sizes, "faults": made.faults, "warnings": warnings}
+        {"place": store.title, "snapshot": snapshot_id(made.name), **sizes, "faults": made.faults, "warnings": warnings}
     )
     return NO if made.faults else DONE
 
 
 @_with_destination
-def list_snapshots(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
+def list_snapshots(args: argparse.Namespace, home: Home, console: Console, store: ObjectStore) -> int:
     """List the snapshots at the destination."""
     del home
-    found = _open_backup(args, place)
-    catalog = read_catalog(place, found.secrets, console.warn)
+    found = _open_backup(args, store)
+    catalog = read_catalog(store, found.secrets, console.warn)
     listed = []
     for name, snapshot in catalog.readable.items():
         copy = snapshot.copy
@@ -120,12 +120,12 @@ def list_snapshots(args: argparse.Namespace, home: Home, console: Console, place
     if not listed:
         console.say(f"{no_snapshot(catalog)}.")
     damaged = [snapshot_id(name) for name in catalog.damaged]
-    console.result({"place": place.title, "of": found.series.name, "copies": listed, "damaged": damaged})
+    console.result({"place": store.title, "of": found.series.name, "copies": listed, "damaged": damaged})
     return DONE
 
 
 @_with_destination
-def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
+def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, store: ObjectStore) -> int:
     """Restore a snapshot. Exit with 1 if expected recordings or sessions are missing."""
     from node.backup.restore import RestoreRequest, restore_home
 
@@ -137,8 +137,8 @@ def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, pla
         all_here=args.all_here,
         append_only=_settings(args, home).backup_append_only,
     )
-    opened = _open_backup(args, place)
-    choice, came = restore_home(target, opened, place, request, console.warn, _progress(console, "fetched"))
+    opened = _open_backup(args, store)
+    choice, came = restore_home(target, opened, store, request, console.warn, _progress(console, "fetched"))
     name, at = choice.snapshot.name, choice.snapshot.copy.at
     console.say(
         f"Restored the snapshot of {format_time(at)} to {target.path}: {format_count(came.sessions, 'session')}, "
@@ -157,20 +157,20 @@ def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, pla
 
 
 @_with_destination
-def check_backup(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
+def check_backup(args: argparse.Namespace, home: Home, console: Console, store: ObjectStore) -> int:
     """Test-restore the newest snapshot. Exit with 1 if it would not restore everything."""
     from node.backup.restore_test import RestoreTest
 
     home.check()
     held = unlock(home, args.passphrase_file)
-    series = _open_backup(args, place, held)
+    series = _open_backup(args, store, held)
     trial = RestoreTest(
-        BackupSource.of(home), held, series, place, append_only=_settings(args, home).backup_append_only
+        BackupSource.of(home), held, series, store, append_only=_settings(args, home).backup_append_only
     )
     found = trial.run(whole=args.all, progress=_progress(console, "fetched"))
     if found.faults:
         console.say(
-            f"NOT SAFE: {place.title} would not restore everything. "
+            f"NOT SAFE: {store.title} would not restore everything. "
             "The next backup uploads the data that this node still has."
         )
         for fault in found.faults:
@@ -184,12 +184,12 @@ def check_backup(args: argparse.Namespace, home: Home, console: Console, place: 
         console.say(f"{format_count(found.chunks, 'chunk')} of recordings decrypted, {found.absent} not in the backup.")
         if found.absent:
             console.warn("this backup alone cannot restore every recording: `lucid-node backup --chunks` includes them")
-    console.result({"place": place.title, "ok": not found.faults, **asdict(found)})
+    console.result({"place": store.title, "ok": not found.faults, **asdict(found)})
     return NO if found.faults else DONE
 
 
 @_with_destination
-def forget_snapshots(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
+def forget_snapshots(args: argparse.Namespace, home: Home, console: Console, store: ObjectStore) -> int:
     """Remove snapshots. Exit with 1 if something was kept because it may hold the only record of a session."""
     if args.before is None and not args.snapshot and not args.force:
         raise UsageError("name the snapshots to remove with --before DATE or --snapshot ID")
@@ -200,32 +200,32 @@ def forget_snapshots(args: argparse.Namespace, home: Home, console: Console, pla
     home.check()
     before = None if args.before is None else Millis(args.before)
     result = forget(
-        BackupPaths.of(home), unlock(home, args.passphrase_file), place, before, args.snapshot, force=args.force
+        BackupPaths.of(home), unlock(home, args.passphrase_file), store, before, args.snapshot, force=args.force
     )
-    console.say(f"{format_count(result.count, 'snapshot was', 'snapshots were')} removed from {place.title}.")
+    console.say(f"{format_count(result.count, 'snapshot was', 'snapshots were')} removed from {store.title}.")
     for reason in result.kept:
         console.warn(reason)
-    console.result({"place": place.title, "forgotten": result.count, "kept": result.kept})
+    console.result({"place": store.title, "forgotten": result.count, "kept": result.kept})
     return NO if result.kept else DONE
 
 
 @_with_destination
-def remove_locks(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
+def remove_locks(args: argparse.Namespace, home: Home, console: Console, store: ObjectStore) -> int:
     """Remove stale locks. Exit with 1 if a lock remains."""
     home.check()
     secrets = unlock(home, args.passphrase_file)
     append_only = _settings(args, home).backup_append_only
     removed, staying = unlock_destination(
-        BackupPaths.of(home), secrets, place, append_only=append_only, everything=args.all
+        BackupPaths.of(home), secrets, store, append_only=append_only, everything=args.all
     )
-    console.say(f"{format_count(removed, 'lock was', 'locks were')} removed from {place.title}.")
+    console.say(f"{format_count(removed, 'lock was', 'locks were')} removed from {store.title}.")
     for holder in staying:
         console.warn(f"the lock of {holder} is not stale: --all removes it")
-    console.result({"place": place.title, "removed": removed, "locks": staying})
+    console.result({"place": store.title, "removed": removed, "locks": staying})
     return NO if staying else DONE
 
 
-def _open_backup(args: argparse.Namespace, place: ObjectStore, held: Secrets | None = None) -> OpenedSeries:
+def _open_backup(args: argparse.Namespace, store: ObjectStore, held: Secrets | None = None) -> OpenedSeries:
     """Open the backup as it would be opened after a disk loss. A node with an unencrypted vault uses its local keys."""
     from node.sessions.keys.key_export import read_export
 
@@ -234,11 +234,11 @@ def _open_backup(args: argparse.Namespace, place: ObjectStore, held: Secrets | N
         wanted = args.of
     else:
         ours = SnapshotSeries.of(held)
-        if exported is None and not vault_names(place, ours.name):
+        if exported is None and not vault_names(store, ours.name):
             return OpenedSeries(ours, held, seal_vault(held, None))
         wanted = ours.name
     try:
-        return open_series(place, exported, args.passphrase_file, wanted)
+        return open_series(store, exported, args.passphrase_file, wanted)
     except WrongPassphraseError as error:
         if exported is None and hasattr(args, "keys_file"):
             raise WrongPassphraseError(

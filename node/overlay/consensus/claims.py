@@ -39,11 +39,11 @@ class Claims:
             match key, read_witness(row):
                 case (int(epoch),), Claim() as claim:
                     self._claims[epoch] = claim
-                case (int(epoch), int(place)), Stated(statements, where, statement) if (statements, where) == (
+                case (int(epoch), int(index)), Stated(statements, where, statement) if (statements, where) == (
                     epoch,
-                    place,
+                    index,
                 ):
-                    self._stated.setdefault(epoch, {})[place] = statement
+                    self._stated.setdefault(epoch, {})[index] = statement
         except MalformedError:
             pass
 
@@ -72,12 +72,12 @@ class Claims:
         found = [self._inventory.get_evidence(name) for name in names if name in claimed]
         return [replica for replica in found if replica is not None]
 
-    def take(self, epoch: int, place: int, statement: bytes) -> list[Persist]:
+    def take(self, epoch: int, index: int, statement: bytes) -> list[Persist]:
         """Store a witness's statement. Only its first statement counts."""
-        if place in (statements := self._stated.setdefault(epoch, {})):
+        if index in (statements := self._stated.setdefault(epoch, {})):
             return []
-        statements[place] = statement
-        return [Persist(STATEMENTS, (epoch, place), write_witness(Stated(epoch, place, statement)))]
+        statements[index] = statement
+        return [Persist(STATEMENTS, (epoch, index), write_witness(Stated(epoch, index, statement)))]
 
     def get_statements(self, epoch: int) -> Mapping[int, bytes]:
         """Return the witnesses' signed statements about this node's work in an epoch, by witness index."""
@@ -85,7 +85,7 @@ class Claims:
 
     def delete_statements(self, epoch: int) -> list[Persist]:
         """Delete an epoch's witness statements, which have been reported or never will be."""
-        return [Persist(STATEMENTS, (epoch, place), None) for place in self._stated.pop(epoch, {})]
+        return [Persist(STATEMENTS, (epoch, index), None) for index in self._stated.pop(epoch, {})]
 
     def forget(self, epoch: int) -> list[Persist]:
         """Delete the claims and statements that are obsolete once epoch `epoch` has started."""

@@ -99,7 +99,7 @@ REPORTED_PER_MILLE: Final = 40
 class WitnessObservation(NamedTuple):
     """A witness's observations of one node in an epoch."""
 
-    place: int
+    position: int
     answered: int = 0
     storage: int = 0
     shown: int = 0
@@ -348,7 +348,7 @@ class WitnessProtocol:
         work = Work(seen.storage, seen.shown // MB, PER_MILLE * seen.answered // CHECKS)
         statement = sign_statement(key, self._participant.spec.network, peer, self._epoch, seen.following, work)
         fact = Noted(Witnessed(peer, self._epoch, work))
-        return [fact, *self._ask(peer, LATER, Stated(self._epoch, seen.place, statement))]
+        return [fact, *self._ask(peer, LATER, Stated(self._epoch, seen.position, statement))]
 
     # ------------------------------------------------------------------ as a witnessed node
 
@@ -372,10 +372,10 @@ class WitnessProtocol:
                 return self._answer(peer, epoch + 1, exchange, lambda following: Next(self.claims.root(following)))
             case SampleAsked(_, names):
                 return self._show(peer, epoch, names, exchange)
-            case Stated(_, place, statement):
-                if drawn[place : place + 1] != (peer,):
+            case Stated(_, index, statement):
+                if drawn[index : index + 1] != (peer,):
                     return [Noted(Rejected(peer, "a statement with the wrong witness index"))]
-                return self._take(peer, at, place, statement, exchange)
+                return self._take(peer, at, index, statement, exchange)
 
     def _witnesses(self, at: Checkpoint) -> tuple[NodeId, ...]:
         """Return our witnesses for an epoch, or () if this node is not registered."""
@@ -419,7 +419,7 @@ class WitnessProtocol:
             )
         return [Send(peer, Channel.WITNESS, write_witness(WitnessSample(tuple(parts))), exchange)]
 
-    def _take(self, peer: NodeId, at: Checkpoint, place: int, statement: bytes, exchange: int) -> list[Out]:
+    def _take(self, peer: NodeId, at: Checkpoint, index: int, statement: bytes, exchange: int) -> list[Out]:
         """Store a statement about this node, provided that other nodes would accept a report containing it."""
         if self.claims.of(at.epoch + 1) is None or int.from_bytes(statement[6:8], "big") > PER_MILLE:
             return [Noted(Rejected(peer, "a statement with an impossible uptime or about an unrequested claim"))]
@@ -429,7 +429,7 @@ class WitnessProtocol:
         if not self._participant.rules.verify(at.registry.members[peer].era_key, statement[8:], message):
             return [Noted(Rejected(peer, "a statement with an invalid witness signature"))]
         return [
-            *self.claims.take(at.epoch, place, statement),
+            *self.claims.take(at.epoch, index, statement),
             Send(peer, Channel.WITNESS, write_witness(Taken()), exchange),
         ]
 

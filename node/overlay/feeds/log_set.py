@@ -47,15 +47,15 @@ class LogSet:
         """Replace the stored entries of an author's log. An empty sequence removes the author."""
         at = bisect_left(self.authors, author)
         known = at < len(self.authors) and self.authors[at] == author
-        place = slice(at * MARK, (at + known) * MARK)
+        span = slice(at * MARK, (at + known) * MARK)
         if known:
             self.size -= sum(len(item.raw) for item in self._chains[at])
         if not chain:
             if known:
-                del self.authors[at], self._chains[at], self._marks[place]
+                del self.authors[at], self._chains[at], self._marks[span]
         else:
             self.size += sum(len(item.raw) for item in chain)
-            self._marks[place] = mark(chain)
+            self._marks[span] = mark(chain)
             if known:
                 self._chains[at] = chain
             else:

@@ -376,10 +376,10 @@ class Logs:
         return [Noted(Unadmitted(peer, item.author))]
 
     def _flag(self, rival: LogItem, item: LogItem) -> list[Out]:
-        place = (item.log, item.author)
-        if place in self._forks:
+        key = (item.log, item.author)
+        if key in self._forks:
             return []
-        self._forks[place] = (rival.raw, item.raw)
+        self._forks[key] = (rival.raw, item.raw)
         proof = encode([rival.raw, item.raw])
         fact = Forked(item.author, item.log, rival.raw, item.raw)
         return [Persist(TABLE, ("fork", int(item.log), item.author), proof), Noted(fact)]

@@ -71,9 +71,9 @@ def compare_ranges(logs: Logs, spans: tuple[Span, ...], marks: tuple[bytes, ...]
         if span.log is LogName.INDEX or end - start <= leaf:
             parts.append((at, Cuts((), (), ())))
             continue
-        places = _places(start, end)
-        bounds = tuple(_between(shelf.authors[place - 1], shelf.authors[place]) for place in places[1:-1])
-        edges = list(pairwise(places))
+        points = _split_points(start, end)
+        bounds = tuple(_between(shelf.authors[bound - 1], shelf.authors[bound]) for bound in points[1:-1])
+        edges = list(pairwise(points))
         counts = tuple(above - below for below, above in edges)
         parts.append((at, Cuts(bounds, counts, tuple(shelf.fingerprint(*edge) for edge in edges))))
     return RangeDifferences(tuple(parts))
@@ -100,8 +100,8 @@ def pieces(spans: tuple[Span, ...], parts: tuple[tuple[int, Cuts], ...]) -> list
 
 def split_span(shelf: LogSet, span: Span, start: int, end: int) -> list[Span]:
     """Split an author range, at positions `start` to `end`, into at most 16 parts with equal numbers of authors."""
-    places = _places(start, end)
-    bounds = [_between(shelf.authors[place - 1], shelf.authors[place]) for place in places[1:-1]]
+    points = _split_points(start, end)
+    bounds = [_between(shelf.authors[bound - 1], shelf.authors[bound]) for bound in points[1:-1]]
     edges = zip([span.low, *bounds], [*bounds, span.high], strict=True)
     return [Span(span.log, low, high) for low, high in edges]
 
@@ -184,7 +184,7 @@ def _missing_bitmap(logs: Logs, span: Span, marks: list[bytes]) -> bytes:
     return missing.to_bytes((len(marks) + 7) // 8, "little")
 
 
-def _places(start: int, end: int) -> list[int]:
+def _split_points(start: int, end: int) -> list[int]:
     """Return the indexes that split a range into 16 parts, or one per author if fewer. Both ends are included."""
     count = end - start
     cuts = max(1, min(CUTS_MAX, count))

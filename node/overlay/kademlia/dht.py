@@ -42,7 +42,7 @@ from node.overlay.kademlia.queries import (
     provide_message,
     put_message,
 )
-from node.overlay.kademlia.routing import RoutingLimits, Table, UnknownPeers, place, point
+from node.overlay.kademlia.routing import RoutingLimits, Table, UnknownPeers, key_position, point
 from node.overlay.kademlia.stored_values import (
     ProviderRecords,
     StoredLimits,
@@ -415,7 +415,7 @@ class Dht:
         """Store a value on the k nearest nodes, including this one if it is among them."""
         target = point(call.key)
         k = self._limits.lookup.k
-        if len(nearest) < k or place(self._me) ^ target < place(nearest[-1]) ^ target:
+        if len(nearest) < k or key_position(self._me) ^ target < key_position(nearest[-1]) ^ target:
             kept = self._values.put(now, call.key, value, self._me)
             call.stored += kept is ValueStoreResult.YES
             call.newer = self._values.get(now, call.key) if kept is ValueStoreResult.OLDER else None

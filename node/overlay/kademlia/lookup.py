@@ -46,7 +46,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from consensus.ids import Millis, NodeId
-from node.overlay.kademlia.routing import place
+from node.overlay.kademlia.routing import key_position
 
 NEW: Final = 0
 WAITING: Final = 1
@@ -161,7 +161,7 @@ class Lookup:
         self.rounds = 0  # the longest chain of dependent queries
         for turn, node in enumerate(seeds):
             if node != me and node not in self._candidates:
-                candidate = self._candidates[node] = _Candidate(node, place(node) ^ target, 1, ())
+                candidate = self._candidates[node] = _Candidate(node, key_position(node) ^ target, 1, ())
                 self._paths[turn % limits.paths].enlist(candidate, limits.candidates)
 
     def due(self, now: Millis) -> list[NodeId]:
@@ -216,7 +216,7 @@ class Lookup:
             known = candidates.get(named)
             if known is None:
                 if named != self._me:
-                    known = candidates[named] = _Candidate(named, place(named) ^ target, depth, itself)
+                    known = candidates[named] = _Candidate(named, key_position(named) ^ target, depth, itself)
                     path.enlist(known, limits.candidates)
                 continue
             if known.state == NEW:

@@ -56,7 +56,7 @@ def point(key: bytes) -> int:
 
 
 @lru_cache(maxsize=1 << 16)
-def place(node: NodeId) -> int:
+def key_position(node: NodeId) -> int:
     """Return a node's position in the key space. Cached because each response names twenty mostly known nodes."""
     return point(peer_id(node))
 
@@ -86,7 +86,7 @@ class Table:
     """One node's contacts, grouped by distance."""
 
     def __init__(self, me: NodeId, limits: RoutingLimits) -> None:
-        self._me = place(me)
+        self._me = key_position(me)
         self._limits = limits
         self._buckets: dict[int, _Bucket] = {}
         self._filled = 0  # bit i - 1 is set while bucket i has contacts
@@ -99,11 +99,11 @@ class Table:
         return len(self._nodes)
 
     def __contains__(self, node: NodeId) -> bool:
-        return place(node) in self._nodes
+        return key_position(node) in self._nodes
 
     def has_room(self, node: NodeId) -> bool:
         """Return whether a new peer would fit into its bucket or that bucket's replacement cache."""
-        at = place(node)
+        at = key_position(node)
         if at in self._nodes or at == self._me:
             return False
         bucket = self._buckets.get((at ^ self._me).bit_length())
@@ -113,7 +113,7 @@ class Table:
 
     def on_response(self, now: Millis, node: NodeId, introducer: NodeId | None = None) -> NodeId | None:
         """Record a peer's response. With a full bucket, return the least recently seen contact if that needs a ping."""
-        at = place(node)
+        at = key_position(node)
         if at == self._me:
             return None
         index = (at ^ self._me).bit_length()
@@ -152,7 +152,7 @@ class Table:
 
         If `is_blamed` is false because no peer is responding, the contact stays and can be pinged again.
         """
-        at = place(node)
+        at = key_position(node)
         index = (at ^ self._me).bit_length()
         bucket = self._buckets.get(index)
         if bucket is None:
@@ -184,17 +184,17 @@ class Table:
         """Return up to `count` contacts nearest to a point, nearest first."""
         nearer = self._filled & (target ^ self._me)
         farther = self._filled ^ nearer
-        places: list[int] = []
-        while nearer and len(places) < count:
+        positions: list[int] = []
+        while nearer and len(positions) < count:
             index = nearer.bit_length()
             nearer ^= 1 << (index - 1)
-            places += sorted(self._buckets[index].live, key=target.__xor__)
-        while farther and len(places) < count:
+            positions += sorted(self._buckets[index].live, key=target.__xor__)
+        while farther and len(positions) < count:
             index = (farther & -farther).bit_length()
             farther &= farther - 1
-            places += sorted(self._buckets[index].live, key=target.__xor__)
+            positions += sorted(self._buckets[index].live, key=target.__xor__)
         nodes = self._nodes
-        return [nodes[at] for at in places[:count]]
+        return [nodes[at] for at in positions[:count]]
 
     def touch(self, now: Millis, target: int) -> None:
         """Record a lookup for a point, which marks its bucket as fresh."""

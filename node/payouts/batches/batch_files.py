@@ -115,7 +115,7 @@ def _next_batch(home: Home) -> str:
             "no batch is waiting on this node: name its FILE, or ask the person who prepared it to run `lucid-node "
             "payout distribute FILE`"
         )
-    return str(waiting[0].place)
+    return str(waiting[0].path)
 
 
 def join_batches(home: Home, names: Sequence[str | None]) -> BatchFile:

@@ -98,13 +98,13 @@ class PayoutSender:
         Raises CheckFailedError or UnavailableError: before anything is sent if a precondition fails, and as soon as
         TRON rejects a transaction.
         """
-        place = self._place(file)
-        self._attended[place] += 1
+        path = self._path(file)
+        self._attended[path] += 1
         try:
             return await self._send(file, progress, retry=True)
         finally:
-            self._attended[place] -= 1
-            if place.exists():  # TRON rejected something, or the caller went away with Ctrl-C; `run` sends the rest
+            self._attended[path] -= 1
+            if path.exists():  # TRON rejected something, or the caller went away with Ctrl-C; `run` sends the rest
                 self._stirred.set()
 
     async def cost(self, file: BatchFile) -> int:
@@ -145,7 +145,7 @@ class PayoutSender:
     async def _send(self, file: BatchFile, progress: SendProgress, *, retry: bool) -> list[PayoutResult]:
         with self._reporting(file):
             posted, clearance = await self._clear(file)
-            place = self._store(file)
+            path = self._store(file)
             if retry:
                 self._outbox.retry(posted)
             self._report(file, "")
@@ -157,7 +157,7 @@ class PayoutSender:
             funding = {key: entry for key, entry in posted.items() if entry[0].payment is None}
             found = await self._send_and_wait(funding, {}, 0, tell)
             if lost := [result.sent for result in found if result.sent.state is not OutcomeState.SOLID]:
-                place.unlink(missing_ok=True)
+                path.unlink(missing_ok=True)
                 raise UnavailableError(
                     f"funding the routers failed ({lost[0].reason or lost[0].state.name.lower()}), "
                     "so no payment was made: prepare another batch"
@@ -168,7 +168,7 @@ class PayoutSender:
             withheld = {**clearance.withheld, **await self._simulate(file, fresh)}
             found += await self._send_and_wait(payments, withheld, len(found), tell)
             found = await self._explain(file, found, withheld)
-            place.unlink(missing_ok=True)
+            path.unlink(missing_ok=True)
             unpaid = [result.sent for result in found if result.sent.state is not OutcomeState.SOLID]
             self._report(file, _summary(_UNPAID, [row.reason or "the transaction expired" for row in unpaid]))
             return found
@@ -269,24 +269,24 @@ class PayoutSender:
 
     # ------------------------------------------------------------------ unfinished batches
 
-    def _place(self, file: BatchFile) -> Path:
+    def _path(self, file: BatchFile) -> Path:
         return self._folder / f"{file.batch.month}-{file.batch.made}{SUFFIX}"
 
     def _store(self, file: BatchFile) -> Path:
-        place = self._place(file)
+        path = self._path(file)
         try:
             self._folder.mkdir(mode=0o700, exist_ok=True)
-            durable.replace(place, pack(file))
+            durable.replace(path, pack(file))
         except OSError as error:
             raise UnavailableError(f"cannot write to {self._folder}: {reason(error)}") from error
-        return place
+        return path
 
     def _unfinished_batches(self) -> Iterator[BatchFile]:
-        for place in sorted(self._folder.glob("*" + SUFFIX)):
+        for path in sorted(self._folder.glob("*" + SUFFIX)):
             try:
-                yield read_batch(place.read_bytes())
+                yield read_batch(path.read_bytes())
             except (OSError, MalformedError) as error:
-                self._log.warning("payout.damaged", file=str(place), reason=str(error), mend="prepare another batch")
+                self._log.warning("payout.damaged", file=str(path), reason=str(error), mend="prepare another batch")
 
     async def run(self) -> None:
         """Send unfinished and queued batches until cancelled."""
@@ -300,14 +300,14 @@ class PayoutSender:
 
     async def _resume(self, file: BatchFile) -> bool:
         """Continue a stored batch, unless a command does; return False if it must be tried again."""
-        if self._attended[self._place(file)]:
+        if self._attended[self._path(file)]:
             return True
         try:
             found = await self._send(file, _ignore_progress, retry=False)
         except UnavailableError:
             return False
         except CheckFailedError:  # it can never be sent; the outbox finishes what it has
-            self._place(file).unlink(missing_ok=True)
+            self._path(file).unlink(missing_ok=True)
         else:
             paid = sum(result.sent.state is OutcomeState.SOLID for result in found)
             self._log.info("payout.sent", month=file.batch.month, transactions=len(found), done=paid)

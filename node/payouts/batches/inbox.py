@@ -41,7 +41,7 @@ AHEAD_MS: Final = 3_600_000
 class WaitingBatch(NamedTuple):
     """A batch in the inbox."""
 
-    place: Path
+    path: Path
     file: BatchFile
     is_news: bool = False
     """Whether the batch or one of its signatures is new to this inbox."""
@@ -54,19 +54,19 @@ def batch_id(file: BatchFile) -> str:
 
 def list_batches(folder: Path) -> list[WaitingBatch]:
     """List an inbox with the batch to handle next first: the newest, with the most attestations and signatures."""
-    found = [WaitingBatch(place, file) for place, file in _read(folder)]
+    found = [WaitingBatch(path, file) for path, file in _read(folder)]
     return sorted(found, key=_rank, reverse=True)
 
 
 def _rank(waiting: WaitingBatch) -> tuple[int, int, int, str]:
     batch = waiting.file.batch
-    return batch.made, sum(map(is_ready, batch.payments)), len(waiting.file.approvals), waiting.place.name
+    return batch.made, sum(map(is_ready, batch.payments)), len(waiting.file.approvals), waiting.path.name
 
 
 def _read(folder: Path) -> Iterator[tuple[Path, BatchFile]]:
-    for place in sorted(folder.glob("*.batch")):
+    for path in sorted(folder.glob("*.batch")):
         with suppress(OSError, MalformedError):  # just removed, or damaged; the other nodes will send it again
-            yield place, read_batch(place.read_bytes())
+            yield path, read_batch(path.read_bytes())
 
 
 class WaitingPeriods(NamedTuple):
@@ -131,13 +131,13 @@ class BatchInbox:
         found = list_batches(self._folder)
         for waiting in found:
             if waiting.file.batch.expires <= now:
-                waiting.place.unlink(missing_ok=True)
+                waiting.path.unlink(missing_ok=True)
         return [waiting for waiting in found if waiting.file.batch.expires > now]
 
     def _take(self, file: BatchFile, signers: Collection[Address], now: Millis) -> WaitingBatch:
-        place = self._folder / f"{file.batch.month}-{batch_id(file)[:16]}.batch"
-        kept = {waiting.place: waiting.file for waiting in self._fresh(now)}
-        ours = kept.get(place)
+        path = self._folder / f"{file.batch.month}-{batch_id(file)[:16]}.batch"
+        kept = {waiting.path: waiting.file for waiting in self._fresh(now)}
+        ours = kept.get(path)
         known = set() if ours is None else set(ours.approvals)
         if ours is None and len(kept) >= BATCHES_MAX:
             raise CheckFailedError(
@@ -158,7 +158,7 @@ class BatchInbox:
         if whole != ours:
             try:
                 self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-                durable.replace(place, pack(whole))
+                durable.replace(path, pack(whole))
             except OSError as error:
                 raise UnavailableError(f"cannot write to {self._folder}: {reason(error)}") from error
-        return WaitingBatch(place, whole, whole != ours)
+        return WaitingBatch(path, whole, whole != ours)

@@ -16,21 +16,21 @@ def note_problem(folder: Path, period: int, problem: str) -> bool:
     """Store a period's problem, or remove it if `problem` is empty; return whether that is a change."""
     if read_problems(folder).get(period, "") == problem:
         return False
-    place = folder / f"{period}{SUFFIX}"
+    path = folder / f"{period}{SUFFIX}"
     with suppress(OSError):  # the log and the command report it too
         if problem:
             folder.mkdir(mode=0o700, exist_ok=True)
-            durable.replace(place, problem.encode())
+            durable.replace(path, problem.encode())
         else:
-            place.unlink()
+            path.unlink()
     return True
 
 
 def read_problems(folder: Path) -> dict[int, str]:
     """Return the current problems, by payout period."""
     found = {}
-    for place in folder.glob("*" + SUFFIX):
+    for path in folder.glob("*" + SUFFIX):
         with suppress(OSError, ValueError):
-            if time.time() - place.stat().st_mtime < SHOWN_S:
-                found[int(place.stem)] = place.read_text(encoding="utf-8")
+            if time.time() - path.stat().st_mtime < SHOWN_S:
+                found[int(path.stem)] = path.read_text(encoding="utf-8")
     return dict(sorted(found.items()))

@@ -22,7 +22,7 @@ from consensus.ids import Address, Digest
 from consensus.records import pack
 from node.amounts import format_amount, format_coins
 from node.chain.contract_calls import calldata
-from node.chain.execution.genesis import PLACES
+from node.chain.execution.genesis import ADDRESSES
 from node.chain.execution.worker_protocol import number_of
 from node.chain.follower import Chain
 from node.console import format_time
@@ -346,7 +346,7 @@ class PayrollCalculator:
             had = await self._chain.executor.ask("balances", self._chain.head, block, page)
             found |= {account: amount for account, word in zip(page, had, strict=True) if (amount := number_of(word))}
         asked = [calldata("LucidToken", "totalSupplyAt", block)]
-        (supply,) = await self._chain.executor.calls(self._chain.head, PLACES["LucidToken"], asked)
+        (supply,) = await self._chain.executor.calls(self._chain.head, ADDRESSES["LucidToken"], asked)
         if (missing := number_of(supply or b"") - sum(found.values())) != 0:
             raise UnavailableError(
                 f"the holders of {format_coins(missing)} LUCID are unknown, because this node's chain starts after "

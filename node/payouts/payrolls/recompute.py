@@ -153,9 +153,9 @@ class PayrollRecomputer:
         """Return the batches for the old payrolls. Refuse if a signed one could still be sent by any node."""
         hashes = {change.new.month: payroll_hash(change.new) for change in changes}
         found = []
-        for place in sorted([*self._payrolls.folder.glob("*.batch"), *self._payrolls.folder.glob("inbox/*.batch")]):
+        for path in sorted([*self._payrolls.folder.glob("*.batch"), *self._payrolls.folder.glob("inbox/*.batch")]):
             with suppress(FileNotFoundError, MalformedError):  # just finished, or damaged and never sent
-                file = read_batch(place.read_bytes())
+                file = read_batch(path.read_bytes())
                 batch = file.batch
                 if hashes.get(batch.month, batch.payroll) == batch.payroll:
                     continue
@@ -165,5 +165,5 @@ class PayrollRecomputer:
                         f"{format_time(batch.expires)}: ask the signers not to send it, and repeat the command "
                         "after that time"
                     )
-                found.append(place)
+                found.append(path)
         return found

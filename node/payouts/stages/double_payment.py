@@ -55,10 +55,10 @@ async def check_pair(
     """Raise CheckFailedError unless two contracts are the treasury's routers of version 2 and know its earlier ones."""
     router, kyc_router = pair
     values = {"usdt": usdt, "treasury": treasury, "plain": router}
-    for contract, place in zip(_IMMUTABLES, pair, strict=True):
-        if not _is_code_of(await code_at(tron, place, treasury), contract, values):
+    for contract, address in zip(_IMMUTABLES, pair, strict=True):
+        if not _is_code_of(await code_at(tron, address, treasury), contract, values):
             raise CheckFailedError(
-                f"the network file names {format_address(place)} as a router, but its code is not that of a router "
+                f"the network file names {format_address(address)} as a router, but its code is not that of a router "
                 "for this treasury and token: send it nothing, and ask the network's author"
             )
     if await address_at(tron, router, "twin()") != kyc_router or not set(await predecessors_of(tron, router)) <= set(

@@ -95,13 +95,13 @@ class Recording:
         gaps = [(gap.first - zero, gap.last - zero) for gap in self.gaps if gap.stream is stream]
         return RecordedStream(lambda: self.plain(stream), starts, last, partial(self._piece, mine, begins), gaps)
 
-    def _piece(self, chunks: Sequence[Chunk], begins: Sequence[int], place: int, size: int) -> memoryview:
+    def _piece(self, chunks: Sequence[Chunk], begins: Sequence[int], offset: int, size: int) -> memoryview:
         """Return up to `size` bytes of a stream from an offset, within one chunk. Raises DamagedChunkError."""
-        if place >= begins[-1]:
+        if offset >= begins[-1]:
             raise DamagedChunkError("the recording", "it ends before its index does")
-        number = bisect_right(begins, place) - 1
-        place -= begins[number]
-        return memoryview(self.decrypt_chunk(chunks[number]))[place : place + size]
+        number = bisect_right(begins, offset) - 1
+        offset -= begins[number]
+        return memoryview(self.decrypt_chunk(chunks[number]))[offset : offset + size]
 
     def decrypt_chunk(self, chunk: Chunk) -> bytes:
         """Return a chunk's plaintext. The most recently used chunks are cached, for all viewers and threads."""

@@ -186,9 +186,9 @@ def _find_transactions(session: SessionId, rows: RowSource, chain: Get) -> Itera
         what = str(key[1])
         if what == "commit":
             continue
-        for place, number in (position for name in call.hashes for position in on_branch(name, chain)):
-            if read_receipts(chain(receipts_key(place.name)) or b"")[place.at].ok:
-                yield _Found(what, number, place.name, place.at)
+        for position, number in (position for name in call.hashes for position in on_branch(name, chain)):
+            if read_receipts(chain(receipts_key(position.name)) or b"")[position.at].ok:
+                yield _Found(what, number, position.name, position.at)
 
 
 def _newest(rows: RowSource) -> ChainProof:

@@ -237,7 +237,7 @@ class Recorder:
     async def record(
         self,
         of: RecordingParams,
-        places: SessionStorage,
+        storage: SessionStorage,
         subject: RecordingInput,
         begun: Callable[[], None] = lambda: None,
     ) -> Manifest:
@@ -253,7 +253,7 @@ class Recorder:
                 nursery.start_soon(self._pause_portal, self.portal)
             manifest = await record(
                 of,
-                places,
+                storage,
                 subject.sources,
                 stop=self.stop,
                 now=self.now,
@@ -373,15 +373,15 @@ class Recorder:
 
     async def _sound(self, wanted: str, *, live: bool) -> Source:
         try:
-            place = sound.server(*sound_server())
-            device = await sound.check(place, wanted)
+            server = sound.server(*sound_server())
+            device = await sound.check(server, wanted)
         except sound.NoSoundError as error:
             raise UnavailableError(str(error)) from error
 
         async def listening(send: trio.MemorySendChannel[Piece], ending: trio.Event) -> None:
             since = self.figures.started
             count = sound.FRAMES_LIVE if live else sound.FRAMES
-            await sound.listen(send, place=place, source=device, now=self.now, since=since, stop=ending, count=count)
+            await sound.listen(send, address=server, source=device, now=self.now, since=since, stop=ending, count=count)
 
         def heard(fragment: Fragment) -> None:
             self._count_bytes(fragment)

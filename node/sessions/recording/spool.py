@@ -39,15 +39,15 @@ async def store_record(store: Store, session: SessionId, call: str, record: byte
     errors.
     """
     ledger = StoreLedger(store, session)
-    place = list[tuple[str, Key]]()
+    keys = list[tuple[str, Key]]()
     try:
         match call:
             case "keep_opening":
-                place.append(("sessions", (session,)))
+                keys.append(("sessions", (session,)))
                 await ledger.opened(_read(Signed, record), record)
             case "keep_chunk":
                 row = _read(Row, record)
-                place.append(("chunks", (session, int(row.chunk.stream), row.chunk.index)))
+                keys.append(("chunks", (session, int(row.chunk.stream), row.chunk.index)))
                 await ledger.sealed(row.chunk, row.gaps, record)
             case "keep_head":
                 head = _read(Signed, record)
@@ -55,10 +55,10 @@ async def store_record(store: Store, session: SessionId, call: str, record: byte
                     return False
                 await ledger.headed(head, record)
             case _:
-                place.append(("manifests", (session,)))
+                keys.append(("manifests", (session,)))
                 await ledger.closed(_read(Signed, record), record)
     except CommitConflictError as conflict:
-        if place and await store.get(*place[0]) == record:
+        if keys and await store.get(*keys[0]) == record:
             return False
         raise CheckFailedError("this record conflicts with one that is already stored for the session") from conflict
     return True

@@ -48,7 +48,7 @@ class OffloadDestination:
     """The object store at `store.chunks_to`, with its errors translated to those of chunk storage."""
 
     def __init__(self, settings: OffloadSettings) -> None:
-        from node.objectstore.backends import place_at
+        from node.objectstore.backends import store_at
 
         self._local_chunks = settings.local_chunks
         self._away = (0.0, "")
@@ -60,21 +60,21 @@ class OffloadDestination:
         self._folder = Path(named) if named.startswith("/") else None
         s3 = {"region": settings.region, "addressing": settings.addressing}
         try:
-            self._place = place_at(named, settings.keys_file, settings.socks, **s3)
+            self._store = store_at(named, settings.keys_file, settings.socks, **s3)
         except CommandError as error:
             raise ChunksUnavailableError(str(error)) from error
-        weakref.finalize(self, self._place.close)  # close the connections when the last reader is gone
+        weakref.finalize(self, self._store.close)  # close the connections when the last reader is gone
 
     def names(self, prefix: str) -> dict[str, int]:
-        return self._call(partial(self._place.names, prefix), "store.chunks_to cannot be listed")
+        return self._call(partial(self._store.names, prefix), "store.chunks_to cannot be listed")
 
     def get(self, name: str) -> bytes:
         until, why = self._away
         if time.monotonic() < until:
             raise ChunksUnavailableError(why)
-        failure = f"older recordings are at {self._place.title}, which cannot be reached now"
+        failure = f"older recordings are at {self._store.title}, which cannot be reached now"
         try:
-            return self._call(partial(self._place.get, name), failure)
+            return self._call(partial(self._store.get, name), failure)
         except ObjectNotFoundError:
             raise KeyError(name) from None
         except (
@@ -89,12 +89,12 @@ class OffloadDestination:
             raise ChunksUnavailableError(
                 f"store.chunks_to leads into {self._local_chunks}: name a directory on another disk"
             )
-        self._call(partial(self._place.put, name, data), "store.chunks_to cannot be written")
+        self._call(partial(self._store.put, name, data), "store.chunks_to cannot be written")
         if self._folder:
             self._call(partial(_flush, self._folder, name), f"{self._folder} cannot be synced")
 
     def remove(self, name: str) -> None:
-        self._call(partial(self._place.remove, name), "a deleted chunk cannot be removed from store.chunks_to")
+        self._call(partial(self._store.remove, name), "a deleted chunk cannot be removed from store.chunks_to")
 
     def warnings(self) -> list[str]:
         from node.objectstore.backends import warnings_of
@@ -106,7 +106,7 @@ class OffloadDestination:
                     "is its disk mounted?"
                 )
             ]
-        return warnings_of(self._place)
+        return warnings_of(self._store)
 
     def _call(self, ask: Callable[[], T], failure: str) -> T:
         try:
@@ -128,5 +128,5 @@ def _flush(root: Path, name: str) -> None:
 
 def destination_warnings(chunks: TieredChunks) -> list[str]:
     """Return warnings about the configuration of `store.chunks_to`. Raises ChunksUnavailableError, OSError."""
-    place = chunks.elsewhere()
-    return place.warnings() if isinstance(place, OffloadDestination) else []
+    store = chunks.elsewhere()
+    return store.warnings() if isinstance(store, OffloadDestination) else []

@@ -39,7 +39,7 @@ class OrphanFile(NamedTuple):
     size: int
     written: float
     session: SessionId | None = None
-    place: tuple[Stream, int] | None = None
+    position: tuple[Stream, int] | None = None
 
 
 def describe(files: ChunkFiles, digest: Digest) -> OrphanFile | None:
@@ -60,7 +60,7 @@ def describe(files: ChunkFiles, digest: Digest) -> OrphanFile | None:
             header, _ = parse(sealed)
     except (OSError, MalformedError):
         return nameless
-    return nameless._replace(session=header.session, place=(header.stream, header.index))
+    return nameless._replace(session=header.session, position=(header.stream, header.index))
 
 
 async def find_orphans(store: Store, files: ChunkFiles) -> list[OrphanFile]:
@@ -77,8 +77,8 @@ def sealed_of(session: SessionId, found: Iterable[OrphanFile]) -> SealedFiles:
     """Return a session's chunk files that have no database record, in the form that crash recovery uses."""
     sealed: dict[tuple[Stream, int], list[Digest]] = {}
     for orphan in found:
-        if orphan.session == session and orphan.place is not None:
-            sealed.setdefault(orphan.place, []).append(orphan.file)
+        if orphan.session == session and orphan.position is not None:
+            sealed.setdefault(orphan.position, []).append(orphan.file)
     return sealed
 
 

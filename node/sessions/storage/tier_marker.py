@@ -155,16 +155,16 @@ class TierRegistration:
 
     def copies(self, marker: TierMarker) -> list[TierMarker]:
         """Return the markers of the other data directories that may need some of this data directory's objects."""
-        place = self._chunks.elsewhere()
+        store = self._chunks.elsewhere()
         found = list[TierMarker]()
-        names = {name for name in place.names(MARKERS) if _ID.fullmatch(name.removeprefix(MARKERS))}
+        names = {name for name in store.names(MARKERS) if _ID.fullmatch(name.removeprefix(MARKERS))}
         if marker.name not in names:
             raise ChunksUnavailableError(
                 f"this node's marker is missing from the listing of {self._destination}, so the listing is incomplete"
             )
         for name in sorted(names - {marker.name}):
             try:
-                other = _parse_marker(place.get(name))
+                other = _parse_marker(store.get(name))
             except KeyError:
                 other = None
             if other is None or other.name != name:  # unreadable, so it may need anything

@@ -40,8 +40,8 @@ class X11Clipboard(BlockingClipboard):
         self._clipboard, self._targets, self._incr, self._text, self._picture = (
             d.intern_atom(name) for name in ("CLIPBOARD", "TARGETS", "INCR", TEXT, PICTURE)
         )
-        self._places = cycle([d.intern_atom(f"LUCID_{number}") for number in range(8)])
-        self._here = next(self._places)
+        self._properties = cycle([d.intern_atom(f"LUCID_{number}") for number in range(8)])
+        self._here = next(self._properties)
         """The property for the reply to the latest request. Properties rotate, so that stale replies do no harm."""
         d.xfixes_query_version()
         d.xfixes_select_selection_input(root, self._clipboard, 1)
@@ -94,7 +94,7 @@ class X11Clipboard(BlockingClipboard):
     # ------------------------------------------------------------------ copying from the desktop
 
     def _request(self, kind: int) -> None:
-        self._here = next(self._places)
+        self._here = next(self._properties)
         self._coming = None
         self._window.delete_property(self._here)
         self._window.convert_selection(self._clipboard, kind, self._here, X.CurrentTime)
@@ -147,24 +147,24 @@ class X11Clipboard(BlockingClipboard):
 
     def _answer(self, asked: Any) -> None:
         """Answer a program's request for the selection, or refuse it if the type is not offered."""
-        place = asked.property or asked.target
+        atom = asked.property or asked.target
         to = asked.requestor
         data = self._offered.get(asked.target)
         if asked.target == self._targets:
-            to.change_property(place, Xatom.ATOM, 32, [self._targets, *self._offered])
+            to.change_property(atom, Xatom.ATOM, 32, [self._targets, *self._offered])
         elif data is None:
-            place = X.NONE
+            atom = X.NONE
         elif len(data) <= PIECE_BYTES:
-            to.change_property(place, asked.target, 8, data)
+            to.change_property(atom, asked.target, 8, data)
         else:
             to.change_attributes(event_mask=X.PropertyChangeMask)
-            to.change_property(place, self._incr, 32, [len(data)])
-            self._going[to.id, place] = to, asked.target, memoryview(data)
+            to.change_property(atom, self._incr, 32, [len(data)])
+            self._going[to.id, atom] = to, asked.target, memoryview(data)
             if len(self._going) > TRANSFERS_MAX:
                 del self._going[next(iter(self._going))]
         to.send_event(
             event.SelectionNotify(
-                time=asked.time, requestor=to, selection=asked.selection, target=asked.target, property=place
+                time=asked.time, requestor=to, selection=asked.selection, target=asked.target, property=atom
             )
         )
         if data is not None:

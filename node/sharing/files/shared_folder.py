@@ -264,15 +264,15 @@ class SharedFiles:
 
     async def _paste_files(self, node: NodeId, names: Iterable[object]) -> None:
         """Put uploaded files on the desktop's clipboard."""
-        places = [self.folder / clean(name) for name in names if isinstance(name, str)]
-        if self._permission.refusal(node, Right.PASTE) or not all(map(os.path.isfile, places)):
+        paths = [self.folder / clean(name) for name in names if isinstance(name, str)]
+        if self._permission.refusal(node, Right.PASTE) or not all(map(os.path.isfile, paths)):
             return
-        uris = [place.as_uri() for place in places]
+        uris = [path.as_uri() for path in paths]
         listed = "\n".join(["copy", *uris]).encode()  # the format of GNOME, Xfce and MATE file managers
         await self._paste(
             {FILES: "".join(f"{uri}\r\n" for uri in uris).encode(), "x-special/gnome-copied-files": listed}
         )
-        self._audit(Right.PASTE, node=node.hex(), files=len(places))
+        self._audit(Right.PASTE, node=node.hex(), files=len(paths))
 
     # ------------------------------------------------------------------ guests
 
@@ -329,7 +329,7 @@ class SharedFiles:
                 except BaseException:
                     part.discard()
                     raise
-            fields["name"] = "/".join((*parents, part.place.name))
+            fields["name"] = "/".join((*parents, part.path.name))
         finally:
             self._promised -= size
             self._uploads -= 1

@@ -34,15 +34,15 @@ class PartialUpload:
         self._digest = blake3()
         self._synced = 0
         names = (folder / candidate for candidate in free_names(name))
-        self.place = next(place for place in names if not os.path.lexists(place))
+        self.path = next(path for path in names if not os.path.lexists(path))
 
         def instead() -> Path:
-            self.place = next(names)
-            return self.place
+            self.path = next(names)
+            return self.path
 
         self._stack = ExitStack()
         mode = 0o644  # uploads are never executable
-        self._file: BinaryIO = self._stack.enter_context(durable.new(self.place, mode, size, instead))
+        self._file: BinaryIO = self._stack.enter_context(durable.new(self.path, mode, size, instead))
 
     def write(self, piece: bytes) -> None:
         """Append a received block to the file. Raises OSError or BadMessageError."""
@@ -63,7 +63,7 @@ class PartialUpload:
     def finish(self) -> str:
         """Link the file into the directory and return its final name. Raises OSError."""
         self._stack.close()
-        return self.place.name
+        return self.path.name
 
     def discard(self) -> None:
         """Discard the partial file."""
@@ -123,8 +123,8 @@ class FileDownload:
         """Return some bytes from offset `at`. Raises FileRefusedError if the file has been truncated."""
         if at >= self._hashed or not self._block:
             self._block = await trio.to_thread.run_sync(self._read, at)
-        place = at - self._hashed + len(self._block)
-        return self._block[place : place + PIECE_BYTES]
+        offset = at - self._hashed + len(self._block)
+        return self._block[offset : offset + PIECE_BYTES]
 
     def _read(self, at: int) -> bytes:
         while self._hashed < at:  # resuming: hash the part that was already sent

@@ -35,13 +35,13 @@ class RdpVisit(Visit):
 
     def announce(self) -> None:
         """Print the instructions for connecting with an RDP client."""
-        place = f"127.0.0.1:{self._port}"
+        address = f"127.0.0.1:{self._port}"
         self._print(
-            f"The desktop is at {place} for RDP clients on this machine, with any user name and password:", place
+            f"The desktop is at {address} for RDP clients on this machine, with any user name and password:", address
         )
         freerdp = next(filter(shutil.which, ("xfreerdp", "xfreerdp3")), "xfreerdp")  # the names in FreeRDP 2 and 3
-        self._print(f"  {freerdp} /v:{place} /u:guest /p:guest /cert:ignore +clipboard +auto-reconnect")
-        self._print(f"  remmina -c rdp://guest:guest@{place}")
+        self._print(f"  {freerdp} /v:{address} /u:guest /p:guest /cert:ignore +clipboard +auto-reconnect")
+        self._print(f"  remmina -c rdp://guest:guest@{address}")
         self._print(NOTICE)
 
     def _rights(self, rights: RightsMessage) -> None:

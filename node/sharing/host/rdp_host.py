@@ -118,10 +118,10 @@ class _MoveDevice(rq.Request):  # type: ignore[misc]
 class RdpServer:
     """An xrdp server with its own display."""
 
-    def __init__(self, display: str, lock: str, place: Path) -> None:
+    def __init__(self, display: str, lock: str, folder: Path) -> None:
         """Connect to both displays and detach the guest's devices. Raises NoDisplayError."""
         self.display = display
-        self.door = place / "door"
+        self.door = folder / "door"
         self.clipboard = X11Clipboard(lock)
         self.taken = trio.Lock()
         self._guest = NodeId(b"")
@@ -273,35 +273,35 @@ async def rdp_server() -> AsyncIterator[RdpServer]:
             "because Debian's packages start a server that is open to the network"
         )
     with tempfile.TemporaryDirectory(prefix="lucid-rdp-") as name:
-        place = Path(name)
+        folder = Path(name)
         # fmt: off
         certify = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes",
-                   "-subj", "/CN=Lucid", "-days", "365", "-keyout", f"{place}/key", "-out", f"{place}/certificate"]
+                   "-subj", "/CN=Lucid", "-days", "365", "-keyout", f"{folder}/key", "-out", f"{folder}/certificate"]
         # fmt: on
-        xorg = [XORG, "-config", "xrdp/xorg.conf", "-logfile", f"{place}/xorg"]
+        xorg = [XORG, "-config", "xrdp/xorg.conf", "-logfile", f"{folder}/xorg"]
         async with (
             child(certify) as certifying,
-            x_server(xorg, PACKAGES, f"XRDP_SOCKET_PATH={place}") as display,
+            x_server(xorg, PACKAGES, f"XRDP_SOCKET_PATH={folder}") as display,
             virtual_display(64, 64) as lock,
         ):
             await certifying.wait()
-            (place / "config").write_text(CONFIG.format(place=place, number=display[1:], lock=lock[1:]))
-            (place / "channels").write_text(CHANNELS)
-            (place / "layouts").write_text(_layouts())
-            server = await trio.to_thread.run_sync(RdpServer, display, lock, place)
+            (folder / "config").write_text(CONFIG.format(place=folder, number=display[1:], lock=lock[1:]))
+            (folder / "channels").write_text(CHANNELS)
+            (folder / "layouts").write_text(_layouts())
+            server = await trio.to_thread.run_sync(RdpServer, display, lock, folder)
             # fmt: off
             wall = ["bwrap", "--die-with-parent", "--unshare-pid", "--dev-bind", "/", "/", "--proc", "/proc",
                     "--tmpfs", "/run", "--dir", "/run/xrdp/sockdir",
-                    "--ro-bind", f"{place}/channels", "/etc/xrdp/sesman.ini",
-                    "--ro-bind", f"{place}/layouts", LAYOUTS, "--"]
+                    "--ro-bind", f"{folder}/channels", "/etc/xrdp/sesman.ini",
+                    "--ro-bind", f"{folder}/layouts", LAYOUTS, "--"]
             # fmt: on
-            begin = f"DISPLAY={lock} HOME={place} {XRDP}-chansrv & exec {XRDP} -n -c {place}/config"
+            begin = f"DISPLAY={lock} HOME={folder} {XRDP}-chansrv & exec {XRDP} -n -c {folder}/config"
             async with child([*wall, "sh", "-c", begin]):
                 with trio.move_on_after(START_S):
                     while not server.door.exists():  # noqa: ASYNC110 - xrdp does not signal readiness
                         await trio.sleep(0.05)
                 if not server.door.exists():
-                    raise UnavailableError(f"xrdp did not start: {_startup_error(place / 'log')}")
+                    raise UnavailableError(f"xrdp did not start: {_startup_error(folder / 'log')}")
                 yield server
                 server.close()
 

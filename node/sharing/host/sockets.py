@@ -66,7 +66,7 @@ async def serve_owner(
         await commands.desktop.serve_owner(lambda data: request.progress({"data": b64encode(data).decode()}))
         return {}
 
-    control = ControlServer(home.path, place=path)
+    control = ControlServer(home.path, folder=path)
     control.register(DESCRIBE, describe)
     control.register(OBEY, obey)
     control.register(FILM, film)

@@ -24,7 +24,7 @@ GREY = 0x4A4D52
 DISABLED = 0x303134
 
 
-class PanelPlace(NamedTuple):
+class PanelPosition(NamedTuple):
     """The indicator's position: its monitor, the monitor's scale factor, and the edge."""
 
     monitor: Box
@@ -40,7 +40,7 @@ class PanelLayout(NamedTuple):
     buttons: dict[Action, Box]
 
 
-def lay_out(canvas: Canvas, view: DesktopView, placement: PanelPlace, *, is_armed: bool) -> PanelLayout:
+def lay_out(canvas: Canvas, view: DesktopView, placement: PanelPosition, *, is_armed: bool) -> PanelLayout:
     """Lay out the indicator. Its header is at the screen edge, so that the Stop button never moves."""
     monitor = placement.monitor
     builder = _PanelBuilder(canvas, placement)
@@ -63,7 +63,7 @@ def lay_out(canvas: Canvas, view: DesktopView, placement: PanelPlace, *, is_arme
 class _PanelBuilder:
     """Builds the indicator's layout row by row, from the top down."""
 
-    def __init__(self, canvas: Canvas, placement: PanelPlace) -> None:
+    def __init__(self, canvas: Canvas, placement: PanelPosition) -> None:
         self._canvas = canvas
         self._placement = placement
         width, self._row, self._button, self._gap, self._font = (

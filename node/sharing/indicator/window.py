@@ -16,7 +16,7 @@ from Xlib.ext import randr
 
 from node.sharing.indicator import view as rules
 from node.sharing.indicator.canvas import Box, Canvas
-from node.sharing.indicator.panel import WIDTH, Action, PanelLayout, PanelPlace, lay_out
+from node.sharing.indicator.panel import WIDTH, Action, PanelLayout, PanelPosition, lay_out
 from node.sharing.indicator.view import DesktopView, Question
 from pipeline.sources.x11.monitors import is_xwayland, monitors, select_monitor
 
@@ -41,7 +41,7 @@ class IndicatorWindow:
         self._window: Any = None
         self._buttons = dict[Action, Any]()
         self._panel: PanelLayout | None = None
-        self._drawn: tuple[DesktopView, PanelPlace, bool] | None = None
+        self._drawn: tuple[DesktopView, PanelPosition, bool] | None = None
         self._question: Question | None = None
         self._pressed: tuple[Action, Question | None] | None = None
         self._arms_at = 0.0
@@ -137,7 +137,7 @@ class IndicatorWindow:
         self._connection.sync()
         self._arms_at = time.monotonic() + rules.ARMING_S
 
-    def _placement(self, is_at_top: bool) -> PanelPlace:
+    def _placement(self, is_at_top: bool) -> PanelPosition:
         screen = self._root.get_geometry()
         area = Box(0, 0, screen.width, screen.height)
         if visible := [monitor for monitor in monitors(self._connection) if area.overlaps(Box(*monitor[1:5]))]:
@@ -146,7 +146,7 @@ class IndicatorWindow:
         resources = self._root.get_full_property(Xatom.RESOURCE_MANAGER, Xatom.STRING)
         dpi = re.search(rb"^Xft\.dpi:\s*(\d{2,3})", resources.value, re.MULTILINE) if resources else None
         scale = min(int(dpi[1]) / 96, area.width / WIDTH) if dpi else 1
-        return PanelPlace(area, max(scale, 1), is_at_top)
+        return PanelPosition(area, max(scale, 1), is_at_top)
 
     def _is_intact(self) -> bool:
         if self._window is None or self._panel is None:

@@ -104,10 +104,10 @@ class PortalInputInjector(InputInjector):
 
     def monitors(self) -> list[Monitor]:
         """List the shared monitors with their places in the picture, or none if there is only one."""
-        places = self._places()
+        rects = self._stream_rects()
         return [
-            Monitor(stream.name or str(number), place.left, place.top, *place.size, number == 1)
-            for number, (stream, place) in enumerate(places if len(places) > 1 else (), 1)
+            Monitor(stream.name or str(number), rect.left, rect.top, *rect.size, number == 1)
+            for number, (stream, rect) in enumerate(rects if len(rects) > 1 else (), 1)
         ]
 
     def close(self) -> None:
@@ -186,16 +186,16 @@ class PortalInputInjector(InputInjector):
     def _go(self, x: int, y: int, start: _StreamPixel | None) -> bool:
         """Move the pointer to a pixel of the picture, and return whether it arrived. `start` is its known position."""
         self._reached = None
-        if places := self._places():
-            target = _nearest(places, x, y)
+        if rects := self._stream_rects():
+            target = _nearest(rects, x, y)
             if self._reach(target, start):
                 self._reached, self._moved_at = target, time.monotonic()
         return self._reached is not None
 
     def _reach(self, target: _StreamPixel, start: _StreamPixel | None) -> bool:
         stream, x, y = target
-        assert stream.place is not None
-        pixels = stream.place.size
+        assert stream.rect is not None
+        pixels = stream.rect.size
         width, height = stream.size or pixels
         per_x, per_y = width / pixels[0], height / pixels[1]
         jump = partial(self._notify, "NotifyPointerMotionAbsolute", "udd", stream.node)
@@ -237,8 +237,8 @@ class PortalInputInjector(InputInjector):
             else:
                 self._notify("NotifyPointerButton", "iu", BUTTONS[number], 1)
 
-    def _places(self) -> list[tuple[PortalStream, Rect]]:
-        return [(stream, stream.place) for stream in self._portal.streams if stream.place is not None]
+    def _stream_rects(self) -> list[tuple[PortalStream, Rect]]:
+        return [(stream, stream.rect) for stream in self._portal.streams if stream.rect is not None]
 
     # ------------------------------------------------------------------ the portal
 
@@ -264,12 +264,12 @@ class PortalInputInjector(InputInjector):
         return trio.from_thread.run(act, trio_token=self._trio)
 
 
-def _nearest(places: list[tuple[PortalStream, Rect]], x: int, y: int) -> _StreamPixel:
+def _nearest(rects: list[tuple[PortalStream, Rect]], x: int, y: int) -> _StreamPixel:
     """Return the stream's pixel that is nearest to a pixel of the picture, which may lie between the monitors."""
     found = list[tuple[int, _StreamPixel]]()
-    for stream, place in places:
-        inside_x = max(place.left, min(x, place.right - 1))
-        inside_y = max(place.top, min(y, place.bottom - 1))
-        position = _StreamPixel(stream, inside_x - place.left, inside_y - place.top)
+    for stream, rect in rects:
+        inside_x = max(rect.left, min(x, rect.right - 1))
+        inside_y = max(rect.top, min(y, rect.bottom - 1))
+        position = _StreamPixel(stream, inside_x - rect.left, inside_y - rect.top)
         found.append((abs(x - inside_x) + abs(y - inside_y), position))
     return min(found, key=lambda entry: entry[0])[1]

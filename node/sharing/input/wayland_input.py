@@ -62,7 +62,7 @@ NAMES: Final = {
     "Alt_L": 56,
     "Super_L": 125,
 }
-PLACES: Final = {
+KEY_POSITIONS: Final = {
     ord(letter): (first + at, level)
     for first, levels in ROWS.items()
     for level, letters in enumerate(levels)
@@ -231,7 +231,7 @@ class WaylandInputInjector(InputInjector):
         self._input.set_modifiers(0)
 
     def _stroke(self, keysym: int, modifiers: str) -> bool:
-        code, shift = PLACES.get(keysym, (0, 0))
+        code, shift = KEY_POSITIONS.get(keysym, (0, 0))
         if code and not (shift and _level(modifiers) == 0):  # an added Shift would make another shortcut
             if (
                 keysym not in FUNCTION_KEYS and keysym != XK.XK_space
@@ -254,7 +254,7 @@ class WaylandInputInjector(InputInjector):
         with suppress(error.ConnectionClosedError):
             if self._x_readers and not self._x_readers.allow_keymap_change():
                 return False
-        missing = (later for later in coming if later not in PLACES)
+        missing = (later for later in coming if later not in KEY_POSITIONS)
         if not self._spare.assign(chain([keysym], missing), level=_level(modifiers)):
             return False
         self._load_keymap()

@@ -30,7 +30,7 @@ _MODIFIERS: Final = (
 """In the order in which they are pressed."""
 
 
-class _KeyPlace(NamedTuple):
+class _KeyPosition(NamedTuple):
     code: int
     group: int
     modifiers: int
@@ -55,18 +55,18 @@ class XKeyboard:
     def stroke(self, keysym: int, modifiers: str) -> bool:
         """Press and release a key, or return False if the layout has none for the keysym."""
         keymap, state, held = self._read()
-        if (place := _find(keymap, state, keysym, modifiers)) is None:
+        if (key := _find(keymap, state, keysym, modifiers)) is None:
             return False
         self._readers.key_sent()
-        if place.code in self._written:
+        if key.code in self._written:
             self._readers.note()
             for level in (0, 1):
-                if keysym == self.spare.meanings[Slot(place.code, level)]:
-                    self.spare.use(Slot(place.code, level))
-        during = LockState(state.locked & keymap.bit(XK.XK_Num_Lock), place.group)
-        with self._only(place.modifiers, keymap, state, during, held):
-            self._keys(X.KeyPress, [place.code])
-            self._keys(X.KeyRelease, [place.code])
+                if keysym == self.spare.meanings[Slot(key.code, level)]:
+                    self.spare.use(Slot(key.code, level))
+        during = LockState(state.locked & keymap.bit(XK.XK_Num_Lock), key.group)
+        with self._only(key.modifiers, keymap, state, during, held):
+            self._keys(X.KeyPress, [key.code])
+            self._keys(X.KeyRelease, [key.code])
         return True
 
     @contextmanager
@@ -190,7 +190,7 @@ def _bits(keymap: Keymap, modifiers: str) -> int:
     return sum({bits[letter] for letter in modifiers if letter in bits})
 
 
-def _find(keymap: Keymap, state: LockState, keysym: int, modifiers: str) -> _KeyPlace | None:
+def _find(keymap: Keymap, state: LockState, keysym: int, modifiers: str) -> _KeyPosition | None:
     """Find the key, group and modifiers that produce a keysym, preferring the active group."""
     wanted = _bits(keymap, modifiers)
     num_lock = state.locked & keymap.bit(XK.XK_Num_Lock)
@@ -210,5 +210,5 @@ def _find(keymap: Keymap, state: LockState, keysym: int, modifiers: str) -> _Key
         for code in keymap.codes(keysym):
             for selecting, held in choices:
                 if keymap.keysym(code, group, selecting | num_lock) == keysym:
-                    return _KeyPlace(code, group, held)
+                    return _KeyPosition(code, group, held)
     return None

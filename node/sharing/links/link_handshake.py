@@ -130,15 +130,15 @@ class GuestHandshake:
         fields = _parse(content, owner=32, session=32, network=32, nonce=32, challenge=32, signature=64)
         owner, session, network = NodeId(fields["owner"]), SessionId(fields["session"]), Network(fields["network"])
         key = self._identity.public
-        place = self._link.address.encode() + session
-        is_signed = verify(owner, fields["signature"], OWNER_DOMAIN, network, place + key + fields["nonce"])
+        context = self._link.address.encode() + session
+        is_signed = verify(owner, fields["signature"], OWNER_DOMAIN, network, context + key + fields["nonce"])
         if not is_signed or not owner.startswith(self._link.fingerprint):
             raise CheckFailedError(NOT_THE_OWNER)
         desktop = LinkedDesktop(owner, session, verification_code(owner, key, session, fields["nonce"], self._reveal))
         self._first = self._first or desktop
         if desktop != self._first:
             raise CheckFailedError("the desktop's verification code has changed: ask its owner for a new link")
-        signature = self._identity.sign(GUEST_DOMAIN, network, place + fields["challenge"])
+        signature = self._identity.sign(GUEST_DOMAIN, network, context + fields["challenge"])
         return _encode(signature=signature, reveal=self._reveal), desktop
 
 

@@ -118,8 +118,8 @@ class ReplicaFiles:
         if not self.has_space(len(data)):
             raise NoSpaceError(f"the disk that holds {self._folder} is nearly full, so no replicas are accepted")
         path = self._path(name, "part")
-        for place in (self._folder, path.parent):
-            place.mkdir(mode=0o700, exist_ok=True)
+        for directory in (self._folder, path.parent):
+            directory.mkdir(mode=0o700, exist_ok=True)
         fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             view = memoryview(data)

@@ -87,7 +87,7 @@ class Sandbox:
         self._ahead_ms = 0
         self.blocks: list[SandboxBlock] = []
         """The stored blocks, in order. The ones between them are empty: see `block`."""
-        self.places: dict[bytes, tuple[int, int]] = {}
+        self.locations: dict[bytes, tuple[int, int]] = {}
         """The block number and index of each transaction."""
         self._worlds = deque[SandboxWorld](maxlen=lag + 1)
         """The state after the newest solid block and after each later block."""
@@ -182,7 +182,7 @@ class Sandbox:
     def broadcast(self, transaction: Any) -> None:
         """Validate a transaction and queue it for the next block. Raises TransactionRefusedError."""
         name = txid(transaction)
-        if name in self.places or name in self._pool:
+        if name in self.locations or name in self._pool:
             raise TransactionRefusedError("DUP_TRANSACTION_ERROR", "Dup transaction.")
         self._next = self._current_next() if self._pool else _NextBlock(self.moment(), [])
         at = self._next.at if self._next else self.moment()
@@ -288,7 +288,7 @@ class Sandbox:
         receipts: Sequence[TransactionInfo] = (),
     ) -> None:
         names = [*map(txid, transactions)]
-        self.places.update({name: (number, at) for at, name in enumerate(names)})
+        self.locations.update({name: (number, at) for at, name in enumerate(names)})
         while len(names) > 1:
             pairs = [names[at : at + 2] for at in range(0, len(names), 2)]
             names = [sha256(b"".join(pair)) if len(pair) > 1 else pair[0] for pair in pairs]
@@ -309,7 +309,7 @@ class Sandbox:
         for _ in range(blocks):
             self._worlds.pop()
             for transaction in self.blocks.pop().transactions:
-                del self.places[txid(transaction)]
+                del self.locations[txid(transaction)]
         self._pool = {}
         self._pending = None
 

@@ -111,16 +111,16 @@ class EventApi:
             raise _RpcRefusalError(INVALID_PARAMS, "please verify: fromBlock <= toBlock")
         if 0 < settings.log_blocks < min(end, self._sandbox.head.number) - begin:
             raise _RpcRefusalError(INVALID_PARAMS, f"exceed max block range: {settings.log_blocks}")
-        places = _options(asked.get("address"))
-        for place in places:
-            if len(_bytes(place)) != 20:
-                raise _RpcRefusalError(INVALID_PARAMS, f"invalid address: {place}")
+        addresses = _options(asked.get("address"))
+        for address in addresses:
+            if len(_bytes(address)) != 20:
+                raise _RpcRefusalError(INVALID_PARAMS, f"invalid address: {address}")
         topics = [_options(topic) for topic in asked.get("topics") or ()]
         found = [
             log
             for block in self._front.indexed(begin, end)
             for log in _logs_of(block)
-            if (not places or log["address"] in places) and _fits(topics, log["topics"])
+            if (not addresses or log["address"] in addresses) and _fits(topics, log["topics"])
         ]
         if len(found) > settings.log_results:
             raise _RpcRefusalError(TOO_MANY_RESULTS, f"query returned more than {settings.log_results} results")
@@ -162,22 +162,22 @@ class EventApi:
 
     def of_transaction(self, name: str) -> dict[str, object]:
         """Return the decoded contract events of the transaction with the hexadecimal ID `name`."""
-        number, _ = self._sandbox.places.get(bytes.fromhex(name), (0, 0))
+        number, _ = self._sandbox.locations.get(bytes.fromhex(name), (0, 0))
         found = [event for event in self._decoded(self._sandbox.block(number)) if event["transaction_id"] == name]
         return {"data": found, "success": True, "meta": {"at": self._sandbox.ms, "page_size": len(found)}}
 
     def _decoded(self, block: SandboxBlock) -> Iterator[dict[str, object]]:
         """Yield the decoded events of contracts that were deployed with their ABI."""
         for log in _logs_of(block):
-            place = parse(log["address"])
-            for entry in self._sandbox.world.contracts[place].abi.entrys:
+            address = parse(log["address"])
+            for entry in self._sandbox.world.contracts[address].abi.entrys:
                 kinds = ",".join(parameter.type for parameter in entry.inputs)
                 if entry.type != _EVENT or keccak256(f"{entry.name}({kinds})".encode()).hex() != log["topics"][0][2:]:
                     continue
                 yield {
                     "block_number": block.number,
                     "block_timestamp": block.ms,
-                    "contract_address": format_address(place),
+                    "contract_address": format_address(address),
                     "event_index": int(log["logIndex"], 16),
                     "event_name": entry.name,
                     "result": _values(entry, log),

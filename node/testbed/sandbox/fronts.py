@@ -174,7 +174,7 @@ class Front:
 
     def transaction(self, name: bytes) -> tuple[SandboxBlock, int] | None:
         """Return the block that contains a transaction and its index there, or None if this node does not have it."""
-        number, at = self.sandbox.places.get(name, (-1, 0))
+        number, at = self.sandbox.locations.get(name, (-1, 0))
         block = self.block(number)
         return None if block is None else (block, at)
 

@@ -500,8 +500,8 @@ def _failure(ran: tvm.CodeRun) -> str:
 def log_json(ran: tvm.CodeRun) -> list[EventJson]:
     """Format events as java-tron does. Addresses have 20 bytes here."""
     return [
-        without_zeros(EventJson(address=place.hex(), topics=[f"{topic:064x}" for topic in topics], data=data.hex()))
-        for place, topics, data in ran.logs
+        without_zeros(EventJson(address=address.hex(), topics=[f"{topic:064x}" for topic in topics], data=data.hex()))
+        for address, topics, data in ran.logs
     ]
 
 

@@ -48,10 +48,10 @@ class RunningSandbox(NamedTuple):
         return found
 
     def _post(self, path: str, fields: dict[str, object]) -> Any:
-        place = f"{self.url}/{path}"
+        endpoint = f"{self.url}/{path}"
         body = json.dumps(fields).encode()
         try:
-            with urllib.request.urlopen(place, body, timeout=ANSWER_S) as answer:  # noqa: S310 - on loopback, and our own
+            with urllib.request.urlopen(endpoint, body, timeout=ANSWER_S) as answer:  # noqa: S310 - on loopback, and our own
                 return json.loads(answer.read())
         except urllib.error.HTTPError as error:
             error.close()

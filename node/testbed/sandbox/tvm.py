@@ -117,7 +117,7 @@ def _opcodes() -> dict[int, Any]:
 
 class _Computation(CancunComputation):
     opcodes = _opcodes()
-    _precompiles = {place: does for place, does in FRONTIER_PRECOMPILES.items() if place[-1] != 3}  # noqa: RUF012
+    _precompiles = {address: does for address, does in FRONTIER_PRECOMPILES.items() if address[-1] != 3}  # noqa: RUF012
 
     def consume_gas(self, amount: int, reason: str) -> None:
         super().consume_gas(amount + self._penalty(amount), reason)

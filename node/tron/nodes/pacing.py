@@ -50,7 +50,7 @@ class RequestPacer:
         self.rate = rate
         self._ceiling = rate
         self._recovery_s = RECOVERY_S
-        self._places = {is_urgent: trio.Semaphore(IN_FLIGHT_MAX) for is_urgent in (False, True)}
+        self._slots = {is_urgent: trio.Semaphore(IN_FLIGHT_MAX) for is_urgent in (False, True)}
         self._gate = trio.Lock()
         self._latest = deque[_PacedRequest](maxlen=64)
         self._changed = -math.inf
@@ -62,7 +62,7 @@ class RequestPacer:
     @asynccontextmanager
     async def turn(self, *, is_urgent: bool = False) -> AsyncIterator[float]:
         """Wait until a request may start, and yield that time. Raises StillBannedError."""
-        async with self._places[is_urgent]:
+        async with self._slots[is_urgent]:
             async with self._gate:
                 while True:
                     start = self._next_start()  # again after each sleep, during which a ban may begin

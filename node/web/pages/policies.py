@@ -54,7 +54,7 @@ def policies(home: Home, sent: Mapping[str, str] | None = None, wrong: str = "")
     """Describe each policy file and list the sessions that used it. Blocks."""
     held = _sessions_by_policy(home)
     network = network_of(home)
-    files = [_describe_file(place, network, held) for place in sorted(home.policies.glob(f"*{SUFFIX}"))]
+    files = [_describe_file(path, network, held) for path in sorted(home.policies.glob(f"*{SUFFIX}"))]
     known = {file["digest"] for file in files}
     others = [{"digest": name, **fields} for name, fields in held.items() if name not in known]
     values: dict[str, object] = {"files": files, "others": others, "looked": _listing_limit(home)}
@@ -69,18 +69,18 @@ def _listing_limit(home: Home) -> int | None:
         return SESSIONS_LISTED if reader.count("sessions") > SESSIONS_LISTED else None
 
 
-def _describe_file(place: Path, network: Network, held: Mapping[str, _PolicyUse]) -> dict[str, object]:
+def _describe_file(path: Path, network: Network, held: Mapping[str, _PolicyUse]) -> dict[str, object]:
     values: dict[str, object] = {
-        "name": place.name.removesuffix(SUFFIX),
-        "place": str(place),
+        "name": path.name.removesuffix(SUFFIX),
+        "place": str(path),
         "digest": "",
         "words": [],
         "wrong": "",
     }
-    values["argument"] = shell_word(place)
+    values["argument"] = shell_word(path)
     warnings = list[str]()
     try:
-        policy = read_policy(str(place), warnings.append)
+        policy = read_policy(str(path), warnings.append)
     except CommandError as error:  # the file was edited by hand
         return values | {"wrong": str(error), "sessions": [], "warnings": []}
     name = policy_digest(policy, network).hex()
@@ -142,7 +142,7 @@ def save_policy(home: Home, sent: Mapping[str, str]) -> None:
     """Save the form as a new policy file. Blocks; raises UsageError with all invalid fields, or UnavailableError."""
     if not line(sent["name"]):
         raise UsageError("the policy needs a name")
-    place = home.policies / f"{clean(line(sent['name']))}{SUFFIX}"
+    path = home.policies / f"{clean(line(sent['name']))}{SUFFIX}"
     data = _form_to_toml(sent).encode()
     try:
         parse_policy(data, "")
@@ -150,24 +150,24 @@ def save_policy(home: Home, sent: Mapping[str, str]) -> None:
         raise UsageError(re.sub(r"^: |line \d+: ", "", str(error))) from error
     try:
         home.policies.mkdir(mode=0o700, exist_ok=True)
-        durable.create(place, data, 0o600)
+        durable.create(path, data, 0o600)
     except FileExistsError:
-        raise UsageError(f"policy {place.name.removesuffix(SUFFIX)} already exists: choose another name") from None
+        raise UsageError(f"policy {path.name.removesuffix(SUFFIX)} already exists: choose another name") from None
     except OSError as error:
-        raise UnavailableError(f"cannot write {place}: {reason(error)}") from error
+        raise UnavailableError(f"cannot write {path}: {reason(error)}") from error
 
 
 def policy_names(home: Home) -> list[str]:
     """Return the names of the policy files."""
-    return sorted(place.name.removesuffix(SUFFIX) for place in home.policies.glob(f"*{SUFFIX}"))
+    return sorted(path.name.removesuffix(SUFFIX) for path in home.policies.glob(f"*{SUFFIX}"))
 
 
 def policy_path(home: Home, name: str) -> Path:
     """Return the path of an existing policy file. A name cannot escape the policies directory."""
-    place = home.policies / f"{name}{SUFFIX}"
-    if place not in home.policies.glob(f"*{SUFFIX}"):
+    path = home.policies / f"{name}{SUFFIX}"
+    if path not in home.policies.glob(f"*{SUFFIX}"):
         raise CheckFailedError("there is no such policy: reload the page")
-    return place
+    return path
 
 
 @router.post("", dependencies=[needs(Scope.OPERATE)])
@@ -190,6 +190,6 @@ async def remove(ask: DaemonClientDep, sent: Form) -> Response:
 @router.get("/{name}")
 async def fetch(ask: DaemonClientDep, name: str) -> Response:
     """Download a policy file."""
-    place = await ask.run_in_thread(policy_path, name.removesuffix(SUFFIX))
-    headers = {"content-disposition": f"attachment; filename*=UTF-8''{quote(place.name)}"}
-    return Response(place.read_bytes(), media_type="text/plain; charset=utf-8", headers=headers)
+    path = await ask.run_in_thread(policy_path, name.removesuffix(SUFFIX))
+    headers = {"content-disposition": f"attachment; filename*=UTF-8''{quote(path.name)}"}
+    return Response(path.read_bytes(), media_type="text/plain; charset=utf-8", headers=headers)

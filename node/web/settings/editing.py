@@ -96,16 +96,16 @@ def _refusal(home: Home, key: str, value: Any) -> str | None:
             return None
 
 
-def _is_inside(home: Home, place: str) -> bool:
-    return place.startswith("/") and Path(place).resolve().is_relative_to(home.path.resolve())
+def _is_inside(home: Home, path: str) -> bool:
+    return path.startswith("/") and Path(path).resolve().is_relative_to(home.path.resolve())
 
 
 def _library_refusal(library: Path) -> str | None:
     """Accept only a library that root installed, because loading it runs its code."""
     try:
-        places = [part.stat() for path in (library, library.resolve()) for part in (path, *path.parents)]
+        stats = [part.stat() for path in (library, library.resolve()) for part in (path, *path.parents)]
     except OSError as error:
         return f"cannot be read: {reason(error)}"
-    if any(place.st_uid != 0 or place.st_mode & (stat.S_IWGRP | stat.S_IWOTH) for place in places):
+    if any(status.st_uid != 0 or status.st_mode & (stat.S_IWGRP | stat.S_IWOTH) for status in stats):
         return "must be a library that only root can change: install it system-wide, or edit config.toml"
     return None

@@ -20,9 +20,9 @@ def count(pixels: int) -> int:
     return -(-pixels // CELL)
 
 
-def enclosing(place: Rect) -> Rect:
+def enclosing(rect: Rect) -> Rect:
     """Return the cells that a rectangle of pixels touches."""
-    return Rect(place.left // CELL, place.top // CELL, count(place.right), count(place.bottom))
+    return Rect(rect.left // CELL, rect.top // CELL, count(rect.right), count(rect.bottom))
 
 
 def in_pixels(cells: Rect) -> Rect:

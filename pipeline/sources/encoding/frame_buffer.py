@@ -65,7 +65,7 @@ class Changes(NamedTuple):
     """The difference between two frames."""
 
     cells: Cells
-    places: Sequence[Rect]
+    rects: Sequence[Rect]
     """Pixels that include those cells."""
     search: Search
     """How far the encoder should search for motion."""
@@ -100,9 +100,9 @@ class FrameBuffer:
             self.pixels[self._whole.slices] = picture.pixels
             self._convert(everything := cells.enclosing(self._whole))
             return [everything]
-        places = [self._whole] if picture.damage is None else picture.damage
+        rects = [self._whole] if picture.damage is None else picture.damage
         found = list[Rect]()
-        for block in (cells.enclosing(part) for place in places if not (part := place.within(self._whole)).is_empty):
+        for block in (cells.enclosing(part) for rect in rects if not (part := rect.within(self._whole)).is_empty):
             index = cells.in_pixels(block).within(self._whole).slices
             if picture.damage is None and _is_identical(picture.pixels, self.pixels[index]):
                 break
@@ -120,8 +120,8 @@ class FrameBuffer:
         if not self._scrolled and self._smooth > _MOSTLY * np.count_nonzero(changed):
             search = Search.NARROW
         self._smooth = self._scrolled = 0
-        places = [self._in_video(band) for band in cells.bands(changed)]
-        return Changes(changed, places, search)
+        rects = [self._in_video(band) for band in cells.bands(changed)]
+        return Changes(changed, rects, search)
 
     def _replace(self, block: Rect, new: Pixels) -> None:
         """Copy and convert a rectangle of cells."""
@@ -150,32 +150,32 @@ class FrameBuffer:
         is_wrong[moved.top - block.top : moved.bottom - block.top] = cells.differing(
             new[target.slices], self.pixels[target.moved(0, shift).slices]
         )
-        place = self._in_video(moved)
-        for to, source in zip(self._parts(place), self._parts(place.moved(0, shift)), strict=True):
+        rect = self._in_video(moved)
+        for to, source in zip(self._parts(rect), self._parts(rect.moved(0, shift)), strict=True):
             to[:] = source
         return [band.moved(block.left, block.top) for band in cells.bands(is_wrong)]
 
     def _convert(self, block: Rect) -> None:
-        place = self._in_video(block)
+        rect = self._in_video(block)
         # Averaging each 2×2 block needs no neighbouring pixels, so a part converts as in a whole frame, to within 1.
-        converted = _reformatter(place.size).reformat(
-            av.VideoFrame.from_numpy_buffer(self.pixels[place.slices], "bgra"),
+        converted = _reformatter(rect.size).reformat(
+            av.VideoFrame.from_numpy_buffer(self.pixels[rect.slices], "bgra"),
             format="yuv420p",
             dst_colorspace=Colorspace.ITU709,
             dst_color_range="MPEG",
             interpolation="AREA",
             threads=1,
         )
-        for part, new in zip(self._parts(place), planes_of(converted), strict=True):
+        for part, new in zip(self._parts(rect), planes_of(converted), strict=True):
             part[:] = new
 
     def _in_video(self, block: Rect) -> Rect:
         return cells.in_pixels(block).within(Rect(0, 0, *self.size))
 
-    def _parts(self, place: Rect) -> list[Pixels]:
+    def _parts(self, rect: Rect) -> list[Pixels]:
         """Return a rectangle's part of each plane of the frame."""
-        half = Rect(*(edge // 2 for edge in place)).slices
-        return [self._planes[0][place.slices], self._planes[1][half], self._planes[2][half]]
+        half = Rect(*(edge // 2 for edge in rect)).slices
+        return [self._planes[0][rect.slices], self._planes[1][half], self._planes[2][half]]
 
 
 @lru_cache(32)

@@ -61,16 +61,16 @@ class SegmentEncoder:
 
     def encode(self, at: int, flags: Flag, send: SendMessage, *, only_with_tiles: bool = False) -> bool:
         """Encode and send the frame buffer as of time `at`. Return False if no frame was necessary."""
-        changed, places, search = self.buffer.take_changes()
-        self._changed_at = at if places else self._changed_at
+        changed, rects, search = self.buffer.take_changes()
+        self._changed_at = at if rects else self._changed_at
         key = self.is_fresh or Flag.KEY in flags or (not only_with_tiles and self._is_keyframe_due(at))
         if key:
             self._sharpener.restart(at)
         if update := self._sharpener.update(changed, at):
             self._updates.append((at, update))
-        elif only_with_tiles and not places:
+        elif only_with_tiles and not rects:
             return False
-        ready = self._encoder.encode(self.buffer.frame, at - self._begun, key=key, changed=places, search=search)
+        ready = self._encoder.encode(self.buffer.frame, at - self._begun, key=key, changed=rects, search=search)
         for ms, stream in ready:
             is_key = self._send_frame(self._begun + ms, stream, flags, send)
             if is_key and not (key and self._begun + ms == at):  # the encoder has its own interval, or a delay

@@ -126,9 +126,9 @@ class Sharpener:
         if not missing.any() or not (self._stored & self._reusable).any():
             return
         yield 0
-        places = np.argwhere(missing).tolist()
+        positions = np.argwhere(missing).tolist()
         votes = Counter[int]()
-        for row, column in places[:: len(places) // _SAMPLES + 1]:
+        for row, column in positions[:: len(positions) // _SAMPLES + 1]:
             left, top = CELL * column, CELL * row
             strip = self._snapshot[:, left : left + CELL].tobytes()
             if (found := strip.find(self._pixels[top : top + CELL, left : left + CELL].tobytes())) >= 0:
@@ -141,8 +141,8 @@ class Sharpener:
         possible = Rect(0, cells.count(max(0, -shift)), missing.shape[1], (self._frame.bottom - shift) // CELL)
         for band in cells.bands(missing):
             if not (block := band.within(possible if shift else band)).is_empty:
-                place = cells.in_pixels(block)
-                same = ~cells.differing(self._pixels[place.slices], self._snapshot[place.moved(0, shift).slices])
+                rect = cells.in_pixels(block)
+                same = ~cells.differing(self._pixels[rect.slices], self._snapshot[rect.moved(0, shift).slices])
                 for rows in {shift // CELL, cells.count(shift)}:
                     same &= self._reusable[block.moved(0, rows).slices]
                 matching[block.slices] = same
@@ -173,19 +173,19 @@ class Sharpener:
             return tuple(images.values())
 
     def _encode(self, band: Rect, chosen: Cells) -> TileImage:
-        place = cells.in_pixels(band).within(self._frame)
-        width, height = place.size
+        rect = cells.in_pixels(band).within(self._frame)
+        width, height = rect.size
         is_opaque = chosen[band.slices].repeat(CELL, 0).repeat(CELL, 1)[:height, :width, None]
-        pixels = self._pixels[place.slices].copy()
+        pixels = self._pixels[rect.slices].copy()
         pixels[..., 3] = 255
         pixels.view(np.uint32)[:] *= is_opaque
-        return TileImage(Region(place.left, place.top, width, height), encode_image(pixels))
+        return TileImage(Region(rect.left, rect.top, width, height), encode_image(pixels))
 
     def _regions(self, flags: Cells) -> tuple[Region, ...]:
         if not flags.any():
             return ()
-        places = (cells.in_pixels(block).within(self._frame) for block in cells.rectangles(flags))
-        return tuple(Region(place.left, place.top, *place.size) for place in places)
+        rects = (cells.in_pixels(block).within(self._frame) for block in cells.rectangles(flags))
+        return tuple(Region(rect.left, rect.top, *rect.size) for rect in rects)
 
 
 def _by_cell(pixels: Pixels) -> Pixels:
@@ -202,8 +202,8 @@ def _with_colour_detail(pixels: Pixels, among: Cells) -> Cells:
     for start in range(0, numbers.size, _BATCH):
         batch = numbers[start : start + _BATCH]
         rows, columns = (CELL * part[:, None] + _WITH_BORDER for part in np.divmod(batch, among.shape[1]))
-        places = width * rows.clip(0, height - 1)[:, :, None] + columns.clip(0, width - 1)[:, None, :]
-        blocks = words.take(places)[..., None].view(np.uint8)
+        offsets = width * rows.clip(0, height - 1)[:, :, None] + columns.clip(0, width - 1)[:, None, :]
+        blocks = words.take(offsets)[..., None].view(np.uint8)
         energy = np.zeros(batch.size, np.float32)
         for channel in (0, 2):
             colour = np.subtract(blocks[..., channel], blocks[..., 1], dtype=np.float32)

@@ -41,12 +41,12 @@ class ChangeHint:
             raise MemoryError
         _, self._offset, _, _ = _HINT.unpack(ctypes.string_at(self._address, _HINT.size))
 
-    def set(self, places: Sequence[Rect]) -> None:
+    def set(self, rects: Sequence[Rect]) -> None:
         """Replace the rectangles. The encoder skips all other macroblocks without looking at them."""
-        if len(places) > self._capacity:
-            places = [Rect(0, 0, self.frame.width, self.frame.height)]
-        head = _HINT.pack(len(places), self._offset, _RECTANGLE.size, _CHANGED).ljust(self._offset, b"\0")
-        data = head + b"".join(_RECTANGLE.pack(place.left, place.top, *place.size) for place in places)
+        if len(rects) > self._capacity:
+            rects = [Rect(0, 0, self.frame.width, self.frame.height)]
+        head = _HINT.pack(len(rects), self._offset, _RECTANGLE.size, _CHANGED).ljust(self._offset, b"\0")
+        data = head + b"".join(_RECTANGLE.pack(rect.left, rect.top, *rect.size) for rect in rects)
         ctypes.memmove(self._address, data, len(data))
 
 

@@ -38,7 +38,7 @@ class _Feed:
             elif "frozen" in packet:
                 portal.interrupt(packet["frozen"])
             else:
-                portal.note_pictures(packet["places"] and [Rect(*place) for place in packet["places"]])
+                portal.note_pictures(packet["places"] and [Rect(*rect) for rect in packet["places"]])
 
     async def withdraw_when_interrupted(self) -> None:
         """Make the process stop recording as soon as the session is interrupted."""

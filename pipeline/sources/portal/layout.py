@@ -18,7 +18,7 @@ class PortalStream:
     """The position and size in the desktop's logical coordinates, if the portal reports them."""
     name: str = ""
     """A name that is the same after a restart of the session: the connector's, if it is known."""
-    place: Rect | None = None
+    rect: Rect | None = None
     """The stream's pixels in the recorded picture, which are never scaled. None until a picture has arrived."""
 
     @property
@@ -34,13 +34,13 @@ def arrange(streams: Sequence[PortalStream], sizes: Sequence[tuple[int, int]]) -
     order from left to right and from top to bottom, but not their proportions. Streams whose positions are unknown or
     overlap are placed side by side.
     """
-    logical = [place for stream in streams if (place := stream.logical) is not None and not place.is_empty]
+    logical = [rect for stream in streams if (rect := stream.logical) is not None and not rect.is_empty]
     if len(logical) < len(streams) or any(not one.within(other).is_empty for one, other in combinations(logical, 2)):
         lefts = [sum(width for width, _ in sizes[:number]) for number in range(len(sizes))]
         tops = [0] * len(sizes)
     else:
-        lefts = _offsets([(place.left, place.right) for place in logical], [width for width, _ in sizes])
-        tops = _offsets([(place.top, place.bottom) for place in logical], [height for _, height in sizes])
+        lefts = _offsets([(rect.left, rect.right) for rect in logical], [width for width, _ in sizes])
+        tops = _offsets([(rect.top, rect.bottom) for rect in logical], [height for _, height in sizes])
     return [Rect(0, 0, *size).moved(left, top) for size, left, top in zip(sizes, lefts, tops, strict=True)]
 
 

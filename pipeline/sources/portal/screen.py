@@ -41,12 +41,12 @@ class PortalScreen:
         self._started = threading.Event()
         self._failure = ""
         self._streams = list[VideoStream]()
-        self._places = list[Rect]()
+        self._rects = list[Rect]()
         """Where the streams' newest pictures belong."""
         self._pointer: _Pointer | None = None
         self._has_news = True
         self._canvas: Pixels = np.zeros((0, 0, 4), np.uint8)
-        self._drawn_places = list[Rect]()
+        self._drawn_rects = list[Rect]()
         self._under_pointer: tuple[Rect, Pixels] | None = None
         with ExitStack() as stack:
             self._link = stack.enter_context(closing(RecorderLink(link_fd)))
@@ -75,7 +75,7 @@ class PortalScreen:
     def area(self) -> Area:
         """Return the size of the picture that contains all streams."""
         self._check()
-        return _enclosing(self._places)
+        return _enclosing(self._rects)
 
     def changed(self) -> bool:
         """Return whether a picture has arrived or the pointer has changed since the last grab."""
@@ -98,7 +98,7 @@ class PortalScreen:
         """Return the newest pictures with the pointer, and with the zones covered."""
         with self._lock:
             self._check()
-            if area != _enclosing(self._places):  # the caller notices the new size, and discards this picture
+            if area != _enclosing(self._rects):  # the caller notices the new size, and discards this picture
                 return Picture(np.zeros((area.height, area.width, 4), np.uint8), ())
             if not self._has_news:
                 return Picture(self._canvas, ())
@@ -108,8 +108,8 @@ class PortalScreen:
             damage = self._erase_pointer() + self._take_pictures(area)
             pointer = self._pointer
         damage += self._draw_pointer(pointer)
-        for stream, place in zip(self._offer.streams, self._drawn_places, strict=True):
-            paint(self._canvas, locate_zones(self._zones, stream.logical, place))
+        for stream, rect in zip(self._offer.streams, self._drawn_rects, strict=True):
+            paint(self._canvas, locate_zones(self._zones, stream.logical, rect))
         return Picture(self._canvas, damage)
 
     def _check(self) -> None:
@@ -118,35 +118,35 @@ class PortalScreen:
 
     def _take_pictures(self, area: Area) -> list[Rect]:
         streams = self._streams
-        if self._places != self._drawn_places:
-            self._drawn_places = self._places
+        if self._rects != self._drawn_rects:
+            self._drawn_rects = self._rects
             self._canvas = np.zeros((area.height, area.width, 4), np.uint8)
-            self._link.send(places=self._places)
-        new = [(stream, place) for stream, place in zip(streams, self._places, strict=True) if stream.has_new_picture]
-        for stream, place in new:
+            self._link.send(places=self._rects)
+        new = [(stream, rect) for stream, rect in zip(streams, self._rects, strict=True) if stream.has_new_picture]
+        for stream, rect in new:
             if len(streams) == 1:
                 self._canvas = stream.take()
             else:
-                self._canvas[place.slices] = stream.take()
-        return [place for _, place in new]
+                self._canvas[rect.slices] = stream.take()
+        return [rect for _, rect in new]
 
     def _erase_pointer(self) -> list[Rect]:
         if self._under_pointer is None:
             return []
-        (place, pixels), self._under_pointer = self._under_pointer, None
-        self._canvas[place.slices] = pixels
-        return [place]
+        (rect, pixels), self._under_pointer = self._under_pointer, None
+        self._canvas[rect.slices] = pixels
+        return [rect]
 
     def _draw_pointer(self, pointer: _Pointer | None) -> list[Rect]:
         if pointer is None:
             return []
         shape, x, y = pointer
-        place = shape.place(x, y).within(Rect(0, 0, *self._canvas.shape[1::-1]))
-        if place.is_empty:
+        rect = shape.rect_at(x, y).within(Rect(0, 0, *self._canvas.shape[1::-1]))
+        if rect.is_empty:
             return []
-        self._under_pointer = place, self._canvas[place.slices].copy()
+        self._under_pointer = rect, self._canvas[rect.slices].copy()
         shape.draw(self._canvas, x, y)
-        return [place]
+        return [rect]
 
     # The receiving thread
 
@@ -184,20 +184,20 @@ class PortalScreen:
             return
         if len(sizes) < len(streams):
             return
-        if sizes != [place.size for place in self._places]:
-            if self._places and not is_window:  # the monitors' positions and scales are known only for a new session
+        if sizes != [rect.size for rect in self._rects]:
+            if self._rects and not is_window:  # the monitors' positions and scales are known only for a new session
                 self._fail("a monitor has changed its size", needs_new_session=True)
                 return
-            self._places = arrange(self._offer.streams, sizes)
+            self._rects = arrange(self._offer.streams, sizes)
         if self._follow_pointer() or any(stream.has_new_picture for stream in streams):
             self._announce()
 
     def _follow_pointer(self) -> bool:
         """Find the pointer, and return whether it has moved or changed its shape."""
         before, self._pointer = self._pointer, None
-        for stream, place in zip(self._streams, self._places, strict=True):
+        for stream, rect in zip(self._streams, self._rects, strict=True):
             if stream.pointer is not None and stream.shape is not None:
-                self._pointer = stream.shape, place.left + stream.pointer[0], place.top + stream.pointer[1]
+                self._pointer = stream.shape, rect.left + stream.pointer[0], rect.top + stream.pointer[1]
         now = self._pointer
         if now is None or before is None:
             return now is not before
@@ -215,5 +215,5 @@ class PortalScreen:
         self._started.set()
 
 
-def _enclosing(places: list[Rect]) -> Area:
-    return Area(0, 0, max(place.right for place in places), max(place.bottom for place in places))
+def _enclosing(rects: list[Rect]) -> Area:
+    return Area(0, 0, max(rect.right for rect in rects), max(rect.bottom for rect in rects))

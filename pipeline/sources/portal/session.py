@@ -174,11 +174,11 @@ class PortalSession:
 
     # Reports of the screen process (pipeline.sources.portal.feed)
 
-    def note_pictures(self, places: Sequence[Rect] | None) -> None:
+    def note_pictures(self, rects: Sequence[Rect] | None) -> None:
         """Note that the streams are recorded at these places, or with None that they are not recorded."""
-        self._has_pictures = places is not None
-        if places is not None:
-            self.streams = tuple(replace(one, place=place) for one, place in zip(self.streams, places, strict=True))
+        self._has_pictures = rects is not None
+        if rects is not None:
+            self.streams = tuple(replace(one, rect=rect) for one, rect in zip(self.streams, rects, strict=True))
         self._announce()
 
     def interrupt(self, reason: str) -> None:

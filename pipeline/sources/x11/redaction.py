@@ -52,19 +52,19 @@ class Redactor:
         except (error.ConnectionClosedError, OSError) as problem:
             raise NoXServerError(f"the X server of {self._name} has gone") from problem
         zones = [Rect(left, top, left + width, top + height) for left, top, width, height in self._hidden.zones]
-        paint(picture, [place.moved(-x, -y) for place in (*self._covered, *self._lingering, *zones)])
+        paint(picture, [rect.moved(-x, -y) for rect in (*self._covered, *self._lingering, *zones)])
         return picture
 
     def _process_events(self) -> None:
         """Process all pending events, recording each intermediate layout."""
         self._connection.sync()
         now = time.monotonic_ns() // 1_000_000
-        self._lingering = {place: until for place, until in self._lingering.items() if until > now}
+        self._lingering = {rect: until for rect, until in self._lingering.items() if until > now}
         while self._connection.pending_events():
             if self._windows.update(self._connection.next_event()):
                 self._update_layout(now)
 
     def _update_layout(self, now: int) -> None:
         covered = {*self._windows.stack.covers(SCREEN)}
-        self._lingering |= {place.rounded(): now + LINGER_MS for place in self._covered - covered}
+        self._lingering |= {rect.rounded(): now + LINGER_MS for rect in self._covered - covered}
         self._covered = covered

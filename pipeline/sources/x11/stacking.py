@@ -36,7 +36,7 @@ class _Stale(IntFlag):
 class _Window:
     """A child of the root window: an application's window, or a window manager's frame around one."""
 
-    place: Rect
+    rect: Rect
     is_shown: bool = False
     is_hidden: bool = True
     solid: list[Rect] = field(default_factory=list)
@@ -81,9 +81,9 @@ class Stack:
         while shown and (self._alone or any(one.is_hidden for one in shown)):
             one = shown.pop()
             if one.is_hidden:
-                yield from (cut for part in rest if not (cut := part.within(one.place)).is_empty)
-            for solid in [one.place] if one.is_hidden else one.solid:
-                over = solid if one.is_hidden else solid.moved(one.place.left, one.place.top)
+                yield from (cut for part in rest if not (cut := part.within(one.rect)).is_empty)
+            for solid in [one.rect] if one.is_hidden else one.solid:
+                over = solid if one.is_hidden else solid.moved(one.rect.left, one.rect.top)
                 rest = [left for part in rest for left in part.without(over)]
         if self._alone:
             yield from rest
@@ -158,8 +158,8 @@ class WindowTracker:
         """Apply a change of a top-level window's geometry, stacking order or visibility."""
         window = self.stack.windows[number]
         if event.type == X.ConfigureNotify:
-            former, window.place = window.place, _outer(event)
-            if former.size != window.place.size:
+            former, window.rect = window.rect, _outer(event)
+            if former.size != window.rect.size:
                 window.doubt |= _Stale.SHAPE
             self.stack.put(number, int(getattr(event.above_sibling, "id", event.above_sibling)))
         elif event.type == X.CirculateNotify:
@@ -179,16 +179,16 @@ class WindowTracker:
         if (one := self.stack.windows.get(self._within.get(window, window))) is not None:
             one.doubt |= what
 
-    def _add(self, window: Any, place: Rect) -> None:
+    def _add(self, window: Any, rect: Rect) -> None:
         number = int(window.id)
-        one = _Window(place)
+        one = _Window(rect)
         if number & ~self._connection.display.info.resource_id_mask == 0:
             return  # the server's own overlay window, on which a compositor paints the others
         self.stack.windows.pop(number, None)
         self.stack.windows[number] = one
         with suppress(error.XError):  # already destroyed; its pending events show whether it was mapped
             self._watch(window, number)
-            one.place, attributes = _outer(window.get_geometry()), window.get_attributes()
+            one.rect, attributes = _outer(window.get_geometry()), window.get_attributes()
             one.is_shown = attributes.map_state != X.IsUnmapped
             if attributes.win_class != X.InputOutput:
                 del self.stack.windows[number]
@@ -256,7 +256,7 @@ class WindowTracker:
 
     def _solid(self, window: Any, one: _Window) -> list[Rect]:
         """Return the opaque parts of a window. A window without a class is not assumed to have any."""
-        whole = [Rect(0, 0, *one.place.size)]
+        whole = [Rect(0, 0, *one.rect.size)]
         border = int(window.get_geometry().border_width)
         if self._has_shapes:
             shapes = window.shape_get_rectangles(0).rectangles

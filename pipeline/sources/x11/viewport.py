@@ -79,7 +79,7 @@ class Viewport:
         self._damaged = True
         self._damage: int | None = None
         self._region: ServerRegion | None = None
-        self._damaged_places: list[Rect] | None = None
+        self._damaged_rects: list[Rect] | None = None
         self._area: Area | None = None
         self._pointer: tuple[int, int] | None = None
         """The pointer's position in the recorded window or on the screen, or None while it is on another screen."""
@@ -143,13 +143,13 @@ class Viewport:
                 request = self._region.request_rectangles()
             # The reply arrives after the damage has been cleared, so no change is lost between two frames.
             at = self._drawn.query_pointer()
-            if request is not None and self._damaged_places is not None:
-                self._damaged_places += ServerRegion.rectangles(request)
-                if len(self._damaged_places) > 2 * RECTANGLES_MAX:
-                    self._damaged_places = None
-            place = (at.win_x, at.win_y) if at.same_screen else None
-            moved = place != self._pointer
-            self._pointer = place
+            if request is not None and self._damaged_rects is not None:
+                self._damaged_rects += ServerRegion.rectangles(request)
+                if len(self._damaged_rects) > 2 * RECTANGLES_MAX:
+                    self._damaged_rects = None
+            position = (at.win_x, at.win_y) if at.same_screen else None
+            moved = position != self._pointer
+            self._pointer = position
             self._moved_at = time.monotonic() if moved else self._moved_at
             self._await_motion(yes=time.monotonic() - self._moved_at >= POINTER_REST_S)
         return was_damaged or moved
@@ -166,8 +166,8 @@ class Viewport:
 
     def _take_damage(self) -> list[Rect] | None:
         """Return what `changed` has found damaged since the last call, or None if it may be anything."""
-        places, self._damaged_places = self._damaged_places, None if self._damage is None else []
-        return places
+        rects, self._damaged_rects = self._damaged_rects, None if self._damage is None else []
+        return rects
 
     def change_fd(self) -> int | None:
         """Return a descriptor that becomes readable on the next change, or None if a change is already pending."""
@@ -231,7 +231,7 @@ class Viewport:
                 elif event.type == X.DestroyNotify and self._window is not None:
                     raise self._closed()
                 else:
-                    self._area = self._damaged_places = None
+                    self._area = self._damaged_rects = None
 
     def _measure(self) -> Area:
         if self._part.monitor:

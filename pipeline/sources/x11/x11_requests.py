@@ -73,15 +73,15 @@ class SharedSegment:
         version = _ShmQueryVersion(display=connection.display, opcode=extension.major_opcode)
         return cls(connection, extension.major_opcode, fd) if (version.major, version.minor) >= (1, 2) else None
 
-    def request_image(self, drawable: int, place: Rect, offset: int) -> Any:
+    def request_image(self, drawable: int, rect: Rect, offset: int) -> Any:
         """Ask for a copy of a rectangle. It is complete when the `reply` method of the result returns."""
-        width, height = place.size
+        width, height = rect.size
         return _ShmGetImage(
             **self._request,
             defer=True,
             drawable=drawable,
-            x=place.left,
-            y=place.top,
+            x=rect.left,
+            y=rect.top,
             width=width,
             height=height,
             plane_mask=0xFFFFFFFF,

@@ -62,11 +62,11 @@ class XImage:
         if self._segment is not None:
             self._segment.detach()
 
-    def refresh(self, places: Sequence[Rect]) -> None:
+    def refresh(self, rects: Sequence[Rect]) -> None:
         """Copy all rows that the rectangles touch. Raises GrabError if the area is not on the screen any more."""
         wanted = np.zeros(self.area.height, np.bool_)
-        for place in places:
-            wanted[place.top : place.bottom] = True
+        for rect in rects:
+            wanted[rect.top : rect.bottom] = True
         rows = [*cells.runs(wanted)]
         try:
             self._transfer(rows)
@@ -79,8 +79,8 @@ class XImage:
     def _transfer(self, rows: Sequence[tuple[int, int]]) -> None:
         area = self.area
         if self._segment is not None:
-            places = [(Rect(0, top, area.width, bottom).moved(area.x, area.y), top) for top, bottom in rows]
-            sent = [self._segment.request_image(self._drawable.id, place, top * self._stride) for place, top in places]
+            rects = [(Rect(0, top, area.width, bottom).moved(area.x, area.y), top) for top, bottom in rows]
+            sent = [self._segment.request_image(self._drawable.id, rect, top * self._stride) for rect, top in rects]
             try:
                 for request in sent:
                     request.reply()
@@ -142,7 +142,7 @@ class XScreen(Viewport):
         # What is covered can change without any damage, so a shield always gets a fresh copy of the whole area.
         if reported is None or self._shield is not None or self._image is None or self._image.area != area:
             reported = [frame.moved(area.x, area.y)]
-        damage = [part for place in reported if not (part := place.moved(-area.x, -area.y).within(frame)).is_empty]
+        damage = [part for rect in reported if not (part := rect.moved(-area.x, -area.y).within(frame)).is_empty]
         refresh = partial(self._refresh, area, damage, whole=whole)
         if isinstance(self._shield, Redactor):
             pixels = self._shield.cover(refresh, area.x, area.y)
@@ -167,16 +167,16 @@ class XScreen(Viewport):
                     self._image.close()
                 self._image = XImage(self._connection, area)
             before, now = self._drawn_pointer, self._current_pointer(area)
-            places = [one[0].place(*one[1:]).within(frame) for one in (before, now) if one is not None]
-            places = [place for place in places if not place.is_empty]
+            rects = [one[0].rect_at(*one[1:]).within(frame) for one in (before, now) if one is not None]
+            rects = [rect for rect in rects if not rect.is_empty]
             has_moved = before is not now and not (before and now and before[0] is now[0] and before[1:] == now[1:])
             # The pointer is blended in, so its rows are either all copied again or not touched.
-            is_redrawn = whole or has_moved or any(_share_rows(place, part) for place in places for part in damage)
-            self._image.refresh([frame] if whole else damage + places * is_redrawn)
+            is_redrawn = whole or has_moved or any(_share_rows(rect, part) for rect in rects for part in damage)
+            self._image.refresh([frame] if whole else damage + rects * is_redrawn)
         if is_redrawn and now is not None:
             now[0].draw(self._image.pixels, *now[1:])
         self._drawn_pointer = now
-        damage += places * has_moved
+        damage += rects * has_moved
         return self._image.pixels
 
     def _current_pointer(self, area: Area) -> tuple[PointerShape, int, int] | None:

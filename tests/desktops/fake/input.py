@@ -49,7 +49,7 @@ class Input:
 
     def _move_to(self, session: Session, node: int, x: float, y: float) -> None:
         # The portal compares with the logical size of any stream, but Mutter takes the position as pixels.
-        sizes = [cast.place[2] if cast.place else cast.producer.size for cast in session.casts]
+        sizes = [cast.geometry[2] if cast.geometry else cast.producer.size for cast in session.casts]
         if not any(0 <= x < width and 0 <= y < height for width, height in sizes):
             raise CallError(FAILED, "Invalid position")
         for cast in session.casts:

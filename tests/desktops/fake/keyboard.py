@@ -50,7 +50,7 @@ class Keyboard:
 
     def codes_for(self, keysym: int) -> list[int]:
         """Return the keys that Mutter presses for a keysym: none if the active layout lacks it."""
-        for code, level in self._places(keysym):
+        for code, level in self._positions(keysym):
             modifier = {1: SHIFT, 2: LEVEL_3}.get(level)  # Mutter has no modifiers for higher levels
             return [*(self.codes_for(modifier) if modifier else ()), code]
         return []
@@ -79,7 +79,7 @@ class Keyboard:
         character = chr(_xkb.xkb_keysym_to_utf32(keysym)).replace("\r", "\n")
         return character if character in "\n\t" or (character >= " " and character != "\x7f") else ""
 
-    def _places(self, keysym: int) -> Iterator[tuple[int, int]]:
+    def _positions(self, keysym: int) -> Iterator[tuple[int, int]]:
         found = POINTER(c_uint32)()
         for code in range(8, 256):
             for level in range(_xkb.xkb_keymap_num_levels_for_key(self._keymap, code, self._group)):

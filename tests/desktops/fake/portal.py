@@ -329,7 +329,7 @@ class Portal:
         about: Variants = {"id": ("s", str(len(session.casts))), "source_type": ("u", MONITOR if monitor else WINDOW)}
         about |= {"position": ("(ii)", (monitor.x, 0))} if monitor else {}
         about["size"] = ("(ii)", monitor.size if monitor else size)
-        session.casts.append(Cast(node, producer, monitor, monitor and monitor.place))
+        session.casts.append(Cast(node, producer, monitor, monitor and monitor.geometry))
         return node, about
 
     def _open_remote(self, call: Call, handle: str, _options: Variants) -> socket.socket:
@@ -352,7 +352,7 @@ class Portal:
 
     def _freeze_moved_streams(self) -> None:
         for cast in self._casts():
-            if cast.monitor and cast.monitor.place != cast.place:
+            if cast.monitor and cast.monitor.geometry != cast.geometry:
                 cast.producer.freeze()
             else:
                 cast.producer.repaint()

@@ -28,7 +28,7 @@ class Cast:
     node: int
     producer: Producer
     monitor: Monitor | None
-    place: tuple[bool, int, Size] | None
+    geometry: tuple[bool, int, Size] | None
 
 
 @dataclass(eq=False)

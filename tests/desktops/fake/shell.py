@@ -37,7 +37,7 @@ class Monitor:
         return round(self.pixels[0] / self.scale), round(self.pixels[1] / self.scale)
 
     @property
-    def place(self) -> tuple[bool, int, Size]:
+    def geometry(self) -> tuple[bool, int, Size]:
         return self.is_on, self.x, self.size
 
     def contains(self, x: float, y: float) -> bool:

@@ -169,9 +169,9 @@ class GnomeOwner:
             seen.append(await self.evaluate(script))
             return seen[-4:] == seen[-1:] * 4 and seen[-1]
 
-        number, *place = await awaited("dialog", has_settled)
+        number, *box = await awaited("dialog", has_settled)
         pointer = await self.pointer()
-        yield tuple(place)
+        yield tuple(box)
         await self.move_pointer(*pointer)
         await awaited("end of the dialog", lambda: self.evaluate(f"{_DIALOG}?.get_id() != {number}"), _DIALOG_S)
 

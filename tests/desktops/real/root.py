@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 VARIABLE = "LUCID_TEST_DESKTOP_ROOT"
-PLACE = Path(__file__).parents[3] / ".run" / "desktops"
+FOLDER = Path(__file__).parents[3] / ".run" / "desktops"
 PACKAGES = (
     *("dbus", "pipewire", "wireplumber", "xdg-desktop-portal", "libgl1-mesa-dri", "libegl-mesa0", "libcap2-bin"),
     *("gnome-shell", "xdg-desktop-portal-gnome"),
@@ -32,9 +32,9 @@ def find_root() -> Path:
         if not Path(named, "usr/bin/gnome-shell").exists():
             raise NoRootError(f"{VARIABLE}={named} has no GNOME Shell: unset it, and a root will be built")
         return Path(named).resolve()
-    PLACE.mkdir(parents=True, exist_ok=True)
-    root = PLACE / "trixie"
-    with (PLACE / "lock").open("w") as lock:
+    FOLDER.mkdir(parents=True, exist_ok=True)
+    root = FOLDER / "trixie"
+    with (FOLDER / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not root.exists():
             _build(root)

@@ -92,10 +92,10 @@ def test_an_export_verifies_without_a_data_directory(recorded: str, typed: Typed
 
 
 def test_a_restored_log_continues(recorded: str, typed: Typed, home: Path, tmp_path: Path) -> None:
-    (place := tmp_path / "place").mkdir()
-    typed("backup", "--to", place)
+    (destination := tmp_path / "place").mkdir()
+    typed("backup", "--to", destination)
     restored = ("--home", tmp_path / "new")
-    assert typed("backup", "restore", tmp_path / "new", "--to", place, "--keys", home / "vault")[0] == 0
+    assert typed("backup", "restore", tmp_path / "new", "--to", destination, "--keys", home / "vault")[0] == 0
     typed("label", recorded, "back", *restored)
     actions = [entry["action"] for entry in typed("log", *restored)[1]["entries"]]
     assert actions == ["init", "record", "backup restore", "label"]

@@ -98,5 +98,5 @@ def test_dashboard_expressions_are_valid_and_use_existing_metrics(tmp_path: Path
     rules = [{"record": f"panel:{at}", "expr": one} for at, one in enumerate(plain)]
     (tmp_path / "board.yml").write_text(json.dumps({"groups": [{"name": "board", "rules": rules}]}))
     promtool("check", "rules", tmp_path / "board.yml")
-    places = [(panel["gridPos"]["x"], panel["gridPos"]["y"]) for panel in board["panels"]]
-    assert len({*places}) == len(places)
+    positions = [(panel["gridPos"]["x"], panel["gridPos"]["y"]) for panel in board["panels"]]
+    assert len({*positions}) == len(positions)

@@ -140,10 +140,10 @@ def test_systemd_reads_the_paths_that_were_written(names: list[str]) -> None:
     service = make_service(Reach.NONE, Path(paths[0]))
     needs = tuple(Path(f"/home/{name}") for name in names)
     service = replace(service, command=("/bin/true", *paths), needs=needs, writes=())
-    with tempfile.TemporaryDirectory() as place:
-        Path(place).chmod(0o755)
-        (Path(place) / NAME).write_text(unit(service))
-        found = dump_unit(Path(place))
+    with tempfile.TemporaryDirectory() as directory:
+        Path(directory).chmod(0o755)
+        (Path(directory) / NAME).write_text(unit(service))
+        found = dump_unit(Path(directory))
     assert found["ReadWritePaths"] == [paths[0]]
     assert paths[0] in [line.rpartition(" (origin")[0] for line in found["RequiresMountsFor"]]
     assert found["BindReadOnlyPaths"] == [f"/home/{name}:/home/{name}:rbind" for name in names]

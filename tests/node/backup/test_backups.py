@@ -34,37 +34,37 @@ DAY = 86_400_000
 
 
 @pytest.fixture
-def place(tmp_path: Path) -> Path:
+def destination(tmp_path: Path) -> Path:
     (tmp_path / "place").mkdir()
     return tmp_path / "place"
 
 
-def restore_with_keys(tmp_path: Path, place: Path, passphrase: Path, *more: str) -> int:
+def restore_with_keys(tmp_path: Path, destination: Path, passphrase: Path, *more: str) -> int:
     """Restore on a machine that has only the exported keys."""
     words = ["--home", str(tmp_path / "none"), "--passphrase-file", str(passphrase), "backup", "restore"]
-    return main([*words, str(tmp_path / "new"), "--to", str(place), "--keys", str(tmp_path / "keys"), *more])
+    return main([*words, str(tmp_path / "new"), "--to", str(destination), "--keys", str(tmp_path / "keys"), *more])
 
 
 @pytest.mark.component
 def test_lost_data_directory_is_fully_restored(
-    recorded: str, typed: Typed, home: Path, place: Path, passphrase: Path, tmp_path: Path
+    recorded: str, typed: Typed, home: Path, destination: Path, passphrase: Path, tmp_path: Path
 ) -> None:
     typed("label", recorded, "Monday")
     typed("hold", recorded, "--reason", "case 7")
     (home / "torrc").write_text("# mine\n")
     assert typed("keys", "export", "--out", tmp_path / "keys", "--export-passphrase-file", passphrase)[0] == 0
-    code, first, _ = typed("backup", "--to", place)
+    code, first, _ = typed("backup", "--to", destination)
     assert (code, first["sessions"], first["chunks"], first["left_out"] > 300_000) == (0, 1, 0, True)
-    code, second, _ = typed("backup", "--to", place, "--chunks")
+    code, second, _ = typed("backup", "--to", destination, "--chunks")
     assert (code, second["sent"] > 300_000, second["left_out"]) == (0, True, 0)
-    assert typed("backup", "--to", place, "--chunks")[1]["sent"] == 0, "all of it was there"
+    assert typed("backup", "--to", destination, "--chunks")[1]["sent"] == 0, "all of it was there"
     assert not any(
-        b"Monday" in path.read_bytes() or recorded in str(path) for path in place.rglob("*") if path.is_file()
+        b"Monday" in path.read_bytes() or recorded in str(path) for path in destination.rglob("*") if path.is_file()
     )
 
     secrets = open_vault((home / "vault").read_bytes(), None)
     shutil.rmtree(home)
-    assert restore_with_keys(tmp_path, place, passphrase) == 0
+    assert restore_with_keys(tmp_path, destination, passphrase) == 0
     shutil.move(tmp_path / "new", home)
     assert open_vault((home / "vault").read_bytes(), passphrase.read_bytes().strip()) == secrets
     (home / "vault").write_bytes(seal_vault(secrets, None))  # opens faster without a passphrase
@@ -77,45 +77,49 @@ def test_lost_data_directory_is_fully_restored(
 
 
 @pytest.mark.component
-def test_corrupt_object_is_reported_and_repaired_by_the_next_backup(recorded: str, typed: Typed, place: Path) -> None:
-    assert typed("backup", "--to", place, "--chunks")[0] == 0
-    code, result, _ = typed("backup", "drill", "--to", place, "--all")
+def test_corrupt_object_is_reported_and_repaired_by_the_next_backup(
+    recorded: str, typed: Typed, destination: Path
+) -> None:
+    assert typed("backup", "--to", destination, "--chunks")[0] == 0
+    code, result, _ = typed("backup", "drill", "--to", destination, "--all")
     assert (code, result["ok"], result["sessions"], result["since"], result["absent"]) == (0, True, 1, 0, 0)
     for kind in ("chunks", "pieces"):
-        damaged = next(path for path in place.glob(f"*/{kind}/*/*"))
+        damaged = next(path for path in destination.glob(f"*/{kind}/*/*"))
         data = bytearray(damaged.read_bytes())
         data[len(data) // 2] ^= 1
         damaged.write_bytes(data)
-        code, result, _ = typed("backup", "drill", "--to", place, "--all")
+        code, result, _ = typed("backup", "drill", "--to", destination, "--all")
         assert (code, result["ok"]) == (1, False)
-        assert damaged.relative_to(place).as_posix() in result["faults"][0]
-        assert typed("backup", "--to", place, "--chunks")[1]["sent"] == len(data)
-        assert typed("backup", "drill", "--to", place, "--all")[0] == 0
+        assert damaged.relative_to(destination).as_posix() in result["faults"][0]
+        assert typed("backup", "--to", destination, "--chunks")[1]["sent"] == len(data)
+        assert typed("backup", "drill", "--to", destination, "--all")[0] == 0
 
 
 @pytest.mark.component
 def test_deleted_sessions_are_pruned_and_key_rotation_starts_a_new_series(
-    recorded: str, typed: Typed, home: Path, place: Path, tmp_path: Path
+    recorded: str, typed: Typed, home: Path, destination: Path, tmp_path: Path
 ) -> None:
     second = typed("record", "--input", tmp_path / "input", "--chunk-bytes", "65536:131072")[1]["session"]
-    whole = typed("backup", "--to", place, "--chunks")[1]["chunks"]
+    whole = typed("backup", "--to", destination, "--chunks")[1]["chunks"]
     typed("delete", recorded, "--yes")
-    result = typed("backup", "--to", place, "--chunks")[1]
+    result = typed("backup", "--to", destination, "--chunks")[1]
     left = typed("scrub")[1]["chunks"]
-    assert (result["chunks"], len(list(place.glob("*/chunks/*/*")))) == (left, left)
+    assert (result["chunks"], len(list(destination.glob("*/chunks/*/*")))) == (left, left)
     assert left < whole
 
-    series = {path.name for path in place.iterdir()}
+    series = {path.name for path in destination.iterdir()}
     for file in (home / "chunks").rglob("*"):  # as if evicted by the quota: only the backup has them
         if file.is_file():
             file.unlink()
     typed("keys", "rotate")
-    assert typed("backup", "--to", place, "--chunks")[1]["chunks"] == left
-    assert {path.name for path in place.iterdir() if any(one.is_file() for one in path.rglob("*"))}.isdisjoint(series)
+    assert typed("backup", "--to", destination, "--chunks")[1]["chunks"] == left
+    assert {path.name for path in destination.iterdir() if any(one.is_file() for one in path.rglob("*"))}.isdisjoint(
+        series
+    )
     secrets = open_vault((home / "vault").read_bytes(), None)
     found, there = (
         OpenedSeries(SnapshotSeries.of(secrets), secrets, seal_vault(secrets, None)),
-        DirectoryObjectStore(place),
+        DirectoryObjectStore(destination),
     )
     new = Home(tmp_path / "new")
     assert restore(new, found, there, found.series.list_snapshots(there)[-1], lambda _done, _total: None).chunks == left
@@ -154,14 +158,14 @@ class KillingOnReadStore(KillingStore):
 )  # raised by Python 3.12; the remaining threads are idle
 @pytest.mark.component
 def test_killed_backup_leaves_complete_snapshots_and_next_run_resumes(
-    recorded: str, typed: Typed, home: Path, place: Path, tmp_path: Path
+    recorded: str, typed: Typed, home: Path, destination: Path, tmp_path: Path
 ) -> None:
     secrets = open_vault((home / "vault").read_bytes(), None)
     assert not (home / "eras").exists(), "the node may get its voting keys, and sign, after the snapshot"
-    series, there = SnapshotSeries.of(secrets), DirectoryObjectStore(place)
+    series, there = SnapshotSeries.of(secrets), DirectoryObjectStore(destination)
     found, kills = OpenedSeries(series, secrets, seal_vault(secrets, None)), 0
     while True:
-        deadly = KillingStore(place)
+        deadly = KillingStore(destination)
         deadly.left = kills % 4 + kills // 8  # must grow past the number of parallel uploads, or none may ever complete
         if (child := os.fork()) == 0:
             back_up(
@@ -183,7 +187,7 @@ def test_killed_backup_leaves_complete_snapshots_and_next_run_resumes(
     assert kills >= 3
     new, copy, kills = Home(tmp_path / "new"), series.list_snapshots(there)[-1], 0
     while not new.vault.exists():
-        deadly = KillingOnReadStore(place)
+        deadly = KillingOnReadStore(destination)
         deadly.left = kills
         if (child := os.fork()) == 0:
             restore(new, found, deadly, copy, lambda *_: None)
@@ -204,12 +208,12 @@ def chunk_files(home: Path) -> list[Path]:
 
 
 @pytest.fixture
-def restore_home(typed: Typed, place: Path, passphrase: Path, tmp_path: Path) -> Callable[..., Home]:
+def restore_home(typed: Typed, destination: Path, passphrase: Path, tmp_path: Path) -> Callable[..., Home]:
     """A function that exports the current keys and restores the backup into a new data directory."""
 
     def made(*more: str) -> Home:
         assert typed("keys", "export", "--out", tmp_path / "keys", "--export-passphrase-file", passphrase)[0] == 0
-        assert restore_with_keys(tmp_path, place, passphrase, *more) == 0
+        assert restore_with_keys(tmp_path, destination, passphrase, *more) == 0
         return Home(tmp_path / "new")
 
     return made
@@ -217,22 +221,22 @@ def restore_home(typed: Typed, place: Path, passphrase: Path, tmp_path: Path) ->
 
 @pytest.mark.component
 def test_locally_damaged_chunk_never_replaces_a_good_copy(
-    recorded: str, typed: Typed, home: Path, place: Path, restore_home: Callable[..., Home]
+    recorded: str, typed: Typed, home: Path, destination: Path, restore_home: Callable[..., Home]
 ) -> None:
     good = [file.read_bytes() for file in chunk_files(home)]
-    assert typed("backup", "--to", place, "--chunks")[0] == 0
+    assert typed("backup", "--to", destination, "--chunks")[0] == 0
     cut, changed, *_ = chunk_files(home)
     cut.write_bytes(good[0][:100])
     changed.write_bytes(bytes(len(good[1])))
-    assert typed("backup", "--to", place, "--chunks")[1]["sent"] == 0
+    assert typed("backup", "--to", destination, "--chunks")[1]["sent"] == 0
     typed("keys", "rotate")  # everything is uploaded again and the old snapshots are removed
-    assert typed("backup", "--to", place, "--chunks")[0] == 0
+    assert typed("backup", "--to", destination, "--chunks")[0] == 0
     assert [file.read_bytes() for file in chunk_files(restore_home().path)] == good
 
 
 @pytest.mark.component
 def test_uncopyable_files_are_reported_skipped_and_retried(
-    recorded: str, typed: Typed, home: Path, place: Path
+    recorded: str, typed: Typed, home: Path, destination: Path
 ) -> None:
     changed, unreadable, *others = chunk_files(home)
     good = changed.read_bytes(), unreadable.read_bytes()
@@ -241,7 +245,7 @@ def test_uncopyable_files_are_reported_skipped_and_retried(
     unreadable.mkdir()
     with (home / "film.mp4").open("wb") as film:
         film.truncate(5 << 30)
-    code, result, said = typed("backup", "--to", place, "--chunks")
+    code, result, said = typed("backup", "--to", destination, "--chunks")
     assert (code, result["chunks"], len(result["faults"])) == (1, len(others), 3)
     for words in (f"{recorded} is damaged", f"{recorded} cannot be read", "film.mp4 is larger than 50.0 MB"):
         assert words in said
@@ -250,14 +254,14 @@ def test_uncopyable_files_are_reported_skipped_and_retried(
     changed.write_bytes(good[0])
     unreadable.write_bytes(good[1])
     (home / "film.mp4").unlink()
-    code, result, _ = typed("backup", "--to", place, "--chunks")
-    assert (code, len([*place.glob("*/chunks/*/*")])) == (0, len(others) + 2)
+    code, result, _ = typed("backup", "--to", destination, "--chunks")
+    assert (code, len([*destination.glob("*/chunks/*/*")])) == (0, len(others) + 2)
     assert overdue_warning(load_backup_status(Home(home).backups), result["at"]) is None
 
 
 @pytest.mark.component
 def test_metadata_archives_are_restored_with_the_records(
-    recorded: str, typed: Typed, home: Path, place: Path, restore_home: Callable[..., Home]
+    recorded: str, typed: Typed, home: Path, destination: Path, restore_home: Callable[..., Home]
 ) -> None:
     name = metadata_archive.name(b"sealed records")
 
@@ -267,7 +271,7 @@ def test_metadata_archives_are_restored_with_the_records(
             await store.commit([Put("files", (name,), b"")])
 
     trio.run(filed)
-    typed("backup", "--to", place, "--chunks")
+    typed("backup", "--to", destination, "--chunks")
     new = restore_home()
     assert (main(["--home", str(new.path), "scrub"]), new.chunks.stat().st_mode & 0o777) == (0, 0o700)
 
@@ -281,26 +285,30 @@ def test_destination_inside_data_directory_is_not_copied_into_itself(recorded: s
 
 @pytest.mark.component
 def test_latest_snapshot_is_newest_even_after_clock_was_ahead(
-    recorded: str, typed: Typed, home: Path, place: Path, restore_home: Callable[..., Home]
+    recorded: str, typed: Typed, home: Path, destination: Path, restore_home: Callable[..., Home]
 ) -> None:
     with patch("time.time_ns", return_value=time.time_ns() + 4_000 * DAY * 1_000_000):
-        typed("backup", "--to", place)
+        typed("backup", "--to", destination)
     (home / "torrc").write_text("# later\n")
-    typed("backup", "--to", place)
+    typed("backup", "--to", destination)
     assert restore_home().torrc.read_text() == "# later\n"
 
 
 @pytest.mark.component
 def test_damaged_snapshot_blocks_neither_older_restore_nor_next_backup(
-    recorded: str, typed: Typed, place: Path, restore_home: Callable[..., Home], capsys: pytest.CaptureFixture[str]
+    recorded: str,
+    typed: Typed,
+    destination: Path,
+    restore_home: Callable[..., Home],
+    capsys: pytest.CaptureFixture[str],
 ) -> None:
-    typed("backup", "--to", place, "--chunks")
-    (good,) = place.glob("*/copies/*")
+    typed("backup", "--to", destination, "--chunks")
+    (good,) = destination.glob("*/copies/*")
     damaged = good.with_name(f"{int(good.name, 16) + DAY:016x}")
     damaged.write_bytes(bytes(100))
     assert main(["--home", str(restore_home().path), "verify", recorded]) == 0
-    assert f"{damaged.name} at {place} was changed or damaged" in capsys.readouterr().err
-    assert (typed("backup", "--to", place)[0], damaged.exists()) == (0, False)
+    assert f"{damaged.name} at {destination} was changed or damaged" in capsys.readouterr().err
+    assert (typed("backup", "--to", destination)[0], damaged.exists()) == (0, False)
 
 
 def test_retention_keeps_newest_daily_weekly_and_monthly_snapshots() -> None:

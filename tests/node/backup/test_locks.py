@@ -101,9 +101,9 @@ def test_the_lock_of_a_dead_process_or_an_earlier_boot_expires_at_once(machine: 
         with patch("os.getpid", return_value=ended.pid):
             stack.enter_context(locks_of(machine, disk).writing())
         assert machine.backup().code == 0
-    place = DirectoryObjectStore(disk)
+    store = DirectoryObjectStore(disk)
     earlier = DestinationLocks(
-        place, DestinationKey.of(machine.secrets), DestinationCache(BackupPaths.of(machine.home), place)
+        store, DestinationKey.of(machine.secrets), DestinationCache(BackupPaths.of(machine.home), store)
     )
     with ExitStack() as stack:
         with patch.object(locks, "_system", lambda: "the boot before the power cut"):

@@ -45,13 +45,13 @@ def test_backup_reads_only_changed_inventory_pieces_and_restores_fully(machine: 
     assert machine.backup("--chunks").result["chunks"] == SESSIONS * CHUNKS_EACH
     for new in (0, 1):
         trio.run(grow, machine.home, range(SESSIONS, SESSIONS + new))
-        place = RecordingStore(disk)
+        store = RecordingStore(disk)
         made = back_up(
-            BackupSource.of(machine.home), machine.secrets, place, BackupOptions(chunks=True), lambda *_: None
+            BackupSource.of(machine.home), machine.secrets, store, BackupOptions(chunks=True), lambda *_: None
         )
         assert (made.faults, made.warnings, bool(made.sent), len(made.copy.pieces) > 100) == ((), (), bool(new), True)
-        assert sum("/pieces/" in name for name in place.fetched) <= new
-        assert max(place.listed) < 20
+        assert sum("/pieces/" in name for name in store.fetched) <= new
+        assert max(store.listed) < 20
         assert len(list(disk.glob("*/pieces/*/*"))) == len(set(made.copy.pieces))
     outcome, restored = machine.restore("new")
     assert (outcome.code, outcome.result["sessions"]) == (0, SESSIONS + 1)

@@ -26,32 +26,32 @@ __all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 
 
-def check_contract(place: ObjectStore) -> None:
+def check_contract(store: ObjectStore) -> None:
     """Check the contract that every object store must meet."""
-    assert place.names("a/") == {}
+    assert store.names("a/") == {}
     contents = {f"a/b/{number:04x}": os.urandom(number) for number in (0, 1, 100_000)}
     for name, data in contents.items():
-        place.put(name, data)
-    place.put("ab/other", b"1")
-    assert place.names("a/") == {name: len(data) for name, data in contents.items()}
-    assert place.names("ab/other") == {"ab/other": 1}
-    assert {name: place.get(name) for name in contents} == contents
-    place.put("ab/other", b"22")
-    assert (place.get("ab/other"), place.names("ab/")) == (b"22", {"ab/other": 2})
+        store.put(name, data)
+    store.put("ab/other", b"1")
+    assert store.names("a/") == {name: len(data) for name, data in contents.items()}
+    assert store.names("ab/other") == {"ab/other": 1}
+    assert {name: store.get(name) for name in contents} == contents
+    store.put("ab/other", b"22")
+    assert (store.get("ab/other"), store.names("ab/")) == (b"22", {"ab/other": 2})
     for name in (*contents, "ab/other", "ab/other"):
-        place.remove(name)
-    assert place.names("a/") == place.names("ab/") == {}
+        store.remove(name)
+    assert store.names("a/") == store.names("ab/") == {}
     with pytest.raises(ObjectNotFoundError):
-        place.get("ab/other")
+        store.get("ab/other")
 
 
-def check_backup_and_restore(home: Path, place: ObjectStore, new: Path) -> None:
+def check_backup_and_restore(home: Path, store: ObjectStore, new: Path) -> None:
     """Back up a data directory with its recordings, then restore it."""
     secrets = open_vault((home / "vault").read_bytes(), None)
     series = SnapshotSeries.of(secrets)
-    made = back_up(BackupSource.of(Home(home)), secrets, place, BackupOptions(chunks=True), lambda *_: None)
+    made = back_up(BackupSource.of(Home(home)), secrets, store, BackupOptions(chunks=True), lambda *_: None)
     came = restore(
-        Home(new), OpenedSeries(series, secrets, seal_vault(secrets, None)), place, made.name, lambda *_: None
+        Home(new), OpenedSeries(series, secrets, seal_vault(secrets, None)), store, made.name, lambda *_: None
     )
     assert (came.sessions, came.absent, came.faults) == (1, 0, ())
     assert came.chunks == made.copy.chunks > 2
@@ -68,47 +68,47 @@ def test_rclone_meets_the_contract_and_is_reached_through_tor_by_name(
 ) -> None:
     onion = f"{onion_of(bytes(32))}.onion"
     with rclone(tmp_path / "rclone") as port, tempfile.TemporaryDirectory(prefix="sk") as short:
-        with closing(bucket(port)) as place:
-            check_contract(place)
+        with closing(bucket(port)) as store:
+            check_contract(store)
         with socks_to(port, Path(short)) as (socks, asked):
-            with closing(Bucket(f"http://{onion}/bucket/of/mine", KEYS, socks)) as place:
-                check_backup_and_restore(home, place, tmp_path / "new")
+            with closing(Bucket(f"http://{onion}/bucket/of/mine", KEYS, socks)) as store:
+                check_backup_and_restore(home, store, tmp_path / "new")
             assert set(asked) == {onion}
         with (
-            closing(bucket(port, BucketKeys(KEYS.access, "another one"))) as place,
+            closing(bucket(port, BucketKeys(KEYS.access, "another one"))) as store,
             pytest.raises(UsageError, match="refuses these keys"),
         ):
-            place.names("")
+            store.names("")
         none = Bucket(f"http://127.0.0.1:{port}/none", KEYS, None)
         with closing(none), pytest.raises(UsageError, match="no such bucket"):
             none.names("")
 
 
 def test_backup_and_restore_survive_the_loss_of_a_cluster_server(recorded: str, home: Path, tmp_path: Path) -> None:
-    with seaweedfs(tmp_path / "weed") as (port, servers), closing(bucket(port)) as place:
-        check_contract(place)
-        check_backup_and_restore(home, place, tmp_path / "new")
+    with seaweedfs(tmp_path / "weed") as (port, servers), closing(bucket(port)) as store:
+        check_contract(store)
+        check_backup_and_restore(home, store, tmp_path / "new")
         servers[0].kill()
-        check_backup_and_restore(home, place, tmp_path / "newer")
+        check_backup_and_restore(home, store, tmp_path / "newer")
 
 
 def check_odd_prefixes(port: int) -> None:
     """Check listing and reading under prefixes with empty segments or characters that need encoding."""
     for prefix in ("/one", "two//levels/", "./three", "a b+c/ü&<>=~"):
-        with closing(Bucket(f"http://127.0.0.1:{port}/bucket/{prefix}", KEYS, None)) as place:
-            place.put("a/name", prefix.encode())
-        with closing(Bucket(f"http://127.0.0.1:{port}/bucket/{prefix}", KEYS, None)) as place:
-            assert (place.names("").keys(), place.get("a/name")) == ({"a/name"}, prefix.encode())
+        with closing(Bucket(f"http://127.0.0.1:{port}/bucket/{prefix}", KEYS, None)) as store:
+            store.put("a/name", prefix.encode())
+        with closing(Bucket(f"http://127.0.0.1:{port}/bucket/{prefix}", KEYS, None)) as store:
+            assert (store.names("").keys(), store.get("a/name")) == ({"a/name"}, prefix.encode())
 
 
 def test_rclone_lists_odd_prefixes_and_more_than_one_page(tmp_path: Path) -> None:
-    with rclone(tmp_path) as port, closing(bucket(port)) as place:
+    with rclone(tmp_path) as port, closing(bucket(port)) as store:
         (tmp_path / "bucket/many").mkdir()
         for number in range(2_100):
             (tmp_path / f"bucket/many/{number}").touch()
-        assert place.names("many/") == {f"many/{number}": 0 for number in range(2_100)}
+        assert store.names("many/") == {f"many/{number}": 0 for number in range(2_100)}
         check_odd_prefixes(port)
-        assert place.warnings() == []
+        assert store.warnings() == []
 
 
 def test_seaweedfs_with_odd_prefixes_object_lock_and_no_delete_permission(tmp_path: Path) -> None:
@@ -116,17 +116,17 @@ def test_seaweedfs_with_odd_prefixes_object_lock_and_no_delete_permission(tmp_pa
     lock = b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>%s</ObjectLockConfiguration>" % rule
     with seaweedfs(tmp_path / "weed", volumes=2) as (port, _):
         check_odd_prefixes(port)
-        with closing(bucket(port, WRITER_KEYS)) as place:
-            place.put("kept", b"data")
+        with closing(bucket(port, WRITER_KEYS)) as store:
+            store.put("kept", b"data")
             with pytest.raises(DeleteRefusedError):
-                place.remove("kept")
-            assert (place.get("kept"), place.warnings()) == (b"data", [])
+                store.remove("kept")
+            assert (store.get("kept"), store.warnings()) == (b"data", [])
         configure(port, "locked", x_amz_bucket_object_lock_enabled="true")
         configure(port, "locked?object-lock", lock)
-        with closing(Bucket(f"http://127.0.0.1:{port}/locked", KEYS, None)) as place:
-            assert "versioning enabled" in place.warnings()[0]
-            place.put("kept", b"data")
-            assert place.get("kept") == b"data"
+        with closing(Bucket(f"http://127.0.0.1:{port}/locked", KEYS, None)) as store:
+            assert "versioning enabled" in store.warnings()[0]
+            store.put("kept", b"data")
+            assert store.get("kept") == b"data"
 
 
 @pytest.mark.parametrize(

@@ -50,12 +50,12 @@ def parse_with_both(reply: Reply) -> tuple[HttpResponse, dict[str, Any]]:
     token=st.sampled_from(["", "IQoJ//+w=="]),
     query=st.dictionaries(st.sampled_from(["prefix", "list-type", "continuation-token", "versioning"]), TEXT),
     body=st.binary(),
-    place=st.sampled_from([("a.example", None, False), ("a.example", 9000, True), ("::1", 443, False)]),
+    endpoint=st.sampled_from([("a.example", None, False), ("a.example", 9000, True), ("::1", 443, False)]),
 )
 def test_signatures_equal_botocores(
-    key: str, secret: str, token: str, query: dict[str, str], body: bytes, place: tuple[str, int | None, bool]
+    key: str, secret: str, token: str, query: dict[str, str], body: bytes, endpoint: tuple[str, int | None, bool]
 ) -> None:
-    address = BucketAddress("https", place[0], place[1], "bucket", "eu-west-1", place[2])
+    address = BucketAddress("https", endpoint[0], endpoint[1], "bucket", "eu-west-1", endpoint[2])
     assert address.url(key).endswith(f"/{percent_encode(key, safe='/~')}")
     url, headers = f"{address.url(key)}?{query_string(query)}", {"content-md5": "1B2M2Y8AsgTpgAmY7PhCfg=="}
     request = AWSRequest("PUT", address.url(key), headers, body, query)

@@ -9,7 +9,7 @@ import pytest
 
 from node.exits import CommandError, UnavailableError, UsageError
 from node.home.data_directory import Home
-from node.objectstore.backends import place_at
+from node.objectstore.backends import store_at
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
 from node.objectstore.s3 import Bucket, BucketKeys
 from node.objectstore.s3 import open_bucket as bucket_at
@@ -23,10 +23,10 @@ __all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 
 CALLS: dict[str, Callable[[Bucket], object]] = {
-    "put": lambda place: place.put("name", b"data"),
-    "get": lambda place: place.get("name"),
-    "list": lambda place: place.names(""),
-    "remove": lambda place: place.remove("name"),
+    "put": lambda store: store.put("name", b"data"),
+    "get": lambda store: store.get("name"),
+    "list": lambda store: store.names(""),
+    "remove": lambda store: store.remove("name"),
 }
 AWS, AWS_EU = "s3.amazonaws.com", "s3.eu-west-1.amazonaws.com"
 HOSTS = (AWS, AWS_EU, f"bucket.{AWS}", f"bucket.{AWS_EU}", "storage.example", "bucket.storage.example")
@@ -40,7 +40,7 @@ def s3() -> Iterator[FakeS3]:
 
 
 @pytest.fixture
-def place(s3: FakeS3) -> Iterator[Bucket]:
+def store(s3: FakeS3) -> Iterator[Bucket]:
     with closing(bucket(s3.port, pauses_s=(0, 0))) as opened:
         yield opened
 
@@ -59,9 +59,9 @@ def listing(inner: str) -> Reply:
     return Reply(200, f"<ListBucketResult>{inner}</ListBucketResult>".encode())
 
 
-def test_upload_sends_object_lock_checksum_in_a_single_request(s3: FakeS3, place: Bucket) -> None:
+def test_upload_sends_object_lock_checksum_in_a_single_request(s3: FakeS3, store: Bucket) -> None:
     s3.requires_checksum = True
-    place.put("name", b"data")
+    store.put("name", b"data")
     assert (s3.objects, len(s3.requests)) == ({"name": b"data"}, 1)
 
 
@@ -86,44 +86,44 @@ def test_upload_sends_object_lock_checksum_in_a_single_request(s3: FakeS3, place
         Reply(200, b"da", {"content-length": ""}),
     ],
 )
-def test_transient_or_foreign_response_is_retried_and_never_accepted(reply: Reply, s3: FakeS3, place: Bucket) -> None:
+def test_transient_or_foreign_response_is_retried_and_never_accepted(reply: Reply, s3: FakeS3, store: Bucket) -> None:
     for call, expected in zip(CALLS.values(), (None, b"data", {"name": 4}, None), strict=True):
         s3.script = [reply] * 3
         with pytest.raises(UnavailableError, match="failed 3 times"):
-            call(place)
+            call(store)
         s3.script = [reply] * 2
-        assert call(place) == expected
+        assert call(store) == expected
     assert s3.objects == {}
 
 
-def test_retry_after_is_honoured_up_to_a_limit(s3: FakeS3, place: Bucket, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_retry_after_is_honoured_up_to_a_limit(s3: FakeS3, store: Bucket, monkeypatch: pytest.MonkeyPatch) -> None:
     pauses = list[float]()
     monkeypatch.setattr("node.objectstore.s3.time.sleep", pauses.append)
     s3.script = [Reply(429, b"", {"retry-after": "7"}), Reply(503, b"", {"retry-after": "86400"})]
-    place.put("name", b"data")
+    store.put("name", b"data")
     assert pauses == [7, 30]
 
 
 @pytest.mark.parametrize("headers", [{}, etag(b"other")])
-def test_upload_without_matching_etag_is_read_back(headers: dict[str, str], s3: FakeS3, place: Bucket) -> None:
+def test_upload_without_matching_etag_is_read_back(headers: dict[str, str], s3: FakeS3, store: Bucket) -> None:
     s3.intercept = lambda request: Reply(200, b"", headers) if request.method == "PUT" else None
     for s3.objects in ({}, {"name": b"older"}):
         with pytest.raises(UnavailableError, match="an upload that it has not stored"):
-            place.put("name", b"data")
+            store.put("name", b"data")
     s3.objects = {"name": b"data"}
-    place.put("name", b"data")
+    store.put("name", b"data")
 
 
-def test_an_upload_with_kms_encryption_is_not_read_back(s3: FakeS3, place: Bucket) -> None:
+def test_an_upload_with_kms_encryption_is_not_read_back(s3: FakeS3, store: Bucket) -> None:
     s3.script = [Reply(200, b"", {**etag(b"ciphertext"), "x-amz-server-side-encryption": "aws:kms"})]
-    place.put("name", b"data")
+    store.put("name", b"data")
     assert len(s3.requests) == 1
 
 
 @pytest.mark.parametrize("data", [PAGE.body, error(404, "NoSuchKey").body, b""])
-def test_an_object_that_looks_like_a_page_or_an_error_is_returned(data: bytes, place: Bucket) -> None:
-    place.put("name", data)
-    assert place.get("name") == data
+def test_an_object_that_looks_like_a_page_or_an_error_is_returned(data: bytes, store: Bucket) -> None:
+    store.put("name", data)
+    assert store.get("name") == data
 
 
 @pytest.mark.parametrize(
@@ -164,19 +164,19 @@ def test_an_object_that_looks_like_a_page_or_an_error_is_returned(data: bytes, p
     ],
 )
 def test_permanent_error_names_its_cause_and_is_not_retried(
-    call: str, reply: Reply, kind: type[Exception], cause: str, s3: FakeS3, place: Bucket
+    call: str, reply: Reply, kind: type[Exception], cause: str, s3: FakeS3, store: Bucket
 ) -> None:
     s3.script = [reply]
     with pytest.raises(kind, match=cause) as caught:
-        CALLS[call](place)
+        CALLS[call](store)
     assert (caught.type, len(s3.requests)) == (kind, 1)
 
 
-def test_a_listing_of_many_pages_with_foreign_keys_is_complete(s3: FakeS3, place: Bucket) -> None:
+def test_a_listing_of_many_pages_with_foreign_keys_is_complete(s3: FakeS3, store: Bucket) -> None:
     expected = {f"a/{number}": 1 for number in range(10_500)} | {"a/bell\x07 +&.txt": 1}
     s3.objects = dict.fromkeys([*expected, "a/", "a/empty folder/", "ab"], b"1")
-    assert place.names("a/") == expected
-    assert place.names("a/1") == {"a/1": 1}
+    assert store.names("a/") == expected
+    assert store.names("a/1") == {"a/1": 1}
 
 
 @pytest.mark.parametrize(
@@ -196,32 +196,32 @@ def test_a_listing_of_many_pages_with_foreign_keys_is_complete(s3: FakeS3, place
         Reply(200),
     ],
 )
-def test_a_listing_that_may_be_incomplete_is_refused(reply: Reply, s3: FakeS3, place: Bucket) -> None:
+def test_a_listing_that_may_be_incomplete_is_refused(reply: Reply, s3: FakeS3, store: Bucket) -> None:
     s3.intercept = lambda _request: reply
     with pytest.raises(UnavailableError, match="listing"):
-        place.names("")
+        store.names("")
 
 
 def test_objects_stored_below_a_prefix_with_a_double_slash_stay_reachable(s3: FakeS3) -> None:
     s3.objects = {"old//copies/name": b"data"}
-    with closing(Bucket(f"{s3.url}/old//copies", KEYS, None)) as place:
-        assert (place.names(""), place.get("name")) == ({"name": 4}, b"data")
+    with closing(Bucket(f"{s3.url}/old//copies", KEYS, None)) as store:
+        assert (store.names(""), store.get("name")) == ({"name": 4}, b"data")
     s3.script = [error(400, "XMinioInvalidObjectName")]
-    with closing(Bucket(f"{s3.url}/new//copies", KEYS, None)) as place:
-        place.put("name", b"data")
+    with closing(Bucket(f"{s3.url}/new//copies", KEYS, None)) as store:
+        store.put("name", b"data")
     assert "new/copies/name" in s3.objects
 
 
 def test_session_token_is_signed_and_reloaded_on_expiry(s3: FakeS3, tmp_path: Path) -> None:
     s3.keys, file = KEYS._replace(token="first/+="), tmp_path / "keys"
     file.write_text("\n".join(s3.keys))
-    with closing(bucket_at(s3.url, str(file), Path)) as place:
-        place.put("name", b"data")
+    with closing(bucket_at(s3.url, str(file), Path)) as store:
+        store.put("name", b"data")
         s3.keys = BucketKeys(KEYS.access, "renewed", "second")
         with pytest.raises(UsageError, match="session token"):
-            place.get("name")
+            store.get("name")
         file.write_text("\n".join(s3.keys))
-        assert place.get("name") == b"data"
+        assert store.get("name") == b"data"
 
 
 @pytest.mark.parametrize(
@@ -245,9 +245,9 @@ def test_the_region_and_the_bucket_are_found_in_a_url(url: str, region: str, tar
     assert (address.region, prefix, address.url("p")) == (region, "p", target or url)
 
 
-def test_a_wrong_region_is_corrected_once(s3: FakeS3, place: Bucket) -> None:
+def test_a_wrong_region_is_corrected_once(s3: FakeS3, store: Bucket) -> None:
     s3.region = "garage"
-    assert [call(place) for call in CALLS.values()] == [None, b"data", {"name": 4}, None]
+    assert [call(store) for call in CALLS.values()] == [None, b"data", {"name": 4}, None]
     assert len(s3.requests) == len(CALLS) + 1
 
 
@@ -266,9 +266,9 @@ def test_a_redirect_to_the_buckets_region_is_followed_through_tor(
 ) -> None:
     s3, open_bucket, dialled = remote
     s3.region, s3.intercept = "eu-west-1", lambda request: reply if request.headers["host"] == AWS else None
-    with closing(open_bucket(f"https://{AWS}/bucket")) as place:
-        place.put("name", b"data")
-        assert place.get("name") == b"data"
+    with closing(open_bucket(f"https://{AWS}/bucket")) as store:
+        store.put("name", b"data")
+        assert store.get("name") == b"data"
     assert (dialled, len(s3.requests)) == ([AWS, host], requests)
 
 
@@ -289,41 +289,41 @@ def test_a_redirect_to_the_buckets_region_is_followed_through_tor(
 def test_redirect_to_another_server_bucket_or_http_is_not_followed(location: str, remote: Remote) -> None:
     s3, open_bucket, dialled = remote
     s3.script = [Reply(307, b"", {"location": location})]
-    with closing(open_bucket(f"https://{AWS}/bucket")) as place, pytest.raises(UnavailableError, match="redirects to"):
-        place.put("name", b"data")
+    with closing(open_bucket(f"https://{AWS}/bucket")) as store, pytest.raises(UnavailableError, match="redirects to"):
+        store.put("name", b"data")
     assert (dialled, len(s3.requests)) == ([AWS], 1)
 
 
-def test_redirect_loops_are_limited(s3: FakeS3, place: Bucket) -> None:
+def test_redirect_loops_are_limited(s3: FakeS3, store: Bucket) -> None:
     def elsewhere(_request: Request) -> Reply:
         return error(301, "PermanentRedirect", {"x-amz-bucket-region": f"region-{len(s3.requests)}"})
 
     s3.intercept = elsewhere
     with pytest.raises(UnavailableError, match="redirects more than 5 times"):
-        place.get("name")
+        store.get("name")
     s3.intercept = lambda _request: Reply(307, b"", {"location": "/bucket/name"})
     with pytest.raises(CommandError, match="HTTP 307"):
-        place.get("name")
+        store.get("name")
 
 
 def test_virtual_hosted_addressing_puts_the_bucket_in_the_host_name(remote: Remote) -> None:
     s3, open_bucket, dialled = remote
-    with closing(open_bucket("https://storage.example/bucket/prefix", addressing="virtual")) as place:
-        place.put("name", b"data")
-        assert place.names("") == {"name": 4}
+    with closing(open_bucket("https://storage.example/bucket/prefix", addressing="virtual")) as store:
+        store.put("name", b"data")
+        assert store.names("") == {"name": 4}
     assert (dialled, s3.requests[0].target) == (["bucket.storage.example"], "/prefix/name")
     with pytest.raises(UsageError, match="use path addressing"):
         open_bucket("http://127.0.0.1/bucket", addressing="virtual")
     with pytest.raises(UsageError, match="write https://HOST/BUCKET"):
-        place_at("s3://bucket", "", Path)
+        store_at("s3://bucket", "", Path)
 
 
 def test_versioning_is_detected_without_permission_to_query_it(s3: FakeS3) -> None:
     s3.intercept = lambda request: error(403, "AccessDenied") if "versioning" in request.target else None
     for s3.is_versioned in (False, True):
-        with closing(bucket(s3.port)) as place:
-            place.put("name", b"data")
-            assert len(place.warnings()) == s3.is_versioned
+        with closing(bucket(s3.port)) as store:
+            store.put("name", b"data")
+            assert len(store.warnings()) == s3.is_versioned
 
 
 def test_backup_signs_for_the_configured_region_and_warns_of_versioning(

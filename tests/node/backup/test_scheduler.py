@@ -23,8 +23,8 @@ pytestmark = pytest.mark.component
 
 
 async def test_next_backup_runs_a_day_after_the_last(home: Path, tmp_path: Path) -> None:
-    place, ours = tmp_path / "place", Home(home)
-    ours.write_settings({"backup_to": str(place)})
+    destination, ours = tmp_path / "place", Home(home)
+    ours.write_settings({"backup_to": str(destination)})
     secrets, log = open_vault((home / "vault").read_bytes(), None), EventLog("error")
     now = load_backup_status(ours.backups).made
 
@@ -39,10 +39,10 @@ async def test_next_backup_runs_a_day_after_the_last(home: Path, tmp_path: Path)
     (told,) = check_backup(ours)
     assert "never backed up" in told.mend
     assert "there is no directory" in told.mend
-    place.mkdir()
+    destination.mkdir()
     ahead = Millis(100_000 * DAY_MS)  # recorded by a wrong clock
     save_backup_status(ours.backups, replace(load_backup_status(ours.backups), trouble="", tried=Millis(0), made=ahead))
     await run_scheduler()
     await awaited("backup", lambda: load_backup_status(ours.backups).made < ahead)
     assert list(check_backup(ours)) == []
-    assert status_of(ours)["backup"]["place"] == str(place)
+    assert status_of(ours)["backup"]["place"] == str(destination)

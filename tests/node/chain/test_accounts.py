@@ -10,7 +10,7 @@ from consensus.ids import Address, Digest
 from node.chain.contract_calls import open_session
 from node.chain.execution.accounts import adopt, values
 from node.chain.execution.evm import Attributes, Evm, Grant
-from node.chain.execution.genesis import PLACES, ChainSpec
+from node.chain.execution.genesis import ADDRESSES, ChainSpec
 from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
 from node.secp256k1 import address_of
@@ -58,7 +58,7 @@ def test_node_started_from_snapshot_reaches_same_state(
     assert adopt(rows, header_of(evm, name), name, found) == len(found) > 90
     other = Evm(rows, SPEC)
     assert (other.head, other.canonical_hash(4)) == (name, name)
-    for address in (*map(address_of, SECRETS), *PLACES.values()):
+    for address in (*map(address_of, SECRETS), *ADDRESSES.values()):
         ours, theirs = evm.at(name), other.at(name)
         assert (ours.balance(address), ours.code(address)) == (theirs.balance(address), theirs.code(address))
     following, payload = evm.build(name, attributes(9), [])

@@ -305,11 +305,11 @@ def test_evidence_of_weeks_long_session_round_trips(anchored: AnchoredSession, m
         name, moved = anchored.rows["chain", (key_of(height),)], height + longer * (height > 3)
         rows["chain", (key_of(moved),)], rows["heights", (name,)] = name, key_of(moved)
     rows |= {("chain", (key_of(height),)): filler for height in range(4, 4 + longer)}
-    places = anchor_evidence._find_transactions
+    find = anchor_evidence._find_transactions
     monkeypatch.setattr(
         anchor_evidence,
         "_find_transactions",
-        lambda *given: [one._replace(number=one.number + longer * (one.number > 3)) for one in places(*given)],
+        lambda *given: [one._replace(number=one.number + longer * (one.number > 3)) for one in find(*given)],
     )
     found = anchor_evidence.gather(SESSION, CopiedRows(rows), anchored.executed.get, anchored.trust)
     assert len(found.chain.headers) == longer + 17

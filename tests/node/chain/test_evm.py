@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from consensus.ids import Address, Digest
 from consensus.rewards.facts import REWARD, BlockReward, Facts, ListCommitment, facts_proof, facts_root, list_root
 from node.chain.execution.evm import Attributes, Evm, Grant, InvalidPayloadError
-from node.chain.execution.genesis import BASE_FEE, CONTRACTS, GAS_LIMIT, PLACES, GenesisAccount, artefact
+from node.chain.execution.genesis import ADDRESSES, BASE_FEE, CONTRACTS, GAS_LIMIT, GenesisAccount, artefact
 from node.chain.execution.rows import MemoryRows
 from tests.contracts import world
 from tests.contracts.world import ACCOUNTS, BEGAN, SLOT_S, SPEC, Account, encoded
@@ -42,7 +42,7 @@ def signed(who: Account, nonce: int, to: bytes, data: bytes = b"", gas: int = 30
 
 def opening(who: Account, nonce: int, number: int = 0) -> bytes:
     data = encoded("LucidAnchors", "open", bytes([number]) * 16, bytes(32), bytes(32))
-    return signed(who, nonce, PLACES["LucidAnchors"], data)
+    return signed(who, nonce, ADDRESSES["LucidAnchors"], data)
 
 
 class PermissiveEvm(Evm):
@@ -84,7 +84,7 @@ def test_genesis_contains_contracts_and_founder_balances(evm: Evm) -> None:
     for name in CONTRACTS:
         found = artefact(name)
         assert found is not None
-        assert view.code(PLACES[name]).hex() == found["code"] != ""
+        assert view.code(ADDRESSES[name]).hex() == found["code"] != ""
     assert view.balance(Address(OWNER.address)) == 10**18
 
 
@@ -103,7 +103,7 @@ def test_builder_and_validator_reach_same_state(evm: Evm) -> None:
     assert (theirs.name, theirs.number) == (name, 1)
     assert [receipt.ok for receipt in theirs.receipts] == [True, True]
     assert sum(receipt.gas_used for receipt in theirs.receipts) == theirs.gas_used
-    assert {log.address for receipt in theirs.receipts for log in receipt.logs} == {PLACES["LucidAnchors"]}
+    assert {log.address for receipt in theirs.receipts for log in receipt.logs} == {ADDRESSES["LucidAnchors"]}
     assert (builder.payload(name), evm.payload(name)) == (payload, payload)
     view = evm.at(name)
     assert view.balance(NEWCOMER) == 7 * 10**9
@@ -125,9 +125,9 @@ def test_first_transaction_mints_previous_blocks_reward(evm: Evm) -> None:
     told = attributes(2)._replace(beacon_root=facts_root(summary))
     proof = facts_proof(summary, REWARD)
     data = encoded("RewardMinter", "mint", *summary.reward, told.timestamp, proof)
-    name, payload = evm.build(evm.genesis, told, [signed(OWNER, 0, PLACES["RewardMinter"], data), opening(OTHER, 0)])
+    name, payload = evm.build(evm.genesis, told, [signed(OWNER, 0, ADDRESSES["RewardMinter"], data), opening(OTHER, 0)])
     assert [receipt.ok for receipt in evm.execute(evm.genesis, told, payload).receipts] == [True, True]
-    balance = evm.at(name).call(LEADER, PLACES["LucidToken"], encoded("LucidToken", "balanceOf", NEWCOMER))
+    balance = evm.at(name).call(LEADER, ADDRESSES["LucidToken"], encoded("LucidToken", "balanceOf", NEWCOMER))
     assert int.from_bytes(balance.output, "big") == 7 * 10**18
 
 
@@ -159,7 +159,7 @@ def test_builder_skips_invalid_transactions(evm: Evm) -> None:
         opening(poor, 0),  # no funds
         signed(OWNER, 1, b"", b"\x60\x00"),  # contract creation
         signed(OWNER, 1, bytes(19) + b"\2"),  # a precompile
-        signed(OWNER, 1, PLACES["LucidAnchors"], gas=GAS_LIMIT + 1),
+        signed(OWNER, 1, ADDRESSES["LucidAnchors"], gas=GAS_LIMIT + 1),
         opening(OTHER, 0),
     ]
     _, payload = evm.build(evm.genesis, attributes(1), offered)
@@ -177,19 +177,19 @@ def _priced(nonce: int, **said: Any) -> bytes:
         "data": b"",
         "access_list": (),
     }
-    fields |= {"chain_id": SPEC.chain_id, "nonce": nonce, "to": PLACES["LucidAnchors"], "value": 0} | said
+    fields |= {"chain_id": SPEC.chain_id, "nonce": nonce, "to": ADDRESSES["LucidAnchors"], "value": 0} | said
     unsigned = BUILDER.new_unsigned_dynamic_fee_transaction(**fields)
     return bytes(unsigned.as_signed_transaction(OWNER.key).encode())
 
 
 def _of_another_chain() -> bytes:
-    fields = {"nonce": 1, "gas_price": 7, "gas": 300_000, "to": PLACES["LucidAnchors"], "value": 0, "data": b""}
+    fields = {"nonce": 1, "gas_price": 7, "gas": 300_000, "to": ADDRESSES["LucidAnchors"], "value": 0, "data": b""}
     unsigned = BUILDER.create_unsigned_transaction(**fields)
     return bytes(unsigned.as_signed_transaction(OWNER.key, chain_id=SPEC.chain_id + 1).encode())
 
 
 IMPOSSIBLE = {
-    "less gas than its lists cost": _priced(1, gas=22_000, access_list=((PLACES["LucidToken"], (0, 1)),)),
+    "less gas than its lists cost": _priced(1, gas=22_000, access_list=((ADDRESSES["LucidToken"], (0, 1)),)),
     "less gas than its data costs": _priced(1, gas=21_000 + 16 * 100, data=b"x" * 100),
     "more for the leader than is paid": _priced(1, max_priority_fee_per_gas=1_001),
     "another chain": _of_another_chain(),

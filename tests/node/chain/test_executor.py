@@ -69,7 +69,7 @@ def test_payload_is_built_validated_and_queried(tmp_path: Path) -> None:
         assert payload[:1] == BUSY
         await on.validate(terms(first, 2), name, payload)
         await on.follow(name)
-        assert await on.places([hash_of(opening(1, 1)), bytes(32)]) == [(name, 2, SPEC.began_s + 10, True), None]
+        assert await on.locations([hash_of(opening(1, 1)), bytes(32)]) == [(name, 2, SPEC.began_s + 10, True), None]
         known = await on.account(name, ME)
         assert (known.nonce, (await on.account(GENESIS_PAYLOAD, ME)).nonce) == (2, 0)
         assert GRANT_GWEI * 10**9 - 10**12 < known.wei < GRANT_GWEI * 10**9
@@ -80,7 +80,7 @@ def test_payload_is_built_validated_and_queried(tmp_path: Path) -> None:
         assert empty[:1] == IDLE
         await on.validate(terms(name, 3), idle, empty)
         await on.follow(GENESIS_PAYLOAD)
-        assert await on.places([hash_of(opening(1, 1))]) == [None]
+        assert await on.locations([hash_of(opening(1, 1))]) == [None]
 
     run_with_executor(tmp_path, work)
 

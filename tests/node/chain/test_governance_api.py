@@ -33,7 +33,7 @@ from consensus.rewards.governed import STABILISER, parameter_ranges
 from node.chain.contract_calls import Order, VoterEntry, calldata, enrol_voters, mint
 from node.chain.engine import Engine
 from node.chain.execution.evm import Attributes, Grant
-from node.chain.execution.genesis import PLACES, ContractSet
+from node.chain.execution.genesis import ADDRESSES, ContractSet
 from node.chain.execution.transactions import sign
 from node.chain.executor import Executor
 from node.chain.outbox import Outbox
@@ -89,7 +89,7 @@ class Hall(Branches):
         entries = voters_entries(dict.fromkeys(accounts, True))
         listed = ListCommitment(1, list_root(entries), len(entries))
         summary = Facts(named(1), NOTHING, NOBODY_LISTED, listed)
-        said = [VoterEntry(place, account, True) for place, account in enumerate(sorted(accounts))]
+        said = [VoterEntry(index, account, True) for index, account in enumerate(sorted(accounts))]
         self.show(
             summary, lambda at: enrol_voters(listed, at, facts_proof(summary, VOTERS), said, list_proofs(entries))
         )
@@ -350,7 +350,7 @@ async def test_new_voter_learns_why_it_cannot_vote_yet() -> None:
     hall = Hall(address_of(OTHER))
     change = calldata("Governance", "propose", *set_parameter("cooldownSlots", 24), "")
     nonce, _ = await hall.account_of(address_of(OTHER))
-    hall.block(sign(OTHER, SPEC.chain_id, nonce, PLACES["Governance"], change, 500_000))
+    hall.block(sign(OTHER, SPEC.chain_id, nonce, ADDRESSES["Governance"], change, 500_000))
     voter = Voter(hall)
     (listed,) = (await voter.listed())["proposals"]
     hall.participant.own = SimpleNamespace(node=hall.participant.next()[0].checkpoint.roster.admitted[0])

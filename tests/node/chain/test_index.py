@@ -7,12 +7,12 @@ from consensus.ids import Address, Digest
 from node.chain.execution.index import (
     HEAD,
     EmittedLog,
-    TransactionPlace,
+    TransactionLocation,
     TransactionReceipt,
+    locations_key,
     number_key,
     numbers_to,
-    places,
-    places_key,
+    read_locations,
     read_receipts,
     receipts_row,
     rows_of,
@@ -62,8 +62,8 @@ def test_transaction_is_indexed_once_per_branch() -> None:
     rows = MemoryRows()
     for name in (named(1), named(2), named(1)):
         rows.commit(rows_of(name, (), [b"a", b"b"], rows.get))
-    assert places(rows.get(places_key(b"b"))) == [
-        TransactionPlace(Digest(named(1)), 1),
-        TransactionPlace(Digest(named(2)), 1),
+    assert read_locations(rows.get(locations_key(b"b"))) == [
+        TransactionLocation(Digest(named(1)), 1),
+        TransactionLocation(Digest(named(2)), 1),
     ]
-    assert places(rows.get(places_key(b"c"))) == []
+    assert read_locations(rows.get(locations_key(b"c"))) == []

@@ -14,7 +14,7 @@ from consensus.rewards.facts import NOBODY, REWARD, BlockReward, Facts, facts_pr
 from node.chain.contract_calls import calldata, mint, open_session
 from node.chain.engine import Engine
 from node.chain.execution.evm import Evm, InvalidPayloadError
-from node.chain.execution.genesis import PLACES, ChainSpec
+from node.chain.execution.genesis import ADDRESSES, ChainSpec
 from node.chain.execution.index import read_receipts
 from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
@@ -67,7 +67,7 @@ class FundedChain:
 
     def asked(self, contract: str, function: str, *arguments: Any, kind: str = "uint256") -> Any:
         ok, output, _ = self.engine.verbs["call"](
-            self.head, ME, PLACES[contract], calldata(contract, function, *arguments)
+            self.head, ME, ADDRESSES[contract], calldata(contract, function, *arguments)
         )
         assert ok
         return decode([kind], output)[0]

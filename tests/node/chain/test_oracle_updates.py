@@ -15,7 +15,7 @@ from consensus.members.tally import Credit, EpochCredits, Tally
 from consensus.rewards.electorate import Electorate
 from node.chain import oracle_updates
 from node.chain.contract_calls import Order, calldata
-from node.chain.execution.genesis import PLACES
+from node.chain.execution.genesis import ADDRESSES
 from node.chain.execution.worker_protocol import number_of
 from tests.consensus.worlds import named
 from tests.node.chain.test_paid import ACCOUNTS, SPEC, RewardChain
@@ -69,7 +69,7 @@ class OracleChain(RewardChain):
 
     def asked(self, contract: str, function: str, argument: Any) -> int:
         (found,) = self.engine.verbs["calls"](
-            self.state.payload, PLACES[contract], [calldata(contract, function, argument)]
+            self.state.payload, ADDRESSES[contract], [calldata(contract, function, argument)]
         )
         return number_of(found)
 

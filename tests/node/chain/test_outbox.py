@@ -98,11 +98,11 @@ class Branches:
     async def has_since(self, _time: Millis) -> bool:
         return self.is_whole
 
-    async def places_of(self, transactions: Sequence[bytes]) -> list[TransactionAt | None]:
-        return [*map(self._place, transactions)]
+    async def locations_of(self, transactions: Sequence[bytes]) -> list[TransactionAt | None]:
+        return [*map(self._locate, transactions)]
 
-    def _place(self, transaction: bytes) -> TransactionAt | None:
-        found = self.evm.place(transaction)
+    def _locate(self, transaction: bytes) -> TransactionAt | None:
+        found = self.evm.locate(transaction)
         if found is None:
             return None
         header = self.evm.header(found.name)
@@ -326,8 +326,8 @@ async def test_reverted_lucid_transfer_is_not_signed_again() -> None:
 
 async def test_call_is_not_final_if_other_branch_finalises_during_lookup() -> None:
     class Overtaken(Branches):
-        async def places_of(self, transactions):
-            found = await super().places_of(transactions)
+        async def locations_of(self, transactions):
+            found = await super().locations_of(transactions)
             if any(found) and not self.final_number:
                 self.move(fork)
                 self.block(empty=True)

@@ -40,7 +40,7 @@ from node.chain.contract_calls import (
 )
 from node.chain.engine import Engine
 from node.chain.execution.evm import Evm, InvalidPayloadError
-from node.chain.execution.genesis import PLACES, ChainSpec
+from node.chain.execution.genesis import ADDRESSES, ChainSpec
 from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
 from node.chain.execution.worker_protocol import encode_terms
@@ -105,7 +105,7 @@ class RewardChain:
 
     def lucid(self, account: Address) -> int:
         asked = calldata("LucidToken", "balanceOf", account)
-        ok, output, _ = self.engine.verbs["call"](self.state.payload, ACCOUNTS[0], PLACES["LucidToken"], asked)
+        ok, output, _ = self.engine.verbs["call"](self.state.payload, ACCOUNTS[0], ADDRESSES["LucidToken"], asked)
         assert ok
         found: int = decode(["uint256"], output)[0]
         return found
@@ -161,7 +161,7 @@ def test_payload_lists_contract_session_events_in_order() -> None:
         (
             5,
             Order(
-                PLACES["LucidChunkStore"],
+                ADDRESSES["LucidChunkStore"],
                 calldata("LucidChunkStore", "probe", SESSIONS[0], 0, 0, bytes(20), False),
                 45_000,
             ),

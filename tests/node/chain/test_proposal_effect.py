@@ -15,7 +15,7 @@ from consensus.rewards.governed import STABILISER, parameter_ranges
 from node.chain.contract_calls import Order, VoterEntry, calldata, enrol_voters
 from node.chain.engine import Engine
 from node.chain.execution.evm import Evm, InvalidPayloadError
-from node.chain.execution.genesis import PLACES, ContractSet
+from node.chain.execution.genesis import ADDRESSES, ContractSet
 from node.chain.execution.rows import MemoryRows
 from node.chain.execution.worker_protocol import encode_terms
 from node.chain.voting.governance import (
@@ -41,7 +41,7 @@ def engine_with(contracts: ContractSet) -> Engine:
 
 
 def governance_call(data: bytes) -> tuple[int, Order]:
-    return 0, Order(PLACES["Governance"], data, 300_000)
+    return 0, Order(ADDRESSES["Governance"], data, 300_000)
 
 
 async def pass_proposal(rules_2_era: int | None) -> tuple[RewardChain, Proposal]:

@@ -119,9 +119,9 @@ def test_transaction_is_found_after_side_branch_with_it_is_pruned(rows: LmdbRows
     while pruned.pause_s is not None:
         pruned.work()
     assert evm.payload(names[0]) is None
-    place = evm.place(keccak256(sent))
-    assert place is not None
-    assert place.name == names[1]
+    location = evm.locate(keccak256(sent))
+    assert location is not None
+    assert location.name == names[1]
 
 
 def test_lucid_recipients_from_before_window_stay_known(rows: LmdbRows) -> None:

@@ -99,13 +99,13 @@ def test_deeply_nested_lists_are_rejected(depth: int) -> None:
         read(b"\2" + bytes([0xF7 + len(length)]) + length + whole, CHAIN)
 
 
-@pytest.mark.parametrize("place", range(12))
-def test_wrong_rlp_field_type_is_rejected(place: int) -> None:
+@pytest.mark.parametrize("index", range(12))
+def test_wrong_rlp_field_type_is_rejected(index: int) -> None:
     fields: Any = rlp.decode(signed()[1:])
     for wrong in ([b"x"] * 20, [], [[b"x" * 20, []]], b"x"):
-        if isinstance(wrong, list) != (place == 8) or wrong == [b"x"] * 20:
+        if isinstance(wrong, list) != (index == 8) or wrong == [b"x"] * 20:
             with pytest.raises(MalformedError):
-                read(b"\2" + rlp.encode([*fields[:place], wrong, *fields[place + 1 :]]), CHAIN)
+                read(b"\2" + rlp.encode([*fields[:index], wrong, *fields[index + 1 :]]), CHAIN)
 
 
 @given(st.data())

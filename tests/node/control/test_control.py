@@ -81,7 +81,7 @@ async def test_client_that_hangs_up_is_no_failure(tmp_path: Path, reports_progre
     async with served(tmp_path, works=works) as control:
         for _ in range(20):  # the response and the notice of the hang-up race each other
             with socket.socket(socket.AF_UNIX) as gone:
-                gone.connect(str(control.place))
+                gone.connect(str(control.path))
                 gone.sendall(b'{"call": "works"}\n')
         await ask_in_thread(tmp_path, "works")
         await trio.testing.wait_all_tasks_blocked()

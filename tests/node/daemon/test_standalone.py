@@ -107,10 +107,10 @@ async def _join(person: httpx.AsyncClient, folder: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("place", "needs_tor"),
+    ("address", "needs_tor"),
     [("", False), ("/mnt/backup", False), ("http://127.0.0.1:9000/b", False), ("https://s3.invalid/b", True)],
 )
-async def test_tor_is_opened_only_for_a_destination_elsewhere(tmp_path: Path, place: str, needs_tor: bool) -> None:
-    config = Config(backup_to=place, tor_mode="system", tor_control=f"unix:{tmp_path}/absent")
+async def test_tor_is_opened_only_for_a_destination_elsewhere(tmp_path: Path, address: str, needs_tor: bool) -> None:
+    config = Config(backup_to=address, tor_mode="system", tor_control=f"unix:{tmp_path}/absent")
     async with open_standalone_tor(Home(tmp_path), config, EventLog("error")) as tor:
         assert (tor is not None) == needs_tor

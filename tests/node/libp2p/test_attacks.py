@@ -227,8 +227,8 @@ async def test_idle_streams_are_limited_and_time_out(victim: AttackTarget, mock_
 
 async def test_streams_that_stall_after_negotiation_time_out(victim: AttackTarget, mock_clock: MockClock) -> None:
     enemy = await attacker(victim)
-    for place, name in enumerate(EXCHANGE_PROTOCOLS):
-        await enemy.open(2 * place + 1, name, b"\x05hal")
+    for index, name in enumerate(EXCHANGE_PROTOCOLS):
+        await enemy.open(2 * index + 1, name, b"\x05hal")
     await enemy.receives(prefix_length(b"/lucid/kad/1.0.0\n"))
     for turn in range(6):
         assert frame(WINDOW, RST, 1, 0) not in enemy.said
@@ -236,8 +236,8 @@ async def test_streams_that_stall_after_negotiation_time_out(victim: AttackTarge
         await enemy.send(frame(PING, SYN, 0, turn))
         await enemy.receives(frame(PING, ACK, 0, turn))
     mock_clock.jump(5)
-    for place in range(len(EXCHANGE_PROTOCOLS)):
-        await enemy.receives(frame(WINDOW, RST, 2 * place + 1, 0))
+    for index in range(len(EXCHANGE_PROTOCOLS)):
+        await enemy.receives(frame(WINDOW, RST, 2 * index + 1, 0))
     await enemy.raw.aclose()
 
 

@@ -88,12 +88,12 @@ def test_invalid_handshake_message_is_rejected(number: int, instead: bytes) -> N
 
 
 @given(st.integers(0, 2), st.integers(0, 10_000), st.integers(0, 7))
-def test_bit_flip_in_transit_aborts_handshake(number: int, place: int, bit: int) -> None:
+def test_bit_flip_in_transit_aborts_handshake(number: int, offset: int, bit: int) -> None:
     def change(n: int, message: bytes) -> bytes:
         if n != number:
             return message
         changed = bytearray(message)
-        changed[place % len(message)] ^= 1 << bit
+        changed[offset % len(message)] ^= 1 << bit
         return bytes(changed)
 
     one, other = pair()

@@ -92,7 +92,7 @@ def test_data_arrives_once_and_in_order_for_any_fragmentation(seed: int, sizes: 
     rng = Random(seed)
     one, other = Session(client=True), Session()
     texts = [rng.randbytes(size) for size in sizes]
-    opened = [one.open(b"#%d " % place) for place in range(len(texts))]
+    opened = [one.open(b"#%d " % index) for index in range(len(texts))]
     left = [bytearray(text) for text in texts]
     while any(left) or one.mux.pending or other.mux.pending:
         for ear, text in zip(opened, left, strict=True):

@@ -301,8 +301,8 @@ async def test_no_frame_is_delivered_after_drop(rig: Rig, mock_clock: MockClock)
         a.post(b, b"%d" % number, 0, Channel.GOSSIP)
         a.post(b, b"%d" % number, number + 1, Channel.DHT)
     await b.lost(a)
-    place = next(n for n, event in enumerate(b.events) if isinstance(event, Received) and event.frame == b"0")
-    assert b.events[place + 1 :] == [Failed(a.id, Channel.LOGS, 1), PeerLost(a.id)]
+    index = next(n for n, event in enumerate(b.events) if isinstance(event, Received) and event.frame == b"0")
+    assert b.events[index + 1 :] == [Failed(a.id, Channel.LOGS, 1), PeerLost(a.id)]
     await a.lost(b)
     b.then = lambda _event: None
     a.post(b, b"back again")

@@ -10,7 +10,7 @@ from itertools import count
 from consensus.ids import Millis, NodeId
 from node.overlay.kademlia.dht import Dht, DhtLimits
 from node.overlay.kademlia.lookup import Lookup
-from node.overlay.kademlia.routing import Table, place
+from node.overlay.kademlia.routing import Table, key_position
 from node.overlay.kademlia.stored_values import Freshness
 from node.overlay.kademlia.wire import KadMessage, KadPeer, decode_kad, encode_kad
 from node.overlay.machine import Action, Channel, Finished, Noted, Send, SetTimer, TimerKey
@@ -29,7 +29,7 @@ def fill(table: Table, me: NodeId, everybody: Sequence[tuple[int, NodeId]], rng:
     """Fill each bucket with up to `bucket` random contacts, as after a long uptime. `everybody` is sorted by
     position.
     """
-    at = place(me)
+    at = key_position(me)
     for bit in range(255, 225, -1):
         low = ((at >> bit) ^ 1) << bit
         part = everybody[bisect_left(everybody, (low, b"")) : bisect_left(everybody, (low + (1 << bit), b""))]
@@ -38,7 +38,7 @@ def fill(table: Table, me: NodeId, everybody: Sequence[tuple[int, NodeId]], rng:
 
 
 def true_nearest(nodes: Sequence[NodeId], target: int, count: int) -> list[NodeId]:
-    return heapq.nsmallest(count, nodes, key=lambda node: place(node) ^ target)
+    return heapq.nsmallest(count, nodes, key=lambda node: key_position(node) ^ target)
 
 
 def tor_ms(rng: random.Random) -> int:
@@ -122,7 +122,7 @@ class KadWorld:
         return part
 
     def fill_tables(self) -> None:
-        everybody = sorted((place(node), node) for node in self.nodes)
+        everybody = sorted((key_position(node), node) for node in self.nodes)
         for node, part in self.parts.items():
             fill(part.table, node, everybody, self.rng, self.limits.routing.bucket)
 

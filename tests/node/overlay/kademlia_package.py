@@ -28,16 +28,16 @@ class WideTable(RoutingTable):  # type: ignore[misc]
 class CrawlResult(NamedTuple):
     """The result of a crawl: positions found, number of queries and rounds, and duration."""
 
-    places: list[int]
+    positions: list[int]
     queries: int
     rounds: int
     ms: int
 
 
 @lru_cache(maxsize=1 << 16)
-def node_of(place: int) -> Node:
+def node_of(position: int) -> Node:
     """Return the package's node for a position, with a dummy address. Cached, like our own positions."""
-    return Node(place.to_bytes(32, "big"), "host", 1)
+    return Node(position.to_bytes(32, "big"), "host", 1)
 
 
 def table_of(me: int, contacts: Iterable[int], k: int) -> WideTable:

@@ -31,7 +31,7 @@ from node.overlay.kademlia.queries import (
     ValuePut,
     Withdraw,
 )
-from node.overlay.kademlia.routing import place, point
+from node.overlay.kademlia.routing import key_position, point
 from node.overlay.kademlia.stored_values import StoredLimits
 from node.overlay.kademlia.wire import KadMessage, KadPeer, KadRecord, KadType, decode_kad, encode_kad
 from node.overlay.machine import Action, Channel, Finished, Noted, Persist, Rejected, Send, SetTimer
@@ -109,7 +109,7 @@ def test_find_node_returns_k_nearest_with_addresses_except_requester() -> None:
     key = peer_id(OTHERS[200])
     actions = request(part, kad_frame(KadType.FIND_NODE, key))
     contacts = [node for node in [PEER, *OTHERS] if node in part.table and node != PEER]
-    expected = true_nearest(contacts, place(OTHERS[200]), 20)
+    expected = true_nearest(contacts, key_position(OTHERS[200]), 20)
     assert answer_of(actions) == KadMessage(
         KadType.FIND_NODE, key, closer=tuple(KadPeer(peer_id(node), (b"at-" + node[:4],)) for node in expected)
     )
@@ -597,7 +597,7 @@ def test_departed_nodes_are_evicted_within_hours_and_values_survive() -> None:
     world = joined_network(4, 22)
     value = value_of(1, world.now + 10 * DAY)
     world.command(world.nodes[0], PutValue(KEY, value))
-    gone = [node for node in world.nodes[1:] if (place(node) ^ point(KEY)) < 2**255][:6]
+    gone = [node for node in world.nodes[1:] if (key_position(node) ^ point(KEY)) < 2**255][:6]
     world.silent.update(dict.fromkeys(gone))
     world.run(5 * 3_600_000)
     stayed = [node for node in world.nodes if node not in world.silent]

@@ -97,14 +97,14 @@ def expected(entries: list[bytes]) -> dict[tuple[LogName, NodeId], list[bytes]]:
     """Reference implementation of the merge rule, applied to the whole set at once."""
     out: dict[tuple[LogName, NodeId], list[bytes]] = {}
     items = [item(data) for data in dict.fromkeys(entries)]
-    for place in sorted({(one.log, one.author) for one in items}):
-        mine = [one for one in items if (one.log, one.author) == place]
+    for key in sorted({(one.log, one.author) for one in items}):
+        mine = [one for one in items if (one.log, one.author) == key]
         last = [one for one in mine if one.epoch == max(other.epoch for other in mine)]
         current = [one for one in last if one.seq >= max(other.base for other in last)]
         best: dict[int, LogItem] = {}
         for one in sorted(current, key=lambda one: (one.base, bytes(255 - byte for byte in one.digest))):
             best[one.seq] = one  # the last one wins: highest base, then lowest hash
-        out[place] = [best[seq].raw for seq in sorted(best)]
+        out[key] = [best[seq].raw for seq in sorted(best)]
     return out
 
 

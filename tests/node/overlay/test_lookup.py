@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from consensus.ids import Millis, NodeId
 from node.overlay.kademlia import lookup as module
 from node.overlay.kademlia.lookup import Lookup, LookupLimits
-from node.overlay.kademlia.routing import RoutingLimits, Table, place
+from node.overlay.kademlia.routing import RoutingLimits, Table, key_position
 from tests.examples import examples
 from tests.node.overlay.kad_world import fill, follow, nodes_of, tor_ms, true_nearest
 from tests.node.overlay.kademlia_package import crawl, table_of
@@ -27,7 +27,7 @@ def network(seed: int, size: int, k: int) -> Net:
     """Return nodes and their routing tables, each with up to k contacts per bucket."""
     rng = random.Random(seed)
     nodes = nodes_of(rng, size)
-    everybody = sorted((place(node), node) for node in nodes)
+    everybody = sorted((key_position(node), node) for node in nodes)
     tables = {}
     for node in nodes:
         tables[node] = Table(node, RoutingLimits(bucket=k, introduced=k))
@@ -37,7 +37,7 @@ def network(seed: int, size: int, k: int) -> Net:
 
 def near(target: int, count: int, seed: int = 0) -> list[NodeId]:
     """Return random nodes sorted by distance from the target."""
-    return sorted(nodes_of(random.Random(seed), count), key=lambda node: place(node) ^ target)
+    return sorted(nodes_of(random.Random(seed), count), key=lambda node: key_position(node) ^ target)
 
 
 def start_lookup(seeds: Sequence[NodeId], limits: LookupLimits = LIMITS, target: int = 0) -> Lookup:
@@ -66,7 +66,10 @@ def test_honest_network_yields_true_k_nearest_in_any_response_order(
 def test_kademlia_package_crawl_finds_no_more_than_our_lookup() -> None:
     """Measured: with alpha 3 the package finds 95.2 % of the k nearest, including the nearest; our lookup finds all."""
     nodes, tables = network(3, 600, 20)
-    theirs = {place(node): table_of(place(node), map(place, tables[node].closest(0, 10_000)), 20) for node in nodes}
+    theirs = {
+        key_position(node): table_of(key_position(node), map(key_position, tables[node].closest(0, 10_000)), 20)
+        for node in nodes
+    }
     rng = random.Random(4)
     recall = []
     for _ in range(60):
@@ -76,10 +79,10 @@ def test_kademlia_package_crawl_finds_no_more_than_our_lookup() -> None:
         follow(lookup, lambda node, target=target: (1000, tables[node].closest(target, 20)))  # type: ignore[misc]
         truth = true_nearest(others, target, 20)
         assert lookup.nearest() == truth
-        crawled = crawl(theirs, place(me), target, 20, 3, lambda: 1000)
-        assert {*crawled.places} <= theirs.keys()
-        assert crawled.places[0] == place(truth[0]) or me in true_nearest(nodes, target, 20)
-        recall.append(len({*crawled.places} & {*map(place, truth)}) / 20)
+        crawled = crawl(theirs, key_position(me), target, 20, 3, lambda: 1000)
+        assert {*crawled.positions} <= theirs.keys()
+        assert crawled.positions[0] == key_position(truth[0]) or me in true_nearest(nodes, target, 20)
+        recall.append(len({*crawled.positions} & {*map(key_position, truth)}) / 20)
     assert 0.9 < sum(recall) / len(recall) < 1
 
 
@@ -273,7 +276,7 @@ def test_peer_with_as_many_good_as_bad_referrals_stays_trusted() -> None:
 
 def test_lookup_ends_as_soon_as_target_responds() -> None:
     nodes = near(0, 5)
-    lookup = start_lookup(nodes[1:], target=place(nodes[0]))
+    lookup = start_lookup(nodes[1:], target=key_position(nodes[0]))
     lookup.due(T0)
     lookup.on_response(nodes[1], [nodes[0]])
     assert lookup.due(T0) == [nodes[0]]
@@ -315,7 +318,7 @@ def test_95_percent_of_honest_nearest_are_found_with_20_percent_attackers(
     rng = random.Random(6)
     liars = dict.fromkeys(rng.sample(nodes, 40))
     invented: dict[NodeId, int] = {}
-    monkeypatch.setattr(module, "place", lambda node: invented.get(node) or place(node))
+    monkeypatch.setattr(module, "key_position", lambda node: invented.get(node) or key_position(node))
     right = total = 0
     for me in [node for node in nodes if node not in liars][:30]:
         target = rng.getrandbits(256)
@@ -330,7 +333,7 @@ def test_95_percent_of_honest_nearest_are_found_with_20_percent_attackers(
                     return tor_ms(rng), true_nearest(list(liars), target, 20)
                 case "invents":
                     fakes = nodes_of(rng, 20)  # unreachable, random
-                    invented.update((fake, place(fake)) for fake in fakes)
+                    invented.update((fake, key_position(fake)) for fake in fakes)
                 case _:
                     fakes = nodes_of(rng, 20)  # simulates ground IDs, nearer than any real node
                     invented.update((fake, target ^ rng.getrandbits(240)) for fake in fakes)
@@ -355,7 +358,7 @@ def test_endless_chain_of_nearer_nodes_stops_at_query_limit(
     rng = random.Random(9)
     target = rng.getrandbits(256)
     invented: dict[NodeId, int] = {}
-    monkeypatch.setattr(module, "place", lambda node: invented.get(node) or place(node))
+    monkeypatch.setattr(module, "key_position", lambda node: invented.get(node) or key_position(node))
 
     def answer(_node: NodeId) -> tuple[int, Sequence[NodeId]]:
         fakes = nodes_of(rng, 20)
@@ -377,7 +380,7 @@ def test_ground_ids_eclipse_key_but_lookup_stays_within_bounds(
     target = rng.getrandbits(256)
     ground = nodes_of(rng, 200)
     points = {node: target ^ (number + 1) for number, node in enumerate(ground)}
-    monkeypatch.setattr(module, "place", lambda node: points.get(node) or place(node))
+    monkeypatch.setattr(module, "key_position", lambda node: points.get(node) or key_position(node))
     traitor = true_nearest(nodes, target, 1)[0]
     lookup = Lookup(T0, target, tables[nodes[0]].closest(target, 20), nodes[0], LIMITS)
 

@@ -169,25 +169,25 @@ def late_owner() -> tuple[World, Site, Place]:
     return world, site, Place(chunk, deposit.size, deposit.roots, deposit.opened, deposit.seed)
 
 
-def reopened(place: Place, opened: int) -> Place:
-    return place._replace(opened=opened, seed=seed_of(opened + REVEALED))
+def reopened(command: Place, opened: int) -> Place:
+    return command._replace(opened=opened, seed=seed_of(opened + REVEALED))
 
 
 def test_late_deposit_is_refused_and_new_deposit_gets_three_replicas() -> None:
-    world, site, place = late_owner()
+    world, site, command = late_owner()
     world.run(4)
     answers = [fact.answer for fact in site.events_of(DepositRefused)]
     assert answers
     assert set(answers) == {OfferAnswer.LATE}
     assert len(site.events_of(Untimely)) == 4  # once per epoch, until the host reopens the deposit
-    assert world.holders(place.chunk) == {}
-    later = reopened(place, world.now // HOUR_MS * EPOCH_SLOTS)
+    assert world.holders(command.chunk) == {}
+    later = reopened(command, world.now // HOUR_MS * EPOCH_SLOTS)
     world.step(site, "on_command", 8, later)
     world.run(1)
-    assert sorted(world.holders(place.chunk).values()) == [0, 1, 2]
+    assert sorted(world.holders(command.chunk).values()) == [0, 1, 2]
     assert {one.call: one.result is not None for one in site.finished} == {7: False, 8: True}
-    for node in world.holders(place.chunk):
-        assert custody(world.sites[node], place.chunk).deposit == later.deposit(NETWORK, OWNER)
+    for node in world.holders(command.chunk):
+        assert custody(world.sites[node], command.chunk).deposit == later.deposit(NETWORK, OWNER)
     assert events(world, Rejected) == []
 
 
@@ -195,24 +195,24 @@ def test_new_deposit_applies_only_without_replicas_or_pending_offers() -> None:
     world, chunk = settled()
     site = world.sites[OWNER]
     deposit = custody(site, chunk).deposit
-    place = Place(chunk, deposit.size, deposit.roots, deposit.opened, deposit.seed)
-    world.step(site, "on_command", 9, reopened(place, deposit.opened + 60))
+    command = Place(chunk, deposit.size, deposit.roots, deposit.opened, deposit.seed)
+    world.step(site, "on_command", 9, reopened(command, deposit.opened + 60))
     assert custody(site, chunk).deposit == deposit
-    world, site, place = late_owner()
+    world, site, command = late_owner()
     world.strike()  # the owner sends offers again
-    deposit = custody(site, place.chunk).deposit
-    later = reopened(place, deposit.opened + 900)
+    deposit = custody(site, command.chunk).deposit
+    later = reopened(command, deposit.opened + 900)
     world.step(site, "on_command", 8, later)
-    assert custody(site, place.chunk).deposit == deposit
-    while site.machine._placing.under_way(place.chunk):
+    assert custody(site, command.chunk).deposit == deposit
+    while site.machine._placing.under_way(command.chunk):
         world.run(0.01)
-    for other in (reopened(place, deposit.opened - 1), later._replace(size=place.size + 1), place):
+    for other in (reopened(command, deposit.opened - 1), later._replace(size=command.size + 1), command):
         world.step(site, "on_command", 9, other)
-        assert custody(site, place.chunk).deposit == deposit
-        while site.machine._placing.under_way(place.chunk):
+        assert custody(site, command.chunk).deposit == deposit
+        while site.machine._placing.under_way(command.chunk):
             world.run(0.01)
     world.step(site, "on_command", 10, later)
-    assert custody(site, place.chunk).deposit == later.deposit(NETWORK, OWNER)
+    assert custody(site, command.chunk).deposit == later.deposit(NETWORK, OWNER)
 
 
 @pytest.mark.parametrize(("epochs", "answer"), [(-40, OfferAnswer.LATE), (40, OfferAnswer.EARLY)])

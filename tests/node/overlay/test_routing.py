@@ -10,7 +10,7 @@ from kademlia.node import Node, NodeHeap  # type: ignore[import-untyped]
 from kademlia.routing import KBucket  # type: ignore[import-untyped]
 
 from consensus.ids import Millis, NodeId
-from node.overlay.kademlia.routing import RoutingLimits, Table, UnknownPeers, place, point
+from node.overlay.kademlia.routing import RoutingLimits, Table, UnknownPeers, key_position, point
 from tests.node.overlay.kad_world import START, fill, nodes_of
 from tests.node.overlay.kademlia_package import node_of, table_of
 
@@ -21,13 +21,13 @@ LATER = Millis(START + LIMITS.fresh_ms)
 
 def far_nodes(count: int) -> list[NodeId]:
     """Return nodes that all fall into ME's farthest bucket."""
-    side = place(ME) >> 255
+    side = key_position(ME) >> 255
     found: list[NodeId] = []
     number = 0
     while len(found) < count:
         number += 1
         node = NodeId(number.to_bytes(32, "big"))
-        if place(node) >> 255 != side:
+        if key_position(node) >> 255 != side:
             found.append(node)
     return found
 
@@ -48,8 +48,8 @@ def full_table(limits: RoutingLimits = LIMITS) -> Table:
 
 def test_position_is_sha256_of_libp2p_peer_id() -> None:
     peer = bytes.fromhex("002408011220") + FAR[0]
-    assert place(FAR[0]).to_bytes(32, "big") == sha256(peer).digest()
-    assert point(peer) == place(FAR[0])
+    assert key_position(FAR[0]).to_bytes(32, "big") == sha256(peer).digest()
+    assert point(peer) == key_position(FAR[0])
 
 
 @given(st.integers(0, 2**32), st.integers(1, 300), st.integers(1, 40), st.binary(min_size=32, max_size=32))
@@ -60,8 +60,8 @@ def test_closest_matches_sorting_all_contacts(seed: int, size: int, k: int, targ
         table.on_response(START, node)
     contacts = [node for node in nodes if node in table]
     assert len(contacts) == len(table)
-    for goal in (int.from_bytes(target, "big"), place(ME), place(nodes[0])):
-        assert table.closest(goal, k) == heapq.nsmallest(k, contacts, key=lambda node: place(node) ^ goal)
+    for goal in (int.from_bytes(target, "big"), key_position(ME), key_position(nodes[0])):
+        assert table.closest(goal, k) == heapq.nsmallest(k, contacts, key=lambda node: key_position(node) ^ goal)
 
 
 @given(st.integers(0, 2**32), st.integers(1, 200), st.binary(min_size=32, max_size=32), st.integers(0, 256))
@@ -72,13 +72,13 @@ def test_closest_matches_kademlia_heap_and_is_no_worse_than_its_walk(
     table = Table(ME, LIMITS)
     for node in nodes_of(random.Random(seed), size):
         table.on_response(START, node)
-    contacts = [place(node) for node in all_contacts(table)]
-    goal = place(ME) ^ (int.from_bytes(random_bits, "big") >> (256 - far))
-    ours = [place(node) ^ goal for node in table.closest(goal, 20)]
+    contacts = [key_position(node) for node in all_contacts(table)]
+    goal = key_position(ME) ^ (int.from_bytes(random_bits, "big") >> (256 - far))
+    ours = [key_position(node) ^ goal for node in table.closest(goal, 20)]
     heap = NodeHeap(node_of(goal), 20)
     heap.push([node_of(contact) for contact in contacts])
     assert ours == [node.long_id ^ goal for node in heap]
-    walked = table_of(place(ME), contacts, 20).nearest(goal, 20)
+    walked = table_of(key_position(ME), contacts, 20).nearest(goal, 20)
     assert {*walked} <= {*contacts}
     assert all(near <= their ^ goal for near, their in zip(ours, walked, strict=False))
 
@@ -103,13 +103,13 @@ def test_kademlia_package_returns_fewer_of_the_nearest_contacts() -> None:
     for size in (100, 300, 1000, 3000) * 5:
         nodes = nodes_of(rng, size)
         table = Table(nodes[0], LIMITS)
-        fill(table, nodes[0], sorted((place(node), node) for node in nodes), rng, 20)
-        contacts = [place(node) for node in all_contacts(table)]
-        theirs = table_of(place(nodes[0]), contacts, 20)
+        fill(table, nodes[0], sorted((key_position(node), node) for node in nodes), rng, 20)
+        contacts = [key_position(node) for node in all_contacts(table)]
+        theirs = table_of(key_position(nodes[0]), contacts, 20)
         for _ in range(20):
-            goal = place(nodes[0]) ^ rng.getrandbits(rng.randrange(240, 257))
+            goal = key_position(nodes[0]) ^ rng.getrandbits(rng.randrange(240, 257))
             truth = sorted(contacts, key=goal.__xor__)[:20]
-            assert [place(node) for node in table.closest(goal, 20)] == truth
+            assert [key_position(node) for node in table.closest(goal, 20)] == truth
             recall.append(len({*truth} & {*theirs.nearest(goal, 20)}) / len(truth))
     assert 0.75 < mean(recall) < 0.9
     assert min(recall) > 0
@@ -123,12 +123,12 @@ def test_bucket_replacement_matches_kademlia_package(steps: list[tuple[bool, int
         node = FAR[choice]
         if is_seen:
             table.on_response(START, node)
-            theirs.add_node(Node(place(node).to_bytes(32, "big")))
+            theirs.add_node(Node(key_position(node).to_bytes(32, "big")))
         elif theirs.nodes:
             head = theirs.head()
             theirs.remove_node(head)
-            table.on_failure(next(node for node in FAR if place(node) == head.long_id))
-        assert {place(node) for node in all_contacts(table)} == {node.long_id for node in theirs.get_nodes()}
+            table.on_failure(next(node for node in FAR if key_position(node) == head.long_id))
+        assert {key_position(node) for node in all_contacts(table)} == {node.long_id for node in theirs.get_nodes()}
 
 
 def test_stale_head_of_full_bucket_is_pinged_once() -> None:
@@ -145,7 +145,7 @@ def test_head_that_answers_ping_stays_and_new_node_waits() -> None:
     head = table.on_response(LATER, FAR[20])
     assert head == FAR[0]
     assert table.on_response(LATER, head) is None
-    assert all_contacts(table) == sorted(FAR[:20], key=place)
+    assert all_contacts(table) == sorted(FAR[:20], key=key_position)
     assert table.on_response(LATER, FAR[21]) == FAR[1]  # the next least recently seen
 
 
@@ -196,7 +196,7 @@ def test_one_introducer_fills_at_most_half_a_bucket() -> None:
     table = Table(ME, LIMITS)
     for node in FAR[:30]:
         table.on_response(START, node, liar)
-    assert all_contacts(table) == sorted(FAR[:10], key=place)
+    assert all_contacts(table) == sorted(FAR[:10], key=key_position)
     table.on_response(START, FAR[10], other)  # introduced by another peer
     table.on_response(START, FAR[11])  # no introducer
     assert {FAR[10], FAR[11]} <= set(all_contacts(table))
@@ -230,9 +230,9 @@ def test_buckets_down_to_nearest_contact_are_stale_after_four_hours() -> None:
     nodes = nodes_of(random.Random(2), 40)
     for node in nodes:
         table.on_response(START, node)
-    nearest = min((place(node) ^ place(ME)).bit_length() for node in nodes)
+    nearest = min((key_position(node) ^ key_position(ME)).bit_length() for node in nodes)
     assert table.stale(START) == list(range(256, nearest - 1, -1))
-    table.touch(START, place(FAR[0]))
+    table.touch(START, key_position(FAR[0]))
     assert table.stale(Millis(START + 14_399_999)) == list(range(255, nearest - 1, -1))
     assert table.stale(Millis(START + 14_400_000)) == list(range(256, nearest - 1, -1))
 
@@ -247,7 +247,7 @@ def test_contact_with_ground_nearby_id_does_not_inflate_refreshes() -> None:
 def test_random_refresh_target_falls_into_its_bucket(index: int) -> None:
     found = Table(ME, LIMITS).random_node_in(index, random.Random(3))
     assert found is not None
-    assert (place(found) ^ place(ME)).bit_length() == index
+    assert (key_position(found) ^ key_position(ME)).bit_length() == index
     assert found == Table(ME, LIMITS).random_node_in(index, random.Random(3))
 
 

@@ -30,13 +30,13 @@ def test_peer_with_excess_of_under_9_broken_promises_is_never_graylisted(
 ) -> None:
     scores, now = Scores(LIMITS), START
     scores.enter(now, PEER)
-    for place, (kept, pause) in enumerate(promises):
+    for index, (kept, pause) in enumerate(promises):
         now = Millis(now + pause)
         if kept:
             scores.on_promise_kept(now, PEER)
         else:
             scores.on_offence(now, PEER)
-        if worst_stretch([each for each, _ in promises[: place + 1]]) < 9:
+        if worst_stretch([each for each, _ in promises[: index + 1]]) < 9:
             assert scores.ok(now, PEER, LIMITS.graylist)
 
 

@@ -184,14 +184,14 @@ class Outcome(NamedTuple):
 def simulate(lie: str = "", epochs: float = 4) -> Outcome:
     """Run a simulation in which only node 4 lies."""
     society = SharedConsensusSetup(5, NODES, NODES, replace(MAINNET, voter_hours=0))
-    number = {node: place for place, node in enumerate(society.ids)}
+    number = {node: index for index, node in enumerate(society.ids)}
 
     def make(me: NodeId, rng: Random, records: Mapping[Any, bytes]) -> ConsensusOnlyNode:
         del rng
         return Observer(society, number[me], records, lie if number[me] == NODES - 1 else "")
 
     world = World(5, make)
-    works: dict[int, list[Work]] = {place: [] for place in range(NODES)}
+    works: dict[int, list[Work]] = {index: [] for index in range(NODES)}
     reports: list[ReportMade] = []
     world.on_fact(Witnessed, lambda _now, _index, fact: works[number[fact.node]].append(fact.work))
     world.on_fact(ReportMade, lambda _now, _index, fact: reports.append(fact))
@@ -367,7 +367,7 @@ def test_statement_is_accepted_only_if_valid_in_a_report() -> None:
     at = one.witnessing._checkpoint(epoch)
     assert at is not None
     drawn = witnesses(society.spec.network, at.seed, epoch, me, registry.entities, registry.order)
-    asker, place = drawn[1], 1
+    asker, index = drawn[1], 1
     key = society.keys[registry.members[asker].era_key].signing
     one.witnessing.claims.fix(epoch + 1)
     root = one.witnessing.claims.root(epoch + 1)
@@ -376,18 +376,18 @@ def test_statement_is_accepted_only_if_valid_in_a_report() -> None:
     more += key.sign_as_is(statement_signable(society.spec.network, me, epoch, root, more))
     other = sign_statement(key, society.spec.network, me, epoch, Digest(b"o" * 32), Work(1, 0, 1_000))
 
-    def judged(peer: NodeId, place: int, statement: bytes) -> str | None:
+    def judged(peer: NodeId, index: int, statement: bytes) -> str | None:
         one.witnessing._served.clear()
-        return rejection(one.witnessing.on_frame(now, peer, write_witness(Stated(epoch, place, statement)), -1))
+        return rejection(one.witnessing.on_frame(now, peer, write_witness(Stated(epoch, index, statement)), -1))
 
-    assert judged(asker, place, more) == "a statement with an impossible uptime or about an unrequested claim"
-    assert judged(asker, place, other) == judged(drawn[0], 0, said) == "a statement with an invalid witness signature"
+    assert judged(asker, index, more) == "a statement with an impossible uptime or about an unrequested claim"
+    assert judged(asker, index, other) == judged(drawn[0], 0, said) == "a statement with an invalid witness signature"
     assert judged(asker, 0, said) == judged(asker, 8, said) == "a statement with the wrong witness index"
     assert one.witnessing.claims.get_statements(epoch) == {}
-    assert judged(asker, place, said) is None
-    assert one.witnessing.claims.get_statements(epoch) == {place: said}
+    assert judged(asker, index, said) is None
+    assert one.witnessing.claims.get_statements(epoch) == {index: said}
     one.witnessing.claims = Claims(society.spec.network, one.shelf, {})
-    assert judged(asker, place, said) == "a statement with an impossible uptime or about an unrequested claim"
+    assert judged(asker, index, said) == "a statement with an impossible uptime or about an unrequested claim"
 
 
 def test_response_must_match_request_kind_peer_and_epoch() -> None:

@@ -19,7 +19,7 @@ from node.chain.contract_calls import calldata, pay_lucid
 from node.chain.engine import Engine
 from node.chain.execution.accounts import adopt, values
 from node.chain.execution.evm import Evm, Grant
-from node.chain.execution.genesis import PLACES
+from node.chain.execution.genesis import ADDRESSES
 from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
 from node.daemon.chain_retention import ChainRetention
@@ -344,6 +344,6 @@ def test_balances_match_the_token_contract() -> None:
     accounts = [OTHER, LATE, Address(b"\x99" * 20)]
     for block in range(height % 2, height + 1, 2):
         asked = [calldata("LucidToken", "balanceOfAt", one, block) for one in accounts]
-        told = engine.verbs["calls"](hall.head, PLACES["LucidToken"], asked)
+        told = engine.verbs["calls"](hall.head, ADDRESSES["LucidToken"], asked)
         assert engine.verbs["balances"](hall.head, block, accounts) == told
     assert Digest(hall.head) == hall.evm.canonical_hash(height)

@@ -37,9 +37,9 @@ def test_status_lists_periods_whose_newest_batch_needs_signatures(home: Path, ty
         batch = replace(BATCH, month=period, made=Millis(made), expires=Millis(made + lasts))
         if name == "unseen":  # only a node operator's payment, without KYC attestation
             batch = replace(batch, payments=batch.payments[1:2])
-        place = Home(home).inbox / f"{name}.batch"
-        place.parent.mkdir(parents=True, exist_ok=True)
-        place.write_bytes(pack(BatchFile(NETWORK, batch, tuple(sorted(approvals, key=lambda one: one.signer)))))
+        path = Home(home).inbox / f"{name}.batch"
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(pack(BatchFile(NETWORK, batch, tuple(sorted(approvals, key=lambda one: one.signer)))))
     found = typed("status")[1]
     assert (found["payouts_unsigned"], found["payouts_unattested"]) == ([4], [6])
 

@@ -25,13 +25,13 @@ FILE = BatchFile(NETWORK, BATCH, ())
 class Home:
     """A node with its inbox; `now` is before the batch expires."""
 
-    def __init__(self, place: Path, node: Node, secret: bytes, registry: list[tuple[NodeId, Address]]) -> None:
-        self.place, self.node, self.now = place, node, Millis(BATCH.expires - 1)
+    def __init__(self, folder: Path, node: Node, secret: bytes, registry: list[tuple[NodeId, Address]]) -> None:
+        self.folder, self.node, self.now = folder, node, Millis(BATCH.expires - 1)
 
         async def signers() -> tuple[Address, ...]:
             return PAYOUTS.signers
 
-        self.inbox = BatchInbox(place, NETWORK, PAYOUTS, signers, lambda: self.now)
+        self.inbox = BatchInbox(folder, NETWORK, PAYOUTS, signers, lambda: self.now)
         self.partners: list[NodeId] = []
         registry.append((node.id, address_of(secret)))
         self.passing = SignatureExchange(
@@ -51,7 +51,7 @@ class Home:
         return dict(await self.passing._distribute(kept))
 
     def has(self) -> list[BatchFile]:
-        return [one.file for one in list_batches(self.place)]
+        return [one.file for one in list_batches(self.folder)]
 
 
 class Stage:
@@ -80,8 +80,8 @@ async def test_signatures_made_on_different_nodes_are_merged_everywhere(tmp_path
             nursery.start_soon(home.passing.run)
         for home, key in ((two, SIGNERS[1]), (three, SIGNERS[2])):  # concurrently, neither having the other's
             await home.inbox.take(signed_by(key))
-        await two.passing._distribute(list_batches(two.place)[0])
-        await three.passing._distribute(list_batches(three.place)[0])
+        await two.passing._distribute(list_batches(two.folder)[0])
+        await three.passing._distribute(list_batches(three.folder)[0])
         whole = signed_by(*SIGNERS[1:])
         await until(lambda: all(home.has() == [whole] for home in (one, two, three)), "the same file in all homes")
         nursery.cancel_scope.cancel()

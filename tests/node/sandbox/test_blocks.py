@@ -77,7 +77,7 @@ def test_state_is_replayed_from_the_file(tmp_path: Path) -> None:
         file.write(b'["block", 18000')  # partial line from a killed writer
     size = os.stat(stage.path).st_size
     again = Sandbox(stage.path, lambda: stage.ms, 2)
-    for what in ("blocks", "places", "solid", "ms"):
+    for what in ("blocks", "locations", "solid", "ms"):
         assert getattr(again, what) == getattr(stage.box, what), what
     for world, former in ((again.world, stage.box.world), (again.solid_world, stage.box.solid_world)):
         assert (world.root, world.accounts, world.factors) == (former.root, former.accounts, former.factors)

@@ -56,9 +56,9 @@ def stage(tmp_path: Path) -> Iterator[Stage]:
 def _log_events(stage: Stage, count: int) -> tuple[Address, list[dict[str, Any]]]:
     """Deploy a contract and emit one event in each of `count` blocks; return the contract and the receipts."""
     made = stage.done(Deploy(FAUCET_ADDRESS, creation(STORES)), FAUCET, fee_limit=100 * TRX)
-    place = Address(bytes.fromhex(made["contract_address"])[1:])
-    call = ContractCall(FAUCET_ADDRESS, place, bytes(64))
-    return place, [stage.done(call, FAUCET, fee_limit=100 * TRX) for _ in range(count)]
+    address = Address(bytes.fromhex(made["contract_address"])[1:])
+    call = ContractCall(FAUCET_ADDRESS, address, bytes(64))
+    return address, [stage.done(call, FAUCET, fee_limit=100 * TRX) for _ in range(count)]
 
 
 def test_chain_parameters_include_a_negative_and_omitted_values(stage: Stage) -> None:
@@ -105,9 +105,9 @@ def test_lite_node_closes_history_queries_but_not_json_rpc(stage: Stage) -> None
 
 
 def test_event_queries_have_silent_gaps_and_loud_limits(stage: Stage) -> None:
-    place, infos = _log_events(stage, 3)
+    address, infos = _log_events(stage, 3)
     head = stage.box.head.number
-    wanted = {"address": f"0x{place.hex()}", "fromBlock": hex(head - 5_000), "toBlock": hex(head + 10)}
+    wanted = {"address": f"0x{address.hex()}", "fromBlock": hex(head - 5_000), "toBlock": hex(head + 10)}
     assert len(AskedFront(stage, "full").rpc("eth_getLogs", wanted)) == 3
     assert len(AskedFront(stage, "full", logs_from=infos[2]["blockNumber"]).rpc("eth_getLogs", wanted)) == 1
     older = f"0x{stage.box.block(head - 1).id.hex()}"
@@ -137,13 +137,13 @@ def test_node_without_transaction_history_has_no_receipts_or_events(stage: Stage
 
 
 def test_simulation_can_be_off_and_never_reads_old_state(stage: Stage) -> None:
-    place, _ = _log_events(stage, 0)
-    call = {"to": f"0x{place.hex()}", "data": "0x"}
+    address, _ = _log_events(stage, 0)
+    call = {"to": f"0x{address.hex()}", "data": "0x"}
     node = AskedFront(stage, "full")
     assert node.rpc("eth_call", call, "latest") == "0x"
     assert "QUANTITY not supported" in node.rpc("eth_call", call, hex(stage.box.head.number))["message"]
     node.front.change({"constant_calls": False})
-    response = node.ask("wallet/triggerconstantcontract", owner_address=PEOPLE[0].hex(), contract_address=place.hex())
+    response = node.ask("wallet/triggerconstantcontract", owner_address=PEOPLE[0].hex(), contract_address=address.hex())
     assert bytes.fromhex(response["result"]["message"]) == b"this node does not support constant"
     assert node.rpc("eth_call", call, "latest")["code"] == -32600
 
@@ -206,8 +206,8 @@ async def test_fronts_serve_one_chain_on_their_own_ports(tmp_path: Path) -> None
         with pytest.raises(httpx.TransportError):
             await _post(f"{lite.jsonrpc_url}/jsonrpc")
 
-        place = f"{provider.url}/wallet/getblock"
-        answers = [await _post(place, key) for key in "xkkk"]
+        endpoint = f"{provider.url}/wallet/getblock"
+        answers = [await _post(endpoint, key) for key in "xkkk"]
         assert [answer.status_code for answer in answers] == [401, 200, 200, 403]
         assert answers[1].json()["block_header"]["raw_data"]["number"] == MAINNET_HEIGHT + 1_000
         assert await provider.counts() == {"requests": 4, "refused": 2, "bans": 1, "paths": {"wallet/getblock": 4}}

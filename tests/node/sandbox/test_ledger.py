@@ -119,10 +119,10 @@ def _deployed(stage: Stage, owner: int, code: bytes) -> Address:
     deploy = stage.signed(Deploy(PEOPLE[owner], creation(code)), KEYS[owner], fee_limit=100 * TRX)
     assert stage.broadcast(deploy) == ""
     stage.box.mine()
-    told, place = stage.outcome(deploy), deployed_at(deploy.raw, PEOPLE[owner])
+    told, address = stage.outcome(deploy), deployed_at(deploy.raw, PEOPLE[owner])
     assert told["receipt"]["result"] == "SUCCESS"
-    assert told["contract_address"] == f"41{place.hex()}"
-    return place
+    assert told["contract_address"] == f"41{address.hex()}"
+    return address
 
 
 def _words(*numbers: int) -> bytes:
@@ -131,16 +131,16 @@ def _words(*numbers: int) -> bytes:
 
 def test_execution_costs_tron_energy_and_a_multiple_for_busy_contracts(stage: Stage) -> None:
     stage.fund(PEOPLE[0])
-    place = _deployed(stage, 0, STORES)
-    call = ContractCall(PEOPLE[0], place, _words(7, 1))
+    address = _deployed(stage, 0, STORES)
+    call = ContractCall(PEOPLE[0], address, _words(7, 1))
     told = stage.done(call, KEYS[0], fee_limit=100 * TRX)
     assert told["receipt"]["energy_usage_total"] == 20_774  # writes an empty slot
-    assert told["log"] == [{"address": place.hex(), "topics": [_words(7).hex()]}]
+    assert told["log"] == [{"address": address.hex(), "topics": [_words(7).hex()]}]
     assert told["receipt"]["energy_fee"] == 2_077_400
     assert stage.done(call, KEYS[0], fee_limit=100 * TRX)["receipt"]["energy_usage_total"] == 5_774
-    asked = {"owner_address": PEOPLE[0].hex(), "contract_address": place.hex(), "data": _words(7, 2).hex()}
+    asked = {"owner_address": PEOPLE[0].hex(), "contract_address": address.hex(), "data": _words(7, 2).hex()}
     assert stage.wallet.triggerconstantcontract(asked)["energy_used"] == 5_774
-    stage.box.set_factor(place, 34_000)
+    stage.box.set_factor(address, 34_000)
     busy = stage.wallet.triggerconstantcontract(asked)
     assert busy["energy_used"] == 5_774 + busy["energy_penalty"]
     assert busy["energy_penalty"] == 5_000 * 34 // 10 + 750 * 34 // 10 + 8 * (3 * 34 // 10)
@@ -154,9 +154,9 @@ def test_payout_costs_match_tron_mainnet(tmp_path: Path) -> None:
 
 def test_fee_limit_includes_staked_energy_and_failures_are_charged(stage: Stage) -> None:
     stage.fund(PEOPLE[0])
-    place = _deployed(stage, 0, STORES)
+    address = _deployed(stage, 0, STORES)
     stage.done(FreezeTrx(PEOPLE[0], 500 * TRX, Staked.ENERGY), KEYS[0])
-    told = stage.done(ContractCall(PEOPLE[0], place, _words(7, 1)), KEYS[0], fee_limit=TRX)
+    told = stage.done(ContractCall(PEOPLE[0], address, _words(7, 1)), KEYS[0], fee_limit=TRX)
     assert told["receipt"] | {"net_usage": 0, "net_fee": 0} == {
         "energy_usage": 4_736,  # all of the staked energy
         "energy_fee": 526_400,
@@ -170,11 +170,11 @@ def test_fee_limit_includes_staked_energy_and_failures_are_charged(stage: Stage)
 
 def test_stakes_and_loans_need_one_trx_and_used_energy_cannot_be_lent(stage: Stage) -> None:
     stage.fund(*PEOPLE[:2])
-    place = _deployed(stage, 0, STORES)
+    address = _deployed(stage, 0, STORES)
     stage.done(FreezeTrx(PEOPLE[0], 900 * TRX, Staked.ENERGY), KEYS[0])
     for small in (FreezeTrx(PEOPLE[0], TRX - 1, Staked.ENERGY), Delegate(PEOPLE[0], Staked.ENERGY, TRX - 1, PEOPLE[1])):
         assert "must be greater than or equal to 1 TRX" in stage.broadcast(stage.signed(small, KEYS[0]))
-    stage.done(ContractCall(PEOPLE[0], place, _words(7, 0)), KEYS[0], fee_limit=10 * TRX)  # 5,774 of 8,526 energy
+    stage.done(ContractCall(PEOPLE[0], address, _words(7, 0)), KEYS[0], fee_limit=10 * TRX)  # 5,774 of 8,526 energy
     free = stage.wallet.getcandelegatedmaxsize({"owner_address": PEOPLE[0].hex(), "type": 1})["max_size"]
     assert free // TRX == 290
     too_much = stage.signed(Delegate(PEOPLE[0], Staked.ENERGY, free + TRX, PEOPLE[1]), KEYS[0])
@@ -190,9 +190,9 @@ def test_stakes_and_loans_need_one_trx_and_used_energy_cannot_be_lent(stage: Sta
 
 def test_contract_info_has_the_energy_factor(stage: Stage) -> None:
     stage.fund(PEOPLE[0])
-    asked = {"value": (place := _deployed(stage, 0, STORES)).hex()}
+    asked = {"value": (address := _deployed(stage, 0, STORES)).hex()}
     assert stage.wallet.getcontractinfo(asked)["runtimecode"] == STORES.hex()
     assert "energy_factor" not in stage.wallet.getcontractinfo(asked)["contract_state"]
-    stage.box.set_factor(place, 34_000)
+    stage.box.set_factor(address, 34_000)
     assert stage.wallet.getcontractinfo(asked)["contract_state"]["energy_factor"] == 34_000
     assert stage.wallet.getcontractinfo({"value": PEOPLE[0].hex()}) == {}

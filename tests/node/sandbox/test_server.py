@@ -82,13 +82,13 @@ def test_events_are_served_over_ethereum_json_rpc(tmp_path: Path) -> None:
         return told.get("result", told.get("error"))
 
     made = stage.done(Deploy(FAUCET_ADDRESS, creation(STORES)), FAUCET, fee_limit=100 * TRX)
-    place = Address(bytes.fromhex(made["contract_address"])[1:])
+    address = Address(bytes.fromhex(made["contract_address"])[1:])
     words = [bytes(31) + bytes([one]) for one in (5, 6, 0)]
-    calls = [stage.done(ContractCall(FAUCET_ADDRESS, place, one + one), FAUCET, fee_limit=100 * TRX) for one in words]
+    calls = [stage.done(ContractCall(FAUCET_ADDRESS, address, one + one), FAUCET, fee_limit=100 * TRX) for one in words]
     block, topic = rpc("eth_getBlockByNumber", "0x3", False), f"0x{words[1].hex()}"
     assert rpc("eth_getLogs", {"fromBlock": "0x1", "toBlock": "latest", "topics": [[topic]]}) == [
         {
-            "address": f"0x{place.hex()}",
+            "address": f"0x{address.hex()}",
             "topics": [topic],
             "data": "0x",
             "blockHash": block["hash"],
@@ -100,7 +100,7 @@ def test_events_are_served_over_ethereum_json_rpc(tmp_path: Path) -> None:
         }
     ]
     assert block["transactions"] == [f"0x{calls[1]['id']}"]
-    every = {"fromBlock": "0x0", "address": place.hex()}
+    every = {"fromBlock": "0x0", "address": address.hex()}
     assert len(rpc("eth_getLogs", every)) == 3
     assert rpc("eth_getLogs", every | {"address": [PEOPLE[0].hex()]}) == []
     assert (rpc("eth_blockNumber"), rpc("eth_getBlockByNumber", "finalized", False)["number"]) == ("0x4", "0x2")
@@ -128,8 +128,8 @@ def test_damaged_transaction_changes_no_state(stage: Stage, at: int, flips: byte
     before = stage.box.world.root
     for operation in (TrxTransfer(FAUCET_ADDRESS, PEOPLE[0], TRX), FreezeTrx(FAUCET_ADDRESS, TRX, Staked.ENERGY)):
         wire = stage.signed(operation, FAUCET).wire
-        place = at % len(wire)
-        damaged = (wire[:place] + flips + wire[place + len(flips) :])[: len(wire) - cut]
+        offset = at % len(wire)
+        damaged = (wire[:offset] + flips + wire[offset + len(flips) :])[: len(wire) - cut]
         if damaged != wire:
             told = _response(stage, "wallet/broadcasthex", json.dumps({"transaction": damaged.hex()}).encode())
             assert not told.get("result"), told

@@ -39,7 +39,7 @@ async def test_wall_clock_change_is_noted_and_does_not_shift_session_time(
         record = partial(
             recorder.record,
             terms(streams=(Stream.VIDEO,)),
-            disk.places,
+            disk.storage,
             RecordingInput("bytes", {Stream.VIDEO: source}),
         )
         manifest = await record(lambda: begun.append(len(disk.steps)))

@@ -221,10 +221,10 @@ def test_unmount_during_offload_loses_no_chunk(disk: Path, tmp_path: Path, monke
     owner.record(1)
     second = owner.record(2)
 
-    def unmounting(place: DirectoryObjectStore, name: str, data: bytes) -> None:
+    def unmounting(destination: DirectoryObjectStore, name: str, data: bytes) -> None:
         if data == content(2):
             unmount(disk)
-        put(place, name, data)
+        put(destination, name, data)
 
     monkeypatch.setattr(DirectoryObjectStore, "put", unmounting)
     with pytest.raises(ChunksUnavailableError, match="mount its disk"):

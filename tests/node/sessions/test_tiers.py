@@ -51,32 +51,32 @@ def test_recording_offloaded_to_a_bucket_works_with_all_commands(
         assert typed("hold", recorded)[0] == 0
         assert typed("delete", recorded, "--yes")[0] == 1
         assert typed("hold", recorded, "--release")[0] == 0
-        with closing(bucket(port)) as place:
-            assert len(place.names("chunks/")) == len(gone)
-            assert not any(one.hex() in name for one in files for name in place.names("chunks/"))
+        with closing(bucket(port)) as destination:
+            assert len(destination.names("chunks/")) == len(gone)
+            assert not any(one.hex() in name for one in files for name in destination.names("chunks/"))
             assert typed("delete", recorded, "--yes")[0] == 0
             assert trio.run(offload_all, made) == 0
-            assert place.names("chunks/") == {}
+            assert destination.names("chunks/") == {}
 
 
 def test_unreachable_destination_is_not_reported_as_damage(
     recorded: str, typed: Typed, home: Path, tmp_path: Path
 ) -> None:
-    made, place = Home(home), tmp_path / "disk"
-    made.write_settings({"store_chunks_to": str(place), "store_chunks_here_gb": 0})
+    made, destination = Home(home), tmp_path / "disk"
+    made.write_settings({"store_chunks_to": str(destination), "store_chunks_here_gb": 0})
     with pytest.raises(ChunksUnavailableError, match="there is no directory"):
         trio.run(offload_all, made)
-    place.mkdir()
+    destination.mkdir()
     assert trio.run(offload_all, made) >= 3
-    (damaged,) = list(place.glob("chunks/*/*"))[:1]
-    place.rename(tmp_path / "unplugged")
+    (damaged,) = list(destination.glob("chunks/*/*"))[:1]
+    destination.rename(tmp_path / "unplugged")
     assert typed("sessions")[1]["sessions"][0]["state"] == "sealed"
     for command in (["play", recorded, "--out", str(tmp_path / "out")], ["verify", recorded]):
         code, _, said = typed(*command)
         assert code == 3
         assert "cannot be reached now" in said
     assert typed("scrub")[0] == 3
-    (tmp_path / "unplugged").rename(place)
+    (tmp_path / "unplugged").rename(destination)
     assert typed("verify", recorded)[1]["complete"]
     (tmp_path / "copies").mkdir()
     assert typed("backup", "--to", tmp_path / "copies", "--chunks")[1]["sent"] > 300_000, "what is elsewhere as well"
@@ -88,14 +88,14 @@ def test_unreachable_destination_is_not_reported_as_damage(
 def test_lost_objects_are_restored_from_backup_and_offloaded_again(
     recorded: str, typed: Typed, home: Path, passphrase: Path, tmp_path: Path
 ) -> None:
-    place, copies, new = tmp_path / "disk", tmp_path / "copies", Home(tmp_path / "new")
-    place.mkdir()
+    destination, copies, new = tmp_path / "disk", tmp_path / "copies", Home(tmp_path / "new")
+    destination.mkdir()
     copies.mkdir()
-    Home(home).write_settings({"store_chunks_to": str(place), "store_chunks_here_gb": 0})
+    Home(home).write_settings({"store_chunks_to": str(destination), "store_chunks_here_gb": 0})
     count = trio.run(offload_all, Home(home))
     typed("keys", "export", "--out", tmp_path / "keys", "--export-passphrase-file", passphrase)
     assert typed("backup", "--to", copies, "--chunks")[0] == 0
-    shutil.rmtree(place / "chunks")
+    shutil.rmtree(destination / "chunks")
     assert restore_with_keys(tmp_path, copies, passphrase, "--all-here") == 0
     assert trio.run(offload_all, new) == count >= 3
     assert main(["--home", str(new.path), "verify", recorded]) == 0

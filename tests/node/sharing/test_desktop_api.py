@@ -42,7 +42,7 @@ async def test_each_shared_desktop_is_queried_independently(tmp_path: Path, monk
                 raise CheckFailedError("the policy never allows it")
             return {"obeyed": request.args["do"], "by": session}
 
-        control = ControlServer(tmp_path, place=owner_socket_path(home, session))
+        control = ControlServer(tmp_path, folder=owner_socket_path(home, session))
         control.add("desk", tell)
         control.add("obey", obey)
         return control

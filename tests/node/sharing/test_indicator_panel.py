@@ -8,12 +8,12 @@ from hypothesis import strategies as st
 
 from node.sharing.indicator import DesktopView, GuestView, Question
 from node.sharing.indicator.canvas import Box, Canvas
-from node.sharing.indicator.panel import PanelPlace, lay_out
+from node.sharing.indicator.panel import PanelPosition, lay_out
 from node.sharing.indicator.view import plain_text
 
 pytestmark = pytest.mark.component
 
-SCREEN = PanelPlace(Box(0, 0, 640, 480), 1, is_at_top=True)
+SCREEN = PanelPosition(Box(0, 0, 640, 480), 1, is_at_top=True)
 
 
 @pytest.mark.parametrize(

@@ -66,10 +66,10 @@ class Node:
 
 async def greet(home: Home, nursery: trio.Nursery) -> None:
     """Start a fake desktop that replies to each guest with the guest's node ID."""
-    place = home.journals.of(SESSION) / GUESTS
-    place.parent.mkdir(parents=True)
+    socket_path = home.journals.of(SESSION) / GUESTS
+    socket_path.parent.mkdir(parents=True)
     listener = trio.socket.socket(trio.socket.AF_UNIX)
-    with short_socket_path(place) as path:
+    with short_socket_path(socket_path) as path:
         await listener.bind(path)
     listener.listen()
 

@@ -162,7 +162,7 @@ async def test_typing_works_after_each_control_and_wheel_keeps_modifiers(kind: s
             await window.click(control)
         await window.until("!$('naming').open")
         assert await guest.types("hello") == "hello"
-        await window.xdotool("mousemove", *await window.place("canvas"))
+        await window.xdotool("mousemove", *await window.locate("canvas"))
         guest.keyboard.send(X.KeyPress, CTRL)
         await window.xdotool("click", 4)
         await awaited("step of the wheel", lambda: ["b", 4, False, "c"] in guest.line.actions)
@@ -232,7 +232,7 @@ async def test_guest_clipboard_is_sent_only_for_an_intended_paste(kind: str, tmp
             await window.click("#clipboard")
         assert await guest.pastes() == ["elsewhere"]
         async with child(["xclip", "-display", window.display, "-quiet", "-selection", "primary", __file__]):
-            await window.xdotool("mousemove", *await window.place("canvas"), "sleep", 0.5, "click", 2, "sleep", 0.5)
+            await window.xdotool("mousemove", *await window.locate("canvas"), "sleep", 0.5, "click", 2, "sleep", 0.5)
             assert (names_of(await guest.received()), guest.line.pasted) == (["2"], [])
         own.close()
         nursery.cancel_scope.cancel()

@@ -75,12 +75,12 @@ async def test_foreign_origin_or_wrong_token_is_forbidden(headers: dict[str, str
 )
 async def test_viewer_receives_error_and_retries_only_if_temporary(error: Exception, ends: bool) -> None:
     async with visit(error) as one:
-        _, _, place, path = one.url.split("/", 3)
-        port = int(place.partition(":")[2])
+        _, _, host, path = one.url.split("/", 3)
+        port = int(host.partition(":")[2])
         with trio.fail_after(PATIENCE_S):
             stream = await trio.open_tcp_stream("127.0.0.1", port)
             async with stream, trio.open_nursery() as nursery:
-                page = await wrap_client_stream(nursery, stream, place, f"/{path}desk")
+                page = await wrap_client_stream(nursery, stream, host, f"/{path}desk")
                 if ends:
                     assert await page.get_message() == b'N"your own desktop"'
                     await one.ended.wait()

@@ -24,8 +24,8 @@ async def test_counting_reads_no_rows(tmp_path: Path, monkeypatch: pytest.Monkey
         await store.commit([Put("a", (0,), b"again"), Delete("b", (0,)), Delete("b", (999,))])
         await store.write_raw({row_key("c", ()): b"", b"\0own": b""})
         await store.backup(tmp_path / "copy")
-    for place in (tmp_path, tmp_path / "copy"):
-        with read_only(place) as reader:
+    for path in (tmp_path, tmp_path / "copy"):
+        with read_only(path) as reader:
             assert [reader.count(table) for table in ("a", "a\0", "b", "c", "d")] == [256, 256, 255, 1, 0]
             assert reader.rows() == 768
 

@@ -70,8 +70,8 @@ def without_options(url: str) -> str:
 async def test_rows_beyond_a_page_survive_move_adopt_and_move_back(url: str, home: Home, other: Home) -> None:
     model = many_rows(2 * PAGE_ROWS + 100)
 
-    async def read(place: Home) -> dict[tuple[str, Key], bytes]:
-        async with open_store(place) as store:
+    async def read(target: Home) -> dict[tuple[str, Key], bytes]:
+        async with open_store(target) as store:
             tables = {table for table, _ in model}
             return {(table, key): value for table in tables async for key, value in store.scan(table)}
 

@@ -97,8 +97,8 @@ async def bridge(net: PrivateTor, folder: Path) -> AsyncIterator[tuple[str, dict
 @pytest.mark.component
 @pytest.mark.parametrize("transport", ["", "obfs4"])
 async def test_node_with_bridge_connects_only_to_the_bridge(private_tor: PrivateTor, transport: str) -> None:
-    with tempfile.TemporaryDirectory(prefix="br") as place:
-        folder = Path(place)
+    with tempfile.TemporaryDirectory(prefix="br") as directory:
+        folder = Path(directory)
         async with bridge(private_tor, folder) as (fingerprint, lines):
             async with open_tor(ManagedTor(folder / "t", private_tor.torrc, lines[transport])) as tor:
                 status = tor.status()

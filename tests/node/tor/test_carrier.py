@@ -41,8 +41,8 @@ TERMS = NetworkTerms(MADE, 1, Millis(0), ())
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    with tempfile.TemporaryDirectory(prefix="tc") as place:  # socket paths are limited to 107 bytes
-        yield Path(place)
+    with tempfile.TemporaryDirectory(prefix="tc") as directory:  # socket paths are limited to 107 bytes
+        yield Path(directory)
 
 
 def home_of(folder: Path, name: str, settings: str, torrc: str = "") -> Home:

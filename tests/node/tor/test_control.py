@@ -34,8 +34,8 @@ SEED = bytes(32)
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    with tempfile.TemporaryDirectory(prefix="ct") as place:  # socket paths are limited to 107 bytes
-        yield Path(place)
+    with tempfile.TemporaryDirectory(prefix="ct") as directory:  # socket paths are limited to 107 bytes
+        yield Path(directory)
 
 
 async def test_authenticates_and_matches_concurrent_replies_to_commands(folder: Path) -> None:
@@ -127,14 +127,14 @@ async def test_unresponsive_tor_raises_its_own_error(folder: Path) -> None:
 async def test_connecting_to_port_with_full_backlog_times_out() -> None:
     """A frozen tor behaves like this once its listen backlog is full."""
     with socket.create_server(("127.0.0.1", 0), backlog=0) as port, ExitStack() as waiting:
-        place = port.getsockname()
+        address = port.getsockname()
         with suppress(TimeoutError):
             while True:
-                waiting.enter_context(socket.create_connection(place, timeout=0.2))
+                waiting.enter_context(socket.create_connection(address, timeout=0.2))
         with trio.fail_after(PATIENCE_S), pytest.raises(TorUnreachableError, match="connection timed out"):
-            async with open_control(place, answer_s=0.1):
+            async with open_control(address, answer_s=0.1):
                 pass
-        mode = ExternalOnion(onion_of(SEED), Path("/nonexistent"), 80, place)
+        mode = ExternalOnion(onion_of(SEED), Path("/nonexistent"), 80, address)
         async with open_tor(mode, TorLimits(answer_s=0.1)) as tor:
             status = tor.status()
             with trio.fail_after(PATIENCE_S):

@@ -51,8 +51,8 @@ class FakeDirectories:
 
 @asynccontextmanager
 async def scripted_control(hsdirs: FakeDirectories) -> AsyncIterator[tuple[TorControl, FakeTor]]:
-    with tempfile.TemporaryDirectory(prefix="ds") as place:
-        async with fake_tor(Path(place)) as fake, open_control(fake.control) as control:
+    with tempfile.TemporaryDirectory(prefix="ds") as folder:
+        async with fake_tor(Path(folder)) as fake, open_control(fake.control) as control:
             fake.answer = hsdirs
             yield control, fake
 

@@ -48,8 +48,8 @@ LIMITS = TorLimits(dial_s=30, heartbeat_s=0.5, answer_s=0.5, silences=6)
 @asynccontextmanager
 async def managed_tor(net: PrivateTor, torrc: str = "", limits: TorLimits = LIMITS) -> AsyncIterator[tuple[Tor, Path]]:
     """Run a managed tor. Yield it and the directory of its sockets."""
-    with tempfile.TemporaryDirectory(prefix="mt") as place:
-        folder = Path(place, "t")
+    with tempfile.TemporaryDirectory(prefix="mt") as directory:
+        folder = Path(directory, "t")
         async with open_tor(ManagedTor(folder, net.torrc + torrc), limits) as tor:
             yield tor, folder
 

@@ -65,8 +65,8 @@ every_tor = pytest.mark.parametrize(
 @every_tor
 async def test_every_tor_serves_and_dials(pair: Pair, request: pytest.FixtureRequest) -> None:
     ours, others, strangers = (secrets.token_bytes(32) for _ in range(3))
-    with tempfile.TemporaryDirectory(prefix="b") as place:
-        folder = Path(place)
+    with tempfile.TemporaryDirectory(prefix="b") as directory:
+        folder = Path(directory)
         async with echo_at(folder / "b") as target, pair(request) as (server, client):
             with trio.fail_after(90):
                 await open_service(server, client, target)

@@ -122,9 +122,9 @@ def tors_of(folder: Path) -> list[int]:
 
 
 async def test_tors_exit_with_parent_and_network_restarts_unchanged() -> None:
-    with tempfile.TemporaryDirectory(prefix="tn") as place:
-        folder = Path(place)
-        command = [sys.executable, "-P", "-m", "node.testbed.tor_network", place, "--relays", "3"]
+    with tempfile.TemporaryDirectory(prefix="tn") as directory:
+        folder = Path(directory)
+        command = [sys.executable, "-P", "-m", "node.testbed.tor_network", directory, "--relays", "3"]
         running = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
         assert running.stdout is not None
         output = json.loads(await trio.to_thread.run_sync(running.stdout.readline))
@@ -165,14 +165,14 @@ async def test_missed_vote_restarts_with_only_keys_and_longer_lead_time(monkeypa
             raise network._MissedVoteError
 
     monkeypatch.setattr(TorNetwork, "begin", begin)
-    with tempfile.TemporaryDirectory(prefix="tn") as place:
-        async with tor_network(Path(place), lead_s=4.0):
+    with tempfile.TemporaryDirectory(prefix="tn") as folder:
+        async with tor_network(Path(folder), lead_s=4.0):
             assert leads == [4.0, 14.0, 24.0]
     leads.clear()
     monkeypatch.setattr(network, "_ATTEMPTS", 2)
-    with tempfile.TemporaryDirectory(prefix="tn") as place:
+    with tempfile.TemporaryDirectory(prefix="tn") as folder:
         with pytest.raises(NoTorNetworkError, match=r"a relay .* missed .* first vote 2 times.*too busy"):
-            async with tor_network(Path(place), lead_s=4.0):
+            async with tor_network(Path(folder), lead_s=4.0):
                 pass
 
 
@@ -186,13 +186,13 @@ async def test_network_with_unusable_consensus_is_rebuilt_from_its_keys(
         found.append({path.name for path in net.authority.folder.iterdir()})
 
     monkeypatch.setattr(TorNetwork, "begin", begin)
-    with tempfile.TemporaryDirectory(prefix="tn") as place:
+    with tempfile.TemporaryDirectory(prefix="tn") as folder:
         for interval in (1440, 120):
-            authority = Path(place, "authority")
+            authority = Path(folder, "authority")
             (authority / "keys").mkdir(parents=True, exist_ok=True)
             (authority / "cached-consensus").touch()
             (authority / "torrc").write_text(f"ConsensusParams hsdir_interval={interval}\n")
-            async with tor_network(Path(place)):
+            async with tor_network(Path(folder)):
                 pass
     assert found == [{"keys"}, {"keys", "cached-consensus", "torrc"}]
 

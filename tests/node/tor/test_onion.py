@@ -49,9 +49,9 @@ def test_seed_yields_address_and_rfc_8032_expanded_key(seed: bytes) -> None:
 
 
 @given(st.integers(0, 55), st.sampled_from("abcdefghijklmnopqrstuvwxyz234567"))
-def test_changing_one_character_invalidates_address(place: int, character: str) -> None:
+def test_changing_one_character_invalidates_address(offset: int, character: str) -> None:
     good = onion_of(bytes(32))
-    changed = good[:place] + character + good[place + 1 :]
+    changed = good[:offset] + character + good[offset + 1 :]
     if changed != good:
         with pytest.raises(BadOnionError):
             parse_onion(changed)
@@ -104,9 +104,9 @@ def test_version_1_records_match_golden_vectors() -> None:
 @given(st.data())
 def test_changing_any_byte_invalidates_record(data: st.DataObject) -> None:
     whole = data.draw(st.sampled_from([bytes.fromhex(VECTORS[name]) for name in ("rotation", "emergency")]))
-    place = data.draw(st.integers(0, len(whole) - 1))
+    offset = data.draw(st.integers(0, len(whole) - 1))
     changed = bytearray(whole)
-    changed[place] ^= data.draw(st.integers(1, 255))
+    changed[offset] ^= data.draw(st.integers(1, 255))
     with pytest.raises(MalformedError):
         verified_rotation(bytes(changed), ROTATION.identity, NETWORK)
 

@@ -29,9 +29,9 @@ async def test_tron_node_is_queried_at_its_onion_address(private_tor: PrivateTor
     with tempfile.TemporaryDirectory(prefix="mt") as folder:
         ours = ManagedTor(Path(folder, "tor"), private_tor.torrc)
         async with sandbox(tmp_path) as box, open_tor(theirs, LIMITS) as server, open_tor(ours, LIMITS):
-            place = parse_endpoint(box.url.removeprefix("http://"))
+            endpoint = parse_endpoint(box.url.removeprefix("http://"))
             with trio.fail_after(90):
-                onion = await server.serve(OnionService(secrets.token_bytes(32), {80: place}))
+                onion = await server.serve(OnionService(secrets.token_bytes(32), {80: endpoint}))
                 async with tron([f"http://{onion}.onion"], Path(folder, "tor", "outside")) as asked:
                     assert await asked.genesis() == box.genesis
                     assert (await asked.prices()).energy == 100

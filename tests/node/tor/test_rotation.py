@@ -92,8 +92,8 @@ async def reachable(tor: Tor, onion: Onion) -> bool:
 @pytest.mark.parametrize("pair", [loopback, pytest.param(system, marks=pytest.mark.component)])
 async def test_old_and_new_onion_answer_during_the_overlap(pair: Pair, request: pytest.FixtureRequest) -> None:
     disk = Disk(fresh())
-    with tempfile.TemporaryDirectory(prefix="ro") as place:
-        async with echo_at(Path(place, "b")) as target, pair(request) as (server, client):
+    with tempfile.TemporaryDirectory(prefix="ro") as folder:
+        async with echo_at(Path(folder, "b")) as target, pair(request) as (server, client):
             async with running(disk.rotating(server), target) as node:
                 old = node.onion
                 with trio.fail_after(90):
@@ -122,8 +122,8 @@ async def test_old_and_new_onion_answer_during_the_overlap(pair: Pair, request: 
 @pytest.mark.parametrize("emergency", [False, True])
 @pytest.mark.parametrize("written", [False, True])
 async def test_node_is_reachable_and_can_rotate_after_crash_at_any_save(emergency: bool, written: bool) -> None:
-    with tempfile.TemporaryDirectory(prefix="ro") as place:
-        async with echo_at(Path(place, "b")) as target:
+    with tempfile.TemporaryDirectory(prefix="ro") as folder:
+        async with echo_at(Path(folder, "b")) as target:
             for crash_at in count(1):
                 disk = Disk(fresh())
                 first = onion_of(disk.keys.current)
@@ -172,8 +172,8 @@ async def check_after_restart(disk: Disk, target: Path, first: Onion) -> None:
 
 
 async def test_rotations_do_not_overlap_and_emergency_drops_old_onion() -> None:
-    with tempfile.TemporaryDirectory(prefix="ro") as place:
-        async with echo_at(Path(place, "b")) as target:
+    with tempfile.TemporaryDirectory(prefix="ro") as folder:
+        async with echo_at(Path(folder, "b")) as target:
             onions, disk = LoopbackOnions(), Disk(fresh())
             peer = onions.tor()
             async with running(disk.rotating(onions.tor()), target) as node:
@@ -193,14 +193,14 @@ async def test_rotations_do_not_overlap_and_emergency_drops_old_onion() -> None:
 async def test_unreachable_new_onion_is_not_announced(autojump_clock: trio.testing.MockClock) -> None:
     onions, disk = LoopbackOnions(), Disk(fresh())
     first = onion_of(disk.keys.current)
-    with tempfile.TemporaryDirectory(prefix="ro") as place:
-        async with running(disk.rotating(onions.tor()), Path(place, "b")) as node:
+    with tempfile.TemporaryDirectory(prefix="ro") as folder:
+        async with running(disk.rotating(onions.tor()), Path(folder, "b")) as node:
             with pytest.raises(NewOnionUnreachableError, match="nothing is listening behind it"):
                 await node.rotate(IDENTITY, NETWORK)
             assert (node.onion, disk.keys.record) == (first, b"")
             begun = disk.keys.next
             assert begun is not None
-            async with echo_at(Path(place, "b")):
+            async with echo_at(Path(folder, "b")):
                 await node.rotate(IDENTITY, NETWORK)
             assert node.keys.current == begun
 

@@ -91,12 +91,12 @@ class Script:
 async def scripted(
     seeds: list[bytes], limits: TorLimits | None = None, change: Callable[[Script], None] = lambda script: None
 ) -> AsyncIterator[tuple[Tor, FakeTor, Script]]:
-    with tempfile.TemporaryDirectory(prefix="sv") as place:
-        async with fake_tor(Path(place)) as fake:
+    with tempfile.TemporaryDirectory(prefix="sv") as folder:
+        async with fake_tor(Path(folder)) as fake:
             script = Script(seeds)
             change(script)
             fake.answer = script
-            async with open_tor(SystemTor(fake.control, Path(place, "no socks")), limits) as tor:
+            async with open_tor(SystemTor(fake.control, Path(folder, "no socks")), limits) as tor:
                 yield tor, fake, script
 
 
@@ -249,10 +249,10 @@ async def test_clock_skew_is_reported_until_corrected(
 
 
 async def test_tor_frozen_at_startup_is_reported(autojump_clock: trio.testing.MockClock) -> None:
-    with tempfile.TemporaryDirectory(prefix="sv") as place:
-        async with fake_tor(Path(place)) as fake:
+    with tempfile.TemporaryDirectory(prefix="sv") as folder:
+        async with fake_tor(Path(folder)) as fake:
             fake.reply = lambda line: None  # type: ignore[method-assign]
-            async with open_tor(SystemTor(fake.control, Path(place, "no socks"))) as tor:
+            async with open_tor(SystemTor(fake.control, Path(folder, "no socks"))) as tor:
                 status = await until(tor, lambda status: status.state is TorState.CONNECTING)
                 assert status.reason == f"waiting for a response from tor's control port unix:{fake.control}"
                 status = await until(tor, lambda status: status.state is TorState.DOWN)
@@ -524,10 +524,10 @@ async def test_missing_tor_is_reported_with_fix(
     monkeypatch: pytest.MonkeyPatch, autojump_clock: trio.testing.MockClock
 ) -> None:
     monkeypatch.setenv("PATH", "/nonexistent")
-    with tempfile.TemporaryDirectory(prefix="sv") as place:
-        async with open_tor(ManagedTor(Path(place, "t"))) as tor:
+    with tempfile.TemporaryDirectory(prefix="sv") as folder:
+        async with open_tor(ManagedTor(Path(folder, "t"))) as tor:
             status = await until(tor, lambda status: status.state is TorState.DOWN and "install" in status.reason)
             assert status.reason == "tor is not installed: apt-get install tor"
-        async with open_tor(SystemTor(Path(place, "control"), Path(place, "socks"))) as tor:
+        async with open_tor(SystemTor(Path(folder, "control"), Path(folder, "socks"))) as tor:
             status = await until(tor, lambda status: "start tor" in status.reason)
             assert status.state is TorState.DOWN

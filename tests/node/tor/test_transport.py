@@ -38,9 +38,9 @@ def test_address_encoding_matches_multiaddr_and_round_trips(seed: bytes, port: i
 
 
 @given(seeds, ports, st.integers(0, 36), st.integers(1, 255))
-def test_changing_one_byte_invalidates_address(seed: bytes, port: int, place: int, change: int) -> None:
+def test_changing_one_byte_invalidates_address(seed: bytes, port: int, offset: int, change: int) -> None:
     address = bytearray(multiaddr(onion_of(seed), port))
-    address[place] ^= change
+    address[offset] ^= change
     assert parse_multiaddr(bytes(address)) is None
 
 

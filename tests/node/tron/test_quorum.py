@@ -79,9 +79,9 @@ class FakeTron:
                 return {}
 
 
-def log(block: int, place: int = 0) -> Any:
-    name = (1000 * block + place).to_bytes(32, "big").hex()
-    at = {"blockNumber": hex(block), "logIndex": hex(place), "transactionHash": "0x" + name}
+def log(block: int, index: int = 0) -> Any:
+    name = (1000 * block + index).to_bytes(32, "big").hex()
+    at = {"blockNumber": hex(block), "logIndex": hex(index), "transactionHash": "0x" + name}
     return {"address": "0x" + TOKEN.hex(), "topics": ["0x" + "ab" * 32], "data": "0x", **at}
 
 
@@ -141,14 +141,14 @@ async def test_quorum_is_two_of_three_but_not_one_of_two(autojump_clock: Any) ->
 
 async def test_events_are_complete_despite_result_limits(autojump_clock: Any) -> None:
     fake = FakeTron()
-    fake.logs = [log(block, place) for block in (99, 100, 101, 6_000, 13_999, 14_000) for place in range(3)]
+    fake.logs = [log(block, index) for block in (99, 100, 101, 6_000, 13_999, 14_000) for index in range(3)]
     async with quorum_of(fake) as nodes:
         found = await nodes.logs(TOKEN, [b"\xab" * 32], fake.time(100), fake.time(14_000))
-        assert [(one.block, one.place) for one in found] == [
-            (block, place) for block in (100, 101, 6_000, 13_999) for place in range(3)
+        assert [(one.block, one.position) for one in found] == [
+            (block, index) for block in (100, 101, 6_000, 13_999) for index in range(3)
         ]
         assert fake.asked.count("wallet/getblock") < 40
-        fake.logs += [log(7_000, place) for place in range(4)]
+        fake.logs += [log(7_000, index) for index in range(4)]
         with pytest.raises(UnavailableError, match="events of block 7000"):
             await nodes.logs(TOKEN, [], fake.time(100), fake.time(14_000))
         with pytest.raises(UnavailableError, match="final only up to"):
@@ -304,15 +304,15 @@ async def test_onion_is_reached_through_tor_without_dns_lookup() -> None:
     assert b"python" not in heard[1]
 
 
-def self_signed_certificate(host: str, place: Path) -> ssl.SSLContext:
+def self_signed_certificate(host: str, folder: Path) -> ssl.SSLContext:
     key, name = ec.generate_private_key(ec.SECP256R1()), x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, host)])
     day = datetime(2026, 1, 1, tzinfo=UTC)
     made = x509.CertificateBuilder(name, name, key.public_key(), 5, day, day + timedelta(days=10_000))
     made = made.add_extension(x509.SubjectAlternativeName([x509.DNSName(host)]), critical=False)
     secret = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-    place.write_bytes(secret + made.sign(key, hashes.SHA256()).public_bytes(Encoding.PEM))
+    folder.write_bytes(secret + made.sign(key, hashes.SHA256()).public_bytes(Encoding.PEM))
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    context.load_cert_chain(place)
+    context.load_cert_chain(folder)
     return context
 
 

@@ -43,10 +43,10 @@ def wheel(version: str, *, starts: bool = True) -> tuple[str, bytes]:
 class Publishers:
     """The publishers of a release repository. Their clock is ahead by `days`."""
 
-    def __init__(self, place: Path) -> None:
+    def __init__(self, folder: Path) -> None:
         self.days = 0
-        self.folder = ReleaseRepository(place / "releases", lambda: datetime.now(UTC) + timedelta(days=self.days))
-        self._wheels = place / "wheels"
+        self.folder = ReleaseRepository(folder / "releases", lambda: datetime.now(UTC) + timedelta(days=self.days))
+        self._wheels = folder / "wheels"
         self._wheels.mkdir()
         people = {
             role: [KEYS[name] for name in KEYS if name.startswith(role[0]) and len(name) == 2]

@@ -94,17 +94,17 @@ def test_arbitrary_device_responses_are_never_accepted_as_a_signature(answers: l
         pytest.fail(f"{signature.hex()} was taken")
 
 
-def home_at(place: str, folder: Path) -> Home:
+def home_at(address: str, folder: Path) -> Home:
     home = Home(folder / "home")
     home.create()
-    home.settings.write_text(f'[wallet]\nledger = "{place}"\n')
+    home.settings.write_text(f'[wallet]\nledger = "{address}"\n')
     return home
 
 
 def test_each_ledger_account_signs_with_its_own_key(tmp_path: Path) -> None:
     app = TronApp()
-    with emulated(app) as place:
-        home = home_at(place, tmp_path)
+    with emulated(app) as address:
+        home = home_at(address, tmp_path)
         with signer(home, "ledger") as first:
             check(first, TRANSFER)
         with signer(home, "ledger:1") as second:
@@ -114,8 +114,8 @@ def test_each_ledger_account_signs_with_its_own_key(tmp_path: Path) -> None:
 
 def test_oversized_call_needs_other_signers_or_blind_signing(tmp_path: Path) -> None:
     app = TronApp()
-    with emulated(app) as place:
-        home = home_at(place, tmp_path)
+    with emulated(app) as address:
+        home = home_at(address, tmp_path)
         with pytest.raises(UnavailableError, match="let other signers sign it"), signer(home, "ledger") as one:
             one.sign(call(5))
         assert [request[1] for request in app.heard] == [2]
@@ -152,8 +152,8 @@ def test_batch_is_signed_in_order_or_rejected_before_any_prompt() -> None:
 def test_signing_failure_is_reported_with_a_fix(state: dict, kind: type[CommandError], said: str) -> None:
     for framing in ("usb", "emulator"):
         app = TronApp()
-        with plugged(app) as file, emulated(app) as place:
-            with module.ledger(place) as over_tcp:
+        with plugged(app) as file, emulated(app) as address:
+            with module.ledger(address) as over_tcp:
                 device = LedgerDevice(usb(file)) if framing == "usb" else over_tcp
                 check(DeviceSigner(device.public, device.sign), call(4))
                 for name, value in state.items():
@@ -184,7 +184,7 @@ def test_transactions_that_the_app_refuses_name_the_way_out() -> None:
 
 def test_ledger_attests_kyc_as_the_router_expects(tmp_path: Path) -> None:
     worker = next(payment for payment in BATCH.payments if payment.is_worker)
-    with emulated(TronApp(custom_contracts=False)) as place, signer(home_at(place, tmp_path), "ledger") as key:
+    with emulated(TronApp(custom_contracts=False)) as address, signer(home_at(address, tmp_path), "ledger") as key:
         made = attest_payments(BatchFile(NETWORK, BATCH, ()), PAYOUTS, {worker.account: "passport 7"}, key, 7)
     (word,) = [payment.attestation for payment in made.batch.payments if payment.account == worker.account]
     assert word is not None

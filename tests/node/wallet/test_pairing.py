@@ -82,7 +82,7 @@ def test_codes_have_80_bits_in_groups_of_four() -> None:
     codes = [new_code() for _ in range(64)]
     assert {len(code) for code in codes} == {19}
     assert {letter for code in codes for letter in code} - {"-"} <= set(LETTERS)
-    assert len({code[place] for code in codes for place in range(19)}) > 30
+    assert len({code[index] for code in codes for index in range(19)}) > 30
     assert len(set(codes)) == 64
 
 

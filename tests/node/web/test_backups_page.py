@@ -18,18 +18,18 @@ pytestmark = pytest.mark.component
 
 
 async def test_page_shows_destination_snapshots_and_errors(tmp_path: Path) -> None:
-    home, place = Home(tmp_path / "home"), DirectoryObjectStore(tmp_path / "<disk>")
+    home, store = Home(tmp_path / "home"), DirectoryObjectStore(tmp_path / "<disk>")
     home.create({})
     async with served(home.path) as (client, accounts, node):
         csrf = await signed_in(client, accounts)
         assert 'href="/settings/backups"' in (await client.get("/backups")).text
-        home.write_settings({"backup_to": place.title})
+        home.write_settings({"backup_to": store.title})
         assert "this node was never backed up" in (await client.get("/backups")).text
 
-        known = DestinationCache(BackupPaths.of(home), place)
+        known = DestinationCache(BackupPaths.of(home), store)
         for at, sessions in ((5, 1111), (9, 2222)):
             known.save_snapshot(f"a/copies/{at:016x}", HomeCopy(Millis(at), sessions, 3, 4, ()))
-        account = BackupAccount(made=Millis(9), place=place.title, trouble="the disk is full")
+        account = BackupAccount(made=Millis(9), place=store.title, trouble="the disk is full")
         save_backup_status(home.backups, account)
         page = (await client.get("/backups")).text
         assert page.index("2,222") < page.index("1,111")

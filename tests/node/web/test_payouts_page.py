@@ -78,7 +78,7 @@ async def node(home: Home, stage: PayingNetwork) -> AsyncIterator[BatchInbox]:
 
 
 async def store_batch(inbox: BatchInbox, file: Any) -> Mapping[str, Any]:
-    return {"file": str((await inbox.take(file)).place)}
+    return {"file": str((await inbox.take(file)).path)}
 
 
 async def wait_for_text(tab: Browser, *words: str) -> None:

@@ -49,9 +49,9 @@ def recorded(home: Home, name: str, datas: Iterable[bytes], *, count: int) -> Ma
     """Build a session of `count` chunks, and seal into the data directory those for which `datas` has bytes."""
     of, chunks, files = terms(name, streams=(Stream.VIDEO,)), [], ChunkFiles(home.chunks)
     for index, data in enumerate(datas):
-        place, first = (Stream.VIDEO, index), STARTED + index * CHUNK_S * 1000
+        position, first = (Stream.VIDEO, index), STARTED + index * CHUNK_S * 1000
         plain, last = memoryview(data), index == count - 1
-        chunk, sealed = seal_chunk(sealing_buffer(len(data)), keys(of), place, plain, last=last, gaps=0)
+        chunk, sealed = seal_chunk(sealing_buffer(len(data)), keys(of), position, plain, last=last, gaps=0)
         files.put(chunk.file, sealed)
         chunks.append(replace(chunk, first=Millis(first), last=Millis(first + CHUNK_S * 1000)))
     head = Head(of.opening.session, 0, Millis(STARTED), Digest(bytes(32)), tuple(one.leaf() for one in chunks), ())
@@ -76,7 +76,7 @@ async def test_ten_viewers_watch_eight_hours_at_different_positions(tmp_path: Pa
         whole = (await client.get(video)).content
         (track,) = tracks(whole)
         assert track.samples == [(1000 * at, FRAMES[at % 3], at % 60 == 0) for at in range(0, CHUNKS * CHUNK_S, STEP_S)]
-        places = [len(whole) * number // 10 for number in range(10)]
+        offsets = [len(whole) * number // 10 for number in range(10)]
 
         async def watch(first: int) -> None:
             for at in range(first, first + 300_000, 100_000):
@@ -84,7 +84,7 @@ async def test_ten_viewers_watch_eight_hours_at_different_positions(tmp_path: Pa
                 assert (got.status_code, got.content) == (206, whole[at : at + 100_000])
 
         async with trio.open_nursery() as nursery:
-            for first in places:
+            for first in offsets:
                 nursery.start_soon(watch, first)
         (held,) = client.app.state.recordings._held.values()
         assert len(held.recording._held) == CACHED_CHUNKS_MAX, "memory does not grow with who watches"

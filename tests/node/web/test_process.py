@@ -53,18 +53,18 @@ async def test_address_is_stable_across_process_restarts(tmp_path: Path) -> None
 
 
 async def test_unix_socket_is_accessible_only_to_its_owner(tmp_path: Path) -> None:
-    place = tmp_path / "page"
-    place.touch()
+    path = tmp_path / "page"
+    path.touch()
     with pytest.raises(UnavailableError, match=r"web\.listen"):
-        await make_web_process(tmp_path, Config(web_listen=f"unix:{place}")).run()
-    place.unlink()
-    page = make_web_process(tmp_path, Config(web_listen=f"unix:{place}"))
+        await make_web_process(tmp_path, Config(web_listen=f"unix:{path}")).run()
+    path.unlink()
+    page = make_web_process(tmp_path, Config(web_listen=f"unix:{path}"))
     for _ in range(2):  # the second run finds the socket left by the first
         async with trio.open_nursery() as nursery:
             with trio.fail_after(ASKED_S):
                 await nursery.start(page.run)
-                assert place.stat().st_mode & 0o777 == 0o600
-                transport = httpx.AsyncHTTPTransport(uds=str(place))
+                assert path.stat().st_mode & 0o777 == 0o600
+                transport = httpx.AsyncHTTPTransport(uds=str(path))
                 async with httpx.AsyncClient(
                     transport=transport, base_url="http://localhost", timeout=ASKED_S
                 ) as client:

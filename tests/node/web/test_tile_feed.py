@@ -17,7 +17,7 @@ SLICE = b"\0\0\0\2\x65\x88"
 
 
 def stream(data):
-    return RecordedStream(lambda: [data], piece=lambda place, size: data[place : place + size])
+    return RecordedStream(lambda: [data], piece=lambda offset, size: data[offset : offset + size])
 
 
 def feed_of(*others):
