@@ -26,8 +26,8 @@ class _AliasFinder(MetaPathFinder, Loader):
             return ModuleSpec(fullname, None, is_package=True)
         if fullname not in MOVED:
             return None
-        found = find_spec(MOVED[fullname])
-        return ModuleSpec(fullname, self, origin=None if found is None else found.origin)
+        spec = find_spec(MOVED[fullname])
+        return ModuleSpec(fullname, self, origin=None if spec is None else spec.origin)
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:
         module = import_module(MOVED[spec.name])
@@ -40,8 +40,8 @@ class _AliasFinder(MetaPathFinder, Loader):
 
     def get_code(self, fullname: str) -> CodeType | None:
         """Return the module's code, for `python -m OLD.NAME`."""
-        found: Any = find_spec(MOVED[fullname])
-        code: CodeType | None = found.loader.get_code(found.name)
+        spec: Any = find_spec(MOVED[fullname])
+        code: CodeType | None = spec.loader.get_code(spec.name)
         return code
 
 

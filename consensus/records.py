@@ -105,11 +105,11 @@ def _codec(kind: Any) -> tuple[_Reader, _Writer]:
             raise MalformedError(f"the version of a {kind.__name__} is not int")
         if spoken != version:
             raise MalformedError(f"{kind.__name__} of version {spoken}; this program reads version {version}")
-        found = {name: reader(value[name]) for name, reader, _ in plan if name in value}
+        values = {name: reader(value[name]) for name, reader, _ in plan if name in value}
         for name, default in added.items():
-            if name in found and found[name] == default:
+            if name in values and values[name] == default:
                 raise MalformedError(f"{kind.__name__}.{name} must be left out when it has its default value")
-        return kind(**found)
+        return kind(**values)
 
     def write(record: Any) -> Value:
         value: dict[int | str, Value] = {name: writer(getattr(record, name)) for name, _, writer in plan}

@@ -190,7 +190,7 @@ def _elligator(u: int) -> bytes:
     root1 = pow(_curve(x1), (_P + 3) // 8, _P)
     root2 = root1 * u * _TWO % _P
     candidates = [(x1, root1, 1), (x1, root1 * _I % _P, 1), (x2, root2, 0), (x2, root2 * _I % _P, 0)]
-    x, root, parity = next(found for found in candidates if found[1] * found[1] % _P == _curve(found[0]))
+    x, root, parity = next(point for point in candidates if point[1] * point[1] % _P == _curve(point[0]))
     y = root if root & 1 == parity else _P - root
     # Map to edwards25519: (scale·x ÷ y, (x − 1) ÷ (x + 1)), where x + 1 is never 0. At u = 0 both x and y are 0. The
     # RFC then gives (0, 1) and this code gives (0, −1), which are equal after clearing the cofactor.

@@ -345,9 +345,9 @@ def hunt(args: argparse.Namespace) -> int:
             )
 
     worlds = None if args.world is None else [args.world]
-    found = fuzz.hunt(args.seed, worlds, args.minutes, build, report_result)
+    failures = fuzz.hunt(args.seed, worlds, args.minutes, build, report_result)
     tapes = []
-    for prey in found:
+    for prey in failures:
         path, left, of = fuzz.save_failure(prey, build, out)
         tapes.append(
             {
@@ -371,9 +371,9 @@ def hunt(args: argparse.Namespace) -> int:
     else:
         print(
             f"{result['worlds']} simulations from seed {args.seed} in {time.monotonic() - spent:.0f} s: "
-            f"{len(found)} failed"
+            f"{len(failures)} failed"
         )
-    return BROKE if found else HELD
+    return BROKE if failures else HELD
 
 
 def safety(args: argparse.Namespace) -> int:
@@ -411,11 +411,11 @@ def rehearse(args: argparse.Namespace) -> int:
     broke = False
     result = []
     for seed in range(args.seed, args.seed + args.seeds):
-        found = rehearsal.rehearse(seed, args.nodes, args.minutes)
-        broke |= bool(found.complaints)
-        result.append({"seed": seed, **found._asdict()})
+        outcome = rehearsal.rehearse(seed, args.nodes, args.minutes)
+        broke |= bool(outcome.complaints)
+        result.append({"seed": seed, **outcome._asdict()})
         if not args.json:
-            print("\n".join(rehearsal.format_summary(seed, args.nodes, found)))
+            print("\n".join(rehearsal.format_summary(seed, args.nodes, outcome)))
     if args.json:
         print(json.dumps({"nodes": args.nodes, "rehearsals": result, "ok": not broke}))
     return BROKE if broke else HELD

@@ -175,7 +175,7 @@ def hunt(
 ) -> list[FuzzResult]:
     """Run the listed simulations, or as many as fit in `minutes`, and return those that failed."""
     until = time.monotonic() + 60 * minutes
-    found = list[FuzzResult]()
+    failures = list[FuzzResult]()
     number = 0
     while (number < len(worlds)) if worlds is not None else time.monotonic() < until:
         which = number if worlds is None else worlds[number]
@@ -184,9 +184,9 @@ def hunt(
         prey = FuzzResult(which, what, broken, world.digest())
         on_result(prey)
         if prey.is_found:
-            found.append(prey)
+            failures.append(prey)
         number += 1
-    return found
+    return failures
 
 
 def save_failure(prey: FuzzResult, build: Build, folder: Path) -> tuple[Path, int, int]:

@@ -208,9 +208,9 @@ class Rehearsal:
         if host is None or not host.running:
             return
         with trio.move_on_after(patience):
-            found = await host.request(FindNode(sought))
+            reply = await host.request(FindNode(sought))
             self.look_ups += 1
-            self.found += found.found or asker.me == sought
+            self.found += reply.found or asker.me == sought
 
     async def _trouble(self, nursery: trio.Nursery) -> None:
         """Inject faults at random intervals. Most of them are temporary."""

@@ -207,18 +207,18 @@ def _of_file(file: Path) -> dict[str, Any]:
 def deviations(network: NetworkDescription) -> list[str]:
     """Return one message for each way in which the simulations deviate from the description."""
     epoch = epoch_ms(network.rules)
-    found = []
+    notes = []
     if epoch < EPOCH_LEAST_MS:
-        found.append(
+        notes.append(
             f"durability uses mainnet's epoch length: with epochs of {epoch / 1000:g} s, "
             "simulating three months would take days"
         )
     if network.nodes < HOLDERS_LEAST:
-        found.append(
+        notes.append(
             f"durability uses {HOLDERS_LEAST} storage nodes: it assumes that a member who leaves is replaced at once, "
             "and losses are higher until you have invited a new one"
         )
-    return found
+    return notes
 
 
 def parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
@@ -292,9 +292,9 @@ def lost_by_formula(network: NetworkDescription, repair_h: float) -> float:
 
 def answers(network: NetworkDescription, runs: Mapping[str, Sequence[Mapping[str, Any]]]) -> list[Answer]:
     """Return the estimates over all seeds. `runs` holds the results of each part by name."""
-    found = [*_durability(network, runs["durability"]), *_consensus(runs["consensus"]), *_costs(network, runs)]
+    answers = [*_durability(network, runs["durability"]), *_consensus(runs["consensus"]), *_costs(network, runs)]
     # no metric can be negative
-    return [one._replace(value=one.value._replace(low=max(0.0, one.value.low))) for one in found]
+    return [one._replace(value=one.value._replace(low=max(0.0, one.value.low))) for one in answers]
 
 
 def _over(runs: Sequence[Mapping[str, Any]], name: str, factor: float = 1.0) -> Estimate:
@@ -319,7 +319,7 @@ def _durability(network: NetworkDescription, runs: Sequence[Mapping[str, Any]]) 
     if network.copies != REPLICAS:
         unread = estimate([(1 - network.availability / 100) ** network.copies * 24 * 365])
         source = f"the chance that its storage nodes ({network.copies}) are all offline"
-    found = [Answer("a chunk cannot be read, and is not lost", "hours a year", unread, source)]
+    rows = [Answer("a chunk cannot be read, and is not lost", "hours a year", unread, source)]
     years = sum(run["chunk_years"] for run in runs)
     lost = sum(run["lost"] for run in runs)
     low, high = poisson_bounds(lost)
@@ -329,17 +329,17 @@ def _durability(network: NetworkDescription, runs: Sequence[Mapping[str, Any]]) 
         if network.departure:
             expected = _over(runs, "lost_a_year_expected")
             verdict = f"above the target of {DURABLE:g}" if expected.mean > DURABLE else ""
-            found.append(Answer("chunks lost", "a chunk-year", expected, "durability: time on a single copy", verdict))
-        found.append(
+            rows.append(Answer("chunks lost", "a chunk-year", expected, "durability: time on a single copy", verdict))
+        rows.append(
             Answer("chunks lost, counted", "a chunk-year", counted, f"durability: {lost} of {years:,.0f} chunk-years")
         )
     if repairs:
         reckoned = estimate([lost_by_formula(network, hours) for hours in repairs])
         verdict = f"above the target of {DURABLE:g}" if reckoned.mean > DURABLE and network.copies != REPLICAS else ""
         how = f"R·λ·(λT)^(R-1) with R = {network.copies}, T from the durability run with R = {REPLICAS}"
-        found.append(Answer("chunks lost, by formula", "a chunk-year", reckoned, how, verdict))
-        found.append(Answer("time to a new copy", "hours", estimate(repairs), "durability"))
-    return found
+        rows.append(Answer("chunks lost, by formula", "a chunk-year", reckoned, how, verdict))
+        rows.append(Answer("time to a new copy", "hours", estimate(repairs), "durability"))
+    return rows
 
 
 def _consensus(runs: Sequence[Mapping[str, Any]]) -> list[Answer]:

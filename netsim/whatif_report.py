@@ -44,7 +44,7 @@ def numbers(
     network: NetworkDescription,
     played: Sequence[Part],
     runs: Mapping[str, Sequence[Mapping[str, Any]]],
-    found: Sequence[Answer],
+    answers: Sequence[Answer],
 ) -> dict[str, Any]:
     """Return the whole forecast as JSON data."""
     broken = [
@@ -61,7 +61,7 @@ def numbers(
         "seeds": [run["seed"] for run in next(iter(runs.values()))],
         "ok": not broken,
         "broken": broken,
-        "answers": [{**one._asdict(), "value": one.value._asdict()} for one in found],
+        "answers": [{**one._asdict(), "value": one.value._asdict()} for one in answers],
         "parts": [
             {
                 "name": part.name,

@@ -115,15 +115,15 @@ def _number(text: str) -> float:
 
 def _parts(text: str) -> list[tuple[float, str]]:
     """Split a text into numbers with their lower-case units. Return an empty list if it contains anything else."""
-    found = list[tuple[float, str]]()
+    parts = list[tuple[float, str]]()
     at = 0
     while at < len(text):
         part = _PART.match(text, at)
         if part is None:
             return []
-        found.append((_number(part[1]), part[2].lower()))
+        parts.append((_number(part[1]), part[2].lower()))
         at = part.end()
-    return found
+    return parts
 
 
 def integer(text: str, low: int, high: int, what: str, unit: str = "") -> int:
@@ -169,19 +169,19 @@ def duration(text: str) -> float:
 
 def stages(text: str) -> list[tuple[int, int]]:
     """Parse a staged rollout such as "5% 0h, 25% 24h, 100% 3 days" into (hours after publication, percent of nodes)."""
-    found = []
+    steps = []
     for part in line(text).split(","):
         match = re.fullmatch(r"\s*(\d{1,3})\s*%(?:\s*(?:after|at))?\s*(.+)", part)
         if match is None or int(match[1]) > 100:
             raise ArgumentTypeError(f"{part.strip()!r} is not a rollout stage: write 5% 0h, 25% 24h, 100% 72h")
-        found.append(
+        steps.append(
             (0 if re.fullmatch(r"0\s*\w*", match[2].strip()) else round(duration(match[2]) / 3600), int(match[1]))
         )
-    if found != sorted(found) or [share for _, share in found] != sorted({share for _, share in found}):
+    if steps != sorted(steps) or [share for _, share in steps] != sorted({share for _, share in steps}):
         raise ArgumentTypeError(
             f"{text!r} is not in increasing order: each stage must be later than the previous one and cover more nodes"
         )
-    return found
+    return steps
 
 
 _BYTES: Final = {"": 1, "b": 1, "byte": 1, "bytes": 1} | {
@@ -202,9 +202,9 @@ def _size(text: str, bare: str) -> int | None:
 
 def size(text: str, bare: str = "b") -> int:
     """Parse a size into bytes: 16000000, 16 MB or 16MiB. `bare` is the unit of a number that has none."""
-    if (found := _size(text, bare)) is None:
+    if (amount := _size(text, bare)) is None:
         raise ArgumentTypeError(f"{text!r} is not a size: write 16 MB, 50 GB or 1.5 TB")
-    return found
+    return amount
 
 
 def chunk_bytes(text: str) -> tuple[int, int]:
@@ -220,10 +220,10 @@ def chunk_bytes(text: str) -> tuple[int, int]:
 
 def quota(text: str) -> int:
     """Parse a disk quota in whole gigabytes, with or without a unit."""
-    found = _size(text, "gb")
-    if found is None or found % 10**9 or found // 10**9 > 1_000_000:
+    amount = _size(text, "gb")
+    if amount is None or amount % 10**9 or amount // 10**9 > 1_000_000:
         raise ArgumentTypeError(f"{text!r} is not a valid disk quota: write whole gigabytes, 0 to 1000000")
-    return found // 10**9
+    return amount // 10**9
 
 
 def screen(text: str) -> tuple[int, int]:
@@ -284,9 +284,9 @@ def setting(text: str) -> tuple[str, int]:
 def flag(text: str) -> bool:
     """Parse a boolean: true, yes, on or 1, and their opposites."""
     words = {"true": True, "yes": True, "on": True, "1": True, "false": False, "no": False, "off": False, "0": False}
-    if (found := words.get(line(text).lower())) is None:
+    if (value := words.get(line(text).lower())) is None:
         raise ArgumentTypeError(f"{text!r} is not a boolean: write true or false")
-    return found
+    return value
 
 
 # Settings
@@ -306,11 +306,11 @@ def settings(text: str) -> dict[str, Any]:
 
     with suppress(TOMLDecodeError):
         return loads(text)
-    found: dict[str, Any] = {}
-    inside = found
+    values: dict[str, Any] = {}
+    inside = values
     for number, row in enumerate([line(row) for row in text.splitlines()], 1):
         if section := _SECTION.fullmatch(row):
-            inside = found.setdefault(section[1].lower(), {})
+            inside = values.setdefault(section[1].lower(), {})
         elif row and row[0] not in "#;":
             assigned = _ASSIGNED.fullmatch(row)
             if assigned is None:
@@ -320,7 +320,7 @@ def settings(text: str) -> dict[str, Any]:
                 raise ArgumentTypeError(f"line {number} sets {assigned[1]} again: remove one of the two")
             quoted = _QUOTED.fullmatch(assigned[2])
             inside[assigned[1]] = quoted[1] if quoted else assigned[2].partition("#")[0].rstrip()
-    return found
+    return values
 
 
 # Dates
@@ -371,12 +371,12 @@ def _period(text: str, now: datetime) -> tuple[datetime, datetime]:
         begin = datetime(int(month[1]), int(month[2]), 1, tzinfo=UTC)
         return begin, (begin + 31 * day).replace(day=1)
     try:
-        found = datetime.fromisoformat(_iso(text.removesuffix(" UTC")))
+        moment = datetime.fromisoformat(_iso(text.removesuffix(" UTC")))
     except ValueError as error:
         if re.search(r"\d.*[^\W\d]$", plain):
             return (ago := now - timedelta(seconds=duration(plain.removesuffix("ago")))), ago
         raise ArgumentTypeError(f"{text!r} is not a date: {_DATES}") from error
-    begin = found if found.tzinfo else found.replace(tzinfo=UTC)
+    begin = moment if moment.tzinfo else moment.replace(tzinfo=UTC)
     return begin, begin + (day, timedelta(minutes=1), timedelta(seconds=1))[min(text.partition("+")[0].count(":"), 2)]
 
 
@@ -405,8 +405,8 @@ def key(text: str) -> str:
     """Parse 64 hex digits, ignoring grouping, 0x, colons, case, line breaks and a leading label."""
     digits = "".join(_hex_words(text))
     if not re.fullmatch("[0-9a-f]{64}", digits):
-        found = len(digits) if re.fullmatch("[0-9a-f]*", digits) else "other characters"
-        raise ArgumentTypeError(f"{text!r} is not a key: expected 64 hex digits, found {found}; copy the whole key")
+        length = len(digits) if re.fullmatch("[0-9a-f]*", digits) else "other characters"
+        raise ArgumentTypeError(f"{text!r} is not a key: expected 64 hex digits, found {length}; copy the whole key")
     return digits
 
 
@@ -485,9 +485,9 @@ def coins(text: str, digits: int = 18) -> int:
 
 def dollars(text: str, unit: str = "usdt") -> int:
     """Parse a positive amount such as 12.50 into millionths of `unit`. Reject an amount in another currency."""
-    if (found := coins(line(text).lower().removesuffix(unit).strip() or text, 6)) == 0:
+    if (amount := coins(line(text).lower().removesuffix(unit).strip() or text, 6)) == 0:
         raise ArgumentTypeError(f"{text!r} is zero: give an amount above 0")
-    return found
+    return amount
 
 
 def dollars_or_all(text: str, unit: str = "usdt") -> int | None:
@@ -523,8 +523,8 @@ def session_or_file(text: str) -> str:
     name = file_name(text)
     if os.path.lexists(name):
         return os.path.join(".", name) if name == LAST else name
-    found = session(text)
-    return name if found == text else found
+    prefix = session(text)
+    return name if prefix == text else prefix
 
 
 def offer_or_file(text: str) -> str:

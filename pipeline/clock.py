@@ -60,18 +60,18 @@ class SessionClock:
 
     def poll(self) -> tuple[Suspended | ClockSet, ...]:
         """Return the system suspends and wall-clock changes since the last poll, in reporting order."""
-        found: list[Suspended | ClockSet] = []
+        events: list[Suspended | ClockSet] = []
         asleep = self._difference(time.CLOCK_MONOTONIC)
         now = self.now()
         if asleep - self._asleep >= NOTABLE_MS * _MS:
-            found.append(Suspended(self._seen, now))
+            events.append(Suspended(self._seen, now))
             self._asleep = asleep
         ahead = (self._begun - self._difference(time.CLOCK_REALTIME)) // _MS - self._opened
         if abs(ahead - self._ahead) >= NOTABLE_MS:
-            found.append(ClockSet(now, Millis(now + self._ahead), Millis(now + ahead)))
+            events.append(ClockSet(now, Millis(now + self._ahead), Millis(now + ahead)))
             self._ahead = ahead
         self._seen = now
-        return tuple(found)
+        return tuple(events)
 
     def _difference(self, clock: int) -> int:
         """Return how far BOOTTIME is ahead of another clock, in nanoseconds."""

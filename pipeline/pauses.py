@@ -88,12 +88,12 @@ class PauseController:
 
     def poll(self) -> Sequence[Suspended]:
         """Poll the session clock, and return all periods of system sleep so far."""
-        for found in self._clock.poll():
-            match found:
+        for event in self._clock.poll():
+            match event:
                 case Suspended():
-                    self._suspends.append(found)
+                    self._suspends.append(event)
                 case ClockSet():
-                    self._was_set(found)
+                    self._was_set(event)
         if not any(line.reported < len(self._suspends) for line in self._lines):
             self._next_poll.deadline = trio.current_time() + POLL_S  # while data flows, `watch` need not wake up
         return self._suspends

@@ -85,8 +85,8 @@ class Job:
 
     def outcome(self, directory: Path, code: int) -> Outcome:
         """Return the results of the finished job. An error outside any test counts as one failure."""
-        found = counts(directory / f"{self.name}.xml")
-        return found if code in {0, 5} or found.failed else total([found, Outcome(failed=1)])
+        totals = counts(directory / f"{self.name}.xml")
+        return totals if code in {0, 5} or totals.failed else total([totals, Outcome(failed=1)])
 
 
 def counts(report: Path) -> Outcome:

@@ -95,10 +95,10 @@ def firefox_downloads(folder: Path) -> dict[str, object]:
 
 async def downloaded(folder: Path, pattern: str) -> Path:
     """Wait for a complete download. Firefox keeps an empty file under its name until then."""
-    found: list[Path] = await awaited(
+    files: list[Path] = await awaited(
         f"download of {pattern}", lambda: [one for one in folder.glob(pattern) if one.stat().st_size]
     )
-    return found[0]
+    return files[0]
 
 
 def write_firefox_profile(folder: Path, settings: Mapping[str, object] | None = None) -> None:
@@ -189,8 +189,8 @@ class Browser:
 
     async def choose(self, field: str, *files: Path) -> None:
         """Select files in the input field with this CSS selector."""
-        found = await self._ask("POST", f"{self._session}/element", {"using": "css selector", "value": field})
-        (name,) = found.values()
+        element = await self._ask("POST", f"{self._session}/element", {"using": "css selector", "value": field})
+        (name,) = element.values()
         text = "\n".join(map(str, files))
         await self._ask("POST", f"{self._session}/element/{name}/value", {"text": text})
 
@@ -282,8 +282,8 @@ class Firefox(Browser):
         await self._of_tab("browsingContext.reload", wait="complete")
 
     async def choose(self, field: str, *files: Path) -> None:
-        found = await self._of_tab("browsingContext.locateNodes", locator={"type": "css", "value": field})
-        await self._of_tab("input.setFiles", element=found["nodes"][0], files=[str(file) for file in files])
+        nodes = await self._of_tab("browsingContext.locateNodes", locator={"type": "css", "value": field})
+        await self._of_tab("input.setFiles", element=nodes["nodes"][0], files=[str(file) for file in files])
 
     async def picture(self) -> bytes:
         return base64.b64decode((await self._of_tab("browsingContext.captureScreenshot"))["data"])

@@ -73,8 +73,8 @@ def version(python: str | Path) -> str | None:
         done = subprocess.run([str(python), "-c", program], check=False, capture_output=True, text=True)
     except OSError:
         return None
-    found = re.fullmatch(r"CPython ((\d+\.\d+)\.\S+)\n", done.stdout)
-    return found[1] if found and found[2] in VERSIONS else None
+    match = re.fullmatch(r"CPython ((\d+\.\d+)\.\S+)\n", done.stdout)
+    return match[1] if match and match[2] in VERSIONS else None
 
 
 def interpreters() -> dict[str, Path]:
@@ -83,12 +83,12 @@ def interpreters() -> dict[str, Path]:
     for minor in VERSIONS:
         paths += [Path(one) for folder in os.get_exec_path() if os.access(one := f"{folder}/python{minor}", os.X_OK)]
         paths += sorted(Path.home().glob(f".pyenv/versions/{minor}.*/bin/python"))
-    found: dict[str, Path] = {}
+    pythons: dict[str, Path] = {}
     for path in paths:
         name = version(path)
-        if name is not None and name.rpartition(".")[0] not in {other.rpartition(".")[0] for other in found}:
-            found[name] = path
-    return found
+        if name is not None and name.rpartition(".")[0] not in {other.rpartition(".")[0] for other in pythons}:
+            pythons[name] = path
+    return pythons
 
 
 def run(python: Path, program: str, environment: Mapping[str, str]) -> str:
@@ -131,10 +131,10 @@ def build(python: Path, folder: Path) -> Path:
     return made
 
 
-def compare(found: Mapping[str, Path], folder: Path) -> int:
+def compare(pythons: Mapping[str, Path], folder: Path) -> int:
     """Run all simulations on all interpreters, print the digests, and return the exit code."""
     seen: dict[str, list[str]] = {}
-    for name, python in found.items():
+    for name, python in pythons.items():
         print(f"{name}: building its environment", file=sys.stderr, flush=True)
         environment = folder / name
         try:
@@ -166,12 +166,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
         "--folder", type=Path, default=ROOT / ".run" / "determinism", help="directory for the temporary environments"
     )
     options = parser.parse_args(arguments)
-    found = interpreters()
-    if len(found) < 2:
-        print(f"only CPython {', '.join(found)} is installed: put another of {', '.join(VERSIONS)} on the PATH")
+    pythons = interpreters()
+    if len(pythons) < 2:
+        print(f"only CPython {', '.join(pythons)} is installed: put another of {', '.join(VERSIONS)} on the PATH")
         return 3
     try:
-        return compare(found, options.folder.absolute())
+        return compare(pythons, options.folder.absolute())
     except RuntimeError as error:
         print(error, file=sys.stderr)
         return 3

@@ -189,8 +189,8 @@ class Receiver:
 
     async def take(self, last: str) -> list[Received]:
         """Return the presses up to the one with this name, without that one."""
-        found = list[Received]()
-        with within(lambda: f"{last} did not arrive after {found}"):
+        events = list[Received]()
+        with within(lambda: f"{last} did not arrive after {events}"):
             while True:
                 start = self._at
                 for event in re.finditer(
@@ -198,8 +198,8 @@ class Receiver:
                 ):
                     self._at = start + event.end()
                     if (received := _received(event[0].decode(errors="replace"))).name == last:
-                        return found
-                    found.append(received)
+                        return events
+                    events.append(received)
                 await trio.sleep(0.02)
 
     def _unread(self) -> bytes:
@@ -209,12 +209,12 @@ class Receiver:
 
 
 def _received(event: str) -> Received:
-    found = re.search(r"state (0x\w+), (?:keycode \d+ \(keysym \w+, |button )(\w+)", event)
-    assert found, event
+    match = re.search(r"state (0x\w+), (?:keycode \d+ \(keysym \w+, |button )(\w+)", event)
+    assert match, event
     is_composing = "XFilterEvent returns: True" in event
     text = None if is_composing else re.search(r"XmbLookupString gives \d+ bytes: \(([\w ]+)\)", event)
-    held = [name for name, bit in BITS.items() if int(found[1], 16) & bit]
-    return Received("+".join([*held, found[2]]), bytes.fromhex(text[1]).decode() if text else "")
+    held = [name for name, bit in BITS.items() if int(match[1], 16) & bit]
+    return Received("+".join([*held, match[2]]), bytes.fromhex(text[1]).decode() if text else "")
 
 
 def text_of(presses: Iterable[Received]) -> str:

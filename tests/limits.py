@@ -21,10 +21,10 @@ _DECLARED: Final = re.compile(r"\b([A-Z][A-Z0-9_]+) = \d")
 
 def limits_in(path: str, text: str) -> set[str]:
     """Name the limits of one file as NAME, Class.field, or the text of a cut such as [:100]."""
-    found = {cut.replace(" ", "") for cut in _CUT.findall(re.sub(r"(?<=\d)_(?=\d)", "", text))}
+    cuts = {cut.replace(" ", "") for cut in _CUT.findall(re.sub(r"(?<=\d)_(?=\d)", "", text))}
     if path.endswith(".py"):
-        return found | {*_assigned(ast.parse(text).body, "")}
-    return found | {name for name in _DECLARED.findall(text) if _is_limit_name(name)}
+        return cuts | {*_assigned(ast.parse(text).body, "")}
+    return cuts | {name for name in _DECLARED.findall(text) if _is_limit_name(name)}
 
 
 def source_limits() -> set[tuple[str, str]]:

@@ -74,7 +74,7 @@ def mutants_of(text: str) -> list[Mutant]:
     messages and decorators are not mutated, and in annotations only numbers are.
     """
     tree = ast.parse(text)
-    found = []
+    mutants = []
     for context, node in _nodes(tree, _Context()):
         seen = {ast.dump(node)}
         for other in _mistakes(node, context):
@@ -82,10 +82,10 @@ def mutants_of(text: str) -> list[Mutant]:
                 seen.add(ast.dump(other))
                 original, mutated = _shown(tree, context.path, other)
                 line = getattr(node, "lineno", 0) or getattr(getattr(node, "target", None), "lineno", 0)
-                found.append(
+                mutants.append(
                     Mutant(line or _line(tree, context.path), original, mutated, context.path, other, context.function)
                 )
-    return sorted(found, key=lambda mutant: mutant.line)
+    return sorted(mutants, key=lambda mutant: mutant.line)
 
 
 def with_mistake(text: str, mutant: Mutant) -> ast.Module:

@@ -34,14 +34,14 @@ _SMALL: Final = ("--wiredTigerCacheSizeGB", "0.25", "--oplogSize", "64")
 @cache
 def program(name: str) -> str:
     """Return the path of mongod or mongos, or skip the test if it is not available."""
-    found = shutil.which(name, path=os.pathsep.join([str(BROUGHT), os.environ.get("PATH", "")]))
-    if found is None:
+    path = shutil.which(name, path=os.pathsep.join([str(BROUGHT), os.environ.get("PATH", "")]))
+    if path is None:
         pytest.skip(
             f"{name} is not installed: install micromamba and run `./lucid test`, or set {NAMED} to an existing cluster"
         )
-    if (done := subprocess.run([found, "--version"], capture_output=True, check=False)).returncode:
-        pytest.skip(f"{found} does not run on this machine (status {done.returncode}): MongoDB requires a CPU with AVX")
-    return found
+    if (done := subprocess.run([path, "--version"], capture_output=True, check=False)).returncode:
+        pytest.skip(f"{path} does not run on this machine (status {done.returncode}): MongoDB requires a CPU with AVX")
+    return path
 
 
 def until(what: str, holds: Callable[[], object]) -> None:

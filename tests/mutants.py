@@ -184,11 +184,12 @@ def measure(modules: Sequence[str]) -> Measured:
         _, status = os.waitpid(fork(lambda: _measure(modules, report)), 0)
         if status:
             raise ValueError("the tests fail without any mutant: run ./lucid test unit first")
-        found = json.loads(report.read_text())
+        results = json.loads(report.read_text())
     ran = {
-        module: {int(line): frozenset(tests) for line, tests in lines.items()} for module, lines in found["ran"].items()
+        module: {int(line): frozenset(tests) for line, tests in lines.items()}
+        for module, lines in results["ran"].items()
     }
-    return Measured(found["seconds"], ran)
+    return Measured(results["seconds"], ran)
 
 
 def _measure(modules: Sequence[str], report: Path) -> int:

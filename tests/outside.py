@@ -30,15 +30,15 @@ _ROUTE_PROBES: Final = {("2001:4860:4860::8888", "443"), ("18.0.0.1", "9")}
 
 def attempts(trace: Iterable[str]) -> list[str]:
     """Return the outside addresses in strace's output, and the name servers: even a local one forwards its queries."""
-    found = set[str]()
+    addresses = set[str]()
     for line in trace:
         peers = [(host, port) for port, host in _ADDRESS.findall(line)] + _SEND_TO_PEER.findall(line)
         for host, port in peers:
             address = ipaddress.ip_address(host.removeprefix("::ffff:"))
             is_probe = (host, port) in _ROUTE_PROBES and re.search(r"connect\(\d+<UDP", line)
             if port == _DNS_PORT or not (address.is_loopback or address.is_unspecified or is_probe):
-                found.add(f"{host} port {port}")
-    return sorted(found)
+                addresses.add(f"{host} port {port}")
+    return sorted(addresses)
 
 
 def watch(command: Sequence[str]) -> tuple[int, list[str]]:

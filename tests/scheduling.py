@@ -130,8 +130,8 @@ class Gate:
 
 def _error_lines(traceback: str) -> str:
     """Return the exception messages in a test's traceback, indented."""
-    found = re.findall(r"^(?:E +| +\| )(\S*(?:Error|Warning)\b.*|assert .*)$", traceback, re.MULTILINE)
-    return "".join(f"     {line}\n" for line in found)
+    errors = re.findall(r"^(?:E +| +\| )(\S*(?:Error|Warning)\b.*|assert .*)$", traceback, re.MULTILINE)
+    return "".join(f"     {line}\n" for line in errors)
 
 
 class GatedWorker:

@@ -97,12 +97,12 @@ def enumeration(kind: type[IntEnum]) -> str:
 
 def shown() -> list[str]:
     """Return the page's records and enumerations, one per line and without remarks."""
-    found = []
+    blocks = []
     for block in re.findall(r"```record\n(.*?)```", (ROOT / "docs/formats.md").read_text(), re.S):
         lines = [re.sub(r"(?<=\S)  .*", "", line).strip() for line in block.splitlines() if line]
         text = ", ".join(lines).replace("{, ", "{").replace(", }", "}")
-        found += re.findall(r"\w+ \d+ \{.*?\}|\w+ = \d+ \w+(?:, \d+ \w+)*", text)
-    return found
+        blocks += re.findall(r"\w+ \d+ \{.*?\}|\w+ = \d+ \w+(?:, \d+ \w+)*", text)
+    return blocks
 
 
 def test_page_lists_exactly_the_records_of_the_program() -> None:

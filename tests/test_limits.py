@@ -34,20 +34,20 @@ class PageRow(NamedTuple):
 def page_rows(page: str) -> Iterator[PageRow]:
     for entry in re.findall(r"^- (.+(?:\n  .+)*)", page, re.M):
         line = " ".join(entry.split())
-        found = ENTRY.fullmatch(line)
-        assert found, f"expected **Limit: value** (`package.module.NAME`). What happens: {line}"
-        yield PageRow(*found.groups())
+        match = ENTRY.fullmatch(line)
+        assert match, f"expected **Limit: value** (`package.module.NAME`). What happens: {line}"
+        yield PageRow(*match.groups())
 
 
 def in_code(row: PageRow) -> float:
     """Look up a constant, the default of a dataclass's field, or the bound that Most(…) puts on it."""
     owner, _, field = row.name.partition(".")
-    found = resolve_name(f"{row.module}:{owner}")
+    record = resolve_name(f"{row.module}:{owner}")
     if not field:
-        return found
-    marks = getattr(get_type_hints(found, include_extras=True)[field], "__metadata__", ())
+        return record
+    marks = getattr(get_type_hints(record, include_extras=True)[field], "__metadata__", ())
     bounds = [mark.count for mark in marks if isinstance(mark, Most)]
-    return bounds[0] if bounds else found.__dataclass_fields__[field].default
+    return bounds[0] if bounds else record.__dataclass_fields__[field].default
 
 
 def on_page(row: PageRow) -> int:
@@ -76,19 +76,19 @@ def matching(entry: tuple[str, str], limits: Collection[tuple[str, str]]) -> set
 def complaints(limits: set[tuple[str, str]], page: str, table: str) -> list[str]:
     covered = {entry: matching(entry, limits) for entry in table_entries(table)}
     unlisted = limits.difference((row.limit for row in page_rows(page)), *covered.values())
-    found = [
+    faults = [
         f"tests/limits.txt: remove {name} from the line of {path}: the source has no such limit"
         for (path, name), hits in covered.items()
         if not hits
     ]
     for path, name in sorted(unlisted):
         constant = f"{path.removesuffix('.py').removesuffix('/__init__').replace('/', '.')}.{name}"
-        found.append(
+        faults.append(
             f"{path} has a new limit, {name}. Make sure that reaching it is never silent. Then\n"
             f"  if users can meet it, add to docs/limits.md:   - **Limit: value** (`{constant}`). What happens.\n"
             f"  otherwise add to tests/limits.txt, under the reason that fits:   {path} {name}"
         )
-    return found
+    return faults
 
 
 @pytest.mark.parametrize("row", [*page_rows(PAGE)], ids=lambda row: f"{row.module}.{row.name}")

@@ -81,14 +81,14 @@ def test_a_command_that_is_not_run_has_a_reason_and_parses(name: str, command: C
 
 def test_commands_are_read_with_their_users_markers_and_output() -> None:
     page = f"```sh\na \\\n  b\nc\n```\n<!-- {VARIES} -->\n```console\nbob$ d\nold\n$ e\n```\n```text\nf\n```\n"
-    found = [*commands(page)]
-    assert [(one.user, one.text, one.marker) for one in found] == [
+    listed = [*commands(page)]
+    assert [(one.user, one.text, one.marker) for one in listed] == [
         ("", "a \\\n  b", ""),
         ("", "c", ""),
         ("bob", "d", VARIES),
         ("", "e", VARIES),
     ]
-    outputs = {command.output: "new\n" for command in found if command.output}
+    outputs = {command.output: "new\n" for command in listed if command.output}
     assert replace_output(page, outputs) == page.replace("old\n$ e\n", "new\n$ e\nnew\n")
 
 

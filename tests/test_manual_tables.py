@@ -76,7 +76,7 @@ def test_parameter_table_matches_code(mode: Mode) -> None:
 
 def constants() -> dict[str, set[object]]:
     """Return the values of each constant that a module in RULES defines."""
-    found = defaultdict[str, set[object]](set)
+    values = defaultdict[str, set[object]](set)
     for source in RULES:
         path = ROOT / source
         for file in [path] if path.is_file() else sorted(path.rglob("*.py")):
@@ -89,8 +89,8 @@ def constants() -> dict[str, set[object]]:
             for name in names:
                 value = getattr(module, name)
                 if isinstance(value, int):
-                    found[name].add(value)
-    return found
+                    values[name].add(value)
+    return values
 
 
 def test_constants_on_protocol_page_match_code() -> None:
@@ -104,12 +104,12 @@ def test_constants_on_protocol_page_match_code() -> None:
 
 def importers() -> dict[str, set[str]]:
     """Return the modules that import each library. For a library that only tests use, return the test modules."""
-    found = defaultdict[str, set[str]](set)
+    names = defaultdict[str, set[str]](set)
     for top in ("consensus", "pipeline", "node", "netsim", "tests"):
         for file in (ROOT / top).rglob("*.py"):
             for module in re.findall(r"^ *(?:import|from) (\w+)", file.read_text(), re.M):
-                found[module].add(file.relative_to(ROOT).as_posix())
-    return {module: {one for one in files if not one.startswith("tests/")} or files for module, files in found.items()}
+                names[module].add(file.relative_to(ROOT).as_posix())
+    return {module: {one for one in files if not one.startswith("tests/")} or files for module, files in names.items()}
 
 
 def test_library_imports_match_architecture_page() -> None:

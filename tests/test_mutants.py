@@ -91,22 +91,22 @@ def f(a):
 def test_mutant_differs_by_one_mutation() -> None:
     text = "X = 1\n\ndef f(a):\n    return a + X\n"
     whole = ast.unparse(ast.parse(text))
-    found = mutants_of(text)
-    assert [(mutant.line, mutant.function) for mutant in found] == [(1, None)] * 2 + [(4, (3, 4))] * 2
-    made = [ast.unparse(with_mistake(text, mutant)) for mutant in found]
+    generated = mutants_of(text)
+    assert [(mutant.line, mutant.function) for mutant in generated] == [(1, None)] * 2 + [(4, (3, 4))] * 2
+    made = [ast.unparse(with_mistake(text, mutant)) for mutant in generated]
     assert len({whole, *made}) == 5
-    for mutant, changed in zip(found, made, strict=True):
+    for mutant, changed in zip(generated, made, strict=True):
         assert whole.replace(mutant.original, mutant.mutated) == changed
-    assert mutants_of(text) is not found
-    assert [ast.unparse(with_mistake(text, mutant)) for mutant in found] == made, "the mutants are not used up"
+    assert mutants_of(text) is not generated
+    assert [ast.unparse(with_mistake(text, mutant)) for mutant in generated] == made, "the mutants are not used up"
 
 
 @pytest.mark.parametrize("name", floors())
 def test_every_mutant_of_the_modules_compiles_and_differs(name: str) -> None:
     text = (ROOT / path_of(name)).read_text()
-    found = mutants_of(text)
-    assert len(found) > 50
-    changed = [with_mistake(text, mutant) for mutant in found[::5]]
+    generated = mutants_of(text)
+    assert len(generated) > 50
+    changed = [with_mistake(text, mutant) for mutant in generated[::5]]
     assert len({ast.unparse(ast.parse(text)), *map(ast.unparse, changed)}) == 1 + len(changed)
     for tree in changed:
         compile(tree, name, "exec")

@@ -332,8 +332,8 @@ def file_complaints(files: Mapping[str, str]) -> list[str]:
     for path, text in files.items():
         lines = text.splitlines() if MACHINE.search(text) or REGISTRY.search(text) else ()
         for number, line in enumerate(lines, 1):
-            if found := MACHINE.search(line) or REGISTRY.search(line):
-                wrong.append(f"{path}:{number}: names a machine's path or a package registry: {found[0]}")
+            if match := MACHINE.search(line) or REGISTRY.search(line):
+                wrong.append(f"{path}:{number}: names a machine's path or a package registry: {match[0]}")
     return wrong
 
 
@@ -431,9 +431,9 @@ GOOD: Final = '"""It does one thing."""\n\nimport os\n\nX = os.sep\n'
     ],
 )
 def test_each_rule_for_modules_fires(path: str, text: str, complaint: str) -> None:
-    found = complaints({path: text})
-    assert len(found) == 1
-    assert complaint in found[0]
+    wrong = complaints({path: text})
+    assert len(wrong) == 1
+    assert complaint in wrong[0]
 
 
 def test_directory_with_too_many_modules_is_reported() -> None:
@@ -485,9 +485,9 @@ def test_conforming_module_has_no_violations() -> None:
     ],
 )
 def test_each_rule_for_files_fires(path: str, text: str, complaint: str) -> None:
-    found = file_complaints({path: text})
-    assert len(found) == 1
-    assert complaint in found[0]
+    wrong = file_complaints({path: text})
+    assert len(wrong) == 1
+    assert complaint in wrong[0]
 
 
 def test_shell_scripts_are_executable_and_pass_shellcheck() -> None:

@@ -38,9 +38,9 @@ def test_every_declared_dependency_is_locked() -> None:
 
 
 def test_wheel_record_matches_current_pins() -> None:
-    found = recorded()
-    assert found["pins"] == digest(RUN), (
+    record = recorded()
+    assert record["pins"] == digest(RUN), (
         "the dependencies changed since the last ./lucid audit: run it and commit what it says"
     )
-    assert isinstance(found["missing"], list)
-    assert set(found["missing"]) <= pins(RUN).keys()
+    assert isinstance(record["missing"], list)
+    assert set(record["missing"]) <= pins(RUN).keys()

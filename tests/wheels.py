@@ -62,13 +62,13 @@ def main() -> int:
     lock = (ROOT / "requirements.lock").read_text()
     with tempfile.TemporaryDirectory(prefix="lucid-wheels-") as folder:
         missing = [name for name, version in sorted(pins(lock).items()) if lacks_wheel(name, version, Path(folder))]
-    found = {"pins": digest(lock), "missing": missing}
+    record = {"pins": digest(lock), "missing": missing}
     print(f"{len(pins(lock))} packages; without a wheel for aarch64: {', '.join(missing) or 'none'}")
-    if found == recorded():
+    if record == recorded():
         return 0
     print(
         "the record in pyproject.toml is out of date; replace it with:\n\n[tool.lucid.wheels]\npins = "
-        f'"{found["pins"]}"\nmissing = {missing}'
+        f'"{record["pins"]}"\nmissing = {missing}'
     )
     return 1
 

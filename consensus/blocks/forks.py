@@ -47,8 +47,8 @@ class BlockTree:
 
     def state(self, block: Digest) -> State | None:
         """Return the state after a block, or None if the block is not in the tree."""
-        found = self._leaves.get(block)
-        return None if found is None else found.state
+        leaf = self._leaves.get(block)
+        return None if leaf is None else leaf.state
 
     def parent(self, block: Digest) -> State:
         """Return the state before a block in the tree. For the root, return its own state."""
@@ -67,9 +67,9 @@ class BlockTree:
     def justify(self) -> Point:
         """Start fork choice at the highest justified (quorum-approved) checkpoint of any branch. Call once an epoch."""
         for leaf in self._leaves.values():
-            found = leaf.state.justified
-            if found.block in self._leaves and (found.hour, self.justified.block) > (self.justified.hour, found.block):
-                self.justified = found
+            point = leaf.state.justified
+            if point.block in self._leaves and (point.hour, self.justified.block) > (self.justified.hour, point.block):
+                self.justified = point
         return self.justified
 
     def head(self, latest: Mapping[NodeId, Digest], expelled: Collection[bytes] = ()) -> State:

@@ -200,13 +200,13 @@ def check_endorsement(rules: Rules, state: State, signed: SignedEndorsement) -> 
     return None if is_signed else Reason.ENDORSEMENT_UNSIGNED
 
 
-def check_double_vote(rules: Rules, state: State, found: DoubleVote) -> NodeId | Reason:
+def check_double_vote(rules: Rules, state: State, evidence: DoubleVote) -> NodeId | Reason:
     """Return the voter that signed two conflicting votes, or the reason why this evidence is invalid.
 
     Costs two signature checks per era key.
     """
-    first = found.first
-    second = found.second
+    first = evidence.first
+    second = evidence.second
     if not votes_conflict(first.vote, second.vote):
         return Reason.NO_CONTRADICTION
     voter = first.vote.voter
@@ -221,13 +221,13 @@ def check_double_vote(rules: Rules, state: State, found: DoubleVote) -> NodeId |
     return voter
 
 
-def check_double_proposal(rules: Rules, state: State, found: DoubleProposal) -> bytes | Reason:
+def check_double_proposal(rules: Rules, state: State, evidence: DoubleProposal) -> bytes | Reason:
     """Return the node or pool that signed two conflicting headers, or the reason why this evidence is invalid.
 
     Costs at most 16 signature checks per header.
     """
-    first = found.first
-    second = found.second
+    first = evidence.first
+    second = evidence.second
     if not headers_conflict(first.header, second.header):
         return Reason.NO_CONTRADICTION
     if _is_expelled(state, first.header.entity):

@@ -185,10 +185,10 @@ def _apply_evidence(rules: Rules, state: State, body: BlockBody, happened: Epoch
     return happened
 
 
-def _expel(happened: EpochChanges, found: bytes | Reason) -> EpochChanges:
-    if isinstance(found, Reason):
-        raise InvalidBlockError(found)
-    return replace(happened, expelled=(*happened.expelled, found))
+def _expel(happened: EpochChanges, outcome: bytes | Reason) -> EpochChanges:
+    if isinstance(outcome, Reason):
+        raise InvalidBlockError(outcome)
+    return replace(happened, expelled=(*happened.expelled, outcome))
 
 
 def _apply_uncles(rules: Rules, state: State, body: BlockBody) -> tuple[PublishedSlot, ...]:

@@ -39,17 +39,17 @@ class Ancestry:
         """Return the ID of the block at a height, or None if its row is missing."""
         if height == 0:
             return self.genesis
-        found: bytes | None = self._names.get(height) or self._stored("chain", key_of(height))
-        return None if found is None or height > self.height else Digest(found)
+        name: bytes | None = self._names.get(height) or self._stored("chain", key_of(height))
+        return None if name is None or height > self.height else Digest(name)
 
     def height_of(self, block: Digest) -> int | None:
         """Return the height of a block, or None if it is not on this chain."""
         if block == self.genesis:
             return 0
-        found = self._heights.get(block)
-        if found is None and (row := self._stored("heights", block)) is not None:
-            found = int.from_bytes(row, "big")
-        return found
+        height = self._heights.get(block)
+        if height is None and (row := self._stored("heights", block)) is not None:
+            height = int.from_bytes(row, "big")
+        return height
 
     def oldest(self, after: int, stored: Callable[[Digest], bytes | None]) -> bytes | None:
         """Return the lowest stored block above height `after`, or None if there is none."""

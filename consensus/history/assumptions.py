@@ -69,15 +69,15 @@ def assumptions(terms: Sequence[Term], *, from_genesis: bool) -> list[str]:
     current = [term for term in terms if term.rules != RULES_1]
     if not current:
         return []
-    found = []
+    warnings = []
     if len(current) < len(terms):
         last = terms[-len(current) - 1].epoch
-        found.append(
+        warnings.append(
             f"that the voters were honest until epoch {last}: the network began under rules 1, and only its later "
             "voters needed two thirds of all votes"
         )
     elif from_genesis and terms[0].voters == 1:
-        found.append(
+        warnings.append(
             "that the founder is honest: the network began with the founder as its only voter, so the founder's key "
             "alone can sign a second history from the start"
         )
@@ -86,9 +86,9 @@ def assumptions(terms: Sequence[Term], *, from_genesis: bool) -> list[str]:
         indexes = [at for at, term in enumerate(current) if _SMALL_SETS.get(term.voters, _Strength.MANY) is strength]
         if indexes:
             weakest = min((current[at] for at in indexes), key=lambda term: term.liars)
-            found.append(_describe(strength, weakest, current[indexes[-1]].epoch))
+            warnings.append(_describe(strength, weakest, current[indexes[-1]].epoch))
             current = current[indexes[-1] + 1 :]
-    return found
+    return warnings
 
 
 def _describe(strength: _Strength, weakest: Term, last: int) -> str:

@@ -73,17 +73,17 @@ def blocks_after_locator(
     known = unpack(BlockQuestion, asked).known
     heights = [path_heights[name] if name in path_heights else past.height_of(name) for name in known]
     newest = max((height for height in heights if height is not None), default=None)
-    found: list[bytes] = []
+    blocks: list[bytes] = []
     for height in range(newest + 1, newest + 1 + ANSWER_BLOCKS) if newest is not None else ():
         at = height - past.height
         name = path[at] if 0 <= at < len(path) else past.at(height)
         data = None if name is None else stored(name)
-        if data is None or sum(map(len, found)) + len(data) > ANSWER_BYTES:  # a single block always fits
+        if data is None or sum(map(len, blocks)) + len(data) > ANSWER_BYTES:  # a single block always fits
             break
-        found.append(data)
-    if not found and newest is not None and (oldest := past.oldest(newest, stored)) is not None:
-        found.append(oldest)
-    return pack(BlockAnswer(tuple(found)))
+        blocks.append(data)
+    if not blocks and newest is not None and (oldest := past.oldest(newest, stored)) is not None:
+        blocks.append(oldest)
+    return pack(BlockAnswer(tuple(blocks)))
 
 
 def detect_gap(

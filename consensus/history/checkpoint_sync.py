@@ -105,19 +105,19 @@ def split(data: bytes) -> list[bytes]:
     if data[: len(MAGIC)] != MAGIC:
         raise MalformedError("unsupported checkpoint file version")
     at = len(MAGIC)
-    found = list[bytes]()
+    sections = list[bytes]()
     while at < len(data):
         size = int.from_bytes(data[at : at + _LENGTH], "big")
         at += _LENGTH
-        if size > SECTION_BYTES_MAX or len(found) == SECTIONS_MAX:
+        if size > SECTION_BYTES_MAX or len(sections) == SECTIONS_MAX:
             raise MalformedError("checkpoint file is too long")
         if at + size > len(data):
             raise MalformedError("checkpoint file is truncated")
-        found.append(data[at : at + size])
+        sections.append(data[at : at + size])
         at += size
-    if len(found) < 2:
+    if len(sections) < 2:
         raise MalformedError("checkpoint file is truncated")
-    return found
+    return sections
 
 
 def accept(spec: ConsensusConfig, parts: Iterable[bytes], verify: Verify) -> VerifiedCheckpoint:

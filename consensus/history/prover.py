@@ -132,19 +132,19 @@ def prove(
     handovers of an earlier proof with the same trust point. If it is given, the branch may start at the checkpoint of
     the last of them, and the proof's handovers start with them.
     """
-    found = _ProofInputs()
+    inputs = _ProofInputs()
     for one, state in chain:
-        found.add(one, state, block)
-    if found.least is None:
+        inputs.add(one, state, block)
+    if inputs.least is None:
         return None
-    if found.least <= trust.hour:
-        if trust.block not in found.names:
+    if inputs.least <= trust.hour:
+        if trust.block not in inputs.names:
             return None
-        return ChainProof(trust.hour, trust.block, (), found.until(trust.block), None)
-    steps, finality = _walk(found, trust, known)
+        return ChainProof(trust.hour, trust.block, (), inputs.until(trust.block), None)
+    steps, finality = _walk(inputs, trust, known)
     if finality is None:
         return None
-    return ChainProof(trust.hour, trust.block, steps, found.until(finality.point.block), finality)
+    return ChainProof(trust.hour, trust.block, steps, inputs.until(finality.point.block), finality)
 
 
 def prove_old(trust: TrustPoint, chain: Iterable[Block], last: Digest, log: HandOverLog) -> ChainProof | None:
@@ -153,22 +153,22 @@ def prove_old(trust: TrustPoint, chain: Iterable[Block], last: Digest, log: Hand
     Return None if there is no such checkpoint. `log` determines the voters of each epoch, but the proof leaves its
     handovers out.
     """
-    found = _ProofInputs()
+    inputs = _ProofInputs()
     wanted = None
     for block in chain:
-        found.count(block)
-        found.headers.append(block.header)
-        found.names.append(block_id(block.header, trust.network))
-        wanted = len(found.names) if found.names[-1] == last else wanted
-    for epoch in sorted(found.votes):
+        inputs.count(block)
+        inputs.headers.append(block.header)
+        inputs.names.append(block_id(block.header, trust.network))
+        wanted = len(inputs.names) if inputs.names[-1] == last else wanted
+    for epoch in sorted(inputs.votes):
         for at in (epoch, epoch + 1):
             named = log.last_before(at)
-            found.sets[at] = read_voters(named.successors if named else trust.voters), ()
-            found.rules[at] = (named.rules if named else trust.rules,) * 2
-        finality = found.finality(epoch, trust.server)
-        if finality is None or wanted is None or finality.point.block not in found.names[wanted - 1 :]:
+            inputs.sets[at] = read_voters(named.successors if named else trust.voters), ()
+            inputs.rules[at] = (named.rules if named else trust.rules,) * 2
+        finality = inputs.finality(epoch, trust.server)
+        if finality is None or wanted is None or finality.point.block not in inputs.names[wanted - 1 :]:
             continue
-        return ChainProof(trust.hour, trust.block, (), found.until(finality.point.block), finality)
+        return ChainProof(trust.hour, trust.block, (), inputs.until(finality.point.block), finality)
     return None
 
 
@@ -176,14 +176,14 @@ def hand_overs(
     trust: TrustPoint, chain: Iterable[tuple[Block, State]], known: Sequence[HandOver] = ()
 ) -> tuple[HandOver, ...]:
     """Return the changes of the voter set on a branch that are not yet in `known`. The arguments are as for `prove`."""
-    found = _ProofInputs()
+    inputs = _ProofInputs()
     for one, state in chain:
-        found.add(one, state, None)
-    return _walk(found, trust, known)[0][len(known) :]
+        inputs.add(one, state, None)
+    return _walk(inputs, trust, known)[0][len(known) :]
 
 
 def _walk(
-    found: _ProofInputs, trust: TrustPoint, known: Sequence[HandOver]
+    inputs: _ProofInputs, trust: TrustPoint, known: Sequence[HandOver]
 ) -> tuple[tuple[HandOver, ...], Finality | None]:
     """Follow handovers until a voter set finalises a checkpoint after the block to be proven.
 
@@ -195,17 +195,17 @@ def _walk(
     if steps:
         voters = read_voters(steps[-1].successors)
         least = steps[-1].finality.finalises.target_hour + 1
-    for epoch in sorted(found.sets):
-        at, successors = found.sets[epoch]
-        is_after = found.least is not None and epoch >= found.least
-        if not least <= epoch <= found.final or at != voters or not (is_after or successors != voters):
+    for epoch in sorted(inputs.sets):
+        at, successors = inputs.sets[epoch]
+        is_after = inputs.least is not None and epoch >= inputs.least
+        if not least <= epoch <= inputs.final or at != voters or not (is_after or successors != voters):
             continue
-        finality = found.finality(epoch, trust.server)
+        finality = inputs.finality(epoch, trust.server)
         if finality is None:
             continue
         if is_after:
             return tuple(steps), finality
         voters = successors
         least = epoch + 2
-        steps.append(HandOver(finality, spell_voters(voters), found.rules[epoch][1]))
+        steps.append(HandOver(finality, spell_voters(voters), inputs.rules[epoch][1]))
     return tuple(steps), None

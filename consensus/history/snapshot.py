@@ -125,7 +125,7 @@ def _read(spec: ConsensusConfig, snapshot: bytes, credits_of: Callable[[Digest],
             read_before = replace(read_before, governed=read_governed(rules_2[0]["governed"]))
         made.append(replace(read_before, electorate=electorate, roster=roster))
     at = made[recent - 1]
-    found = State(
+    state = State(
         id=at.block,
         state=name,
         slot=at.epoch * spec.params.hour_slots - 1,
@@ -150,9 +150,9 @@ def _read(spec: ConsensusConfig, snapshot: bytes, credits_of: Callable[[Digest],
         storage=read_storage(stored),
         links={(Point(*source), Point(*target)): frozenset(who) for source, target, who in links},
     )
-    if state_digest(spec, found) != name:
+    if state_digest(spec, state) != name:
         raise MalformedError("snapshot does not match its state digest")
-    return found, at.point
+    return state, at.point
 
 
 class Snapshots:
@@ -171,12 +171,12 @@ class Snapshots:
         if row is None:
             return None
         try:
-            found, final = read(self._spec, row, partial(self._stored, "credits"))
+            state, final = read(self._spec, row, partial(self._stored, "credits"))
         except MalformedError:
             return None
         self.point = final
-        self._credits = frozenset(name for one in (*found.recent, found.at_final) for name in one.credit_digests)
-        return found, final
+        self._credits = frozenset(name for one in (*state.recent, state.at_final) for name in one.credit_digests)
+        return state, final
 
     def renew(self, state: State, final: Point, at: Callable[[State, int], State]) -> list[Keep]:
         """Return the rows of a new snapshot if one is due.

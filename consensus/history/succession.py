@@ -112,7 +112,7 @@ def _load_hand_overs(founders: bytes, root: Checkpoint, log: HandOverLog) -> tup
             return hand_over if hand_over.finality.point.hour < root.epoch else None  # a later one will be rebuilt
         return None
 
-    found = bisect_left(range(root.epoch), True, key=lambda number: read(number) is None)
-    last = [hand_over for number in range(found)[-2:] if (hand_over := read(number)) is not None]
-    sets = [hand_over.successors for hand_over in last] + ([founders] if found < 2 else [])
-    return found, tuple(last[-1:]) if spell_voters(root.voters) in sets else None
+    index = bisect_left(range(root.epoch), True, key=lambda number: read(number) is None)
+    last = [hand_over for number in range(index)[-2:] if (hand_over := read(number)) is not None]
+    sets = [hand_over.successors for hand_over in last] + ([founders] if index < 2 else [])
+    return index, tuple(last[-1:]) if spell_voters(root.voters) in sets else None

@@ -35,9 +35,9 @@ def validate_record(
             report = read_report(data)
             if (report.report.hour, report.report.node) in pools.reports:
                 return Acceptance.IGNORE
-            found = check_report(rules, *coming(), report)
-            if isinstance(found, Reason):
-                return _reject_or_ignore(found)
+            outcome = check_report(rules, *coming(), report)
+            if isinstance(outcome, Reason):
+                return _reject_or_ignore(outcome)
             pools.add_report(report, slot)
         case Topic.POOLS:
             pool = read_pool(data)

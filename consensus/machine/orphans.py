@@ -41,10 +41,10 @@ class Orphans:
 
     def take(self, parent: Digest) -> list[tuple[Block, bytes]]:
         """Remove and return the children of a block, oldest first."""
-        found = [(block, data) for data, block in self._blocks.items() if block.header.parent == parent]
-        for _, data in found:
+        waiting = [(block, data) for data, block in self._blocks.items() if block.header.parent == parent]
+        for _, data in waiting:
             self._drop(data)
-        return found
+        return waiting
 
     def forget(self, slot: int) -> None:
         """Drop the blocks up to and including a slot."""
@@ -75,9 +75,9 @@ class EarlyBlocks:
 
     def take(self) -> list[tuple[Block, bytes]]:
         """Remove and return all blocks."""
-        found = [(block, data) for block, data, _ in self._blocks.values()]
+        waiting = [(block, data) for block, data, _ in self._blocks.values()]
         self._blocks = {}
-        return found
+        return waiting
 
 
 def insert_bounded(where: dict[Key, Value], key: Key, value: Value, most: int) -> None:

@@ -370,10 +370,10 @@ class ConsensusParticipant:
                 return Acceptance.IGNORE, []  # the state needed to validate it is not available yet
             if topic is Topic.VOTES:
                 return self._process_vote(read_vote(data))
-            found = validate_record(self.rules, self.pools, self.next, self._slot, topic, data)
+            outcome = validate_record(self.rules, self.pools, self.next, self._slot, topic, data)
         except MalformedError as error:
             return self._refuse(topic, str(error))
-        return self._refuse(topic, found) if isinstance(found, Reason) else (found, [])
+        return self._refuse(topic, outcome) if isinstance(outcome, Reason) else (outcome, [])
 
     def _refuse(self, topic: Topic, reason: str) -> tuple[Acceptance, list[ConsensusAction]]:
         return Acceptance.REJECT, [Notify(RecordRefused(topic, reason))]
@@ -522,7 +522,7 @@ class ConsensusParticipant:
         self.pools.add_header(block.signed)
         for signed in block.body.votes:
             self._count(signed)
-        self._doubles |= {found.first.vote.voter for found in block.body.double_votes}
+        self._doubles |= {evidence.first.vote.voter for evidence in block.body.double_votes}
         out: list[ConsensusAction] = [
             Keep("blocks", (state.id,), data),
             Keep("branches", (state.id,), b""),

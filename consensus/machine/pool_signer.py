@@ -48,18 +48,18 @@ class _Signatures:
         self._rules = rules
         self._keys = keys
         self._threshold = threshold
-        self._found: dict[bytes, bytes] = {}
+        self._by_key: dict[bytes, bytes] = {}
 
     def add(self, signer: bytes, signature: bytes) -> None:
-        is_new = signer in self._keys and signer not in self._found
+        is_new = signer in self._keys and signer not in self._by_key
         if is_new and self._rules.verify(signer, signature, self.message):
-            self._found[signer] = signature
+            self._by_key[signer] = signature
 
     def complete(self) -> SignatureList | None:
-        chosen = [index for index, key in enumerate(self._keys) if key in self._found][: self._threshold]
+        chosen = [index for index, key in enumerate(self._keys) if key in self._by_key][: self._threshold]
         if len(chosen) < self._threshold:
             return None
-        return SignatureList(sum(1 << index for index in chosen), tuple(self._found[self._keys[at]] for at in chosen))
+        return SignatureList(sum(1 << index for index in chosen), tuple(self._by_key[self._keys[at]] for at in chosen))
 
 
 class PoolSigner:
@@ -119,15 +119,15 @@ class PoolSigner:
         """
         registry = state.checkpoint.registry
         terms = self.membership.terms
-        found = [
+        pools = [
             (name, registry.pools[name])
             for name in (registry.entities.get(self._me), self._signatory.pool)
             if name is not None and name in registry.pools
         ]
         if terms is not None:
             joined = Pool(terms.keys, terms.threshold, terms.vrf_key, terms.address)
-            found.append((pool_id(terms, self._network), joined))
-        return [(name, pool) for name, pool in dict.fromkeys(found) if self._me in pool.keys]
+            pools.append((pool_id(terms, self._network), joined))
+        return [(name, pool) for name, pool in dict.fromkeys(pools) if self._me in pool.keys]
 
     def _registered(self, state: State, name: bytes) -> Pool | None:
         """Return a pool's registration for this era if this node signs its blocks."""

@@ -88,11 +88,11 @@ class StateCache:
 
     def _memoize(self, key: Any, made: Callable[[], Deduced]) -> Deduced:
         if key not in self._known:
-            found = made()
+            value = made()
             if len(self._known) >= CACHE_ENTRIES_MAX:
                 self.forget()
-            self._known[key] = found
-            return found
+            self._known[key] = value
+            return value
         known: Deduced = self._known[key]
         return known
 

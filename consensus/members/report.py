@@ -78,16 +78,16 @@ def witnesses(
     count = len(nodes)
     own = entity_of.get(node)
     moved: dict[int, int] = {}
-    found: list[NodeId] = []
+    chosen: list[NodeId] = []
     for turn, drawn in enumerate(stream[:count]):
         at = turn + drawn % (count - turn)
         one = nodes[moved.get(at, at)]
         moved[at] = moved.get(turn, turn)
         if entity_of[one] != own:
-            found.append(one)
-            if len(found) == WITNESSES:
+            chosen.append(one)
+            if len(chosen) == WITNESSES:
                 break
-    return tuple(found)
+    return tuple(chosen)
 
 
 def encode_work(work: Work) -> bytes:
@@ -173,5 +173,5 @@ def verify_report(
         if not verify(keys[index], encoded_work[_NUMBERS:], signable):
             return Reason.STATEMENT_UNSIGNED
         seen.append(work)
-    found = combine(seen, len(keys))
-    return Reason.FEW_WITNESSES if found is None else found
+    combined = combine(seen, len(keys))
+    return Reason.FEW_WITNESSES if combined is None else combined

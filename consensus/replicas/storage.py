@@ -110,8 +110,8 @@ def payable_sessions(storage: Storage, slot: int, epoch_slots: int) -> tuple[Clo
     closed = slot - paid_slots(epoch_slots)
     if closed <= 0:
         return ()
-    found = [_closed_session(name, stored) for name, stored in storage.sessions.items() if stored.closed == closed]
-    return eligible_sessions(found, count_recent_sessions(storage.paid, closed, epoch_slots)) if found else ()
+    sessions = [_closed_session(name, stored) for name, stored in storage.sessions.items() if stored.closed == closed]
+    return eligible_sessions(sessions, count_recent_sessions(storage.paid, closed, epoch_slots)) if sessions else ()
 
 
 def _closed_session(name: SessionId, one: StoredSession) -> ClosedSession:
@@ -262,7 +262,7 @@ def read_storage(value: Any) -> Storage:
     A malformed value can raise any exception. For untrusted input, the caller must also check the state digest.
     """
     sessions, paid = value
-    found = {
+    stored_sessions = {
         name: StoredSession(
             closed,
             heard,
@@ -275,4 +275,4 @@ def read_storage(value: Any) -> Storage:
         )
         for name, closed, heard, owner, passed, chunks in sessions
     }
-    return Storage(found, tuple((at, owner) for at, owner in paid))
+    return Storage(stored_sessions, tuple((at, owner) for at, owner in paid))

@@ -190,11 +190,11 @@ def expand(plan: Plan, seed: int, nodes: int) -> Plan:
 
 def restarts(plan: Plan) -> dict[int, list[int]]:
     """Return each node's restart times in an expanded plan, in ms from the start. A later crash is permanent."""
-    found: dict[int, list[int]] = {}
+    times: dict[int, list[int]] = {}
     for fault in plan.faults:
         if isinstance(fault, Restart) or (isinstance(fault, Crash) and fault.down_ms):
-            found.setdefault(fault.node, []).append(_end(fault))
-    return found
+            times.setdefault(fault.node, []).append(_end(fault))
+    return times
 
 
 def apply(world: World, plan: Plan, nodes: int | None = None) -> Plan:

@@ -41,9 +41,9 @@ class LookUps(Check):
         """Compare the share of successful lookups with the minimum."""
         del world
         done = self.measures.look_ups
-        found = sum(one.found for one in done)
-        if 1000 * found < self.least * len(done):
-            report(-1, f"{found} of {len(done)} lookups found their node, but {self.least} per 1,000 are required")
+        successes = sum(one.found for one in done)
+        if 1000 * successes < self.least * len(done):
+            report(-1, f"{successes} of {len(done)} lookups found their node, but {self.least} per 1,000 are required")
 
 
 class Trust(Check):
@@ -100,7 +100,7 @@ class KeptBounded(Check):
 def largest(machine: object) -> tuple[str, int]:
     """Return the name and size of the largest container reachable from a state machine through overlay objects."""
     seen = set[int]()
-    found = ("nothing", 0)
+    worst = ("nothing", 0)
     left: list[tuple[object, str]] = [(machine, type(machine).__name__)]
     while left:
         one, name = left.pop()
@@ -108,11 +108,11 @@ def largest(machine: object) -> tuple[str, int]:
             continue
         seen.add(id(one))
         if isinstance(one, dict | list | set | deque):
-            found = max(found, (name, len(one)), key=lambda each: each[1])
+            worst = max(worst, (name, len(one)), key=lambda each: each[1])
             inner = one.values() if isinstance(one, dict) else one
             left.extend((value, name) for value in inner if not isinstance(value, int | str | bytes | float))
         elif type(one).__module__.startswith("node.overlay"):
             slots = {slot for kind in type(one).__mro__ for slot in getattr(kind, "__slots__", ())}
             fields = sorted({*slots, *getattr(one, "__dict__", ())})
             left.extend((getattr(one, field, None), f"{type(one).__name__}.{field}") for field in fields)
-    return found
+    return worst

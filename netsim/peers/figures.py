@@ -107,12 +107,12 @@ def _look_ups(measures: OverlayMetrics) -> Figure:
     counts = tuple(f"{sum(lookup.found for lookup in ended)}/{len(ended)}" for _, ended in ranked)
     took = tuple(
         Series(
-            label, "dots", [(lookup.at_s / 60, max(lookup.ms, 1) / 1000) for lookup in looked if lookup.found is found]
+            label, "dots", [(lookup.at_s / 60, max(lookup.ms, 1) / 1000) for lookup in looked if lookup.found is is_ok]
         )
-        for label, found in (("found", True), ("not found", False))
+        for label, is_ok in (("found", True), ("not found", False))
     )
-    found = sum(lookup.found for lookup in looked)
-    caption = f"{found} of {len(looked)} lookups find their node" if looked else "No lookups were made"
+    successes = sum(lookup.found for lookup in looked)
+    caption = f"{successes} of {len(looked)} lookups find their node" if looked else "No lookups were made"
     panels = (
         Panel(minutes(measures), Axis("% found", 0, 100), (Series("found", "bars", shares, counts),), empty=none),
         Panel(minutes(measures), Axis("seconds", is_log=True), took, empty=none),

@@ -155,9 +155,9 @@ class OverlayMetrics:
 
         def done(call: Call) -> None:
             match call.result:
-                case NodesFound(found=found, effort=effort):
+                case NodesFound(found=is_found, effort=effort):
                     at = (world.now - self.begun) / 1000
-                    into.append(LookUp(at, found, effort.hops, effort.queries, effort.ms))
+                    into.append(LookUp(at, is_found, effort.hops, effort.queries, effort.ms))
                 case _:
                     self.look_ups_lost += 1
 
@@ -226,9 +226,9 @@ class OverlayMetrics:
         def done(call: Call) -> None:
             match call.result:
                 case ProvidersFound(providers=providers, effort=effort):
-                    found = any(node == self.target for node, _ in providers)
+                    is_found = any(node == self.target for node, _ in providers)
                     at = (world.now - self.begun) / 1000
-                    self.sought.append(LookUp(at, found, effort.hops, effort.queries, effort.ms))
+                    self.sought.append(LookUp(at, is_found, effort.hops, effort.queries, effort.ms))
                 case _:
                     self.look_ups_lost += 1
 

@@ -189,13 +189,13 @@ def summarize(numbers: Mapping[str, Any]) -> list[str]:
         f"{numbers['messages']} messages, {numbers['deliveries']} deliveries, {numbers['entries_missing']} missing"
     )
     brought += f", {lost} lost with their authors" if (lost := numbers["network"].get(LOST)) else ""
-    found = f"{numbers['look_ups_found']} of {numbers['look_ups']} lookups found their node"
+    summary = f"{numbers['look_ups_found']} of {numbers['look_ups']} lookups found their node"
     if numbers["look_ups_found"]:
-        found += (
+        summary += (
             f"; median {numbers['look_up_hops']} hops, {numbers['look_up_queries']} queries, {numbers['look_up_ms']} ms"
         )
     if numbers["look_ups_unfinished"]:
-        found += f"; {numbers['look_ups_unfinished']} more never finished"
+        summary += f"; {numbers['look_ups_unfinished']} more never finished"
     hidden = (
         [
             (
@@ -213,7 +213,7 @@ def summarize(numbers: Mapping[str, Any]) -> list[str]:
             f"{numbers['peak_mb']} MB"
         ),
         brought if latency["p50"] is None else f"{brought}; p50 {latency['p50']} ms, p99 {latency['p99']} ms",
-        found,
+        summary,
         *hidden,
         *([_format_desktops(numbers["desktops"])] if "desktops" in numbers else []),
         f"trace {numbers['digest']}",

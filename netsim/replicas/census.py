@@ -337,8 +337,8 @@ def quantiles(spans_ms: list[int]) -> dict[str, float] | None:
         return None
     ranked = sorted(spans_ms)
     at = {"p50": 50, "p90": 90, "p99": 99, "max": 100}
-    found = {name: ranked[min(len(ranked) - 1, len(ranked) * share // 100)] for name, share in at.items()}
-    return {name: round(ms / 3_600_000, 2) for name, ms in (*found.items(), ("mean", sum(ranked) // len(ranked)))}
+    values = {name: ranked[min(len(ranked) - 1, len(ranked) * share // 100)] for name, share in at.items()}
+    return {name: round(ms / 3_600_000, 2) for name, ms in (*values.items(), ("mean", sum(ranked) // len(ranked)))}
 
 
 def closed_form(mean_ms: float, repair_ms: float) -> float:

@@ -196,8 +196,8 @@ class SimulatedStorageNode:
         return left
 
     def _read(self, now: Millis, asked: ReadSegments) -> SegmentsRead:
-        found: list[tuple[Segment, ...] | None] = []
+        segments: list[tuple[Segment, ...] | None] = []
         for want in asked.wants:
             data = self.disk.shown(now, want.root)
-            found.append(None if data is None else prove_segments(data, want.indexes))
-        return SegmentsRead(asked.ref, tuple(found))
+            segments.append(None if data is None else prove_segments(data, want.indexes))
+        return SegmentsRead(asked.ref, tuple(segments))

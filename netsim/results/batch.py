@@ -91,8 +91,8 @@ def play(
         if process.returncode > 1 or not lines:
             stderr = "".join(complained).strip() or "no error output"
             raise SeedFailedError(f"seed {seed} exited with code {process.returncode}: {stderr}")
-        found: Mapping[str, Any] = json.loads(lines[-1])
-        return found
+        summary: Mapping[str, Any] = json.loads(lines[-1])
+        return summary
 
     def stop() -> None:
         over.set()
@@ -103,14 +103,14 @@ def play(
     with ThreadPoolExecutor(jobs) as pool:
         futures = [pool.submit(one, seed) for seed in seeds]
         try:
-            found = [future.result() for future in futures]
+            runs = [future.result() for future in futures]
         except KeyboardInterrupt:
             stop()
-            found = [future.result() if future.done() and future.exception() is None else None for future in futures]
+            runs = [future.result() if future.done() and future.exception() is None else None for future in futures]
         except SeedFailedError:
             stop()
             raise
-    results = tuple(one for one in found if one is not None)
+    results = tuple(one for one in runs if one is not None)
     return Batch(results, len(results) < len(seeds))
 
 
@@ -118,8 +118,8 @@ def _listen(process: subprocess.Popen[str], reach: Callable[[float], None], comp
     """Read a run's progress from its stderr and collect all other lines."""
     assert process.stderr is not None
     for line in process.stderr:
-        if found := PROGRESS.fullmatch(line):
-            reach(float(found[1]) / 100)
+        if match := PROGRESS.fullmatch(line):
+            reach(float(match[1]) / 100)
         else:
             complained.append(line)
 
@@ -138,12 +138,12 @@ def figures(results: Iterable[Mapping[str, Any]]) -> dict[str, list[float]]:
     """Return the values of each metric that all runs have, in run order. A missing counter is 0."""
     flat = [dict(leaves(result)) for result in results]
     names = dict.fromkeys(name for one in flat for name in one)
-    found = {}
+    by_name = {}
     for name in names:
         values = [one.get(name, 0 if is_counter(name) else None) for one in flat]
         if None not in values:
-            found[name] = [float(value) for value in values if value is not None]
-    return found
+            by_name[name] = [float(value) for value in values if value is not None]
+    return by_name
 
 
 def merge_results(batch: Batch) -> dict[str, Any]:

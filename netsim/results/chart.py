@@ -126,18 +126,18 @@ def ticks(axis: Axis) -> list[tuple[float, str]]:
     high = axis.high or 1.0
     if axis.is_log:
         tens = range(math.floor(math.log10(low)), math.ceil(math.log10(high)) + 1)
-        found: list[float] = []
+        values: list[float] = []
         for heads in ((1, 2, 5), (1, 3), (1,)):
-            found = [head * 10.0**ten for ten in tens for head in heads if low <= head * 10.0**ten <= high]
-            if len(found) <= 6:
+            values = [head * 10.0**ten for ten in tens for head in heads if low <= head * 10.0**ten <= high]
+            if len(values) <= 6:
                 break
-        found = found[:: math.ceil(len(found) / 8) or 1]
+        values = values[:: math.ceil(len(values) / 8) or 1]
     else:
         rough = (high - low) / 4
         ten = 10.0 ** math.floor(math.log10(rough))
         step = next(head * ten for head in (1, 2, 5, 10) if head * ten >= rough * 0.999)
-        found = [step * n for n in range(math.ceil(low / step - 1e-9), math.floor(high / step + 1e-9) + 1)]
-    return [(value, f"{value:,.10g}") for value in found]
+        values = [step * n for n in range(math.ceil(low / step - 1e-9), math.floor(high / step + 1e-9) + 1)]
+    return [(value, f"{value:,.10g}") for value in values]
 
 
 def share_of(axis: Axis, value: float) -> float:
@@ -245,11 +245,11 @@ def _marks(one: Series, colour: str, x: Any, y: Any, box: Mapping[str, int]) -> 
 
 def read(folder: Path) -> list[Figure]:
     """Read the charts in a directory, smallest first, ignoring other SVG files. Raise OSError if reading fails."""
-    found = (
+    matches = (
         re.search(r"<metadata>(\{[^<]*\})</metadata>", file.read_text(errors="replace"))
         for file in sorted(folder.glob("*.svg"))
     )
-    figures = [_figure(json.loads(html.unescape(one[1]))) for one in found if one]
+    figures = [_figure(json.loads(html.unescape(one[1]))) for one in matches if one]
     return sorted(figures, key=lambda one: len(one.panels))
 
 

@@ -71,14 +71,14 @@ def write(
 def _figures(folder: Path) -> list[Figure]:
     """Read a run's charts and check that they can be rendered, since the files may have been edited."""
     try:
-        found = read(folder)
-        for figure in found:
+        batch = read(folder)
+        for figure in batch:
             svg(figure).encode()
     except (ValueError, LookupError, TypeError, AttributeError, ArithmeticError) as error:
         raise InvalidResultError(
             f"a chart in {folder} is damaged: repeat the run with --out, or remove its *.svg files"
         ) from error
-    return found
+    return batch
 
 
 def _named(side: Mapping[str, Any]) -> str:

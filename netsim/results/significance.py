@@ -84,20 +84,20 @@ def _unpaired_p_value(a: Sequence[float], b: Sequence[float]) -> float:
         return abs(part / size - (total - part) / (len(whole) - size))
 
     if orders <= EXACT_MAX:
-        found = [apart(chosen) for chosen in combinations(whole, size)]
+        gaps = [apart(chosen) for chosen in combinations(whole, size)]
     else:
         rng = derive(len(whole), "exchanged")
-        found = [apart(rng.sample(whole, size)) for _ in range(EXACT_MAX)]
-    return _share(found, seen, exact=orders <= EXACT_MAX)
+        gaps = [apart(rng.sample(whole, size)) for _ in range(EXACT_MAX)]
+    return _share(gaps, seen, exact=orders <= EXACT_MAX)
 
 
-def _share(found: Sequence[float], seen: float, *, exact: bool) -> float:
+def _share(gaps: Sequence[float], seen: float, *, exact: bool) -> float:
     """Return the p-value: the share of permutations with a difference at least as large as the observed one.
 
     If the permutations are only a sample, the observed one is counted too.
     """
-    as_far = sum(one >= seen or math.isclose(one, seen, rel_tol=1e-9, abs_tol=1e-12) for one in found)
-    return as_far / len(found) if exact else (as_far + 1) / (len(found) + 1)
+    as_far = sum(one >= seen or math.isclose(one, seen, rel_tol=1e-9, abs_tol=1e-12) for one in gaps)
+    return as_far / len(gaps) if exact else (as_far + 1) / (len(gaps) + 1)
 
 
 def at_least(count: int, of: int, share: float) -> float:

@@ -260,17 +260,17 @@ def _others(
     recipe: Recipe, count: int, stored_mb: int = STORED_MB, away: float = AWAY
 ) -> tuple[tuple[Operator, ...], list[Rig]]:
     """Return `count` operators with one computer and one identity. The first is the always-online first founder."""
-    found = rigs(recipe.seed, count, stored_mb, away)
-    found[0] = found[0]._replace(up=PER_MILLE)
-    return tuple(Operator("server" if not number else f"{number}", (rig,)) for number, rig in enumerate(found)), found
+    own = rigs(recipe.seed, count, stored_mb, away)
+    own[0] = own[0]._replace(up=PER_MILLE)
+    return tuple(Operator("server" if not number else f"{number}", (rig,)) for number, rig in enumerate(own)), own
 
 
 def _versus(
     recipe: Recipe, percent: int, identities: int, strategy: Strategy | None = None, **more: int
 ) -> tuple[Operator, ...]:
     """Return the honest operators plus one that does `percent` per cent of all work on one computer."""
-    others, found = _others(recipe, recipe.nodes)
-    whole = (rig_with_rate(share_of(found, percent), UP),)
+    others, setups = _others(recipe, recipe.nodes)
+    whole = (rig_with_rate(share_of(setups, percent), UP),)
     return (*others, Operator("watched", whole, identities, strategy or HONEST, **more))
 
 
@@ -280,8 +280,8 @@ def _baseline(recipe: Recipe, options: Options) -> list[Case]:
 
 
 def _rank17(recipe: Recipe, options: Options) -> list[Case]:
-    others, found = _others(recipe, recipe.nodes)
-    best = max(rig.rate for rig in found)
+    others, setups = _others(recipe, recipe.nodes)
+    best = max(rig.rate for rig in setups)
     above = Operator(
         "watched", (rig_with_rate(best * 101 // 100, PER_MILLE),) * options["identities"], options["identities"]
     )
@@ -305,10 +305,10 @@ def _collude(recipe: Recipe, options: Options) -> list[Case]:
             raise UnknownScenarioError(
                 f"{percent} per cent of {recipe.nodes} nodes is less than one node: increase share or --nodes"
             )
-        others, found = _others(recipe, recipe.nodes)
+        others, setups = _others(recipe, recipe.nodes)
         real = options["real"]
         times = options["times"]
-        own = tuple(Rig(rig.storage * real // 100, rig.relay * real // 100, rig.up) for rig in found[-count:])
+        own = tuple(Rig(rig.storage * real // 100, rig.relay * real // 100, rig.up) for rig in setups[-count:])
         strategies = (
             Collude("inflate, deny", times, silent=False),
             Collude("inflate, silent", times, silent=True),

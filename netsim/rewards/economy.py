@@ -338,26 +338,26 @@ class Economy:
 
     def _holders(self, rng: Random) -> list[bytes]:
         """Choose online entities to store a replica."""
-        found: dict[bytes, None] = {}
+        holders: dict[bytes, None] = {}
         for _ in range(HOLDERS_ASKED):
             one = self.identities[rng.randrange(len(self.identities))]
             if self.up[one.rig][self.slot]:
-                found[one.node] = None
-                if len(found) == RECEIPTS:
+                holders[one.node] = None
+                if len(holders) == RECEIPTS:
                     break
-        return [*found]
+        return [*holders]
 
     def _washes(self) -> dict[int, list[bytes]]:
         """Schedule the sessions opened only to earn rewards: two per account in every 24 epochs, at random times."""
         day = OWNER_EPOCHS * self.params.hour_slots
-        found: dict[int, list[bytes]] = {}
+        washes: dict[int, list[bytes]] = {}
         for number, operator in enumerate(self.operators):
             for account in range(operator.owners):
                 rng = derive(self.seed, "wash", number, account)
                 for begin in rng.sample(range(day), OWNER_SESSIONS):
                     for slot in range(begin, self.slots + 1, day):
-                        found.setdefault(slot, []).append(b"wash %d %d" % (number, account))
-        return found
+                        washes.setdefault(slot, []).append(b"wash %d %d" % (number, account))
+        return washes
 
     def _pay(self, slot: int, publisher: bytes, rank: int) -> None:
         """Mint the slot's reward and record its recipient."""

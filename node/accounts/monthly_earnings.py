@@ -32,13 +32,13 @@ def fetch_rewards(
 
     `progress` is called with the progress after each page.
     """
-    found = list[MintedReward]()
+    rewards = list[MintedReward]()
     while True:
         page = ask(home.path, REWARDS, RewardsArguments(first=first))
-        found += page["rewards"]
+        rewards += page["rewards"]
         progress(f"{page['next'] or page['height']} of {page['height']}")
         if page["next"] is None:
-            return found, page
+            return rewards, page
         first = page["next"]
 
 

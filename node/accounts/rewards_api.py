@@ -110,8 +110,8 @@ class RewardsApi:
             await self._store.commit([Put(EARNED, ("begins",), (0 if first <= 1 else first).to_bytes(8, "big"))])
         for at in range(first, end, PAGE_BLOCKS):
             last = min(at + PAGE_BLOCKS, end) - 1
-            found = await self._read_rewards(at, last)
-            rows = [Put(EARNED, ("reward", reward["block"]), pack(_reward_to_record(reward))) for reward in found]
+            rewards = await self._read_rewards(at, last)
+            rows = [Put(EARNED, ("reward", reward["block"]), pack(_reward_to_record(reward))) for reward in rewards]
             begin, over = await self._time_ms(at), await self._time_ms(last + 1)
             for day in range(-(-begin // DAY_MS) * DAY_MS, over + 1, DAY_MS):
                 block = await self._first_block_since(day, last + 1)
@@ -133,8 +133,8 @@ class RewardsApi:
             calldata("LucidToken", "totalSupplyAt", block),
             *(calldata("LucidToken", "balanceOfAt", account, block) for account in self._accounts),
         ]
-        found = await self._chain.executor.calls(self._chain.head, ADDRESSES["LucidToken"], asked)
-        supply, *own = [number_of(word or b"") for word in found]
+        outputs = await self._chain.executor.calls(self._chain.head, ADDRESSES["LucidToken"], asked)
+        supply, *own = [number_of(word or b"") for word in outputs]
         parts = (
             shares(PPM, {**dict(zip(self._accounts, own, strict=True)), _OTHERS: supply - sum(own)}) if supply else {}
         )
@@ -172,10 +172,10 @@ class RewardsApi:
         return int(await self._rpc("eth_blockNumber"), 16)
 
     async def _rpc(self, method: str, *params: Any) -> Any:
-        code, found, *_ = await self._chain.rpc(method, json.dumps(params))
+        code, reply, *_ = await self._chain.rpc(method, json.dumps(params))
         if code:
-            raise UnavailableError(f"cannot read the earnings from the chain: {found}")
-        return json.loads(found)
+            raise UnavailableError(f"cannot read the earnings from the chain: {reply}")
+        return json.loads(reply)
 
 
 def _word(account: Address) -> str:

@@ -47,18 +47,18 @@ class SweepApi:
     async def _collect(self, request: Request[CollectArguments]) -> CollectResult:
         """Report the balances of the former accounts and sweep them. With `look`, only report them."""
         before = [await self._balances(outbox.address) for outbox in self._former]
-        found: CollectResult = {
+        result: CollectResult = {
             "to": self._present.address.hex(),
             "accounts": [*map(_format_balances, before)],
             "block": None,
         }
-        await request.progress(found)
+        await request.progress(result)
         if request.args.get("look") is True:
-            return found
+            return result
         for outbox in self._former:
-            found["block"] = await self._sweep(outbox) or found["block"]
+            result["block"] = await self._sweep(outbox) or result["block"]
         left = [await self._balances(outbox.address) for outbox in self._former]
-        return {**found, "left": [*map(_format_balances, left)]}
+        return {**result, "left": [*map(_format_balances, left)]}
 
     async def _balances(self, account: Address) -> tuple[Address, int, int]:
         """Return an account with its balances of coins and LUCID, in base units."""

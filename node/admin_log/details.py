@@ -30,15 +30,15 @@ _UNSET: Final[tuple[object, ...]] = (None, False, "", "false", "0", [])
 
 def loggable(arguments: Mapping[str, object]) -> dict[str, str]:
     """Return the arguments that may be logged, as text."""
-    found = {}
+    details = {}
     for name, value in arguments.items():
         if value in _UNSET:
             continue
         if name in FLAGS:
-            found[name] = "yes"
+            details[name] = "yes"
         elif name in TEXTS or (name == "to" and str(value).isalnum()):  # a recipient, but no URL with a password
-            found[name] = " ".join(map(_text, value)) if isinstance(value, list) else _text(value)
-    return found
+            details[name] = " ".join(map(_text, value)) if isinstance(value, list) else _text(value)
+    return details
 
 
 def _text(value: object) -> str:

@@ -109,22 +109,22 @@ def encode_entry(entry: AdminEntry) -> bytes:
 def decode_entry(line: bytes) -> AdminEntry | None:
     """Return the entry in a line, or None if it has none. The hash and the signature are not checked."""
     try:
-        found: Any = json.loads(line, object_pairs_hook=_without_duplicates)
+        fields: Any = json.loads(line, object_pairs_hook=_without_duplicates)
     except (ValueError, RecursionError):
         return None
-    if not isinstance(found, dict) or not _TYPES.keys() <= found.keys():
+    if not isinstance(fields, dict) or not _TYPES.keys() <= fields.keys():
         return None
-    if any(type(value) is not (_TYPES.get(name) or _OPTIONAL_TYPES.get(name)) for name, value in found.items()):
+    if any(type(value) is not (_TYPES.get(name) or _OPTIONAL_TYPES.get(name)) for name, value in fields.items()):
         return None
-    if found["v"] != FORMAT or not 0 <= found["at"] < _TIME_END:
+    if fields["v"] != FORMAT or not 0 <= fields["at"] < _TIME_END:
         return None
-    entry: AdminEntry = found  # type: ignore[assignment]
+    entry: AdminEntry = fields  # type: ignore[assignment]
     return entry if all(type(value) is str for value in entry["details"].values()) else None
 
 
 def _without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, object]:
     """Reject a repeated key, because another parser could show the value that the hash does not cover."""
-    found = dict(pairs)
-    if len(found) < len(pairs):
+    fields = dict(pairs)
+    if len(fields) < len(pairs):
         raise ValueError("a key is repeated")
-    return found
+    return fields

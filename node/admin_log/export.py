@@ -30,9 +30,9 @@ def export_log(folder: Path, after: str = "") -> LogExport:
     files = LogFiles(folder)
     start = LogPosition()
     if after:
-        if (found := _CURSOR.fullmatch(after)) is None:
+        if (match := _CURSOR.fullmatch(after)) is None:
             raise UsageError("this is not a cursor: join the `seq` and the `hash` of an entry with a colon")
-        start = LogPosition(int(found[1]), found[2])
+        start = LogPosition(int(match[1]), match[2])
     if not files.has(start):
         raise CheckFailedError(
             f"entry {start.seq} is not the one that you exported, so the log was changed or restored from a backup: "

@@ -88,8 +88,8 @@ class LogFiles:
         """Return whether the log contains the entry with this number and hash."""
         if position == LogPosition():
             return True
-        found = self.newest_first(position.seq, b'"seq":%d,' % position.seq)
-        return LogPosition.of(next(found, None)) == position
+        lines = self.newest_first(position.seq, b'"seq":%d,' % position.seq)
+        return LogPosition.of(next(lines, None)) == position
 
     def truncation(self, signer: str | None) -> str | None:
         """Compare the log with the file `latest`, and describe the loss of signed entries, if any.
@@ -97,15 +97,15 @@ class LogFiles:
         `signer` is the key that must have signed that file, if it is known.
         """
         try:
-            found = _LATEST.fullmatch(self.latest_file.read_bytes())
+            match = _LATEST.fullmatch(self.latest_file.read_bytes())
         except FileNotFoundError:
             is_signed = any(self.newest_first(containing=b'"signature":'))
             # The file is written before the first signature, which may have been made in the meantime.
             is_lost = is_signed and not self.latest_file.exists()
             return "the record of the newest signed entry is missing" if is_lost else None
-        if found is None:
+        if match is None:
             return "the record of the newest signed entry is damaged"
-        text, key, signature = (part.decode() for part in found.groups())
+        text, key, signature = (part.decode() for part in match.groups())
         is_valid = verify(bytes.fromhex(key), bytes.fromhex(signature), _LATEST_DOMAIN, NO_NETWORK, text.encode())
         if not is_valid or signer not in {None, key}:
             return "the record of the newest signed entry was not signed by this node"

@@ -52,9 +52,9 @@ class LogQuery:
 def search_log(folder: Path, query: LogQuery, limit: int | None, before: int | None = None) -> AdminLogPage:
     """Return at most `limit` matching entries with numbers below `before`. Raises OSError."""
     matching = filter(query.matches, _actions(LogFiles(folder), before))
-    found = list(islice(matching, None if limit is None else limit + 1))
-    entries = found[:limit]
-    return AdminLogPage(entries=entries, next=entries[-1]["seq"] if len(found) > len(entries) else None)
+    listed = list(islice(matching, None if limit is None else limit + 1))
+    entries = listed[:limit]
+    return AdminLogPage(entries=entries, next=entries[-1]["seq"] if len(listed) > len(entries) else None)
 
 
 def _actions(files: LogFiles, before: int | None) -> Iterator[AdminEntry]:

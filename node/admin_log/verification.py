@@ -47,16 +47,16 @@ def verify_lines(lines: Iterable[bytes]) -> AdminLogVerdict:
         if not line.strip():
             continue
         entry = decode_entry(line)
-        found = [f"line {number} is not an entry"] if entry is None else _faults(entry, last, signer)
-        fault_count += len(found)
-        faults += found[: FAULTS_LISTED - len(faults)]
+        problems = [f"line {number} is not an entry"] if entry is None else _faults(entry, last, signer)
+        fault_count += len(problems)
+        faults += problems[: FAULTS_LISTED - len(faults)]
         if entry is None:
             continue
         first, last = first or entry, entry
         entries += 1
         unsigned += 1
         waiting_since = entry["at"] if waiting_since is None else waiting_since
-        if "signature" in entry and not found:
+        if "signature" in entry and not problems:
             signer = entry["signer"]
             longest = max(longest, entry["at"] - waiting_since)
             unsigned, waiting_since = 0, None
@@ -65,21 +65,21 @@ def verify_lines(lines: Iterable[bytes]) -> AdminLogVerdict:
 
 def _faults(entry: AdminEntry, previous: AdminEntry | None, signer: str | None) -> list[str]:
     seq = entry["seq"]
-    found = []
+    faults = []
     if previous is not None and seq != previous["seq"] + 1:
-        found.append(f"entry {seq} follows entry {previous['seq']}: entries are missing, repeated or out of order")
+        faults.append(f"entry {seq} follows entry {previous['seq']}: entries are missing, repeated or out of order")
     elif (previous is not None and entry["prev"] != previous["hash"]) or (seq == 1) != (entry["prev"] == START_HASH):
-        found.append(f"entry {seq} does not continue the entry before it: one of them was replaced")
+        faults.append(f"entry {seq} does not continue the entry before it: one of them was replaced")
     if hash_of(entry) != entry["hash"]:
-        found.append(f"entry {seq} was changed")
+        faults.append(f"entry {seq} was changed")
     elif "signer" in entry or "signature" in entry:
         if not has_valid_signature(entry):
-            found.append(f"entry {seq} has an invalid signature")
+            faults.append(f"entry {seq} has an invalid signature")
         elif signer not in {None, entry["signer"]}:
-            found.append(f"entry {seq} is signed by another key than the entries before it")
+            faults.append(f"entry {seq} is signed by another key than the entries before it")
     if (entry["actor"], entry["action"]) == (NODE, DAMAGE_ACTION):
-        found.append(f"entry {seq} reports that {entry['details'].get('problem', 'the log was damaged')}")
-    return found
+        faults.append(f"entry {seq} reports that {entry['details'].get('problem', 'the log was damaged')}")
+    return faults
 
 
 def verify_folder(folder: Path, node_id_file: Path) -> AdminLogVerdict:
@@ -87,11 +87,11 @@ def verify_folder(folder: Path, node_id_file: Path) -> AdminLogVerdict:
     files = LogFiles(folder)
     verdict = verify_lines(files.lines())
     node = node_id_file.read_text(errors="replace").strip() if node_id_file.exists() else verdict.signer
-    found = []
+    faults = []
     if verdict.first is not None and verdict.first["seq"] != 1:
-        found.append(f"the entries before entry {verdict.first['seq']} are missing")
+        faults.append(f"the entries before entry {verdict.first['seq']} are missing")
     if verdict.signer not in {None, node}:
-        found.append("the entries are signed by another key than this node's")
+        faults.append("the entries are signed by another key than this node's")
     if (problem := files.truncation(node)) is not None:
-        found.append(problem)
-    return replace(verdict, faults=(*found, *verdict.faults), fault_count=verdict.fault_count + len(found))
+        faults.append(problem)
+    return replace(verdict, faults=(*faults, *verdict.faults), fault_count=verdict.fault_count + len(faults))

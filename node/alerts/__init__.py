@@ -90,11 +90,11 @@ def queue_alert(home: Home, alert: Alert) -> bool:
 
 def load_alerts(home: Home, which: str = "*") -> list[StoredAlert]:
     """Return the pending ("json") or delivered ("told") alerts, or both, oldest first. Invalid files are skipped."""
-    found = []
+    alerts = []
     for file in sorted(_folder(home).glob(f"[0-9]*.{which}")):
         with suppress(OSError, *UNREADABLE):
-            found.append(_read(file))
-    return found
+            alerts.append(_read(file))
+    return alerts
 
 
 def store_alert(stored: StoredAlert) -> None:
@@ -106,10 +106,10 @@ def store_alert(stored: StoredAlert) -> None:
         stored.file.unlink(missing_ok=True)
 
 
-def prune_alerts(found: Sequence[StoredAlert]) -> None:
+def prune_alerts(alerts: Sequence[StoredAlert]) -> None:
     """Delete old delivered alerts, and the oldest pending ones if there are too many. Raises OSError."""
     done, waiting = (
-        [stored for stored in found if bool(stored.told) is is_delivered] for is_delivered in (True, False)
+        [stored for stored in alerts if bool(stored.told) is is_delivered] for is_delivered in (True, False)
     )
     over = waiting[:-WAITING_MAX]
     if over:  # the notice takes the oldest one's place, so it is sent first and there is only one

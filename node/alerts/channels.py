@@ -160,12 +160,12 @@ def _time(at: int) -> str:
 
 def channels_of(config: Config, socks: Callable[[], Endpoint]) -> dict[str, AlertChannel]:
     """Return the configured channels by name. `socks` returns the SOCKS endpoint of the node's tor."""
-    found = dict[str, AlertChannel]()
+    channels = dict[str, AlertChannel]()
     if config.alerts_file:
-        found["file"] = AlertFile(config.alerts_file)
+        channels["file"] = AlertFile(config.alerts_file)
     if config.alerts_webhook:
-        found["webhook"] = AlertWebhook(config.alerts_webhook, socks)
-    return found
+        channels["webhook"] = AlertWebhook(config.alerts_webhook, socks)
+    return channels
 
 
 def send_test_alert(channels: Mapping[str, AlertChannel], node: str) -> dict[str, ChannelOutcome]:

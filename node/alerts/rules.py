@@ -127,7 +127,7 @@ class HeldAlert(NamedTuple):
 
 def evaluate_rules(
     held: Mapping[str, HeldAlert],
-    found: Mapping[str, str],
+    findings: Mapping[str, str],
     looked: Millis,
     now: Millis,
     *,
@@ -136,7 +136,7 @@ def evaluate_rules(
 ) -> tuple[dict[str, HeldAlert], list[Alert]]:
     """Evaluate the rules; return their new state and the alerts to send.
 
-    `found` maps the code of each current finding to its message. `looked` is the time of the last evaluation, and
+    `findings` maps the code of each current finding to its message. `looked` is the time of the last evaluation, and
     `has_daemon` is whether a connected daemon was queried. The `remedied` alerts resolve as soon as their finding is
     absent, because the operator has changed the setting that caused them.
     """
@@ -147,7 +147,7 @@ def evaluate_rules(
         before = held.get(rule.alert)
         if before is not None and was_blind and not before.told:
             before = None
-        if message := _message_of(rule, found):
+        if message := _message_of(rule, findings):
             since = Millis(now if before is None else min(before.since, now))
             is_reported = before is not None and before.told
             is_due = now - since >= rule.holds_ms

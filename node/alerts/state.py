@@ -35,7 +35,7 @@ def load_health_state(home: Home) -> HealthState:
     """Load the last result; an empty one if there is none or its file is invalid."""
     with suppress(OSError, *UNREADABLE):
         record: Mapping[str, Any] = json.loads((home.alerts / "watched").read_bytes())
-        found = {str(code): str(message) for code, message in record["found"].items()}
+        findings = {str(code): str(message) for code, message in record["found"].items()}
         held = {
             str(name): HeldAlert(
                 Millis(int(fields["since"])), Millis(int(fields["seen"])), str(fields["says"]), fields["told"] is True
@@ -43,7 +43,7 @@ def load_health_state(home: Home) -> HealthState:
             for name, fields in record["held"].items()
         }
         figures = {str(name): int(value) for name, value in record["figures"].items()}
-        return HealthState(Millis(int(record["looked"])), found, held, figures)
+        return HealthState(Millis(int(record["looked"])), findings, held, figures)
     return HealthState()
 
 

@@ -85,7 +85,7 @@ class Seed:
         return f"#cloud-config\n{_yaml(data)}"
 
     def _network_config(self) -> dict[str, object]:
-        found: dict[str, object] = {
+        network: dict[str, object] = {
             "version": 2,
             "ethernets": {"wired": {"match": {"name": "e*"}, "dhcp4": True, "optional": True}},
         }
@@ -94,8 +94,8 @@ class Seed:
             air: dict[str, object] = {"dhcp4": True, "optional": True, "access-points": points}
             if self.country:
                 air["regulatory-domain"] = self.country
-            found["wifis"] = {"wlan0": air}
-        return found
+            network["wifis"] = {"wlan0": air}
+        return network
 
 
 def write_seed(seed: Seed, package: Path, target: Path) -> None:

@@ -45,10 +45,10 @@ def account(home: Home, wanted: str | None) -> Account:
     """Return the named user, else the data directory's owner, else the caller. Raises UsageError."""
     try:
         if wanted is not None:
-            found = pwd.getpwnam(wanted)
+            user = pwd.getpwnam(wanted)
         else:
-            found = pwd.getpwuid(home.path.stat().st_uid if home.path.exists() else os.getuid())
-        return Account(found.pw_name, grp.getgrgid(found.pw_gid).gr_name)
+            user = pwd.getpwuid(home.path.stat().st_uid if home.path.exists() else os.getuid())
+        return Account(user.pw_name, grp.getgrgid(user.pw_gid).gr_name)
     except KeyError:
         raise UsageError(
             f"there is no user {wanted or 'that owns ' + str(home.path)} on this machine: choose one with --user"
@@ -169,10 +169,10 @@ def install(service: Service, passphrase: bytes | None) -> None:
 def served_home() -> Path | None:
     """Return the data directory that the installed systemd service uses, or None."""
     try:
-        found = _HOME.search(UNIT.read_text())
+        match = _HOME.search(UNIT.read_text())
     except OSError:
         return None
-    return None if found is None else Path(re.sub(r"\\(.)", r"\1", found[1]).replace("%%", "%"))
+    return None if match is None else Path(re.sub(r"\\(.)", r"\1", match[1]).replace("%%", "%"))
 
 
 def uninstall() -> bool:

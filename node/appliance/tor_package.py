@@ -35,8 +35,8 @@ _UNATTENDED_UPGRADES: Final = b'Unattended-Upgrade::Origins-Pattern { "origin=To
 def installed_version() -> str | None:
     """Return the version of the tor on the PATH, or None if there is none that works."""
     with suppress(UnavailableError):
-        if found := re.search(r"Tor version (\d+(?:\.\d+)+)", _run("tor", "--version").decode(errors="replace")):
-            return found[1]
+        if match := re.search(r"Tor version (\d+(?:\.\d+)+)", _run("tor", "--version").decode(errors="replace")):
+            return match[1]
     return None
 
 
@@ -168,8 +168,8 @@ def _codename() -> str:
 def _candidate() -> str | None:
     """Return the version of tor that apt would install."""
     policy = _run("env", "LC_ALL=C", "apt-cache", "policy", "tor").decode(errors="replace")
-    found = re.search(r"Candidate: (?:\d+:)?(\d+(?:\.\d+)+)", policy)
-    return found[1] if found else None
+    match = re.search(r"Candidate: (?:\d+:)?(\d+(?:\.\d+)+)", policy)
+    return match[1] if match else None
 
 
 def _apt_directory(setting: str) -> Path:

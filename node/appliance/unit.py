@@ -158,7 +158,7 @@ def _mounts(service: Service) -> list[str]:
 
 def _mount_unit(path: Path) -> str:
     """Return the name of a path's mount unit (see systemd.unit(5)); empty for / and overlong names."""
-    escaped = re.sub(rb"^\.|[^A-Za-z0-9:_./]", lambda found: rb"\x%02x" % found[0][0], os.fsencode(path).strip(b"/"))
+    escaped = re.sub(rb"^\.|[^A-Za-z0-9:_./]", lambda match: rb"\x%02x" % match[0][0], os.fsencode(path).strip(b"/"))
     name = f"{escaped.decode().replace('/', '-')}.mount"
     return name if escaped and len(name) <= _UNIT_NAME_MAX else ""
 

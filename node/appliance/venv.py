@@ -112,8 +112,8 @@ def _unpack(wheel: Path, packages: Path, before: Path | None) -> None:
 def _programs(packages: Path) -> Iterator[tuple[str, str, str]]:
     """Yield the name, module and function of each of Lucid's console scripts."""
     for file in packages.glob("lucid_node-*.dist-info/entry_points.txt"):
-        found = configparser.ConfigParser(delimiters=("=",))
-        found.read_string(file.read_text())
-        for name, target in found["console_scripts"].items():
+        parser = configparser.ConfigParser(delimiters=("=",))
+        parser.read_string(file.read_text())
+        for name, target in parser["console_scripts"].items():
             if entry := re.fullmatch(r"([\w.]+)\s*:\s*(\w+)", target):
                 yield name, entry[1], entry[2]

@@ -165,7 +165,7 @@ def _choice(request: RestoreRequest, catalog: SnapshotCatalog, target: Home) -> 
 
 def restore(
     home: Home,
-    found: OpenedSeries,
+    opened: OpenedSeries,
     backend: ObjectStore,
     copy: str,
     progress: ProgressCallback,
@@ -179,24 +179,24 @@ def restore(
     UnavailableError, and ObjectChangedError if the snapshot is damaged.
     """
     try:
-        records = restore_records(home, found.secrets, backend, copy)
+        records = restore_records(home, opened.secrets, backend, copy)
         result = BackupRestoreResult(0, 0, 0, ())
         if has_store(home.store):
             with read_only(home.store) as reader:
                 if chunks:
                     result = _fetch_chunks(
-                        chunks_of(home), reader, found.secrets, backend, records, progress, all_here=all_here
+                        chunks_of(home), reader, opened.secrets, backend, records, progress, all_here=all_here
                     )
                 result = replace(result, sessions=reader.count("sessions"))
         # The settings may name this destination, and its first daily backup must not fill an empty mount point.
         DestinationCache(BackupPaths.of(home), backend).save_marker_id(
-            DestinationKey.of(found.secrets).marker_id(backend) or os.urandom(16).hex()
+            DestinationKey.of(opened.secrets).marker_id(backend) or os.urandom(16).hex()
         )
         _sync_small_files(home.path)
         # The node may have signed since the snapshot, even if that has no era keys, so it listens before it votes.
-        eras = era_keys(home, found.secrets.identity).secrets
-        write(home.eras, found.secrets.identity, replace(eras, has_signed=True))
-        durable.replace(home.vault, found.vault)
+        eras = era_keys(home, opened.secrets.identity).secrets
+        write(home.eras, opened.secrets.identity, replace(eras, has_signed=True))
+        durable.replace(home.vault, opened.vault)
         durable.replace(home.version, records.version, 0o644)
         home.restoring.unlink()
     except NoSpaceError as error:
@@ -251,13 +251,13 @@ def _fill(home: Home, series: SnapshotSeries, backend: ObjectStore, pieces: Iter
                     with_recordings = value == WITH_RECORDINGS
 
     async def commit() -> None:
-        found = rows()
-        if not (batch := list(islice(found, BATCH))):
+        values = rows()
+        if not (batch := list(islice(values, BATCH))):
             return
         async with open_store(home) as store:
             while batch:
                 await store.commit(batch)
-                batch = await trio.to_thread.run_sync(lambda: list(islice(found, BATCH)))
+                batch = await trio.to_thread.run_sync(lambda: list(islice(values, BATCH)))
 
     try:
         trio.run(commit)

@@ -59,14 +59,20 @@ class RestoreTest:
     """One restore test of a destination. `held` contains the keys that are in use."""
 
     def __init__(
-        self, source: BackupSource, held: Secrets, found: OpenedSeries, store: ObjectStore, *, append_only: bool = False
+        self,
+        source: BackupSource,
+        held: Secrets,
+        opened: OpenedSeries,
+        store: ObjectStore,
+        *,
+        append_only: bool = False,
     ) -> None:
         self._source = source
         self._held = held
-        self._found = found
+        self._opened = opened
         self._store = store
         self._locks = DestinationLocks(store, DestinationKey.of(held), None, append_only=append_only)
-        self._locator = ChunkLocator(store, found.secrets)
+        self._locator = ChunkLocator(store, opened.secrets)
         self._faults = FaultReport()
         self._damaged = set[str]()
 
@@ -77,7 +83,7 @@ class RestoreTest:
         made = RestoreTestResult(Millis(0), 0, 0, 0, 0, ())
         with backup_lock(paths), self._locks.reading():
             known.take_listing()
-            catalog = SnapshotCatalog(self._store, SnapshotSeries.all_of(self._found.secrets))
+            catalog = SnapshotCatalog(self._store, SnapshotSeries.all_of(self._opened.secrets))
             written = known.written_snapshots()
             if not (names := [name for name in catalog.names() if name in written] or catalog.names()):
                 raise UnavailableError(f"{no_snapshot(catalog)}; `lucid-node backup` creates one")
@@ -86,7 +92,7 @@ class RestoreTest:
             scratch = Home(paths.state / "drill")
             shutil.rmtree(scratch.path, ignore_errors=True)
             try:
-                records = restore_records(scratch, self._found.secrets, self._store, names[-1])
+                records = restore_records(scratch, self._opened.secrets, self._store, names[-1])
                 made = replace(made, at=records.copy.at)
                 scratch.config()
                 if has_store(scratch.store):
@@ -137,7 +143,7 @@ class RestoreTest:
         def has(chunk: Chunk) -> bool:
             return locator.size(chunk.file) is not None
 
-        tried = check_exported_keys(at, self._store.title, self._found.secrets, self._held, kept, read, has)
+        tried = check_exported_keys(at, self._store.title, self._opened.secrets, self._held, kept, read, has)
         for fault in (*tried.faults, *report_missing_chunks(records, stored, absent)):
             self._faults.add(fault)
         opened = 0 if whole else tried.opened

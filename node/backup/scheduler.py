@@ -155,8 +155,8 @@ def main(folder: str, fd: str, work: str) -> int:
 
 def _test_restore(source: BackupSource, secrets: Secrets, store: ObjectStore, *, append_only: bool) -> None:
     """Test a restore of the newest snapshot. Raises CheckFailedError if it would be incomplete."""
-    found = OpenedSeries(SnapshotSeries.of(secrets), secrets, seal_vault(secrets, None))
-    trial = RestoreTest(source, secrets, found, store, append_only=append_only)
+    opened = OpenedSeries(SnapshotSeries.of(secrets), secrets, seal_vault(secrets, None))
+    trial = RestoreTest(source, secrets, opened, store, append_only=append_only)
     drill = trial.run(whole=False, progress=lambda _done, _total: None)
     if drill.faults:
         raise CheckFailedError(f"{'; '.join(drill.faults[:3])}: the next backup uploads what this node still has")

@@ -138,10 +138,10 @@ def topic(contract: str, event: str) -> bytes:
 @cache
 def _entry(contract: str, name: str, kind: str) -> tuple[bytes, tuple[str, ...]]:
     """Return the signature hash and the input types of a function or event."""
-    found = artefact(contract)
-    if found is None:
+    artifact = artefact(contract)
+    if artifact is None:
         raise KeyError(contract)
-    (entry,) = (entry for entry in found["abi"] if entry.get("name") == name and entry["type"] == kind)
+    (entry,) = (entry for entry in artifact["abi"] if entry.get("name") == name and entry["type"] == kind)
     types = tuple(map(_format_abi_type, entry["inputs"]))
     return keccak256(f"{name}({','.join(types)})".encode()), types
 

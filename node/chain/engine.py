@@ -60,12 +60,12 @@ PAGE_BLOCKS: Final = 2_000
 def session_state(evm: Evm, session: bytes) -> list[Any] | None:
     """Return [first block to search, whether the session is closed, committed chunks], or None if never opened."""
     view = evm.at(evm.head)
-    found = view.call(NOBODY, ADDRESSES["LucidAnchors"], calldata("LucidAnchors", "sessionOf", session))
-    if not found.ok:
+    output = view.call(NOBODY, ADDRESSES["LucidAnchors"], calldata("LucidAnchors", "sessionOf", session))
+    if not output.ok:
         return None
     chunks = view.call(NOBODY, ADDRESSES["LucidChunkStore"], calldata("LucidChunkStore", "committed", session))
-    opened_s = number_of(found.output[32:64])
-    return [blocks_between(evm, opened_s, opened_s)[0], any(found.output[64:]), number_of(chunks.output)]
+    opened_s = number_of(output.output[32:64])
+    return [blocks_between(evm, opened_s, opened_s)[0], any(output.output[64:]), number_of(chunks.output)]
 
 
 def session_calls(evm: Evm, session: bytes, first: int) -> list[Any]:
@@ -115,16 +115,16 @@ def attributes_of(terms: PayloadAttributes, spec: ChainSpec) -> Attributes:
 
 def calls_of(block: bytes) -> list[tuple[bytes, bytes]]:
     """Return the recipient and calldata of each transaction in an RLP block. Raises InvalidPayloadError."""
-    found = []
+    calls = []
     try:
         for transaction in decode_rlp(block)[_TRANSACTIONS]:
             kind = transaction[0] if isinstance(transaction, bytes) else 0
             fields = decode_rlp(transaction[1:]) if kind else transaction
             to, _, data = fields[_TO[kind] : _TO[kind] + 3]
-            found.append((to, data))
+            calls.append((to, data))
     except (MalformedError, IndexError, TypeError, KeyError, ValueError) as error:
         raise InvalidPayloadError(f"the payload is not a valid block: {type(error).__name__}") from error
-    return found
+    return calls
 
 
 def _split(payload: bytes) -> tuple[tuple[PayloadEvent, ...], bytes]:
@@ -257,12 +257,12 @@ class Engine:
         return [result.output if result.ok else None for result in made]
 
     def _locate(self, transaction: bytes) -> list[Any] | None:
-        found = self._evm.locate(transaction)
-        if found is None:
+        location = self._evm.locate(transaction)
+        if location is None:
             return None
-        header = self._evm.header(found.name)
-        ok = self._evm.receipts(found.name)[found.at].ok
-        return [found.name, header.block_number, header.timestamp, ok]
+        header = self._evm.header(location.name)
+        ok = self._evm.receipts(location.name)[location.at].ok
+        return [location.name, header.block_number, header.timestamp, ok]
 
     def _list_anchored(self, first: int, last: int) -> list[Any]:
         """List the sessions opened in canonical blocks `first` to `last`, with their progress in that range.
@@ -270,7 +270,7 @@ class Engine:
         Each entry is [session, owner, opening, latest head or opening, close or None]. The last three are [block
         number, time].
         """
-        found: dict[bytes, list[Any]] = {}
+        anchored: dict[bytes, list[Any]] = {}
         for number in range(first, last + 1):
             name = self._evm.canonical_hash(number)
             if name is None:
@@ -281,11 +281,11 @@ class Engine:
             for log in (log for receipt in self._evm.receipts(name) for log in receipt.logs):
                 match decode_anchor_event(log):
                     case SessionOpenedLog(session, owner):
-                        found[session] = [session, owner, at, at, None]
-                    case HeadAnchoredLog(session) if session in found:
-                        found[session][3] = at
-                    case SessionClosedLog(session) if session in found:
-                        found[session][4] = at
+                        anchored[session] = [session, owner, at, at, None]
+                    case HeadAnchoredLog(session) if session in anchored:
+                        anchored[session][3] = at
+                    case SessionClosedLog(session) if session in anchored:
+                        anchored[session][4] = at
                     case _:
                         pass
-        return [*found.values()]
+        return [*anchored.values()]

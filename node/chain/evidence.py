@@ -159,7 +159,7 @@ def _verify_anchor(
     if time_s != spec.time_of(header.slot):
         raise MalformedError("an anchor's payload timestamp does not match its slot")
     receipt = verify_receipt_proof(fields[RECEIPTS_ROOT], anchor.at, anchor.nodes)
-    events = [found for log in receipt.logs if receipt.ok and (found := decode_anchor_event(log)) is not None]
+    events = [event for log in receipt.logs if receipt.ok and (event := decode_anchor_event(log)) is not None]
     return AnchoredAt(header.slot, anchor.block, time_s), events
 
 

@@ -143,13 +143,13 @@ class Executor(WorkerClient):
 
     async def accounts(self, name: Digest, addresses: Sequence[Address]) -> list[ChainAccount]:
         """Return the nonces and balances of accounts after the block with hash `name`, in order, in one request."""
-        found = await self.ask("accounts", name, list(addresses))
-        return [ChainAccount(nonce, number_of(wei)) for nonce, wei in found]
+        rows = await self.ask("accounts", name, list(addresses))
+        return [ChainAccount(nonce, number_of(wei)) for nonce, wei in rows]
 
     async def account(self, name: Digest, address: Address) -> ChainAccount:
         """Return an account's nonce and balance after the block with hash `name`."""
-        (found,) = await self.accounts(name, [address])
-        return found
+        (account,) = await self.accounts(name, [address])
+        return account
 
     async def simulate(self, name: Digest, to: Address, data: bytes, sender: Address) -> ContractCallResult:
         """Simulate a call on the state after a payload and return the full result."""
@@ -162,18 +162,18 @@ class Executor(WorkerClient):
 
     async def calls(self, name: Digest, to: Address, datas: Sequence[bytes]) -> list[bytes | None]:
         """Simulate several calls from the zero address. Return each output, or None for a call that reverts."""
-        found: list[bytes | None] = await self.ask("calls", name, to, list(datas))
-        return found
+        outputs: list[bytes | None] = await self.ask("calls", name, to, list(datas))
+        return outputs
 
     async def lucid(self, name: Digest, address: Address) -> int:
         """Return an account's LUCID balance as of a payload, in base units."""
-        found = await self.call(name, ADDRESSES["LucidToken"], calldata("LucidToken", "balanceOf", address))
-        return 0 if found is None else number_of(found)
+        output = await self.call(name, ADDRESSES["LucidToken"], calldata("LucidToken", "balanceOf", address))
+        return 0 if output is None else number_of(output)
 
     async def locations(self, transactions: Sequence[bytes]) -> list[TransactionAt | None]:
         """Return each transaction's block on the canonical branch, or None if it is not included."""
-        found = await self.ask("places", list(transactions))
-        return [None if row is None else TransactionAt(Digest(row[0]), *row[1:]) for row in found]
+        rows = await self.ask("places", list(transactions))
+        return [None if row is None else TransactionAt(Digest(row[0]), *row[1:]) for row in rows]
 
     async def list_anchored(self, first: int, last: int) -> list[AnchoredSession]:
         """Return the sessions opened in canonical blocks `first` to `last`."""
@@ -191,17 +191,17 @@ class Executor(WorkerClient):
     async def calls_for(self, session: SessionId) -> tuple[list[SessionCall], bool]:
         """Return a session's calls in the locally stored canonical blocks, and whether the session is closed."""
         first, is_closed, chunks = await self.ask("session_state", session) or (None, False, 0)
-        found = list[SessionCall]()
+        pending = list[SessionCall]()
         has_end = False
         while first is not None and not (has_end and chunks == 0):
             calls, first = await self.ask("session_calls", session, first)
             for kind, number, sent, files in calls:
-                found.append(SessionCall(kind, number, read(sent, self.spec.chain_id), files))
+                pending.append(SessionCall(kind, number, read(sent, self.spec.chain_id), files))
                 has_end = has_end or kind == CLOSE
                 chunks = chunks - len(files)
-            if is_closed and not found:  # its opening is not stored here, and nothing can be proven without it
+            if is_closed and not pending:  # its opening is not stored here, and nothing can be proven without it
                 break
-        return found, is_closed
+        return pending, is_closed
 
     async def receipts(self, name: Digest) -> tuple[TransactionReceipt, ...]:
         """Return a payload's receipts."""

@@ -226,10 +226,10 @@ class Chain:
             await self._catch_up(head.id)
             await self.executor.follow(name)
         whose = [*{*self.mempool.senders, self._account}]
-        found = dict(zip(whose, await self.executor.accounts(name, whose), strict=True))
-        self.mempool.settle(found)
+        accounts = dict(zip(whose, await self.executor.accounts(name, whose), strict=True))
+        self.mempool.settle(accounts)
         lucid = await self.executor.lucid(name, self._account)
-        self.balance = AccountBalance(self._account, found[self._account].wei, lucid)
+        self.balance = AccountBalance(self._account, accounts[self._account].wei, lucid)
         self._notify_mempool_state()
         self.head = name
         self.head_slot = head.slot
@@ -319,8 +319,8 @@ class Chain:
 
     async def rpc(self, method: str, params: str) -> list[Any]:
         """Run a JSON-RPC method. Return [0, result as JSON, None], or [error code, message, data or None]."""
-        found: list[Any] = await self.executor.ask("rpc", method, params, dict(self.tags))
-        return found
+        reply: list[Any] = await self.executor.ask("rpc", method, params, dict(self.tags))
+        return reply
 
     async def final_nonce(self, address: Address) -> int:
         """Return an account's nonce as of the latest final payload."""

@@ -168,7 +168,7 @@ class Mempool:
 
     def best(self, base_fee: int, without: Iterable[Address] = ()) -> list[bytes]:
         """Select transactions for the next block, highest tip first and in nonce order, excluding senders `without`."""
-        found: list[bytes] = []
+        chosen: list[bytes] = []
         room = BLOCK_BYTES
         gas = GAS_LIMIT
         skipped = set(without)
@@ -183,13 +183,13 @@ class Mempool:
             transaction, data = self._waiting[sender][nonce]
             if transaction.fee < base_fee or len(data) > room or transaction.gas > gas:
                 continue  # this account's later nonces must wait too
-            found.append(data)
+            chosen.append(data)
             room = room - len(data)
             gas = gas - transaction.gas
             following = self._waiting[sender].get(nonce + 1)
             if following is not None:
                 heappush(ready, (-_effective_tip(following[0], base_fee), sender, nonce + 1))
-        return found
+        return chosen
 
 
 def _effective_tip(transaction: Transaction, base_fee: int) -> int:

@@ -86,4 +86,4 @@ async def _call_each(
 ) -> list[int]:
     """Call a contract function once per argument, on the state after the payload's parent."""
     calls = [calldata(contract, function, argument) for argument in arguments]
-    return [number_of(found or b"") for found in await executor.calls(terms.parent, ADDRESSES[contract], calls)]
+    return [number_of(output or b"") for output in await executor.calls(terms.parent, ADDRESSES[contract], calls)]

@@ -251,7 +251,7 @@ class Outbox:
         passed = await self._find_superseded_transfers()
         nonce, wei = await self._chain.account_of(self.address)
         asked = [hashed for call in self._calls.values() for hashed in call.hashes] + [*self._adopted.values()]
-        found = dict(zip(asked, await self._chain.locations_of(asked), strict=True))
+        locations = dict(zip(asked, await self._chain.locations_of(asked), strict=True))
         async with self._lock:  # no executor requests under the lock, so callers wait only for the disk
             self.wei = wei
             self._nonce = nonce
@@ -262,7 +262,7 @@ class Outbox:
                 if key in self._adopted and not (call.signed and self._chain.waits(hash_of(call.signed))):
                     earlier = (self._adopted.pop(key), *call.hashes)[:EARLIER_MAX]
                     await self._save(key, replace(call, signed=b"", earlier=earlier))
-                if await self._is_in(key, self._calls[key], found, final):
+                if await self._is_in(key, self._calls[key], locations, final):
                     continue
                 if call.signed in passed:
                     if not passed[call.signed]:
@@ -306,16 +306,16 @@ class Outbox:
             least += 1
         return least
 
-    async def _is_in(self, key: Key, call: WantedCall, found: Mapping[bytes, TransactionAt | None], final: int) -> bool:
+    async def _is_in(self, key: Key, call: WantedCall, known: Mapping[bytes, TransactionAt | None], final: int) -> bool:
         """Return whether a call is on the canonical branch and need not be sent."""
-        if not call.signed and not all(earlier in found for earlier in call.earlier):
+        if not call.signed and not all(earlier in known for earlier in call.earlier):
             return True  # adopted after the chain was queried; the next check decides
-        locations = [at for hashed in call.hashes if (at := found.get(hashed)) is not None]
+        locations = [at for hashed in call.hashes if (at := known.get(hashed)) is not None]
         if not locations:
             return False
         name, number, time, ok = max(locations, key=lambda at: (at.ok, -at.number))  # the first successful one
         if not ok and len(locations) < TRIES and not _is_transfer(call):
-            if call.signed and found.get(hash_of(call.signed)) is not None:
+            if call.signed and known.get(hash_of(call.signed)) is not None:
                 self._log.warning("call.refused", key="/".join(map(_word, key)), block=number)
                 await self._save(key, _unsigned(call))
                 self.on_refused(key)

@@ -166,9 +166,9 @@ class PoolApi:
 
 def _from_hex(text: str, size: int) -> bytes:
     try:
-        found = bytes.fromhex(text)
+        decoded = bytes.fromhex(text)
     except ValueError:
-        found = b""
-    if len(found) != size:
+        decoded = b""
+    if len(decoded) != size:
         raise UsageError(f"{text!r} is not a node ID or an account: expected {2 * size} hex digits")
-    return found
+    return decoded

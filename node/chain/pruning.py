@@ -134,11 +134,11 @@ class ChainPruner:
 
     def _recipient_rows(self) -> Iterator[tuple[bytes, bytes]]:
         """Yield growing versions of the row of accounts given LUCID in pruned blocks. The last one is complete."""
-        found = set[bytes]()
+        reached = set[bytes]()
         for number in range(0, self._window.first, GIVEN_BLOCKS):
             given, _ = accounts_in(self._evm, number, min(number + GIVEN_BLOCKS, self._window.first) - 1)
-            found.update(given)
-            yield GIVEN, b"".join(sorted(found))
+            reached.update(given)
+            yield GIVEN, b"".join(sorted(reached))
 
     def _payload(self, number: int) -> Iterator[tuple[bytes, bytes]]:
         """Yield the rows of a canonical payload, its receipts and its transactions' positions."""

@@ -66,19 +66,19 @@ class RegistrationProver:
         """
         token = trio.lowlevel.current_trio_token()
         over = trio.Event()
-        found: list[bytes] = []
+        nonces: list[bytes] = []
 
         def search() -> None:
             os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), LOWEST)
             try:
-                while self._wanted is wanted and not found:
+                while self._wanted is wanted and not nonces:
                     nonce = os.urandom(NONCE_BYTES)
                     if is_proof(self._network, self._me, wanted.checkpoint, nonce, wanted.difficulty):
-                        found.append(nonce)
+                        nonces.append(nonce)
             finally:
                 with suppress(trio.RunFinishedError):
                     token.run_sync_soon(over.set)
 
         threading.Thread(target=search, name="admission", daemon=True).start()
         await over.wait()
-        return found[0] if found else None
+        return nonces[0] if nonces else None

@@ -49,9 +49,9 @@ def events_of(executed: Executed, rules: int) -> tuple[PayloadEvent, ...]:
 def _of(logs: tuple[EmittedLog, ...], sender: Address, rules: int) -> Iterator[PayloadEvent]:
     for log in logs:
         if log.address == ADDRESSES[_STORE]:
-            found = _decode_store_log(log, sender)
-            if found is not None:
-                yield found
+            event = _decode_store_log(log, sender)
+            if event is not None:
+                yield event
         elif log.address == ADDRESSES["ParamRegistry"]:
             if rules != RULES_1:  # its only log is ParamSet(key, before, value), for one of its own keys
                 yield ParameterSet(log.topics[1].rstrip(b"\0").decode(), int.from_bytes(log.data[32:], "big"))

@@ -28,12 +28,12 @@ def id_prefix(text: str) -> str:
 
 def find_member(members: MemberList, prefix: str) -> MemberRow:
     """Return the one known node whose ID starts with a prefix, or raise UsageError."""
-    found = [row for row in members["members"] if row["node"].startswith(prefix)]
-    if not found:
+    rows = [row for row in members["members"] if row["node"].startswith(prefix)]
+    if not rows:
         raise UsageError(
             f"no known node has the ID {prefix}: check it for typos, and that the node is running and "
             "listed by `lucid-node network members`"
         )
-    if len(found) > 1:
-        raise UsageError(f"{len(found)} nodes have an ID that starts with {prefix}: ask its operator for the whole ID")
-    return found[0]
+    if len(rows) > 1:
+        raise UsageError(f"{len(rows)} nodes have an ID that starts with {prefix}: ask its operator for the whole ID")
+    return rows[0]

@@ -198,8 +198,8 @@ class StatusApi:
             sessions = None if named is None else [bytes.fromhex(session) for session in named]
         except ValueError as error:
             raise UsageError("the argument sessions must be a list of session IDs of 64 hex digits each") from error
-        found = anchoring.statuses(sessions)
-        return {"sessions": found, "account": anchoring.outbox.address.hex(), "wei": str(anchoring.outbox.wei)}
+        statuses = anchoring.statuses(sessions)
+        return {"sessions": statuses, "account": anchoring.outbox.address.hex(), "wei": str(anchoring.outbox.wei)}
 
     async def _chain_sessions(self, request: Request[ChainSessionsArguments]) -> ChainSessionList:
         """Return the sessions that any node opened on the chain in the last `hours` epochs, marking abandoned ones."""
@@ -213,9 +213,9 @@ class StatusApi:
         epoch_s = daemon.calendar.epoch_ms // 1_000
         height = daemon.chain.participant.head().height
         first = max(0, height - hours * daemon.calendar.hour_slots)
-        found = await daemon.chain.executor.list_anchored(first, height)
+        listed = await daemon.chain.executor.list_anchored(first, height)
         rows = list[ChainSession]()
-        for anchored in found:
+        for anchored in listed:
             storage = session_storage(daemon.chain.participant, anchored.session)
             rows.append(anchored_session_json(anchored, now_s, ABANDONED_EPOCHS * epoch_s, storage))
         return {"sessions": rows, "height": height}

@@ -136,15 +136,15 @@ class VoterApi:
         sent = self._participant.pools.endorsements.get(ballot)
         if sent is not None and sent.endorsement.hour == epoch:
             return
-        found = self._participant.endorse(ballot.node, admit=ballot.admit)
-        if found is Reason.ENDORSER_NO_VOTER and is_admitted(self._participant.next()[0].checkpoint, self._context.me):
+        reply = self._participant.endorse(ballot.node, admit=ballot.admit)
+        if reply is Reason.ENDORSER_NO_VOTER and is_admitted(self._participant.next()[0].checkpoint, self._context.me):
             raise CheckFailedError(
                 "this node is admitted, but is not a voter yet, which takes a few epochs online: "
                 "try again when `lucid-node network members` lists it as a voter"
             )
-        if isinstance(found, Reason):
-            raise CheckFailedError(_REFUSALS.get(found, f"the endorsement was refused ({found}): try again"))
-        self._context.host.submit(Endorsed(tuple(found)))
+        if isinstance(reply, Reason):
+            raise CheckFailedError(_REFUSALS.get(reply, f"the endorsement was refused ({reply}): try again"))
+        self._context.host.submit(Endorsed(tuple(reply)))
         self._context.log.info("chain.endorsed", node=ballot.node, admit=ballot.admit)
 
     async def _resume_voting(self, _request: Request[NoFields]) -> NoFields:

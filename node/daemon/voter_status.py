@@ -69,11 +69,11 @@ def endorsers(state: State) -> Mapping[tuple[NodeId, bool], list[NodeId]]:
     at = state.checkpoint
     voters = at.key_of.keys() - at.expelled.keys()
     ballots: set[Ballot] = {*state.happened.ballots, *(() if at.roster is None else at.roster.ballots)}
-    found: dict[tuple[NodeId, bool], list[NodeId]] = {}
+    endorsers: dict[tuple[NodeId, bool], list[NodeId]] = {}
     for node, admit, voter in sorted(ballots):
         if voter in voters:
-            found.setdefault((node, admit), []).append(voter)
-    return found
+            endorsers.setdefault((node, admit), []).append(voter)
+    return endorsers
 
 
 def last_traces(state: State) -> Mapping[NodeId, int]:

@@ -36,13 +36,13 @@ def permissions(home: Home) -> Iterator[Finding]:
         return
     for path in (home.vault, home.tpm, home.onion, home.control):  # secrets and the control socket
         with suppress(FileNotFoundError):
-            found = path.lstat()
-            if found.st_uid != about.st_uid:
+            status = path.lstat()
+            if status.st_uid != about.st_uid:
                 remedy = f"run chown --reference={home.path} {path}"
                 yield Finding(
                     "file.foreign", f"{path} has a different owner than the data directory: {remedy}", stops=True
                 )
-            elif found.st_mode & 0o077:
+            elif status.st_mode & 0o077:
                 yield Finding("file.open", f"other users can access {path}: run chmod 600 {path}")
 
 
@@ -75,17 +75,17 @@ def sockets(pid: int) -> list[IpSocket]:
             target = os.readlink(entry)
             if target.startswith("socket:["):
                 own.add(target[8:-1])
-    found = []
+    listed = []
     for table in _TABLES:
         with suppress(FileNotFoundError):  # the kernel has no IPv6
             for line in Path(f"/proc/{pid}/net/{table}").read_text().splitlines()[1:]:
                 fields = line.split()
                 if fields[9] in own:
                     local, peer = (_address(text) for text in fields[1:3])
-                    found.append(
+                    listed.append(
                         IpSocket(table, local, peer, table.startswith("tcp") and int(fields[3], 16) == _LISTEN)
                     )
-    return found
+    return listed
 
 
 def leaks(daemon: int) -> Iterator[Finding]:
@@ -100,8 +100,8 @@ def leaks(daemon: int) -> Iterator[Finding]:
         yield Finding("leak.unknown", f"cannot inspect the daemon's sockets ({error.strerror}): {remedy}")
 
 
-def _leaks(whose: str, found: Iterable[IpSocket], *, may_connect: bool) -> Iterator[Finding]:
-    for one in found:
+def _leaks(whose: str, sockets: Iterable[IpSocket], *, may_connect: bool) -> Iterator[Finding]:
+    for one in sockets:
         if one.leaves and one.listens:
             remedy = "stop the node and remove whatever opened that port"
             yield Finding(
@@ -117,11 +117,11 @@ def _leaks(whose: str, found: Iterable[IpSocket], *, may_connect: bool) -> Itera
 
 
 def _children(pid: int) -> list[int]:
-    found = set[int]()
+    children = set[int]()
     for task in Path(f"/proc/{pid}/task").iterdir():
         with suppress(FileNotFoundError):
-            found |= {int(word) for word in (task / "children").read_text().split()}
-    return sorted(found)
+            children |= {int(word) for word in (task / "children").read_text().split()}
+    return sorted(children)
 
 
 def _address(text: str) -> str:

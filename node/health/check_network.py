@@ -83,10 +83,10 @@ def _check_tor(home: Home, config: Config) -> Iterator[Finding]:
 
 
 def _check_version(home: Home, config: Config, response: str) -> Iterator[Finding]:
-    found = _VERSION.search(response)
+    match = _VERSION.search(response)
     private = is_private(read_extra_torrc(home))
     try:
-        ensure_version(found[1] if found else "unknown", private=private, allow_outdated=config.tor_allow_outdated)
+        ensure_version(match[1] if match else "unknown", private=private, allow_outdated=config.tor_allow_outdated)
     except TorOutdatedError as error:
         yield Finding("tor.old", str(error), stops=True)
 

@@ -38,8 +38,8 @@ _HEAD_BYTES: Final = 4096
 def python(_home: Home) -> Iterator[Finding]:
     """Check the Python version."""
     if sys.version_info[:2] < PYTHON_MIN:
-        found = ".".join(map(str, sys.version_info[:3]))
-        yield Finding("python.old", f"Python {found} is too old: install 3.11 or later", stops=True)
+        running = ".".join(map(str, sys.version_info[:3]))
+        yield Finding("python.old", f"Python {running} is too old: install 3.11 or later", stops=True)
 
 
 def packages(_home: Home) -> Iterator[Finding]:
@@ -50,16 +50,16 @@ def packages(_home: Home) -> Iterator[Finding]:
             continue
         name, least = needed.groups()
         try:
-            found = version(name)
+            installed = version(name)
         except PackageNotFoundError:
             yield Finding(
                 "package.missing", f"the library {name} is not installed: run `./lucid install` again", stops=True
             )
             continue
-        if _number(found) < _number(least):
+        if _number(installed) < _number(least):
             yield Finding(
                 "package.old",
-                f"the library {name} has version {found}, but {least} is required: run `./lucid install` again",
+                f"the library {name} has version {installed}, but {least} is required: run `./lucid install` again",
             )
 
 
@@ -154,11 +154,11 @@ def _signed_times(home: Home) -> Iterator[tuple[str, float]]:
     for name in ("cached-microdesc-consensus", "cached-consensus"):
         try:
             with (home.tor / "data" / name).open(encoding="ascii", errors="replace") as file:
-                found = _CONSENSUS.search(file.read(_HEAD_BYTES))
+                match = _CONSENSUS.search(file.read(_HEAD_BYTES))
         except OSError:
             continue
-        if found is not None:
-            parsed = time.strptime(found[1] + " UTC", "%Y-%m-%d %H:%M:%S %Z")
+        if match is not None:
+            parsed = time.strptime(match[1] + " UTC", "%Y-%m-%d %H:%M:%S %Z")
             yield "tor's latest list of relays", float(calendar.timegm(parsed))
 
 

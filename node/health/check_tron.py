@@ -64,18 +64,18 @@ def _key_file(home: Home, node: TronNodeSettings) -> Iterator[Finding]:
 
 def _ask_nodes(home: Home, entries: Sequence[str], nodes: Sequence[TronNodeSettings]) -> list[TronProblem]:
     try:
-        found = ask(home.path, TRON_CHECK)
+        result = ask(home.path, TRON_CHECK)
     except NoDaemonError as error:
         if any(node.needs_tor for node in nodes):
             raise UnavailableError(
                 "only the daemon reaches them through Tor, so start it with `lucid-node run` and try again"
             ) from error
         return trio.run(_ask_directly, home, entries)
-    if not found["nodes"]:
+    if not result["nodes"]:
         raise UnavailableError("the daemon uses none, so restart it, and check that its network has a chain")
-    if found["nodes"] != [node.name for node in nodes]:
+    if result["nodes"] != [node.name for node in nodes]:
         raise UnavailableError("the daemon uses other TRON nodes than config.toml names, so restart it")
-    return [TronProblem(**problem) for problem in found["problems"]]
+    return [TronProblem(**problem) for problem in result["problems"]]
 
 
 async def _ask_directly(home: Home, entries: Sequence[str]) -> list[TronProblem]:

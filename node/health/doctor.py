@@ -88,11 +88,11 @@ def _leaks(home: Home, pid: int) -> list[Finding]:
 
     The kernel hides a service's sockets from processes in other namespaces, so the daemon may have to check itself.
     """
-    found = list(check_exposure.leaks(pid))
-    if any(one.code == "leak.unknown" for one in found):
+    leaks = list(check_exposure.leaks(pid))
+    if any(one.code == "leak.unknown" for one in leaks):
         with suppress(CommandError, TimeoutError):
             return [Finding(**finding) for finding in ask(home.path, LEAKS, patience_s=PATIENCE_S)["findings"]]
-    return found
+    return leaks
 
 
 def status_findings(status: DaemonStatus, *, is_isolated: bool = False) -> Iterator[Finding]:

@@ -169,9 +169,9 @@ def format_metrics(status: DaemonStatus, last: HealthState | None = None) -> str
         lines += _series("lucid_look_timestamp_seconds", "gauge", "Time of the last health check.", {label: at})
         if made:
             lines += _series("lucid_backup_timestamp_seconds", "gauge", "Time of the newest backup.", {label: made})
-        found = {f'{{{labels},code="{code}"}}': int(code in last.found) for rule in RULES for code in rule.codes}
+        series = {f'{{{labels},code="{code}"}}': int(code in last.found) for rule in RULES for code in rule.codes}
         lines += _series(
-            "lucid_finding", "gauge", "Whether the problem with this `lucid-node doctor` code is present.", found
+            "lucid_finding", "gauge", "Whether the problem with this `lucid-node doctor` code is present.", series
         )
     for name, kind, help_text, figure in _METRICS:
         value = figure(status)

@@ -80,9 +80,9 @@ def session_alerts(home: Home, before: Mapping[str, int], now: Millis) -> tuple[
     figures = {name: value for name, value in before.items() if not name.startswith(_OPEN)}
     were_open = [SessionId(bytes.fromhex(name.removeprefix(_OPEN))) for name in before.keys() - figures.keys()]
     with open_for_reading(home.records) as reader:
-        found = {one.session: one for one in (*islice(newest(reader), SESSIONS), *_summaries(reader, were_open))}
-        figures |= {_OPEN + session.hex(): one.started for session, one in found.items() if one.ended is None}
-        past = sorted((_past(one) for one in found.values() if one.ended is not None), key=lambda one: one.ended)
+        sessions = {one.session: one for one in (*islice(newest(reader), SESSIONS), *_summaries(reader, were_open))}
+        figures |= {_OPEN + session.hex(): one.started for session, one in sessions.items() if one.ended is None}
+        past = sorted((_past(one) for one in sessions.values() if one.ended is not None), key=lambda one: one.ended)
         figures["ended"] = max([before.get("ended", 0), *(one.ended for one in past)])
         if "ended" not in before:
             return [], figures
@@ -115,8 +115,8 @@ def _summaries(reader: RowSource, sessions: list[SessionId]) -> Iterator[Summary
         if (opening := reader.get("sessions", (session,))) is None:
             continue
         key = opened_at(opening), session
-        if (found := read_row(key, reader.get(summaries.TABLE, key) or b"")) is not None:
-            yield found
+        if (row := read_row(key, reader.get(summaries.TABLE, key) or b"")) is not None:
+            yield row
         elif (kept := load(reader, session)) is not None:
             yield kept.summary()
 
@@ -161,7 +161,7 @@ def check_once(home: Home, now: Millis) -> HealthState:
     status = None
     with suppress(CommandError):  # for example a damaged store, which its own check reports
         status = status_of(home)
-    found = _problems(home, status, before, now)
+    findings = _problems(home, status, before, now)
     if status is not None and status["running"]:
         with suppress(CommandError, OSError):  # the checks above report the cause, and the charts show a gap
             record_sample(home.history, now, _sample(home, status))
@@ -169,7 +169,7 @@ def check_once(home: Home, now: Millis) -> HealthState:
     has_new_limit = "traffic_limit" in measured and measured["traffic_limit"] != before.figures.get("traffic_limit")
     held, alerts = evaluate_rules(
         before.held,
-        found,
+        findings,
         before.looked,
         now,
         has_daemon=status is not None and status["running"],
@@ -189,7 +189,7 @@ def check_once(home: Home, now: Millis) -> HealthState:
             alerts.append(Alert(WEEKLY, text, Severity.INFO))
     if lost := [alert for alert in alerts if not queue_alert(home, alert)]:
         raise AlertWriteError(lost, status["node"] if status is not None and status["running"] else "")
-    store_health_state(home, after := HealthState(now, found, held, figures))
+    store_health_state(home, after := HealthState(now, findings, held, figures))
     return after
 
 

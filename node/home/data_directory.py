@@ -311,12 +311,12 @@ def _user_home() -> Path:
         return Path(os.path.expanduser("~"))
     import pwd  # Unix only
 
-    found = os.environ.get("HOME")
+    home = os.environ.get("HOME")
     with suppress(KeyError):
-        found = found or pwd.getpwuid(os.getuid()).pw_dir
-    if not found:
+        home = home or pwd.getpwuid(os.getuid()).pw_dir
+    if not home:
         raise UsageError("this user has no home directory: name the data directory with --home DIR or LUCID_HOME")
-    return Path(found)
+    return Path(home)
 
 
 def downloads() -> Path:
@@ -324,8 +324,8 @@ def downloads() -> Path:
     own = _user_home()
     with suppress(OSError, ValueError):
         dirs = Path(os.environ.get("XDG_CONFIG_HOME") or own / ".config") / "user-dirs.dirs"
-        if found := re.search(r'(?m)^\s*XDG_DOWNLOAD_DIR="(\$HOME)?(/[^"]*)"', dirs.read_text()):
-            return Path(f"{own if found[1] else ''}{found[2]}")
+        if match := re.search(r'(?m)^\s*XDG_DOWNLOAD_DIR="(\$HOME)?(/[^"]*)"', dirs.read_text()):
+            return Path(f"{own if match[1] else ''}{match[2]}")
     return own / "Downloads"
 
 

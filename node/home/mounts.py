@@ -48,7 +48,7 @@ def _points() -> Iterator[Path]:
         for line in FSTAB.read_text(errors="replace").splitlines():
             fields = line.split()
             if len(fields) > 2 and not line.lstrip().startswith("#") and fields[1].startswith("/"):
-                yield Path(_OCTAL.sub(lambda found: chr(int(found[1], 8)), fields[1]))
+                yield Path(_OCTAL.sub(lambda match: chr(int(match[1], 8)), fields[1]))
     for unit in UNITS.glob("*.mount"):
         with suppress(OSError):
             yield from map(Path, _WHERE.findall(unit.read_text(errors="replace")))

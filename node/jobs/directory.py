@@ -92,13 +92,13 @@ def _write_record(folder: Path, fields: Mapping[str, object]) -> None:
 
 def stored_jobs(jobs: Path) -> list[Job]:
     """Return the jobs as their records describe them, newest first."""
-    found = list[Job]()
+    stored = list[Job]()
     for file in jobs.glob(f"*/{RECORD_FILE}"):
         is_alive = is_recording(file.parent)  # first, because a process writes its outcome before it exits
         with suppress(OSError, ValueError, TypeError):  # it has just been dismissed, or is damaged
             job = Job(file.parent.name, **json.loads(file.read_bytes()))
-            found.append(job if is_alive or job.has_ended else replace(job, has_ended=True, error=KILLED))
-    return sorted(found, key=lambda job: -job.started)
+            stored.append(job if is_alive or job.has_ended else replace(job, has_ended=True, error=KILLED))
+    return sorted(stored, key=lambda job: -job.started)
 
 
 def current_jobs(jobs: Path) -> list[Job]:

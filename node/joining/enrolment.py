@@ -22,7 +22,7 @@ from pipeline.proofs.manifest import Signed
 
 
 @dataclass(frozen=True, slots=True)
-class FoundNetwork:
+class FetchedNetwork:
     """A verified network file and, if it came through an invitation, the addresses of members."""
 
     signed: Signed
@@ -36,7 +36,7 @@ class FoundNetwork:
 
 
 def join_network(
-    home: Home, network: FoundNetwork, replicas_gb: int | None = None, *, provisional: bool = False
+    home: Home, network: FetchedNetwork, replicas_gb: int | None = None, *, provisional: bool = False
 ) -> None:
     """Join a network. Without `replicas_gb`, the configured offer of disk space stays. Raises CommandError."""
     check_can_join(home, network.terms)

@@ -14,7 +14,7 @@ from node.command_tor import open_command_tor
 from node.exits import UnavailableError, UsageError
 from node.files.input_files import read_input
 from node.home.data_directory import Home
-from node.joining.enrolment import FoundNetwork
+from node.joining.enrolment import FetchedNetwork
 from node.joining.link import JoinLink, has_link, is_usable, read_link
 from node.joining.welcome import EXCHANGE_S, Welcome, request_welcome
 from node.net.contacts import HOUR_MS, MemberContact, with_invited
@@ -39,7 +39,7 @@ Dial = Callable[[bytes], Awaitable[trio.abc.Stream]]
 Report = Callable[[str], None]
 
 
-def find_network(source: str, home: Home, report: Report) -> FoundNetwork:
+def find_network(source: str, home: Home, report: Report) -> FetchedNetwork:
     """Return the network that a command's argument names: a link, a file that contains one, or a network file.
 
     Raises UsageError or UnavailableError.
@@ -49,17 +49,17 @@ def find_network(source: str, home: Home, report: Report) -> FoundNetwork:
     return network_from(read_input(Path(source), 4 * FILE_CHARACTERS_MAX, "network file"), source, home, report)
 
 
-def network_from(data: bytes, name: str, home: Home, report: Report) -> FoundNetwork:
+def network_from(data: bytes, name: str, home: Home, report: Report) -> FetchedNetwork:
     """Return the network of a file that is a network file or contains a link. Raises as `find_network` does."""
     try:
-        return FoundNetwork(*parse_network_file(data, name))
+        return FetchedNetwork(*parse_network_file(data, name))
     except UsageError:
         if not has_link(text := data.decode(errors="replace")):
             raise
     return fetch_network(read_link(text), home, report)
 
 
-def fetch_network(link: JoinLink, home: Home, report: Report) -> FoundNetwork:
+def fetch_network(link: JoinLink, home: Home, report: Report) -> FetchedNetwork:
     """Return the newest revision that the link's members have. Blocks; raises UsageError or UnavailableError."""
     if link.carrier is Carrier.LOOPBACK and not _uses_loopback(home):
         raise UsageError(
@@ -75,7 +75,7 @@ def _uses_loopback(home: Home) -> bool:
     return home.config().transport == "loopback" if joined is None else joined.genesis.carrier is Carrier.LOOPBACK
 
 
-async def _fetch(link: JoinLink, home: Home, report: Report) -> FoundNetwork:
+async def _fetch(link: JoinLink, home: Home, report: Report) -> FetchedNetwork:
     if link.carrier is Carrier.LOOPBACK:
         return await ask_members(link, partial(Loopback().dial, isolation=b""), attempts=1)
     async with open_command_tor(home, home.config()) as tor:
@@ -93,19 +93,19 @@ async def _dial_onion(dialer: OnionDialer, address: bytes) -> trio.abc.Stream:
         raise PeerUnreachableError(str(error)) from error
 
 
-async def ask_members(link: JoinLink, dial: Dial, attempts: int) -> FoundNetwork:
+async def ask_members(link: JoinLink, dial: Dial, attempts: int) -> FetchedNetwork:
     """Query all of a link's members at once, and combine their responses. Raises UnavailableError if there is none."""
-    found: list[FoundNetwork] = []
+    networks: list[FetchedNetwork] = []
     failures: dict[bytes, str] = {}
 
     async def ask(address: bytes) -> None:
         for attempt in range(attempts):
             await trio.sleep(RETRY_S if attempt else 0)
             try:
-                found.append(_verify(await _request(dial, address, link), link))
+                networks.append(_verify(await _request(dial, address, link), link))
             except PeerUnreachableError as error:
                 failures[address] = str(error)
-                if not found:
+                if not networks:
                     continue
             except PeerRejectedError as error:
                 failures[address] = str(error)
@@ -116,15 +116,15 @@ async def ask_members(link: JoinLink, dial: Dial, attempts: int) -> FoundNetwork
     async with bare_nursery() as nursery:
         for address in link.addresses:
             nursery.start_soon(ask, address)
-    if not found:
+    if not networks:
         causes = "; ".join(dict.fromkeys(failures[address] for address in link.addresses))
         raise UnavailableError(
             f"no member that the invitation names has supplied the network file ({causes}): "
             "try again while one of their nodes is running, or ask any member for a new invitation"
         )
-    newest = max(found, key=lambda response: response.terms.sequence)
-    members = with_invited((), [member for response in found for member in response.members])
-    return FoundNetwork(newest.signed, newest.terms, members)
+    newest = max(networks, key=lambda response: response.terms.sequence)
+    members = with_invited((), [member for response in networks for member in response.members])
+    return FetchedNetwork(newest.signed, newest.terms, members)
 
 
 async def _request(dial: Dial, address: bytes, link: JoinLink) -> Welcome:
@@ -134,7 +134,7 @@ async def _request(dial: Dial, address: bytes, link: JoinLink) -> Welcome:
     raise PeerUnreachableError("it did not respond in time")
 
 
-def _verify(welcome: Welcome, link: JoinLink) -> FoundNetwork:
+def _verify(welcome: Welcome, link: JoinLink) -> FetchedNetwork:
     """Check a response against the link, and drop the addresses of other transports. Raises PeerRejectedError."""
     try:
         terms = open_terms(welcome.file)
@@ -148,4 +148,4 @@ def _verify(welcome: Welcome, link: JoinLink) -> FoundNetwork:
         for member in welcome.members
         if (usable := tuple(address for address in member.addresses if is_usable(address, link.carrier)))
     ]
-    return FoundNetwork(welcome.file, terms, tuple(members))
+    return FetchedNetwork(welcome.file, terms, tuple(members))

@@ -12,7 +12,7 @@ from node.control.server import ControlServer, Request
 from node.exits import UsageError
 from node.home.data_directory import Home
 from node.home.settings_file import parse_setting
-from node.joining.enrolment import FoundNetwork, join_network
+from node.joining.enrolment import FetchedNetwork, join_network
 from node.network_spec.calls import CREATE_NETWORK, CreateNetworkArguments
 from node.network_spec.membership import sign_terms
 from node.network_spec.network_file import (
@@ -45,7 +45,7 @@ class FoundingRequest:
     bootstrap: tuple[BootstrapNode, ...] = ()
 
 
-def create_network(home: Home, identity: KeyPair, request: FoundingRequest) -> FoundNetwork:
+def create_network(home: Home, identity: KeyPair, request: FoundingRequest) -> FetchedNetwork:
     """Sign the file of a network that starts now, and prepare this node's voting keys for it. Raises CommandError."""
     author = NodeId(identity.public)
     genesis = Genesis(
@@ -64,7 +64,7 @@ def create_network(home: Home, identity: KeyPair, request: FoundingRequest) -> F
     if home.eras.exists() and not home.network.exists():
         reset_for_new_network(home.eras, identity)
     terms = NetworkTerms(genesis, 1, genesis.created, bootstrap)
-    return FoundNetwork(sign_terms(terms, identity), terms)
+    return FetchedNetwork(sign_terms(terms, identity), terms)
 
 
 class FoundingApi:

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from node.home.data_directory import Home
-from node.joining.enrolment import FoundNetwork, remember_members
+from node.joining.enrolment import FetchedNetwork, remember_members
 from node.network_spec.membership import carrier_of, save_network_file
 from node.wallet.new_home import creating_home
 from node.wallet.vault import Secrets
@@ -18,7 +18,7 @@ class InitRequest:
     """The choices for a new node."""
 
     passphrase: bytes | None
-    network: FoundNetwork | None = None
+    network: FetchedNetwork | None = None
     quota_gb: int | None = None
     """The disk space for the node's own chunks, and the same amount for those of other nodes."""
     pairing: "OpenedOffer | None" = None

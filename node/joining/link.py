@@ -70,8 +70,8 @@ def is_wrapped_link(words: Sequence[str]) -> bool:
 def _letters(text: str) -> str | None:
     """Return the text after the prefix. A double click selects a link without its prefix, so that may be missing."""
     compact = _compact(text)
-    if found := _LINK.search(compact):
-        return found[1]
+    if match := _LINK.search(compact):
+        return match[1]
     bare = _BARE_LINK.fullmatch(compact)
     return bare[1] if bare and b32decode(bare[1][:8].upper())[1] in _MEMBER_BYTES else None
 

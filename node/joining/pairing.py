@@ -14,7 +14,7 @@ from node.exits import UnavailableError, UsageError
 from node.files.input_files import read_input
 from node.files.output_files import output
 from node.home.data_directory import Home
-from node.joining.enrolment import FoundNetwork
+from node.joining.enrolment import FetchedNetwork
 from node.network_spec.membership import load
 from node.network_spec.network_file import open_terms
 from node.sessions.index.annotations import Annotations
@@ -64,7 +64,7 @@ class OpenedOffer:
     number: bytes
     offer: Offer
     name: str
-    network: FoundNetwork | None
+    network: FetchedNetwork | None
 
     def secrets(self) -> Secrets:
         """Return the owner's master keys with a new identity and a new account."""
@@ -111,7 +111,7 @@ def read_offer(source: str, device_name: str | None, ask_code: Callable[[], str]
     return OpenedOffer(file, sealed.offer, offer, name, _network(offer.network))
 
 
-def _network(record: bytes) -> FoundNetwork | None:
+def _network(record: bytes) -> FetchedNetwork | None:
     if not record:
         return None
     try:
@@ -119,7 +119,7 @@ def _network(record: bytes) -> FoundNetwork | None:
         terms = open_terms(signed)
     except MalformedError as error:
         raise UsageError(f"the network file in the pairing offer is invalid ({error}); nothing was changed") from error
-    return FoundNetwork(signed, terms)
+    return FetchedNetwork(signed, terms)
 
 
 def _name(chosen: str | None) -> str:

@@ -14,7 +14,7 @@ from node.exits import CheckFailedError, UsageError
 from node.files.output_files import output
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS
-from node.joining.enrolment import FoundNetwork, remember_members
+from node.joining.enrolment import FetchedNetwork, remember_members
 from node.network_spec.membership import joined_network, save_network_file, sign_terms
 from node.network_spec.network_file import BootstrapNode, NetworkTerms, newer, stages_of
 from node.network_spec.stage_revisions import check_keeps_stages
@@ -39,7 +39,7 @@ def next_revision(
     return replace(terms, sequence=terms.sequence + 1, issued=now, bootstrap=bootstrap or terms.bootstrap)
 
 
-def write_revision(terms: NetworkTerms, out: Path, unlock_identity: Callable[[], KeyPair]) -> FoundNetwork:
+def write_revision(terms: NetworkTerms, out: Path, unlock_identity: Callable[[], KeyPair]) -> FetchedNetwork:
     """Sign a revision as the network's author, and write it to a new file. Raises CommandError."""
     with output(out, mode=0o644) as file:
         identity = unlock_identity()
@@ -49,12 +49,12 @@ def write_revision(terms: NetworkTerms, out: Path, unlock_identity: Callable[[],
                 f"revise its network file, and this is node {identity.public.hex()[:ID_DIGITS]}: ask its operator, or "
                 "use `lucid-node network invite` to give someone the members' current addresses"
             )
-        revision = FoundNetwork(sign_terms(terms, identity), terms)
+        revision = FetchedNetwork(sign_terms(terms, identity), terms)
         file.write(revision.text.encode())
     return revision
 
 
-def install_revision(home: Home, revision: FoundNetwork, name: str) -> NetworkTerms:
+def install_revision(home: Home, revision: FetchedNetwork, name: str) -> NetworkTerms:
     """Install a newer revision of the joined network's file, and return the previous one. Raises CommandError."""
     terms = revision.terms
     if (held := joined_network(home)) is None:

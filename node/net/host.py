@@ -162,11 +162,11 @@ class Host:
             raise trio.ClosedResourceError("cannot submit a command: the peer protocol is not running")
         self._call += 1
         call = self._call
-        found: list[object] = []
+        replies: list[object] = []
         answered = trio.Event()
 
         def take(result: object) -> None:
-            found.append(result)
+            replies.append(result)
             answered.set()
 
         self._answers[call] = take
@@ -175,7 +175,7 @@ class Host:
             await answered.wait()
         finally:
             self._answers.pop(call, None)
-        return found[0]
+        return replies[0]
 
     def _apply(self, actions: Sequence[Action]) -> None:
         self.steps += 1

@@ -86,9 +86,9 @@ class HttpConnection:
         return True
 
     async def _send(self, event: Any) -> None:
-        found = self._http.send(event)
-        if found:
-            await self.stream.send_all(found)
+        data = self._http.send(event)
+        if data:
+            await self.stream.send_all(data)
 
 
 class PrefixedStream(trio.abc.Stream):

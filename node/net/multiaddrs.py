@@ -21,10 +21,10 @@ _PORT_MAX: Final = 65_535
 
 def encode_multiaddr(text: str) -> bytes:
     """Convert a multiaddr from text to binary. Raises ValueError for an unsupported kind."""
-    if (found := _LOOPBACK.fullmatch(text)) and int(found[1]) <= _PORT_MAX:
-        return _LOOPBACK_HEAD + int(found[1]).to_bytes(2, "big")
-    if (found := _ONION.fullmatch(text)) and int(found[2]) <= _PORT_MAX:
-        return _ONION_HEAD + b32decode(found[1].upper()) + int(found[2]).to_bytes(2, "big")
+    if (match := _LOOPBACK.fullmatch(text)) and int(match[1]) <= _PORT_MAX:
+        return _LOOPBACK_HEAD + int(match[1]).to_bytes(2, "big")
+    if (match := _ONION.fullmatch(text)) and int(match[2]) <= _PORT_MAX:
+        return _ONION_HEAD + b32decode(match[1].upper()) + int(match[2]).to_bytes(2, "big")
     raise ValueError(f"{text} is neither /onion3/ADDRESS:PORT nor /ip4/127.0.0.1/tcp/PORT")
 
 

@@ -28,12 +28,12 @@ async def bare_nursery() -> AsyncIterator[trio.Nursery]:
 
 async def run_concurrently(*asks: Callable[[], Awaitable[Any]]) -> list[Any]:
     """Run the calls concurrently and return their results in order. The first error cancels all and is raised."""
-    found: dict[int, Any] = {}
+    results: dict[int, Any] = {}
 
     async def one(index: int, ask: Callable[[], Awaitable[Any]]) -> None:
-        found[index] = await ask()
+        results[index] = await ask()
 
     async with bare_nursery() as nursery:
         for index, ask in enumerate(asks):
             nursery.start_soon(one, index, ask)
-    return [found[index] for index in range(len(asks))]
+    return [results[index] for index in range(len(asks))]

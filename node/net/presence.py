@@ -101,8 +101,8 @@ class Presence:
 
     def _on_outrun(self, _fact: Outrun) -> None:
         """Handle a log entry with our signature but not by us: it predates a disk rollback or is another process's."""
-        found = self._peer.logs.directory.chain(self._peer.me)
-        self.has_twin |= bool(found) and found[-1].expiry > self._began + LIFE_MS + TWIN_MS
+        entries = self._peer.logs.directory.chain(self._peer.me)
+        self.has_twin |= bool(entries) and entries[-1].expiry > self._began + LIFE_MS + TWIN_MS
         self._changed.set()
 
     def _note(self, chain: Iterable[LogItem]) -> None:

@@ -114,6 +114,6 @@ def _next_month(now: datetime) -> datetime:
 def _load(file: Path) -> MonthlyTraffic:
     """Read the saved count. A missing or damaged file counts as no traffic."""
     with suppress(OSError):
-        if found := re.fullmatch(rb"(\d{4}-\d\d) (\d{1,20}) (\d{1,20})\n", file.read_bytes()):
-            return MonthlyTraffic(found[1].decode(), int(found[2]), int(found[3]))
+        if match := re.fullmatch(rb"(\d{4}-\d\d) (\d{1,20}) (\d{1,20})\n", file.read_bytes()):
+            return MonthlyTraffic(match[1].decode(), int(match[2]), int(match[3]))
     return MonthlyTraffic("")

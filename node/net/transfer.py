@@ -116,15 +116,15 @@ async def serve(stream: PeerStream, find: Find) -> None:
     """Answer requests on one stream until it ends. An error closes only this stream."""
     try:
         while (ask := await _read(stream, Ask)) is not None:
-            found = find(stream.peer, ask.chunk, ask.root)
-            if found is None or ask.offset > found.size:
+            source = find(stream.peer, ask.chunk, ask.root)
+            if source is None or ask.offset > source.size:
                 await _write(stream, Give(0, "nothing under that root is for you"))
                 continue
-            await _write(stream, Give(found.size, ""))
+            await _write(stream, Give(source.size, ""))
             at = ask.offset
-            end = min(found.size, ask.offset + ask.most)
+            end = min(source.size, ask.offset + ask.most)
             while at < end:
-                piece = await found.read(at, min(PIECE_BYTES, end - at))
+                piece = await source.read(at, min(PIECE_BYTES, end - at))
                 if not piece:
                     return  # the replica has shrunk; the client sees the stream end early
                 with trio.move_on_after(IDLE_S) as waited:

@@ -301,17 +301,17 @@ def check_genesis(genesis: Genesis) -> None:
 def check_address(address: str, carrier: Carrier) -> None:
     """Raise MalformedError if a node's address does not match the network's transport, since it could bypass Tor."""
     if carrier is Carrier.LOOPBACK:
-        found = _LOOPBACK.fullmatch(address)
-        if found is None or int(found[1]) > 65_535:
+        match = _LOOPBACK.fullmatch(address)
+        if match is None or int(match[1]) > 65_535:
             raise MalformedError(f"{address} is not a loopback address: write it as /ip4/127.0.0.1/tcp/4001")
         return
-    found = _ONION.fullmatch(address)
-    if found is None or int(found[2]) > 65_535:
+    match = _ONION.fullmatch(address)
+    if match is None or int(match[2]) > 65_535:
         raise MalformedError(
             f"{address} is not an onion address: write it as /onion3/ADDRESS:PORT, ADDRESS without .onion"
         )
-    if not is_onion(found[1]):
-        raise MalformedError(f"the onion address {found[1]} is mistyped: its checksum does not match")
+    if not is_onion(match[1]):
+        raise MalformedError(f"the onion address {match[1]} is mistyped: its checksum does not match")
 
 
 def is_onion(name: str) -> bool:

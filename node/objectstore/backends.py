@@ -58,17 +58,17 @@ class DirectoryObjectStore:
 
     def names(self, prefix: str) -> dict[str, int]:
         self._check()
-        found = dict[str, int]()
+        sizes = dict[str, int]()
         try:
             if (path := self.root / prefix).is_file():
                 return {prefix: path.stat().st_size}
             for name, entry in self._files(prefix):
                 if not entry.name.startswith("."):
                     with suppress(FileNotFoundError):  # removed meanwhile
-                        found[name] = entry.stat().st_size
+                        sizes[name] = entry.stat().st_size
         except OSError as error:  # a partial listing must never pass for a complete one
             raise UnavailableError(f"{error.filename or self.root} cannot be listed: {reason(error)}") from error
-        return found
+        return sizes
 
     def remove_leftovers(self, prefix: str) -> None:
         """Remove the temporary files of interrupted writes. The caller holds the destination's lock."""

@@ -82,7 +82,7 @@ class Bucket:
     def names(self, prefix: str) -> dict[str, int]:
         """List the objects below a prefix. The result is complete, or the call raises."""
         start = self._prefix + prefix
-        found = dict[str, int]()
+        sizes = dict[str, int]()
         tokens = set[str]()
         folder = f"{start.removesuffix('/')}/" if start else ""
         page = self._list(start)
@@ -90,9 +90,9 @@ class Bucket:
             for key, size in page.objects.items():
                 # Consoles create keys that end in a slash to show empty directories.
                 if (key == start or key.startswith(folder)) and not key.endswith("/"):
-                    found[key.removeprefix(self._prefix)] = size
+                    sizes[key.removeprefix(self._prefix)] = size
             if page.token is None:
-                return found
+                return sizes
             if page.token in tokens:
                 raise UnavailableError(f"{self.title} repeats a page of its listing, so the listing is incomplete")
             tokens.add(page.token)

@@ -127,7 +127,7 @@ def _provider(host: str) -> re.Match[str] | None:
 def _region_of(host: str) -> str | None:
     if known := _provider(host):
         return known["region"]
-    return found[1] if (found := _REGION_IN_HOST.search(host)) else None
+    return match[1] if (match := _REGION_IN_HOST.search(host)) else None
 
 
 def _bucket_in_host(host: str) -> tuple[str, str] | None:

@@ -90,18 +90,18 @@ def _field(name: str) -> str | None:
 
 
 def _from_fields(fields: Iterable[tuple[str, str]]) -> BucketKeys:
-    found = dict[str, str]()
+    values = dict[str, str]()
     others = list[str]()
     for name, value in fields:
         if (field := _field(name)) is None:
             others += [value] if re.fullmatch(r"(?i)key|pass(?:word)?", name) else []
-        elif value and found.setdefault(field, value) != value:
+        elif value and values.setdefault(field, value) != value:
             raise ValueError("it has several sets of credentials; keep only the one for this bucket")
-    if "secret" not in found and len(others) == 1:
-        found["secret"] = others[0]
-    if not {"access", "secret"} <= found.keys():
-        raise ValueError(f"the {'secret' if 'access' in found else 'access'} key is missing")
-    return BucketKeys(**found)
+    if "secret" not in values and len(others) == 1:
+        values["secret"] = others[0]
+    if not {"access", "secret"} <= values.keys():
+        raise ValueError(f"the {'secret' if 'access' in values else 'access'} key is missing")
+    return BucketKeys(**values)
 
 
 def _json_fields(value: object) -> Iterator[tuple[str, str]]:
@@ -124,12 +124,12 @@ def _csv_fields(lines: Sequence[str]) -> list[tuple[str, str]] | None:
 
 def _assignments(lines: Iterable[str]) -> Iterator[tuple[str, str]]:
     for line in lines:
-        if found := _ASSIGNMENT.fullmatch(line):
-            value = found[3]
+        if match := _ASSIGNMENT.fullmatch(line):
+            value = match[3]
             if re.match(r'(?i)setx? "', line):  # cmd.exe quotes the name together with the value
                 value = value.removesuffix('"')
             quoted = _QUOTED.fullmatch(value)
-            yield found[1], quoted[1] if quoted else re.sub(r"\s+[#;].*", "", value)
+            yield match[1], quoted[1] if quoted else re.sub(r"\s+[#;].*", "", value)
 
 
 def _profile(lines: Iterable[str]) -> list[str]:
@@ -137,8 +137,8 @@ def _profile(lines: Iterable[str]) -> list[str]:
     sections: dict[str, list[str]] = {"": []}
     current = sections[""]
     for line in lines:
-        if found := _SECTION.fullmatch(line):
-            current = sections.setdefault(found[1], [])
+        if match := _SECTION.fullmatch(line):
+            current = sections.setdefault(match[1], [])
         else:
             current.append(line)
     usable = {name: body for name, body in sections.items() if _fields_named(body)}
@@ -170,6 +170,6 @@ def _is_secret_name(name: str) -> bool:
 
 def _bare_value(line: str) -> str:
     """Remove quotes, and a name that cannot be the start of a secret: "secret_key=x" has one, "secret:x" has none."""
-    if (found := _ASSIGNMENT.fullmatch(line)) and _field(found[1]) and (found[2] or "key" in found[1].lower()):
+    if (match := _ASSIGNMENT.fullmatch(line)) and _field(match[1]) and (match[2] or "key" in match[1].lower()):
         return next(_assignments([line]))[1]
     return quoted[1] if (quoted := _QUOTED.fullmatch(line)) else line

@@ -525,8 +525,8 @@ class Peer:
 
     def _candidates(self) -> Iterable[NodeId]:
         """Return the nodes that we could dial: routing table contacts and remembered peers."""
-        found = dict.fromkeys(self.dht.table.closest(self._rng.getrandbits(256), 4 * self.limits.low))
-        return found | self._known | dict.fromkeys(self._around.remembered())
+        peers = dict.fromkeys(self.dht.table.closest(self._rng.getrandbits(256), 4 * self.limits.low))
+        return peers | self._known | dict.fromkeys(self._around.remembered())
 
     def _anchors(self) -> Iterable[NodeId]:
         """Return the nodes that an attacker cannot hide from us: bootstrap nodes and peer directory authors."""

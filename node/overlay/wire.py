@@ -257,16 +257,16 @@ def _decode_control(
 def _ids(ids: Any, room: int, limits: RpcLimits) -> list[bytes]:
     if len(ids) > room:
         raise MalformedError(f"a gossip frame has more than {limits.ids_max} message ids")
-    found: list[bytes] = ids[:]
-    if found and max(map(len, found)) > limits.id_bytes_max:
+    names: list[bytes] = ids[:]
+    if names and max(map(len, names)) > limits.id_bytes_max:
         raise MalformedError(f"a gossip message id is longer than {limits.id_bytes_max} bytes")
-    return found
+    return names
 
 
 def _decode_prune(prune: Any, limits: RpcLimits) -> Prune:
     peers = check_count("exchanged peers", prune.peers, limits.exchanged_max)
-    found = tuple([check_size("a peer id", each.id, limits.id_bytes_max) for each in peers])
-    return Prune(_topic(prune.topic, limits.topic_bytes_max), found, prune.backoff)
+    ids = tuple([check_size("a peer id", each.id, limits.id_bytes_max) for each in peers])
+    return Prune(_topic(prune.topic, limits.topic_bytes_max), ids, prune.backoff)
 
 
 def encode_publish(messages: Sequence[Message]) -> bytes:

@@ -104,13 +104,13 @@ async def code_at(tron: TronSimulator, address: Address, caller: Address) -> byt
     push = b"\x73" + address
     # size = EXTCODESIZE(address); EXTCODECOPY(address, 0, 0, size); RETURN(0, size)
     probe = push + bytes.fromhex("3b8060006000") + push + bytes.fromhex("3c6000f3")
-    found = await tron.view(None, probe, caller)
-    if found.refusal is not None:
+    output = await tron.view(None, probe, caller)
+    if output.refusal is not None:
         raise UnavailableError(
-            f"the TRON node cannot tell whether {format_address(address)} is a contract ({found.refusal}): "
+            f"the TRON node cannot tell whether {format_address(address)} is a contract ({output.refusal}): "
             "try again, or use another node"
         )
-    return found.output
+    return output.output
 
 
 async def contract_problem(tron: TronSimulator, caller: Address, to: Address) -> str | None:
@@ -119,10 +119,10 @@ async def contract_problem(tron: TronSimulator, caller: Address, to: Address) ->
         return None
     for function, kind in _KINDS.items():
         try:
-            found = await tron.view(to, routers.call(function), caller)
+            output = await tron.view(to, routers.call(function), caller)
         except UnavailableError:  # the nodes have just answered, and the code may loop or answer each differently
             return "it is a contract that cannot be checked"
-        if found.refusal is None and len(found.output) == 32:
+        if output.refusal is None and len(output.output) == 32:
             return f"it is {kind}, not a wallet"
     return None if _makes_calls(code) else "it is a contract that cannot pass money on"
 

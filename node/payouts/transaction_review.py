@@ -60,21 +60,21 @@ def _addresses(payouts: Payouts | None, operation: Operation) -> list[tuple[Addr
     funded = set() if payouts is None else {payouts.treasury}
     match operation:
         case TrxTransfer():
-            found = [(operation.to, _Receives.TRX)]
+            recipients = [(operation.to, _Receives.TRX)]
         case Delegate():
-            found = [(operation.to, _Receives.ENERGY)]
+            recipients = [(operation.to, _Receives.ENERGY)]
         case UpdatePermissions():
             keys = {key for rule in (operation.owner_permission, *operation.actives) for key, _ in rule.keys}
             return [(key, _Receives.CONTROL) for key in sorted(keys)]
         case ContractCall() if (position := _RECIPIENT_ARGUMENT.get(operation.data[:4])) is not None:
             word = operation.data[4 + 32 * position :][:32].ljust(32, b"\0")
-            found = [(Address(word[12:]), _Receives.TOKENS)]
+            recipients = [(Address(word[12:]), _Receives.TOKENS)]
             call = operation.owner, operation.contract, operation.data[:4]
             if payouts is not None and call == (payouts.treasury, payouts.usdt, _TRANSFER):
                 funded |= {payouts.router, payouts.kyc_router}
         case _:
-            found = []
-    return [(to, receives) for to, receives in found if to not in funded]
+            recipients = []
+    return [(to, receives) for to, receives in recipients if to not in funded]
 
 
 def _sentence(to: Address, receives: _Receives, problem: str) -> str:

@@ -161,7 +161,7 @@ class TronAccountApi:
             "orders": _orders(outbox, payouts),
             "orders_total": len(outbox.with_prefix((WALLET,))),
             "former": [
-                found for former in self._former.values() if (found := await former._remaining_balances()) is not None
+                left for former in self._former.values() if (left := await former._remaining_balances()) is not None
             ],
             "alone": tron.alone,
         }
@@ -180,8 +180,8 @@ class TronAccountApi:
         """Return the balances left in an account that this node used before a key rotation, or None if it is empty."""
         has, usdt = await run_concurrently(partial(self._parts()[0].account, self._me), partial(self._usdt, self._me))
         staked = sum((*has.staked, *has.lent, *(sun for sun, _ in has.unfreezing)))
-        found: FormerTronAccount = {"address": format_address(self._me), "usdt": usdt, "sun": has.sun, "staked": staked}
-        return found if usdt or has.sun or staked else None
+        left: FormerTronAccount = {"address": format_address(self._me), "usdt": usdt, "sun": has.sun, "staked": staked}
+        return left if usdt or has.sun or staked else None
 
     # ------------------------------------------------------------------ sending
 

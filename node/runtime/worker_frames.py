@@ -48,7 +48,7 @@ def length_of(head: bytes) -> int:
 
 def read(data: bytes) -> list[Any]:
     """Decode the body of a message."""
-    found = decode(data)
-    if not isinstance(found, list) or len(found) < 2:
+    message = decode(data)
+    if not isinstance(message, list) or len(message) < 2:
         raise MalformedError("a message between the daemon and its worker process does not name an operation")
-    return found
+    return message

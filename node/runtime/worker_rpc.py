@@ -42,9 +42,9 @@ class MessageReader:
             if not part:
                 raise StopAsyncIteration
             data += part
-        found = read(bytes(data[LENGTH_BYTES:end]))
+        message = read(bytes(data[LENGTH_BYTES:end]))
         del data[:end]
-        return found
+        return message
 
 
 class WorkerClient:

@@ -90,13 +90,13 @@ class SearchApi:
         query = SearchQuery(arguments["query"], PeerNames(home.names).all())
         kinds = _kinds(arguments)
         searcher.refresh()
-        found, following = _page(searcher, sessions, query, kinds, arguments, only) if query.words else ([], None)
+        results, following = _page(searcher, sessions, query, kinds, arguments, only) if query.words else ([], None)
         searcher.refresh()  # the search may have removed a damaged index
         problem = "" if config.search_languages == self._usable_languages else ocr_problem(config.search_languages)
         self._usable_languages = "" if problem else config.search_languages
         status = searcher.status(sessions, enabled=config.search_index, ocr_problem=problem)
         content = arguments["content"] and config.search_index
-        return {"sessions": found, "next": following, "content": content, "index": status}
+        return {"sessions": results, "next": following, "content": content, "index": status}
 
 
 def _kinds(arguments: SearchArguments) -> Sequence[str]:
@@ -127,12 +127,12 @@ def _page(
             raise UsageError(_BAD_CURSOR)
         first = int(after or 0)
         session = next((each for each in sessions if each.session == only), None)
-        found = [] if session is None else searcher.search_one(session, query, kinds, first, limit)
-        return found, str(first + limit) if found and found[0]["more"] else None
+        hits = [] if session is None else searcher.search_one(session, query, kinds, first, limit)
+        return hits, str(first + limit) if hits and hits[0]["more"] else None
     if after:
         if (cursor := re.fullmatch("([0-9]{1,20})-([0-9a-f]{64})", after)) is None:
             raise UsageError(_BAD_CURSOR)
         last = int(cursor[1]), bytes.fromhex(cursor[2])
         sessions = [each for each in sessions if (each.started, each.session) < last]
-    found, has_more = searcher.search_all(sessions, query, kinds, limit)
-    return found, f"{found[-1]['started'] or 0}-{found[-1]['session']}" if has_more else None
+    hits, has_more = searcher.search_all(sessions, query, kinds, limit)
+    return hits, f"{hits[-1]['started'] or 0}-{hits[-1]['session']}" if has_more else None

@@ -125,9 +125,9 @@ class SearchIndexFiles:
         end = plain.rindex(b"\n")
         folded = plain[:end].decode()
         lines = folded.split("\n") if query.matches(folded) else []
-        found = [at for at, line in enumerate(lines) if query.matches(line)]
-        entries = json.loads(plain[end:]) if found else []
-        return [SearchEntry(*entries[at]) for at in found]
+        indexes = [at for at, line in enumerate(lines) if query.matches(line)]
+        entries = json.loads(plain[end:]) if indexes else []
+        return [SearchEntry(*entries[at]) for at in indexes]
 
     def _path(self, session: SessionId, name: str) -> str:
         return f"{self.directory.path}/{session.hex()}/{name}"  # pathlib would take longer than reading the file

@@ -103,11 +103,11 @@ class SearchQuery:
         """Return the first lines of a text that contain a word, shortened to the words' surroundings."""
         lines = text.splitlines()
         folded = [fold_recognised(line) for line in lines]
-        found = [
+        indexes = [
             [at for at, line in enumerate(folded) if any(each in line for each in word)] for word in self._spellings
         ]
-        everywhere = set(range(len(lines))).intersection(*found)
-        chosen = everywhere or {spans[0] for spans in found if spans} or range(len(lines))
+        everywhere = set(range(len(lines))).intersection(*indexes)
+        chosen = everywhere or {spans[0] for spans in indexes if spans} or range(len(lines))
         return "\n".join(self._shorten(lines[at]) for at in sorted(chosen)[:_SNIPPET_LINES])
 
     def _shorten(self, line: str) -> str:

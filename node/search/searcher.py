@@ -14,7 +14,7 @@ from node.search.session_list import AnnotationText, SearchableSession
 HITS_SHOWN: Final = 3
 """The hits that a search of all sessions lists for each one."""
 
-_Found = AnnotationText | SearchEntry
+_Hit = AnnotationText | SearchEntry
 
 
 class Searcher:
@@ -52,20 +52,20 @@ class Searcher:
         """Return the first hits of up to `limit` sessions, and whether more sessions match."""
         results = list[SessionHits]()
         for session in sessions:
-            if found := [*islice(self._find(session, query, kinds), HITS_SHOWN + 1)]:
+            if hits := [*islice(self._find(session, query, kinds), HITS_SHOWN + 1)]:
                 if len(results) == limit:
                     return results, True
-                results.append(self._format(session, query, found, HITS_SHOWN))
+                results.append(self._format(session, query, hits, HITS_SHOWN))
         return results, False
 
     def search_one(
         self, session: SearchableSession, query: SearchQuery, kinds: Collection[str], first: int, limit: int
     ) -> list[SessionHits]:
         """Return up to `limit` hits of one session, from hit number `first` on."""
-        found = [*islice(self._find(session, query, kinds), first, first + limit + 1)]
-        return [self._format(session, query, found, limit)] if found else []
+        hits = [*islice(self._find(session, query, kinds), first, first + limit + 1)]
+        return [self._format(session, query, hits, limit)] if hits else []
 
-    def _find(self, session: SearchableSession, query: SearchQuery, kinds: Collection[str]) -> Iterator[_Found]:
+    def _find(self, session: SearchableSession, query: SearchQuery, kinds: Collection[str]) -> Iterator[_Hit]:
         for annotation in session.annotations:
             if annotation.kind in kinds and query.matches(annotation.folded):
                 yield annotation
@@ -83,26 +83,26 @@ class Searcher:
                     return
                 yield from (entry for entry in entries if entry.kind in kinds)
 
-    def _format(self, session: SearchableSession, query: SearchQuery, found: list[_Found], limit: int) -> SessionHits:
+    def _format(self, session: SearchableSession, query: SearchQuery, hits: list[_Hit], limit: int) -> SessionHits:
         return {
             "session": session.session.hex(),
             "started": session.started or None,
             "label": session.label,
-            "hits": [self._format_hit(session.session, query, each) for each in found[:limit]],
-            "more": len(found) > limit,
+            "hits": [self._format_hit(session.session, query, each) for each in hits[:limit]],
+            "more": len(hits) > limit,
         }
 
-    def _format_hit(self, session: SessionId, query: SearchQuery, found: _Found) -> SearchHit:
+    def _format_hit(self, session: SessionId, query: SearchQuery, hit: _Hit) -> SearchHit:
         second: float | None
-        if isinstance(found, AnnotationText):
-            at, guest, guest_name = found.at, "", ""
-            second = None if found.ms is None else found.ms / 1000
+        if isinstance(hit, AnnotationText):
+            at, guest, guest_name = hit.at, "", ""
+            second = None if hit.ms is None else hit.ms / 1000
         else:
-            at, guest, guest_name = self._summaries[session].zero + found.ms, found.guest, found.guest_name
-            second = (found.ms // 10 + 1) / 100  # times are rounded, so the exact one could show the previous frame
+            at, guest, guest_name = self._summaries[session].zero + hit.ms, hit.guest, hit.guest_name
+            second = (hit.ms // 10 + 1) / 100  # times are rounded, so the exact one could show the previous frame
         return {
-            "kind": found.kind,
-            "snippet": query.snippet(found.text),
+            "kind": hit.kind,
+            "snippet": query.snippet(hit.text),
             "at": at,
             "second": second,
             "guest": guest or None,

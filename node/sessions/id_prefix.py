@@ -17,12 +17,12 @@ def is_id_prefix(text: str) -> bool:
 async def find_by_prefix(store: Store, table: str, prefix: Key, digits: str) -> list[SessionId]:
     """Return the sessions whose ids start with the hex digits, among the rows with keys (*prefix, session)."""
     digits = digits.lower()
-    found = list[SessionId]()
+    sessions = list[SessionId]()
     async for key, _ in store.scan(table, prefix, (*prefix, bytes.fromhex(digits + "0" * (len(digits) % 2)))):
         if not isinstance(session := key[-1], bytes) or not session.hex().startswith(digits):
             break
-        found.append(SessionId(session))
-    return found
+        sessions.append(SessionId(session))
+    return sessions
 
 
 def resolve_prefix(wanted: str, known: Iterable[SessionId], absent: str = "") -> SessionId:
@@ -30,9 +30,9 @@ def resolve_prefix(wanted: str, known: Iterable[SessionId], absent: str = "") ->
 
     Raises UsageError if several match, and NotFoundError if none does.
     """
-    found = [session for session in known if session.hex().startswith(wanted.lower())]
-    if not found:
+    matches = [session for session in known if session.hex().startswith(wanted.lower())]
+    if not matches:
         raise NotFoundError(absent or f"no session ID starts with {wanted}: `lucid-node sessions` lists them")
-    if len(found) > 1:
-        raise UsageError(f"{len(found)} session IDs start with {wanted}: give more digits")
-    return found[0]
+    if len(matches) > 1:
+        raise UsageError(f"{len(matches)} session IDs start with {wanted}: give more digits")
+    return matches[0]

@@ -58,13 +58,13 @@ async def import_spools(journals: Journals, store: Store) -> list[SessionId]:
 
 async def close_one(library: SessionLibrary, kept: SessionRecords, now: Callable[[], Millis]) -> Manifest:
     """Close a session whose recorder died, with the data in its journals and sealed files. Raises UnavailableError."""
-    found = kept.interrupted()
-    opening = found.opening
+    interrupted = kept.interrupted()
+    opening = interrupted.opening
     secret = library.secrets.session_secret(opening.key_generation, opening.session)
     storage = library.storage(opening.session)
     sealed = sealed_of(opening.session, await find_orphans(library.store, library.chunks))
     try:
-        return await recovery.close(found, secret, library.secrets.identity, storage, now, sealed)
+        return await recovery.close(interrupted, secret, library.secrets.identity, storage, now, sealed)
     except MalformedError as error:
         raise UnavailableError(
             f"session {opening.session.hex()} cannot be closed: {error}; "
@@ -100,9 +100,9 @@ def _clear(folder: Path) -> None:
 
 async def reclaim(library: SessionLibrary) -> tuple[list[SessionId], list[OrphanFile]]:
     """Recover sessions from orphaned metadata archives. Return those sessions, and the files that remain orphaned."""
-    found = await find_orphans(library.store, library.chunks)
-    back = await import_metadata_archives(library.store, library.chunks, library.secrets, found) if found else []
-    left = await find_orphans(library.store, library.chunks) if back else found
+    orphans = await find_orphans(library.store, library.chunks)
+    back = await import_metadata_archives(library.store, library.chunks, library.secrets, orphans) if orphans else []
+    left = await find_orphans(library.store, library.chunks) if back else orphans
     left = [file for file in left if file.session is None or not is_recording(library.journals.of(file.session))]
     await save_orphan_totals(library.store, left)
     return back, left

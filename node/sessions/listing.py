@@ -318,8 +318,8 @@ def _candidates(
 
     Each item is the start time, the ID, and the summary if the session is stored locally.
     """
-    found = () if reader is None else newest(reader, end, lambda session: fits(session.hex()))
-    here = ((summary.started, summary.session.hex(), summary) for summary in found)
+    rows = () if reader is None else newest(reader, end, lambda session: fits(session.hex()))
+    here = ((summary.started, summary.session.hex(), summary) for summary in rows)
     indexed = ((started, session, None) for started, session in in_index)
     for started, session, of in heapq.merge(here, indexed, key=lambda candidate: candidate[:2], reverse=True):
         if of is not None or reader is None or reader.get("sessions", (_id(session),)) is None:

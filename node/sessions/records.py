@@ -177,17 +177,17 @@ async def load_one(store: Store, session: SessionId, *, with_heads: bool = True)
 async def load_open(store: Store) -> list[SessionRecords]:
     """Return the sessions without a manifest, such as interrupted ones, from the store that this process owns."""
     unclosed = store.count("sessions") - store.count("manifests")
-    found = dict[SessionId, SessionRecords]()
+    records = dict[SessionId, SessionRecords]()
     # An open session is nearly always among the newest, so the search ends after a few rows however many sessions there
     # are.
     for table in (summaries.TABLE, "sessions"):
         async for key, _ in store.scan(table, reverse=True):
-            if len(found) == unclosed:
+            if len(records) == unclosed:
                 break
             session = _id(key[-1])
             if store.peek("manifests", (session,)) is None and (kept := await load_one(store, session)) is not None:
-                found[session] = kept
-    return [found[session] for session in sorted(found)]
+                records[session] = kept
+    return [records[session] for session in sorted(records)]
 
 
 async def held_sessions(store: Store) -> set[SessionId]:
@@ -197,14 +197,14 @@ async def held_sessions(store: Store) -> set[SessionId]:
 
 async def held_files(store: Store) -> set[Digest]:
     """Return the chunks of all sessions on legal hold; needs no keys."""
-    found = set[Digest]()
+    digests = set[Digest]()
     for session in sorted(await held_sessions(store)):
         async for _, value in store.scan("chunks", (session,)):
             try:
-                found.add(unpack(Row, value).chunk.file)
+                digests.add(unpack(Row, value).chunk.file)
             except MalformedError:
                 continue  # `verify` reports the damaged row; the other chunks are still protected
-    return found
+    return digests
 
 
 def sessions(reader: RowSource) -> list[SessionId]:
@@ -222,13 +222,13 @@ def newest(
     for started, session, value in _summary_rows(reader, before):
         if not wanted(session):
             continue
-        found = read_row((started, session), value)
-        if found is None:
+        summary = read_row((started, session), value)
+        if summary is None:
             kept = load(reader, session)
             if kept is None:
                 continue  # deleted by a release that does not know this table
-            found = kept.summary()
-        yield found
+            summary = kept.summary()
+        yield summary
 
 
 def _summary_rows(reader: RowSource, before: int | None = None) -> Iterator[tuple[Millis, SessionId, bytes]]:
@@ -253,11 +253,11 @@ async def summarise(store: Store) -> None:
     async for key, opening in store.scan("sessions"):
         session = _id(key[0])
         if known.pop(session, None) is None:
-            found = Summary(session, opened_at(opening), None, ())
+            summary = Summary(session, opened_at(opening), None, ())
             with suppress(MalformedError):
                 kept = await load_one(store, session)
-                found = found if kept is None else kept.summary()
-            ops.append(found.row())
+                summary = summary if kept is None else kept.summary()
+            ops.append(summary.row())
         if len(ops) >= BATCH:
             await store.commit(ops)
             ops.clear()

@@ -49,20 +49,20 @@ class DesktopApi:
 
     async def _all(self, _request: Request[NoFields]) -> DesktopList:
         """Return the state of each shared desktop, newest first."""
-        found = list[DesktopRow]()
+        rows = list[DesktopRow]()
 
         async def look(path: Path) -> None:
             try:
-                found.append({**await _call_desktop(path, DESCRIBE, NoFields()), "answers": True})
+                rows.append({**await _call_desktop(path, DESCRIBE, NoFields()), "answers": True})
             except UsageError:  # the session is just ending
                 pass
             except CommandError:
-                found.append({"session": path.parent.name, "since": 0, "answers": False})
+                rows.append({"session": path.parent.name, "since": 0, "answers": False})
 
         async with trio.open_nursery() as nursery:
             for path in self._sockets():
                 nursery.start_soon(look, path)
-        return {"desks": sorted(found, key=lambda row: (-row["since"], row["session"]))}
+        return {"desks": sorted(rows, key=lambda row: (-row["since"], row["session"]))}
 
     async def _forward(self, request: Request[DeskArguments]) -> DeskResult:
         """Forward an owner's command to a desktop. The result contains the invitation, if the command created one."""

@@ -101,10 +101,10 @@ class Agreements:
 
     def list_valid(self, now: Millis) -> Sequence[SignedAgreement]:
         """Return the unexpired agreements, ordered by expiry time."""
-        found = [
+        grants = [
             signed for path in self._folder.glob("?" * 64) if (signed := _read(path)) and signed.agreement.until > now
         ]
-        return sorted(found, key=lambda signed: (signed.agreement.until, signed.agreement.name))
+        return sorted(grants, key=lambda signed: (signed.agreement.until, signed.agreement.name))
 
     def get(self, name: bytes) -> SignedAgreement | None:
         """Return the agreement with this ID, even if it has expired."""

@@ -177,8 +177,8 @@ async def _relay(ours: trio.SocketStream, theirs: PeerStream) -> None:
 
 def _id(request: Request[Any], name: str) -> bytes:
     try:
-        if len(found := bytes.fromhex(request.text(name))) == 32:
-            return found
+        if len(decoded := bytes.fromhex(request.text(name))) == 32:
+            return decoded
     except ValueError:
         pass
     raise UsageError(f"the argument {name} must be 64 hex digits")

@@ -159,17 +159,17 @@ def compare_receipts(
     signed: Iterable[GuestReceipt], recorded: Sequence[Frame], network: Network
 ) -> dict[NodeId, ViewCount]:
     """Compare each guest's receipts with the recorded frames. A receipt with a bad signature matches no frames."""
-    found = dict[NodeId, ViewCount]()
+    counts = dict[NodeId, ViewCount]()
     for receipt in signed:
         seen = receipt.seen
-        before = found.get(receipt.node, ViewCount(0, 0))
+        before = counts.get(receipt.node, ViewCount(0, 0))
         first, last = (bisect(recorded, at, key=lambda frame: frame.at) for at in (seen.first - 1, seen.last))
         digest = blake3(b"".join([frame.digest for frame in recorded[first:last]])).digest()
         is_same = (last - first, digest) == (seen.frames, seen.digest) and receipt.is_signed(network)
         same = is_same * seen.frames
         received = same if receipt.claim is ReceiptClaim.RECEIVED else 0
-        found[receipt.node] = ViewCount(before.signed + seen.frames, before.same + same, before.received + received)
-    return found
+        counts[receipt.node] = ViewCount(before.signed + seen.frames, before.same + same, before.received + received)
+    return counts
 
 
 def count_guest_views(recording: Recording) -> dict[NodeId, ViewCount]:

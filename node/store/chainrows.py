@@ -66,9 +66,9 @@ class LmdbRows:
 
     def size(self) -> int:
         """Return the size in bytes of the pages that hold rows."""
-        found = self._env.stat()
-        pages: int = found["branch_pages"] + found["leaf_pages"] + found["overflow_pages"]
-        return pages * int(found["psize"])
+        stats = self._env.stat()
+        pages: int = stats["branch_pages"] + stats["leaf_pages"] + stats["overflow_pages"]
+        return pages * int(stats["psize"])
 
     def commit(self, rows: Iterable[tuple[bytes, bytes | None]]) -> None:
         """Set rows atomically and durably, removing those whose value is None. Raises OSError if the disk is full."""

@@ -71,11 +71,11 @@ def recount(txn: "lmdb.Transaction[bytes]", touched: Callable[[], None]) -> Coun
     """Count all tables by reading their keys. `touched` is called regularly."""
     counts = Counter[bytes]()
     cursor = txn.cursor()
-    found = cursor.set_range(b"\1")
-    while found and b"\0\0" in cursor.key():
+    has_row = cursor.set_range(b"\1")
+    while has_row and b"\0\0" in cursor.key():
         table = table_of(cursor.key())
         counts[table] = _walk(txn, table, touched)
-        found = cursor.set_range(table + b"\xff")
+        has_row = cursor.set_range(table + b"\xff")
     return counts
 
 

@@ -220,8 +220,8 @@ class Index:
             if root != "devices"
             for key in self._keys_of(root)
         )
-        found = map(self.entry, sorted({SessionId(parts[0]) for parts in keys if parts is not None}))
-        return {entry.session: entry for entry in found if entry is not None}
+        entries = map(self.entry, sorted({SessionId(parts[0]) for parts in keys if parts is not None}))
+        return {entry.session: entry for entry in entries if entry is not None}
 
     def entry(self, session: SessionId) -> IndexEntry | None:
         """Return the entry of one session, or None."""
@@ -249,14 +249,14 @@ class Index:
         return IndexEntry(session, **fields) if fields else None  # type: ignore[arg-type]
 
     def _bookmarks(self, session: SessionId) -> tuple[Bookmark, ...]:
-        found = []
+        bookmarks = []
         for key in self._remarks.get(("bookmarks", session), ()):
             match _parse_key(key, 2), self._value("bookmarks", key):
                 case [_, bytes(name)], [int(position), int(at), str(author), str(text)]:
-                    found.append(Bookmark(position, Millis(at), name, author, text))
+                    bookmarks.append(Bookmark(position, Millis(at), name, author, text))
                 case _:
                     pass
-        return tuple(sorted(found))
+        return tuple(sorted(bookmarks))
 
     def _keys_of(self, root: str) -> Iterable[str]:
         return self._roots[root].keys()
@@ -270,16 +270,16 @@ class Index:
 
     def devices(self) -> list[Device]:
         """Return the owner's devices in the order in which they were added; empty if none was ever paired."""
-        found = []
+        devices = []
         for key in self._keys_of("devices"):
             match _parse_key(key, 1), self._value("devices", key):
                 case [bytes(node)], [int(at), str(name)]:
-                    found.append(Device(Millis(at), NodeId(node), name))
+                    devices.append(Device(Millis(at), NodeId(node), name))
                 case [bytes(node)], [int(at), str(name), bytes(offer)]:
-                    found.append(Device(Millis(at), NodeId(node), name, offer))
+                    devices.append(Device(Millis(at), NodeId(node), name, offer))
                 case _:
                     pass
-        return sorted(found)
+        return sorted(devices)
 
     # Edits
 

@@ -178,13 +178,13 @@ class LmdbStore:
         left = Interval(after + b"\0", END, reverse=False)
         size = 0
         with self._env.begin() as txn:
-            while found := page(txn, left, None):
+            while page_rows := page(txn, left, None):
                 self._residency.touched()
-                rows.update(found)
-                size += sum(len(value) for _, value in found)
-                left = left.beyond(found[-1][0])
+                rows.update(page_rows)
+                size += sum(len(value) for _, value in page_rows)
+                left = left.beyond(page_rows[-1][0])
                 if len(rows) >= PAGE_ROWS or size >= PAGE_BYTES:
-                    return rows, found[-1][0]
+                    return rows, page_rows[-1][0]
         return rows, END
 
     async def write_raw(self, rows: Mapping[bytes, bytes | None]) -> None:

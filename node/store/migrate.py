@@ -87,12 +87,12 @@ async def compare(
     examined = 0
     after = BEGIN
 
-    async def report(rows: int, found: Differences) -> None:
+    async def report(rows: int, differences: Differences) -> None:
         nonlocal differing, examined
-        differing = differing + len(found)
+        differing = differing + len(differences)
         examined = examined + rows
-        if found:
-            await resolve(found)
+        if differences:
+            await resolve(differences)
         progress(examined)
 
     while after != END:
@@ -110,10 +110,10 @@ async def compare(
     return differing
 
 
-async def upload(remote: RemoteRows, found: Differences) -> None:
+async def upload(remote: RemoteRows, differences: Differences) -> None:
     """Give the remote rows their local values."""
-    new = {key: ours for key, (ours, theirs) in found.items() if theirs is None and ours is not None}
-    changed = {key: ours for key, (ours, theirs) in found.items() if theirs is not None}
+    new = {key: ours for key, (ours, theirs) in differences.items() if theirs is None and ours is not None}
+    changed = {key: ours for key, (ours, theirs) in differences.items() if theirs is not None}
     if new:
         await trio.to_thread.run_sync(remote.insert, new)
     if changed:
@@ -131,7 +131,7 @@ async def copy_to_remote(local: LocalRows, remote: RemoteRows, progress: RowProg
     return brought
 
 
-async def _refuse(_found: Differences) -> None:
+async def _refuse(_differences: Differences) -> None:
     raise UnavailableError(
         "the records that were read back from MongoDB differ from those that were written: "
         "make sure that nothing else writes "

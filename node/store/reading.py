@@ -30,21 +30,21 @@ def page(txn: "lmdb.Transaction[bytes]", span: Interval, most: int | None) -> li
     """Return up to `most` rows from the start of an interval, in its direction; an empty list at its end."""
     cursor = txn.cursor()
     if span.reverse:
-        found = cursor.set_range(span.high[:KEY_BYTES_MAX])
-        found = (cursor.key() < span.high or cursor.prev()) if found else cursor.last()
+        has_row = cursor.set_range(span.high[:KEY_BYTES_MAX])
+        has_row = (cursor.key() < span.high or cursor.prev()) if has_row else cursor.last()
     else:
-        found = cursor.set_range(span.low[:KEY_BYTES_MAX]) and (cursor.key() >= span.low or cursor.next())
+        has_row = cursor.set_range(span.low[:KEY_BYTES_MAX]) and (cursor.key() >= span.low or cursor.next())
     step = cursor.prev if span.reverse else cursor.next
     rows: list[tuple[bytes, bytes]] = []
     room = PAGE_BYTES
     count = PAGE_ROWS if most is None else min(most, PAGE_ROWS)
-    while found and len(rows) < count and room > 0:
+    while has_row and len(rows) < count and room > 0:
         key, value = cursor.item()
         if not span.low <= key < span.high:
             break
         rows.append((key, value))
         room -= len(key) + len(value)
-        found = step()
+        has_row = step()
     return rows
 
 

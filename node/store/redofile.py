@@ -105,8 +105,8 @@ def _checksum(log: BinaryIO, header: bytes, length: int) -> bytes:
 def _next_mark(log: BinaryIO, start: int, size: int) -> int:
     for at in range(start, size, _BLOCK_BYTES):
         log.seek(at)
-        if (found := log.read(_BLOCK_BYTES + len(_MARK) - 1).find(_MARK)) >= 0:
-            return at + found
+        if (offset := log.read(_BLOCK_BYTES + len(_MARK) - 1).find(_MARK)) >= 0:
+            return at + offset
     return size
 
 

@@ -300,15 +300,15 @@ class _Releases(SimpleHTTPRequestHandler):
 async def _onions(control: TorControl, *handlers: Callable[..., BaseHTTPRequestHandler]) -> AsyncIterator[list[str]]:
     """Serve each handler as an onion service, and yield their URLs."""
     with ExitStack() as until:
-        found = []
+        onions = []
         for handler in handlers:
             server = until.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), handler))
             threading.Thread(target=server.serve_forever, daemon=True).start()
             until.callback(server.shutdown)
-            found.append(
+            onions.append(
                 f"http://{await control.add_onion(os.urandom(32), {80: ('127.0.0.1', server.server_port)})}.onion"
             )
-        yield found
+        yield onions
 
 
 def _releases(checkout: Path, folder: Path) -> tuple[DrillPublisher, list[Path], Path]:

@@ -243,11 +243,11 @@ async def _payday(root: Path, reader: Sequence[str], console: Console) -> int:
             await day.check_statement()
         await day.report_load()
         accounts = [format_address(account) for account in day.accounts]
-        found = await _read(reader, box.url, format_address(usdt), accounts)
+        balances = await _read(reader, box.url, format_address(usdt), accounts)
     for address, account in zip(day.accounts, accounts, strict=True):
-        console.say(f"  {account}  {found.get(account, paid.get(address.hex(), 0)) / USDT:>14,.6f} USDT")
+        console.say(f"  {account}  {balances.get(account, paid.get(address.hex(), 0)) / USDT:>14,.6f} USDT")
     agree = not reader or all(
-        found[account] == paid.get(address.hex()) for address, account in zip(day.accounts, accounts, strict=True)
+        balances[account] == paid.get(address.hex()) for address, account in zip(day.accounts, accounts, strict=True)
     )
     console.say(f"{len(paid)} volunteers were paid in {clock(time.monotonic() - began)}.")
     if reader:
@@ -256,7 +256,7 @@ async def _payday(root: Path, reader: Sequence[str], console: Console) -> int:
             if agree
             else "An independent TRON client read different balances."
         )
-    console.result({"paid": paid, "month": period, "balances": found, "seconds": round(time.monotonic() - began)})
+    console.result({"paid": paid, "month": period, "balances": balances, "seconds": round(time.monotonic() - began)})
     return DONE if agree and len(paid) == NODES else NO
 
 

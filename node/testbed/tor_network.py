@@ -283,10 +283,10 @@ class TorNetwork:
                 str(certificate),
             ]
             await _output([*command, *files], typed=b"none\n")
-        found = re.search(r"^fingerprint ([0-9A-F]{40})$", certificate.read_text(), re.MULTILINE)
-        if found is None:
+        match = re.search(r"^fingerprint ([0-9A-F]{40})$", certificate.read_text(), re.MULTILINE)
+        if match is None:
             raise NoTorNetworkError(f"{certificate} contains no fingerprint: remove {self._folder} and start again")
-        self._identity = found[1]
+        self._identity = match[1]
 
     async def _consensus(self, control: TorControl) -> None:
         while True:

@@ -41,8 +41,8 @@ def _program(transport: str) -> str:
         known = ", ".join(PROGRAMS)
         raise NoTransportError(f"tor.bridges uses the unknown transport {transport}: use a bridge with one of {known}")
     for program in programs:
-        if found := shutil.which(program):
-            return found
+        if path := shutil.which(program):
+            return path
     raise NoTransportError(
         f"tor.bridges uses the transport {transport}, but {' or '.join(programs)} is not installed: "
         f"apt-get install {programs[0]}"

@@ -197,8 +197,8 @@ def ensure_version(version: str, *, private: bool, allow_outdated: bool) -> None
     A private network has no untrusted relays, so the version in Ubuntu 24.04 is accepted there. On the public network
     it is accepted only with `allow_outdated`, which the error suggests only for versions that the relays still serve.
     """
-    found = re.match(r"(\d+)\.(\d+)\.(\d+)(?:\.(\d+))?", version)
-    number = tuple(int(part or 0) for part in found.groups()) if found else (0,)
+    match = re.match(r"(\d+)\.(\d+)\.(\d+)(?:\.(\d+))?", version)
+    number = tuple(int(part or 0) for part in match.groups()) if match else (0,)
     least = VERSION_PRIVATE if private or allow_outdated else VERSION_PUBLIC
     if number < least:
         wanted = ".".join(map(str, least))

@@ -79,11 +79,11 @@ class OnionTransport:
 
     async def dial(self, address: bytes, isolation: bytes) -> trio.abc.Stream:
         """Open a stream on circuits isolated by `isolation`. Raises PeerUnreachableError on failure or timeout."""
-        found = parse_multiaddr(address)
-        if found is None:
+        parsed = parse_multiaddr(address)
+        if parsed is None:
             raise PeerUnreachableError("not an onion address")
         try:
-            return await self._tor.dial(*found, isolation.hex())
+            return await self._tor.dial(*parsed, isolation.hex())
         except DialFailedError as failed:
             raise PeerUnreachableError(str(failed)) from failed
 

@@ -80,11 +80,11 @@ def event_of(reply: ControlReply) -> TorEvent:
 
 def pairs(text: str) -> dict[str, str]:
     """Return the `KEY=word` and `KEY="quoted text"` pairs in a line, with the values unquoted."""
-    found = {}
+    values = {}
     for match in _PAIR.finditer(text):
         quoted = match[2]
-        found[match[1]] = match[3] if quoted is None else _unescape(quoted)
-    return found
+        values[match[1]] = match[3] if quoted is None else _unescape(quoted)
+    return values
 
 
 def _unescape(text: str) -> str:

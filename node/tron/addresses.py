@@ -36,12 +36,12 @@ def parse(text: str) -> Address:
     """Parse an address, ignoring whitespace and punctuation copied with it. Raises UsageError with the cause."""
     plain = _plain(text)
     shown = repr(text[:_SHOWN_MAX])
-    if found := re.fullmatch("(?:0[xX])?(?:41)?([0-9a-fA-F]{40})", plain):
-        if has_bad_checksum(found[1]):
+    if match := re.fullmatch("(?:0[xX])?(?:41)?([0-9a-fA-F]{40})", plain):
+        if has_bad_checksum(match[1]):
             raise UsageError(
                 f"{shown} contains a typo, because its capitalisation checksum is wrong: copy the address again"
             )
-        return Address(bytes.fromhex(found[1]))
+        return Address(bytes.fromhex(match[1]))
     if not re.fullmatch(f"T[{_DIGITS}]{{33}}", plain):
         raise UsageError(
             f"{shown} is not a TRON address, which is T followed by 33 letters and digits: {_fault(plain)}"

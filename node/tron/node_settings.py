@@ -131,11 +131,11 @@ def parse_nodes(entries: Sequence[str]) -> list[TronNodeSettings]:
 
 def _check_url(text: str, where: str) -> str:
     url = re.sub(r"^http://localhost(?=[:/]|$)", "http://127.0.0.1", text)
-    found = _LOOPBACK.fullmatch(url) or _ONION.fullmatch(url) or _OUTSIDE.fullmatch(url)
-    if found is not None and 0 < int(found["port"] or 1) < 1 << 16:
+    match = _LOOPBACK.fullmatch(url) or _ONION.fullmatch(url) or _OUTSIDE.fullmatch(url)
+    if match is not None and 0 < int(match["port"] or 1) < 1 << 16:
         if is_loopback(url) or not _is_lan_address(url):
             return url.rstrip("/")
-    elif found is not None or not _is_lan(url):
+    elif match is not None or not _is_lan(url):
         raise UsageError(
             f"{where} is not a valid URL for a TRON node: use https://HOST, http://ADDRESS.onion or "
             "http://127.0.0.1:PORT, and add an API key as URL,key-file=FILE"
@@ -147,8 +147,8 @@ def _check_url(text: str, where: str) -> str:
 
 
 def _host_of(url: str) -> str:
-    found = _HOST.match(url)
-    return "" if found is None else found[1].strip("[]").lower()
+    match = _HOST.match(url)
+    return "" if match is None else match[1].strip("[]").lower()
 
 
 def _is_lan_address(url: str) -> bool:

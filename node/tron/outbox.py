@@ -279,13 +279,13 @@ class TronOutbox:
         except UnavailableError as error:
             outcomes = [Outcome(OutcomeState.WAITING, reason=str(error))] * len(rows)
         pending = []
-        for key, row, found in zip(keys, rows, outcomes, strict=True):
-            if found.state is not OutcomeState.WAITING:
-                await self._finish(key, row, found)
+        for key, row, outcome in zip(keys, rows, outcomes, strict=True):
+            if outcome.state is not OutcomeState.WAITING:
+                await self._finish(key, row, outcome)
                 continue
             pending.append(key)
-            if found.reason:
-                self._note(self.delays, "tron.silent", key, found.reason)
+            if outcome.reason:
+                self._note(self.delays, "tron.silent", key, outcome.reason)
             else:
                 self.delays.pop(key, None)
         return pending
@@ -298,14 +298,14 @@ class TronOutbox:
             reasons[key] = why
             self._change()
 
-    async def _finish(self, key: Key, row: TronOutboxEntry, found: Outcome) -> None:
-        why = found.reason or (self.refusals.get(key, "") if found.state is OutcomeState.EXPIRED else "")
+    async def _finish(self, key: Key, row: TronOutboxEntry, final: Outcome) -> None:
+        why = final.reason or (self.refusals.get(key, "") if final.state is OutcomeState.EXPIRED else "")
         done = replace(
-            row, state=found.state, block=found.block, energy=found.energy, fee=found.fee, reason=why[:REASON_MAX]
+            row, state=final.state, block=final.block, energy=final.energy, fee=final.fee, reason=why[:REASON_MAX]
         )
         await self._store.commit([Put(TRON, (*self._scope, *key), pack(done), pack(row))])
         self._rows[key] = done
         for kept in (self._broadcasts, self.refusals, self.delays):
             kept.pop(key, None)
-        self._log.info("tron.sent", txid=row.txid, state=found.state.name.lower(), fee=found.fee, reason=done.reason)
+        self._log.info("tron.sent", txid=row.txid, state=final.state.name.lower(), fee=final.fee, reason=done.reason)
         self._change()

@@ -26,7 +26,7 @@ AT_ONCE: Final = 8
 BALANCE_OF: Final = "balanceOf(address)"
 _RESULT_BYTES: Final = 33
 Item = TypeVar("Item")
-Found = TypeVar("Found")
+Result = TypeVar("Result")
 
 
 class TronSimulator(Protocol):
@@ -53,13 +53,13 @@ async def read_numbers(tron: TronSimulator, reads: Sequence[ContractRead], calle
     async def read_some(first: int) -> list[int]:
         some = reads[first : first + READS_PER_REQUEST]
         packed = [read.contract + routers.selector(read.function) + read.argument.rjust(32, b"\0") for read in some]
-        found = await tron.view(None, routers.multi_reader(b"".join(packed)), caller)
-        if found.refusal is not None or len(found.output) != len(some) * _RESULT_BYTES:
+        output = await tron.view(None, routers.multi_reader(b"".join(packed)), caller)
+        if output.refusal is not None or len(output.output) != len(some) * _RESULT_BYTES:
             raise UnavailableError(
-                f"the TRON nodes do not simulate deployments ({found.refusal or 'the result has the wrong size'}): "
+                f"the TRON nodes do not simulate deployments ({output.refusal or 'the result has the wrong size'}): "
                 "choose other nodes in tron.nodes"
             )
-        results = [found.output[at : at + _RESULT_BYTES] for at in range(0, len(found.output), _RESULT_BYTES)]
+        results = [output.output[at : at + _RESULT_BYTES] for at in range(0, len(output.output), _RESULT_BYTES)]
         return list(map(_number, some, results))
 
     return [word for some in await ask_each(read_some, range(0, len(reads), READS_PER_REQUEST)) for word in some]
@@ -87,11 +87,11 @@ def _number(read: ContractRead, result: bytes) -> int:
     return number
 
 
-async def ask_each(ask: Callable[[Item], Awaitable[Found]], items: Sequence[Item]) -> list[Found]:
+async def ask_each(ask: Callable[[Item], Awaitable[Result]], items: Sequence[Item]) -> list[Result]:
     """Make a request for each item, a few at a time, and return the results in order."""
     slots = trio.Semaphore(AT_ONCE)
 
-    async def in_turn(item: Item) -> Found:
+    async def in_turn(item: Item) -> Result:
         async with slots:
             return await ask(item)
 

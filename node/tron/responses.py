@@ -169,20 +169,20 @@ def as_object(response: Any) -> dict[str, Any]:
 
 def number(response: Any, key: str) -> int:
     """Return a non-negative integer field; zero if it is missing."""
-    found = as_object(response).get(key, 0)
-    if type(found) is not int or not 0 <= found < _MOST:
-        raise BadTronResponseError(f"the field {key} is {str(found)[:40]!r}, not a number")
-    return found
+    value = as_object(response).get(key, 0)
+    if type(value) is not int or not 0 <= value < _MOST:
+        raise BadTronResponseError(f"the field {key} is {str(value)[:40]!r}, not a number")
+    return value
 
 
 def quantity(response: Any, key: str) -> int:
     """Return a JSON-RPC field that is a number in hex digits. Zero may be written as `0x` or null."""
-    found = as_object(response).get(key, "")
-    if found is None:
+    value = as_object(response).get(key, "")
+    if value is None:
         return 0
-    if not isinstance(found, str) or not re.fullmatch(r"0x[0-9a-fA-F]{0,15}", found):
-        raise BadTronResponseError(f"the field {key} is {str(found)[:40]!r}, not a hexadecimal number")
-    return int(found[2:] or "0", 16)
+    if not isinstance(value, str) or not re.fullmatch(r"0x[0-9a-fA-F]{0,15}", value):
+        raise BadTronResponseError(f"the field {key} is {str(value)[:40]!r}, not a hexadecimal number")
+    return int(value[2:] or "0", 16)
 
 
 def part(response: Any, key: str) -> dict[str, Any]:
@@ -192,30 +192,30 @@ def part(response: Any, key: str) -> dict[str, Any]:
 
 def rows(response: Any, key: str) -> list[Any]:
     """Return a list field; empty if it is missing."""
-    found = as_object(response).get(key, [])
-    if not isinstance(found, list):
+    value = as_object(response).get(key, [])
+    if not isinstance(value, list):
         raise BadTronResponseError(f"the field {key} is not a list")
-    return found
+    return value
 
 
 def octets(text: Any, size: int | None = None) -> bytes:
     """Decode hex digits, with or without the prefix 0x."""
     try:
-        found = bytes.fromhex(text.removeprefix("0x"))
+        decoded = bytes.fromhex(text.removeprefix("0x"))
     except (AttributeError, ValueError) as error:
         raise BadTronResponseError(f"{str(text)[:40]!r} is not hexadecimal") from error
-    if size is not None and len(found) != size:
-        raise BadTronResponseError(f"a hexadecimal field has {len(found)} bytes instead of {size}")
-    return found
+    if size is not None and len(decoded) != size:
+        raise BadTronResponseError(f"a hexadecimal field has {len(decoded)} bytes instead of {size}")
+    return decoded
 
 
 def _address(text: Any) -> Address:
-    found = octets(text)
-    if len(found) == 21 and found[:1] == PREFIX:
-        return Address(found[1:])
-    if len(found) != 20:
+    decoded = octets(text)
+    if len(decoded) == 21 and decoded[:1] == PREFIX:
+        return Address(decoded[1:])
+    if len(decoded) != 20:
         raise BadTronResponseError(f"{str(text)[:50]!r} is not an address")
-    return Address(found)
+    return Address(decoded)
 
 
 def block_in(response: Any) -> BlockAt:
@@ -235,8 +235,8 @@ def transactions_in(response: Any) -> list[BlockTransaction]:
 
 def transaction_in(response: Any, name: Digest | None = None) -> BlockTransaction:
     """Parse a transaction, which must have the ID `name` if that is given."""
-    found = Digest(octets(as_object(response).get("txID"), 32))
-    if name is not None and found != name:
+    actual = Digest(octets(as_object(response).get("txID"), 32))
+    if name is not None and actual != name:
         raise BadTronResponseError("it describes a different transaction than the one requested")
     raw = part(response, "raw_data")
     result = "".join([printable(str(as_object(row).get("contractRet", ""))) for row in rows(response, "ret")[:1]])
@@ -245,7 +245,7 @@ def transaction_in(response: Any, name: Digest | None = None) -> BlockTransactio
         if as_object(contract).get("type") == "TriggerSmartContract":
             call = part(part(contract, "parameter"), "value")
             callee, selector = _address(call.get("contract_address")), octets(call.get("data", ""))[:4]
-    return BlockTransaction(found, result, callee, selector)
+    return BlockTransaction(actual, result, callee, selector)
 
 
 def account_in(response: Any, resources: Any) -> TronAccount:
@@ -358,12 +358,12 @@ def receipt_in(result: Any, name: Digest) -> Outcome:
 
 def logs_in(response: Any) -> list[TronLog]:
     """Parse the response of `eth_getLogs`, sorted in chain order."""
-    found = []
+    logs = []
     for row in map(as_object, rows({"events": response}, "events")):
         at, index = quantity(row, "blockNumber"), quantity(row, "logIndex")
         name = Digest(octets(row.get("transactionHash"), 32))
-        found.append(TronLog(_address(row.get("address")), _topics(row), octets(row.get("data", "")), name, at, index))
-    return sorted(found, key=lambda log: (log.block, log.position))
+        logs.append(TronLog(_address(row.get("address")), _topics(row), octets(row.get("data", "")), name, at, index))
+    return sorted(logs, key=lambda log: (log.block, log.position))
 
 
 def _topics(row: Mapping[str, object]) -> tuple[bytes, ...]:

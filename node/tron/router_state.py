@@ -25,10 +25,10 @@ async def read_router(
     tron: TronSimulator, router: Address, function: str, results: Sequence[str], *arguments: Any
 ) -> tuple[Any, ...]:
     """Call a router's read-only function, and decode its results by their ABI types."""
-    found = await tron.view(router, call(function, *arguments), router)
+    output = await tron.view(router, call(function, *arguments), router)
     try:
-        if found.refusal is None:
-            return decode(results, found.output)
+        if output.refusal is None:
+            return decode(results, output.output)
     except AbiError:
         pass
     raise UnavailableError(
@@ -38,8 +38,8 @@ async def read_router(
 
 async def address_at(tron: TronSimulator, router: Address, function: str) -> Address:
     """Return the result of a router's function such as `pauser()`."""
-    (found,) = await read_router(tron, router, function, ["address"])
-    return _address(found)
+    (address,) = await read_router(tron, router, function, ["address"])
+    return _address(address)
 
 
 async def version_of(tron: TronSimulator, router: Address) -> int:
@@ -74,10 +74,10 @@ async def predecessors_of(tron: TronSimulator, router: Address) -> list[Address]
 
 async def covered_by(tron: TronSimulator, router: Address) -> set[Address]:
     """Return the routers whose payments a plain router of version 2 refuses to repeat, including itself."""
-    found = {router, await address_at(tron, router, "twin()")}
+    routers = {router, await address_at(tron, router, "twin()")}
     for predecessor in await predecessors_of(tron, router):
-        found |= {predecessor} if await version_of(tron, predecessor) == 1 else await covered_by(tron, predecessor)
-    return found
+        routers |= {predecessor} if await version_of(tron, predecessor) == 1 else await covered_by(tron, predecessor)
+    return routers
 
 
 async def direct_predecessors(tron: TronSimulator, pairs: Sequence[tuple[Address, Address]]) -> list[Address]:

@@ -131,8 +131,8 @@ def runtime_template(contract: str) -> bytes:
 
 @cache
 def _creation(contract: str) -> bytes:
-    found = json.loads(files("contracts").joinpath("tron", "built", f"{contract}.json").read_text())
-    return bytes.fromhex(found["creation"])
+    artifact = json.loads(files("contracts").joinpath("tron", "built", f"{contract}.json").read_text())
+    return bytes.fromhex(artifact["creation"])
 
 
 # ------------------------------------------------------------------ calls
@@ -214,9 +214,9 @@ def refusal(output: bytes) -> str:
     """Convert a call's revert data to a message with cause and fix."""
     if not output:
         return _SILENT
-    found = _refusals().get(output[:4])
+    refusal = _refusals().get(output[:4])
     try:
-        return "the contract rejects this call" if found is None else found[1](*decode(found[0], output[4:]))
+        return "the contract rejects this call" if refusal is None else refusal[1](*decode(refusal[0], output[4:]))
     except AbiError:
         return "the contract rejects this call"
 

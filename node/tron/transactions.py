@@ -230,7 +230,7 @@ def read(raw: bytes) -> Draft:
         (contract,) = parsed.contracts
         kind, form = next((kind, form) for kind, form in _FORMS.items() if form.number == contract.type)
         operation = form.read(message(form.name).FromString(contract.parameter.value))
-        found = Draft(
+        draft = Draft(
             operation,
             parsed.ref_number + parsed.ref_hash,
             parsed.now_ms,
@@ -239,14 +239,14 @@ def read(raw: bytes) -> Draft:
             contract.permission,
             parsed.memo,
         )
-        is_ours = isinstance(operation, kind) and len(found.ref) == 10 and _bytes_of(found) == raw
+        is_ours = isinstance(operation, kind) and len(draft.ref) == 10 and _bytes_of(draft) == raw
     except (UNREADABLE, ValueError, StopIteration) as error:
         raise MalformedError("these bytes are not a supported kind of transaction") from error
     if not is_ours:
         raise MalformedError(
             "this transaction is not canonically encoded, so it may contain something that would not be shown"
         )
-    return found
+    return draft
 
 
 class _Form(NamedTuple):

@@ -90,10 +90,10 @@ class Tron(WorkerClient):
     async def _ask(self, verb: str, *arguments: Any) -> Any:
         self._wanted.set()
         if (expected := self._genesis) is not None:  # a concurrent call may clear it during the request
-            if (found := await self._request("genesis", expected)) != expected:
+            if (reply := await self._request("genesis", expected)) != expected:
                 raise UsageError(
                     "the nodes in tron.nodes belong to another TRON network, "
-                    f"whose genesis block is {found.hex()[:24]}…, but the payouts now use {expected.hex()[:24]}…: "
+                    f"whose genesis block is {reply.hex()[:24]}…, but the payouts now use {expected.hex()[:24]}…: "
                     "set tron.nodes in config.toml to nodes of that network, and restart the node"
                 )
             self._genesis = None
@@ -158,8 +158,8 @@ class Tron(WorkerClient):
 
     async def solid_views(self, contract: Address, data: bytes, caller: Address) -> list[SolidView]:
         """Simulate a call on the final state of each compared node. The results are not compared."""
-        found = await self._ask("solid_views", contract, data, caller)
-        return [SolidView(output, _block(first), _block(last)) for output, first, last in found]
+        outputs = await self._ask("solid_views", contract, data, caller)
+        return [SolidView(output, _block(first), _block(last)) for output, first, last in outputs]
 
     async def logs(
         self, contract: Address, topics: Sequence[bytes | None], since_ms: int, until_ms: int

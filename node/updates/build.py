@@ -41,8 +41,8 @@ def _no_checkout(folder: Path) -> str:
 def pins(lock: Path) -> dict[str, frozenset[str]]:
     """Return each pin of a lock file as NAME==VERSION, with the SHA-256 hashes of its files."""
     text = lock.read_text().replace("\\\n", " ")
-    found = re.findall(r"^([a-z0-9][\w.-]*==[^\s;]+)(.*)$", text, re.MULTILINE)
-    return {pin: frozenset(re.findall(r"--hash=sha256:([0-9a-f]{64})", rest)) for pin, rest in found}
+    pins = re.findall(r"^([a-z0-9][\w.-]*==[^\s;]+)(.*)$", text, re.MULTILINE)
+    return {pin: frozenset(re.findall(r"--hash=sha256:([0-9a-f]{64})", rest)) for pin, rest in pins}
 
 
 def own_wheel(checkout: Path, into: Path) -> Path:
@@ -72,23 +72,23 @@ def wheelhouse(
     folder.mkdir(parents=True, exist_ok=True)
     wanted = pins(lock)
     known = {_digest(file): file for file in folder.glob("*.whl")}
-    found = {pin: known[hashed] for pin, hashes in wanted.items() for hashed in hashes if hashed in known}
-    missing = [pin for pin in wanted if pin not in found]
+    wheels = {pin: known[hashed] for pin, hashes in wanted.items() for hashed in hashes if hashed in known}
+    missing = [pin for pin in wanted if pin not in wheels]
     refused = dict[str, str]()
     with ThreadPoolExecutor(AT_ONCE) as pool:
         fetched = pool.map(lambda pin: _fetch(pin, wanted[pin], python, machine, folder), missing)
         for done, (pin, (file, why)) in enumerate(zip(missing, fetched, strict=True), 1):
-            progress(len(found) + done, len(wanted))
+            progress(len(wheels) + done, len(wanted))
             if file is None:
                 refused[pin] = why
             else:
-                found[pin] = file
+                wheels[pin] = file
     if refused:
         names = ", ".join(refused)
         raise UnavailableError(
             f"there is no wheel of {names} for {machine} and Python {python}: {next(iter(refused.values()))}"
         )
-    return [found[pin] for pin in wanted]
+    return [wheels[pin] for pin in wanted]
 
 
 def to_wheelhouses(houses: Mapping[str, Sequence[Path]]) -> tuple[Wheelhouse, ...]:

@@ -57,8 +57,8 @@ def built(checkout: Path, python: str, machine: str, into: Path) -> Path:
     kept.mkdir(parents=True, exist_ok=True)
     version = build.version_of(checkout)
     own = build.own_wheel(checkout, kept)
-    found = build.wheelhouse(checkout / "requirements.lock", python, machine, kept / platform_of(python, machine))
-    return package(version, python, machine, [own, *found], into)
+    wheels = build.wheelhouse(checkout / "requirements.lock", python, machine, kept / platform_of(python, machine))
+    return package(version, python, machine, [own, *wheels], into)
 
 
 def package(

@@ -34,7 +34,7 @@ from node.net.endpoints import Endpoint
 from node.tor.http import HttpClient, HttpError
 from node.tor.onion import BadOnionError, parse_onion
 
-Found = TypeVar("Found")
+Result = TypeVar("Result")
 PIECE: Final = 1 << 16
 TRIES: Final = 8
 """The number of consecutive attempts to resume one file."""
@@ -58,15 +58,15 @@ def parse_source(text: str) -> str:
     """Validate an update source: an absolute path or http://ADDRESS.onion. Raises UsageError for anything else."""
     if text.startswith(("/", "file:///")):
         return text.removeprefix("file://").rstrip("/") or "/"
-    found = re.fullmatch(r"(?:http://)?([^/:@?#%]+)(:\d{1,5})?((?:/[^?#\s]*)?)", text.strip(), re.IGNORECASE)
+    match = re.fullmatch(r"(?:http://)?([^/:@?#%]+)(:\d{1,5})?((?:/[^?#\s]*)?)", text.strip(), re.IGNORECASE)
     try:
-        onion = parse_onion(found[1].lower() if found else text)
+        onion = parse_onion(match[1].lower() if match else text)
     except BadOnionError as error:
         raise UsageError(
             f"{text} is neither an absolute path nor http://ADDRESS.onion: "
             f"updates are downloaded only through Tor ({error})"
         ) from error
-    return f"http://{onion}.onion{found[2] or '' if found else ''}{found[3].rstrip('/') if found else ''}"
+    return f"http://{onion}.onion{match[2] or '' if match else ''}{match[3].rstrip('/') if match else ''}"
 
 
 class _FolderFetcher(FetcherInterface):
@@ -169,11 +169,11 @@ class ReleaseSource:
         self, names: Sequence[str], progress: Callable[[int, int], None] = lambda _done, _all: None
     ) -> list[Path]:
         """Return the named wheels, downloading those that are not cached. Raises like `releases`."""
-        found = []
+        paths = []
         for done, name in enumerate(names):
             progress(done, len(names))
-            found.append(self._translate_errors(lambda name=name: self._file(name)))  # type: ignore[misc]
-        return found
+            paths.append(self._translate_errors(lambda name=name: self._file(name)))  # type: ignore[misc]
+        return paths
 
     def viewer(self, release: Release) -> bytes | None:
         """Return a release's standalone viewer, or None if it has none. Raises like `releases`."""
@@ -193,7 +193,7 @@ class ReleaseSource:
             raise RepositoryError(f"its signed metadata does not list the file {name}")
         return Path(self._updater.find_cached_target(target) or self._updater.download_target(target))
 
-    def _translate_errors(self, take: Callable[[], Found]) -> Found:
+    def _translate_errors(self, take: Callable[[], Result]) -> Result:
         try:
             return take()
         except RepositoryError as error:

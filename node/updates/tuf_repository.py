@@ -82,8 +82,8 @@ class ReleaseRepository:
     @property
     def root(self) -> Root:
         """The published TUF root, which lists the signing keys, or the first staged one if none is published yet."""
-        found: Root = (self._newest(Root.type) or self._next(Root.type)).signed
-        return found
+        root: Root = (self._newest(Root.type) or self._next(Root.type)).signed
+        return root
 
     def releases(self) -> tuple[Release, ...]:
         """Return the releases, including those that await signatures."""
@@ -154,16 +154,16 @@ class ReleaseRepository:
 
     def missing_signatures(self) -> dict[str, int]:
         """Count the missing signatures by role. `timestamp` appears when the online key still has to sign."""
-        found = {}
+        missing = {}
         for role in SIGNED:
             if (self._staged / f"{role}.json").exists():
                 made = self._next(role)
-                found[role] = max(_count_missing(made, root, role) for root in self._deciding_roots(made, role))
+                missing[role] = max(_count_missing(made, root, role) for root in self._deciding_roots(made, role))
         listed = self._newest(Targets.type)
         shown = self._newest(Snapshot.type)
         if listed and (shown is None or shown.signed.meta["targets.json"].version != listed.signed.version):
-            found[Timestamp.type] = 1
-        return found
+            missing[Timestamp.type] = 1
+        return missing
 
     def expires(self) -> dict[str, datetime]:
         """Return when the metadata of each TUF role expires."""
@@ -228,12 +228,12 @@ class ReleaseRepository:
         """Return a role's staged metadata, or else its published metadata. Raises UsageError if there is neither."""
         with suppress(FileNotFoundError):
             return _read(self._staged / f"{role}.json")
-        found = self._newest(role)
-        if found is None:
+        metadata = self._newest(role)
+        if metadata is None:
             raise UsageError(
                 f"{self.path} is not a release repository: create one with `lucid-node release init DIR --keys KEYS`"
             )
-        return found
+        return metadata
 
     def _newest(self, role: str) -> "Metadata[Any] | None":
         if role == Timestamp.type:
@@ -266,5 +266,5 @@ def _read(file: Path) -> "Metadata[Any]":
 
 def _count_missing(made: "Metadata[Any]", root: Root, role: str) -> int:
     """Return how many more signatures a role's metadata needs to reach the threshold in a TUF root."""
-    found = root.get_verification_result(role, made.signed_bytes, made.signatures)
-    return max(0, found.threshold - len(found.signed))
+    result = root.get_verification_result(role, made.signed_bytes, made.signatures)
+    return max(0, result.threshold - len(result.signed))

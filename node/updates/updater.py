@@ -131,15 +131,15 @@ class NodeUpdater:
     def _fetch_releases(self) -> tuple[Release, ...]:
         state = self.versions.state()
         node = self.name() or state.node or os.urandom(32)
-        found = self._source(state).releases()
+        releases = self._source(state).releases()
         newest = max(
-            (release for release in found if release.wheels(current_platform())),
+            (release for release in releases if release.wheels(current_platform())),
             key=lambda release: release.number,
             default=None,
         )
         turn = None if newest is None else newest.turn(node)
         self.versions.store_state(replace(state, node=node, newest="" if newest is None else newest.version, turn=turn))
-        return found
+        return releases
 
     def _install(self, wanted: Release, progress: DownloadProgress) -> None:
         names = wanted.wheels(current_platform())

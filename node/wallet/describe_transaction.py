@@ -150,10 +150,10 @@ def _allowed(use: TronPermission) -> str:
     """List the kinds of transaction that a TRON account permission allows."""
     bits = int.from_bytes(use.operations, "little")
     known = {name: int.from_bytes(operations_of(kind), "little") for kind, name in _OPERATION_NAMES.items()}
-    found = [name for name, bit in known.items() if bits & bit]
+    names = [name for name, bit in known.items() if bits & bit]
     if more := (bits & ~sum(known.values())).bit_count():
-        found.append(f"{more} unknown transaction types")
-    return ", ".join(found) or "nothing"
+        names.append(f"{more} unknown transaction types")
+    return ", ".join(names) or "nothing"
 
 
 def _call(call: ContractCall, words: _Formatter) -> tuple[str, str]:

@@ -166,11 +166,11 @@ def ledger(where: str, account: int = 0) -> Iterator[LedgerDevice]:
 
 def _open_device() -> int:
     """Open the first connected Ledger, and return its file descriptor."""
-    for found in sorted(HIDRAW.glob("hidraw*")):
-        description = found / "device" / "report_descriptor"
+    for device in sorted(HIDRAW.glob("hidraw*")):
+        description = device / "device" / "report_descriptor"
         try:
-            if _MAKER in (found / "device" / "uevent").read_text() and description.read_bytes().startswith(_USAGE):
-                return os.open(DEVICES / found.name, os.O_RDWR | os.O_CLOEXEC)
+            if _MAKER in (device / "device" / "uevent").read_text() and description.read_bytes().startswith(_USAGE):
+                return os.open(DEVICES / device.name, os.O_RDWR | os.O_CLOEXEC)
         except PermissionError as error:
             raise UnavailableError(
                 f"this user may not use the Ledger at {error.filename}: "

@@ -263,7 +263,7 @@ def _saved_by_editors(phrase: bytes) -> list[bytes]:
     except UnicodeDecodeError:
         return []
     wide = BOM_UTF16_LE + text.encode("utf-16-le")
-    found = [BOM_UTF8 + phrase, wide, wide + b"\r\0", phrase + b" "]
+    variants = [BOM_UTF8 + phrase, wide, wide + b"\r\0", phrase + b" "]
     if not text.isascii():
-        found += [unicodedata.normalize("NFD", text).encode(), text.encode("cp1252", "ignore")]
-    return found
+        variants += [unicodedata.normalize("NFD", text).encode(), text.encode("cp1252", "ignore")]
+    return variants

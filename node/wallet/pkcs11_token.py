@@ -60,11 +60,11 @@ def accounts(config: Config) -> dict[str, bytes]:
 
     Raises UsageError, UnavailableError.
     """
-    found = dict[str, bytes]()
+    addresses = dict[str, bytes]()
     for token in _tokens(config.wallet_pkcs11):
         with _translating_errors(token.label), token.open() as session:
-            found |= {f"{token.label}/{label}": public for label, _, public in sorted(_publics(session))}
-    return found
+            addresses |= {f"{token.label}/{label}": public for label, _, public in sorted(_publics(session))}
+    return addresses
 
 
 @contextmanager
@@ -119,12 +119,12 @@ def _publics(session: Session) -> list[tuple[str, bytes, bytes]]:
 
 def keys(session: Session) -> list[TokenKey]:
     """Return the keys of an open token that can sign for an account, sorted by label."""
-    found = []
+    keys = []
     for label, name, public in _publics(session):
         for private in session.get_objects({Attribute.CLASS: ObjectClass.PRIVATE_KEY, Attribute.ID: name}):
             assert isinstance(private, SignMixin)
-            found.append(TokenKey(label, public, private))
-    return sorted(found, key=lambda key: key.label)
+            keys.append(TokenKey(label, public, private))
+    return sorted(keys, key=lambda key: key.label)
 
 
 def generate_key(session: Session, label: str) -> TokenKey:
@@ -145,12 +145,12 @@ def generate_key(session: Session, label: str) -> TokenKey:
 
 def key(session: Session, label: str) -> TokenKey:
     """Return the key with a label, or the only key if the label is empty. Raises UsageError."""
-    found = keys(session)
-    named = [key for key in found if label in {key.label, ""}]
+    known = keys(session)
+    named = [key for key in known if label in {key.label, ""}]
     if len(named) == 1:
         return named[0]
-    if not found:
+    if not known:
         raise UsageError(
             "the token has no key on the curve secp256k1: `lucid-node wallet keys new --in pkcs11:TOKEN` creates one"
         )
-    raise UsageError(f"choose one of the token's keys, as pkcs11:TOKEN/NAME: {', '.join(key.label for key in found)}")
+    raise UsageError(f"choose one of the token's keys, as pkcs11:TOKEN/NAME: {', '.join(key.label for key in known)}")

@@ -81,13 +81,13 @@ def seal(file: Path, passphrase: bytes) -> None:
 def unseal(file: Path) -> bytes:
     """Return the passphrase. Raises UnavailableError, with a remedy, if the TPM does not release the key."""
     try:
-        found = unpack(TpmSealed, file.read_bytes())
+        sealed = unpack(TpmSealed, file.read_bytes())
     except (OSError, MalformedError) as error:
         raise UnavailableError(f"{file} cannot be read ({error}): {_AGAIN}") from error
     with TemporaryDirectory() as name:
         folder = Path(name)
-        (folder / "public").write_bytes(found.public)
-        (folder / "private").write_bytes(found.private)
+        (folder / "public").write_bytes(sealed.public)
+        (folder / "private").write_bytes(sealed.private)
         _storage_key(folder)
         _tool(folder, "load", "-Q", "-C", "storage", "-u", "public", "-r", "private", "-c", "key")
         _tool(folder, "startauthsession", "--policy-session", "-c", "storage", "-S", "start")
@@ -97,7 +97,7 @@ def unseal(file: Path) -> bytes:
         finally:
             _tool(folder, "flushcontext", "start")
     try:
-        return crypto_aead_xchacha20poly1305_ietf_decrypt(found.sealed, _LABEL, found.nonce, key)
+        return crypto_aead_xchacha20poly1305_ietf_decrypt(sealed.sealed, _LABEL, sealed.nonce, key)
     except (CryptoError, ValueError) as error:
         raise UnavailableError(f"{file} is damaged: {_AGAIN}") from error
 

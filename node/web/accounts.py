@@ -309,8 +309,8 @@ class Accounts:
 
     def revoke(self, name: str) -> None:
         """Revoke an API token. Raises UsageError."""
-        found = next((key for key, record in self._entries("tokens") if record["name"] == _validate_name(name)), "-")
-        self._remove("tokens", found, f"there is no token {name}: list the tokens with `lucid-node web token list`")
+        key = next((key for key, record in self._entries("tokens") if record["name"] == _validate_name(name)), "-")
+        self._remove("tokens", key, f"there is no token {name}: list the tokens with `lucid-node web token list`")
 
     def tokens(self) -> list[StoredCredential]:
         """Return the name, scopes and creation time of each token."""
@@ -374,10 +374,10 @@ class Accounts:
 
     def _read(self, kind: str, key: str) -> StoredCredential | None:
         try:
-            found: StoredCredential = json.loads((self._folder / kind / key).read_bytes())
+            record: StoredCredential = json.loads((self._folder / kind / key).read_bytes())
         except FileNotFoundError:
             return None
-        return found
+        return record
 
     def _entries(self, kind: str) -> Iterator[tuple[str, StoredCredential]]:
         """Yield the key and content of each stored entry. Hidden files are skipped: they are still being written."""

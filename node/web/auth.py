@@ -62,8 +62,8 @@ class RequestRateLimiter:
 
 def accounts(request: Request) -> Accounts:
     """Return the credentials store of this application."""
-    found: Accounts = request.app.state.accounts
-    return found
+    accounts: Accounts = request.app.state.accounts
+    return accounts
 
 
 def cookie(request: Request) -> str:
@@ -121,8 +121,8 @@ def rate_limit_key(who: Visitor) -> str:
 
 def still_has_scope(request: Request, scope: Scope) -> bool:
     """Return whether the client still has a scope, so that a streaming response ends when its token is revoked."""
-    found = identify(request)
-    return found is not None and scope in found.scopes
+    visitor = identify(request)
+    return visitor is not None and scope in visitor.scopes
 
 
 async def visitor(request: Request) -> Visitor:
@@ -130,18 +130,18 @@ async def visitor(request: Request) -> Visitor:
 
     Raises NotAuthenticatedError, RateLimitError, or CheckFailedError if the CSRF token is wrong.
     """
-    found = identify(request)
-    if found is None:
+    visitor = identify(request)
+    if visitor is None:
         raise NotAuthenticatedError(
             "sign in, or send a valid API token: create one with `lucid-node web token add NAME --scope SCOPE`"
         )
-    request.app.state.pace.take(rate_limit_key(found))
-    if found.csrf and request.method not in {"GET", "HEAD"}:
+    request.app.state.pace.take(rate_limit_key(visitor))
+    if visitor.csrf and request.method not in {"GET", "HEAD"}:
         brought = request.headers.get("x-csrf") or (await form(request))["csrf"]
-        if not hmac.compare_digest(brought.encode(), found.csrf.encode()):
+        if not hmac.compare_digest(brought.encode(), visitor.csrf.encode()):
             raise CheckFailedError("this form came from another site or from an earlier login: reload the page")
-    request.state.visitor = found
-    return found
+    request.state.visitor = visitor
+    return visitor
 
 
 Authenticated = Annotated[Visitor, Depends(visitor)]

@@ -15,7 +15,7 @@ from node.control.declaration import DaemonCall
 from node.health.calls import STATUS
 from node.home.data_directory import Home
 
-_Found = TypeVar("_Found")
+_Value = TypeVar("_Value")
 _Arguments = TypeVar("_Arguments", bound=Mapping[str, object])
 _Result = TypeVar("_Result", bound=Mapping[str, object])
 THREADS_MAX: Final = 16
@@ -72,15 +72,15 @@ class DaemonClient:
 
         return await trio.to_thread.run_sync(send, abandon_on_cancel=True, limiter=self._limit)
 
-    async def run_in_thread(self, read: Callable[..., _Found], *arguments: Any) -> _Found:
+    async def run_in_thread(self, read: Callable[..., _Value], *arguments: Any) -> _Value:
         """Run a blocking function in a thread, passing it the data directory, and return its result."""
         return await trio.to_thread.run_sync(partial(read, self.home, *arguments), abandon_on_cancel=True)
 
 
 async def _daemon_client(request: Request) -> DaemonClient:
     """Return the client. FastAPI would run a synchronous dependency in a thread."""
-    found: DaemonClient = request.app.state.ask
-    return found
+    client: DaemonClient = request.app.state.ask
+    return client
 
 
 DaemonClientDep = Annotated[DaemonClient, Depends(_daemon_client)]

@@ -109,14 +109,14 @@ class ChangeFeed:
                         yield self._event(seen, "session", row)
                     listed = dropped
             is_listed = "session" not in kinds or max(listed, seen) >= self._dropped
-            found = sorted(
+            events = sorted(
                 (at, kind, data)
                 for (kind, _), (at, data) in self._latest.items()
                 if is_listed and at > seen and kind in kinds
             )
-            for seen, kind, data in found:
+            for seen, kind, data in events:
                 yield self._event(seen, kind, data)
-            if found:
+            if events:
                 quiet_since = trio.current_time()
             elif trio.current_time() - quiet_since > KEEPALIVE_S:
                 quiet_since = trio.current_time()

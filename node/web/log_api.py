@@ -50,8 +50,8 @@ async def log(
 ) -> Response:
     """Search the administrative log, one page at a time. Requires the scope `read:log`."""
     query = LogQuery(search, session, outcome, since, until or None)
-    found = await ask.run_in_thread(lambda home: search_log(home.admin_log, query, limit, before or None))
-    return JSONResponse(found)
+    page = await ask.run_in_thread(lambda home: search_log(home.admin_log, query, limit, before or None))
+    return JSONResponse(page)
 
 
 @router.get(

@@ -129,7 +129,7 @@ def _open_listener(endpoint: Endpoint) -> socket.socket:
 
 def web_urls(home: Home, address: str) -> list[str]:
     """Return the web UI's URLs: the local one, then that of its onion service if it has one."""
-    found = ["http://localhost/" if address.startswith("unix:") else address]
+    urls = ["http://localhost/" if address.startswith("unix:") else address]
     if home.config().web_reader and home.web_onion.exists():
-        found.append(f"http://{onion_of(home.web_onion.read_bytes())}{SUFFIX}/")
-    return found
+        urls.append(f"http://{onion_of(home.web_onion.read_bytes())}{SUFFIX}/")
+    return urls

@@ -294,6 +294,6 @@ class _LoggedRequest:
         """Return the fields of the body as its route reads them: JSON for the API, and a form otherwise."""
         with suppress(UsageError, ValueError, RecursionError):
             is_json = self._request.url.path.startswith("/api/")
-            found = json.loads(self._body) if is_json else await form(self._request)
-            return dict(found) if isinstance(found, dict) else {}
+            fields = json.loads(self._body) if is_json else await form(self._request)
+            return dict(fields) if isinstance(fields, dict) else {}
         return {}

@@ -59,7 +59,7 @@ from pipeline.stream import Stream
 
 Read = Callable[[Chunk], "memoryview | bytes | None"]
 Spread = Callable[[Callable[[Chunk], "Fault | None"], Iterable[Chunk]], Iterable["Fault | None"]]
-Found = TypeVar("Found")
+Result = TypeVar("Result")
 
 NO_TIME: Final = "when it was recorded: the times are not confirmed by an anchor or a witness"
 NO_SIGNER: Final = "who the signer is, unless you compare the signer's key with one that you trust"
@@ -192,7 +192,7 @@ class _Findings:
     def add(self, part: str, reason: str, chunk: str | None = None) -> None:
         self.faults.append(Fault(part, reason, chunk))
 
-    def try_parse(self, part: str, reader: Callable[[], Found]) -> Found | None:
+    def try_parse(self, part: str, reader: Callable[[], Result]) -> Result | None:
         try:
             return reader()
         except MalformedError as error:
@@ -231,33 +231,33 @@ def verify(evidence: Evidence, spread: Spread = in_turn) -> Verdict:
         findings.faults += filter(None, spread(lambda chunk: _check_chunk(opening, chunk, read), chunks))
     checked = sum(chunk.size for chunk in chunks) if evidence.read is not None else 0
     with_chunks = evidence.read is not None
-    found = tuple(findings.faults)
+    faults = tuple(findings.faults)
     encoded = (evidence.opening, evidence.manifest)
-    return Verdict(found, opening, manifest, chunks, with_chunks, checked, heads or (), policy=policy, signed=encoded)
+    return Verdict(faults, opening, manifest, chunks, with_chunks, checked, heads or (), policy=policy, signed=encoded)
 
 
 def verify_bundle(archive: memoryview, spread: Spread = in_turn) -> Verdict:
     """Verify a proof bundle like `verify`, and also check every byte of the container."""
     findings = _Findings()
-    found = _read_files(findings, archive)
-    version = bytes(found.get(VERSION_NAME, b""))
+    files = _read_files(findings, archive)
+    version = bytes(files.get(VERSION_NAME, b""))
     added = optional_files(version)
     if added is None:
         unknown = f"of an unsupported layout ({version!r}): use a newer version of Lucid" if version else "missing"
         findings.add("bundle", f"this is not a readable proof bundle: {VERSION_NAME} is {unknown}")
         return Verdict(tuple(findings.faults))
     for name in (*RECORDS, *added):
-        if name not in found:
+        if name not in files:
             findings.add("bundle", f"{name} is missing from the bundle")
-    parts = [bytes(found.get(name, b"")) for name in RECORDS]
+    parts = [bytes(files.get(name, b"")) for name in RECORDS]
     opening, heads, listing, proofs, manifest, rendered = parts
-    with_chunks = any(name.startswith(CHUNKS) for name in found)
-    read: Read | None = (lambda chunk: found.get(chunk_name(chunk))) if with_chunks else None
+    with_chunks = any(name.startswith(CHUNKS) for name in files)
+    read: Read | None = (lambda chunk: files.get(chunk_name(chunk))) if with_chunks else None
     verdict = verify(Evidence(opening, heads, listing, manifest, read, rendered, proofs), spread)
     expected = [VERSION_NAME, *RECORDS, *added, *(map(chunk_name, verdict.chunks) if with_chunks else ())]
-    if [name for name in found if name not in expected] or not _in_order(list(found), expected):
+    if [name for name in files if name not in expected] or not _in_order(list(files), expected):
         findings.add("bundle", "the bundle contains unexpected files, or its files are out of order")
-    more = {name: bytes(found[name]) for name in added if name in found}
+    more = {name: bytes(files[name]) for name in added if name in files}
     if DELETION in more:
         verdict = with_deletion(verdict, more[DELETION])
     if (of := verdict.opening) and HANDOVER in more:
@@ -290,9 +290,9 @@ def with_deletion(verdict: Verdict, signed: bytes) -> Verdict:
     return replace(verdict, faults=(*verdict.faults, *findings.faults), deletion=deletion)
 
 
-def _in_order(found: list[str], expected: list[str]) -> bool:
-    present = set(found)
-    return found == [name for name in expected if name in present]
+def _in_order(names: list[str], expected: list[str]) -> bool:
+    present = set(names)
+    return names == [name for name in expected if name in present]
 
 
 def _check_opening(findings: _Findings, signed: Signed, opening: Opening) -> None:
@@ -455,7 +455,7 @@ def _find_chunk_fault(opening: Opening, chunk: Chunk, data: memoryview | bytes) 
         chunk.plain,
         chunk.size,
     )
-    found = (
+    actual = (
         header.network,
         header.session,
         header.stream,
@@ -465,7 +465,7 @@ def _find_chunk_fault(opening: Opening, chunk: Chunk, data: memoryview | bytes) 
         header.plain,
         len(data),
     )
-    if found != stated:
+    if actual != stated:
         return "its header does not match the listing"
     if header.segments(data) != chunk.segments:
         return "its segment root does not match the listing"

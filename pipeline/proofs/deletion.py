@@ -59,13 +59,13 @@ def read_deletion(signed: bytes) -> Deletion:
 
 def verify_deletion(signed: bytes, opening: Opening, manifest: Manifest) -> Deletion:
     """Decode a deletion record. Raises MalformedError unless the session's signer issued it for this session."""
-    found = read_deletion(signed)
+    deletion = read_deletion(signed)
     outer = unpack(Signed, signed)
-    if (found.session, found.manifest) != (opening.session, identity(manifest, opening.network)):
+    if (deletion.session, deletion.manifest) != (opening.session, identity(manifest, opening.network)):
         raise MalformedError("it belongs to another session or manifest")
-    if found.by != opening.identity or not verify(found.by, outer.signature, NAME, opening.network, outer.body):
+    if deletion.by != opening.identity or not verify(deletion.by, outer.signature, NAME, opening.network, outer.body):
         raise MalformedError("the session's signer did not sign it")
-    return found
+    return deletion
 
 
 class DeletionJson(TypedDict):
@@ -79,13 +79,13 @@ class DeletionJson(TypedDict):
     bytes: int
 
 
-def deletion_to_json(found: Deletion) -> DeletionJson:
+def deletion_to_json(deletion: Deletion) -> DeletionJson:
     """Return a deletion record as JSON fields."""
     return {
-        "at": found.at,
-        "by": found.by.hex(),
-        "cause": found.cause.name.lower(),
-        "reason": found.reason,
-        "chunks": found.chunks,
-        "bytes": found.size,
+        "at": deletion.at,
+        "by": deletion.by.hex(),
+        "cause": deletion.cause.name.lower(),
+        "reason": deletion.reason,
+        "chunks": deletion.chunks,
+        "bytes": deletion.size,
     }

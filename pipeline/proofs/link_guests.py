@@ -28,7 +28,7 @@ def is_link_guest_note(incident: Incident) -> bool:
 
 def link_guests(incidents: Iterable[Incident]) -> set[NodeId]:
     """Return the keys that are marked as those of guests by link."""
-    return {NodeId(bytes.fromhex(found[1])) for incident in incidents if (found := _MARK.match(incident.what))}
+    return {NodeId(bytes.fromhex(match[1])) for incident in incidents if (match := _MARK.match(incident.what))}
 
 
 def event_incidents(manifest: Manifest) -> list[Incident]:

@@ -92,8 +92,8 @@ def unpack_bundle(file: memoryview) -> Unpacked:
 
 def name_beside(page: memoryview) -> str | None:
     """Return the name of the bundle that was written beside a page, if the page states one."""
-    found = _BESIDE.search(page, 0, PAGE_BYTES)
-    return None if found is None else html.unescape(bytes(found[1]).decode(errors="replace"))
+    match = _BESIDE.search(page, 0, PAGE_BYTES)
+    return None if match is None else html.unescape(bytes(match[1]).decode(errors="replace"))
 
 
 def _kind_of(data: memoryview) -> str | None:
@@ -150,20 +150,20 @@ def _starts_as_bundle(data: memoryview) -> bool:
 def _only_bundle(files: Mapping[str, memoryview]) -> memoryview:
     """Return the one file that holds a bundle. Other archives count only as a last resort: a letter may be one."""
     kinds = [(_kind_of(data), data) for data in files.values()]
-    found = [data for kind, data in kinds if _starts_as_bundle(data) or (kind == "page" and _embedded(data)[0])]
-    found = found or [data for kind, data in kinds if kind not in {None, "page"}]
-    if not found:
+    bundles = [data for kind, data in kinds if _starts_as_bundle(data) or (kind == "page" and _embedded(data)[0])]
+    bundles = bundles or [data for kind, data in kinds if kind not in {None, "page"}]
+    if not bundles:
         raise PackagingError("the archive contains no proof bundle: unpack it, and check its files one by one")
-    if len(found) > 1:
+    if len(bundles) > 1:
         raise PackagingError("the archive contains several bundles or archives: unpack it, and check them one by one")
-    return found[0]
+    return bundles[0]
 
 
 def _embedded(page: memoryview) -> tuple[bytes, bool]:
     """Return the base64 text in a page, and whether its end is there."""
-    found = _EMBEDDED.search(page, 0, PAGE_BYTES)
-    assert found is not None
-    return bytes(found[1]).translate(None, b" \t\r\n"), bool(found[2])
+    match = _EMBEDDED.search(page, 0, PAGE_BYTES)
+    assert match is not None
+    return bytes(match[1]).translate(None, b" \t\r\n"), bool(match[2])
 
 
 def _from_page(page: memoryview) -> memoryview:

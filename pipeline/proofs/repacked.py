@@ -46,9 +46,9 @@ def damaged(container: str) -> PackagingError:
 
 def is_tar_header(block: bytes) -> bool:
     """Return whether 512 bytes have the checksum of a tar header."""
-    found = _CHECKSUM.fullmatch(block[148:156])
+    match = _CHECKSUM.fullmatch(block[148:156])
     total = sum(block[:148]) + 8 * ord(" ") + sum(block[156:])
-    return len(block) == _BLOCK and found is not None and int(found[1] or found[2], 8) == total
+    return len(block) == _BLOCK and match is not None and int(match[1] or match[2], 8) == total
 
 
 def tar_files(archive: memoryview) -> Iterator[Entry]:
@@ -90,29 +90,29 @@ def _pax_path(data: bytes) -> str | None:
     path = None
     at = 0
     while at < len(data):
-        found = _PAX_RECORD.match(data, at)
-        if found is None or found[2] == b"size" or found[2].startswith(b"GNU.sparse"):
+        match = _PAX_RECORD.match(data, at)
+        if match is None or match[2] == b"size" or match[2].startswith(b"GNU.sparse"):
             raise damaged("tar archive")
-        at += int(found[1])
-        if not found.end() < at <= len(data):
+        at += int(match[1])
+        if not match.end() < at <= len(data):
             raise damaged("tar archive")
-        if found[2] == b"path":
-            path = _text(data[found.end() : at - 1])
+        if match[2] == b"path":
+            path = _text(data[match.end() : at - 1])
     return path
 
 
 def by_name(files: Iterable[Entry]) -> dict[str, memoryview]:
     """Index an archive's files by their normalised paths. Raises PackagingError if a path occurs twice."""
-    found = dict[str, memoryview]()
+    members = dict[str, memoryview]()
     for file in files:
         name = "/".join([part for part in re.split(r"[/\\]", file.name) if part not in {"", "."}])
-        if name in found:
+        if name in members:
             raise PackagingError(
                 f'the archive contains "{name}" twice, so it is unclear which one counts: ask for the original file'
             )
         if not _LITTER.search(name):
-            found[name] = file.data
-    return found
+            members[name] = file.data
+    return members
 
 
 def bundle_files(files: Mapping[str, memoryview]) -> list[Entry] | None:

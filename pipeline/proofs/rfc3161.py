@@ -93,7 +93,7 @@ class _Element(NamedTuple):
 
 
 def _elements(data: bytes) -> list[_Element]:
-    found = list[_Element]()
+    elements = list[_Element]()
     at = 0
     while at < len(data):
         size, start = data[at + 1], at + 2
@@ -102,9 +102,9 @@ def _elements(data: bytes) -> list[_Element]:
             size = int.from_bytes(data[at + 2 : start])
         if start + size > len(data):
             raise ValueError("truncated element")
-        found.append(_Element(data[at], data[start : start + size], data[at : start + size]))
+        elements.append(_Element(data[at], data[start : start + size], data[at : start + size]))
         at = start + size
-    return found
+    return elements
 
 
 def _only(elements: Sequence[_Element]) -> _Element:

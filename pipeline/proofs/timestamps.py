@@ -146,12 +146,12 @@ class TimestampVerdict:
     @property
     def not_proven(self) -> tuple[str, ...]:
         """The statements that do not follow from the timestamps."""
-        found = list[str]()
+        sentences = list[str]()
         if trusted := len(self.trusted):
-            found += [_ONLY_LATEST, _NO_REVOCATION] + ([] if self.covers_manifest else [_NO_END])
+            sentences += [_ONLY_LATEST, _NO_REVOCATION] + ([] if self.covers_manifest else [_NO_END])
         if unknown := len(self.checked) - trusted:
-            found.append(f"anything by the timestamps that lead to no trusted root certificate ({unknown})")
-        return tuple(found)
+            sentences.append(f"anything by the timestamps that lead to no trusted root certificate ({unknown})")
+        return tuple(sentences)
 
 
 def verify_timestamps(

@@ -78,15 +78,15 @@ class VisitVerdict:
         kind = "link" if self.statement.by_link else "node"
         guest = f"the guest by {kind} with key {self.statement.guest.hex()}"
         content = f"video frames: {self.frames}, chat lines: {self.chat_lines}"
-        found = [f"that the signer sent this file's content to {guest} ({content})"]
+        lines = [f"that the signer sent this file's content to {guest} ({content})"]
         if self.first is not None and self.last is not None:
-            found.append(f"that the signer dated the frames from {format_utc(self.first)} to {format_utc(self.last)}")
+            lines.append(f"that the signer dated the frames from {format_utc(self.first)} to {format_utc(self.last)}")
         if self.shown or self.received:
-            found.append(
+            lines.append(
                 "that the signer countersigned the guest's receipts "
                 f"(frames shown: {self.shown}, frames only received: {self.received})"
             )
-        return tuple(found)
+        return tuple(lines)
 
     @property
     def not_proven(self) -> tuple[str, ...]:
@@ -152,10 +152,10 @@ def read_chat_line(content: bytes) -> ChatLine | None:
     if len(content) > CHAT_LINE_BYTES:
         return None
     try:
-        found = json.loads(content.decode(), parse_int=float, parse_constant=int)  # `int` rejects NaN and Infinity
+        fields = json.loads(content.decode(), parse_int=float, parse_constant=int)  # `int` rejects NaN and Infinity
     except (ValueError, RecursionError):
         return None
-    match found:
+    match fields:
         case {"at": float(at), "from": str(sender), "name": str(name), "text": str(text)} if 0 <= at <= TIME_MAX:
             return ChatLine(int(at), *(_SURROGATE.sub("\ufffd", one) for one in (sender, name, text)))
         case _:

@@ -175,10 +175,10 @@ def recover(file: Path, keys: SessionKeys, stream: Stream, index: int) -> Recove
     data = bytearray()
     gaps: list[GapNote] = []
     times: list[Millis] = []
-    for found in _records(raw[len(expected) :], expected, keys.journal(stream, index)):
-        match found:
+    for record in _records(raw[len(expected) :], expected, keys.journal(stream, index)):
+        match record:
             case str():
-                damage.append(f"{name}: {found}")
+                damage.append(f"{name}: {record}")
             case (Kind.BYTES, plain) if len(plain) >= _SPAN.size:
                 times += map(Millis, _SPAN.unpack_from(plain))
                 data += plain[_SPAN.size :]
@@ -230,10 +230,10 @@ def _resume(raw: bytes, at: int, header: bytes, check_key: bytes) -> int:
 
 def find(folder: Path) -> Sequence[tuple[Stream, int, Path]]:
     """List the journals in a directory by stream and index. Raises MalformedError for an invalid file name."""
-    found = []
+    journals = []
     for file in sorted(folder.glob("*.journal")):
         named = _NAME.fullmatch(file.name)
         if not named:
             raise MalformedError(f"{file.name} is not the name of a journal")
-        found.append((Stream(int(named[1])), int(named[2]), file))
-    return found
+        journals.append((Stream(int(named[1])), int(named[2]), file))
+    return journals

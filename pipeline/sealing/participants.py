@@ -24,13 +24,13 @@ def save_participants(folder: Path, participants: Sequence[Participant]) -> None
 def load_participants(folder: Path, opening: Opening) -> tuple[Participant, ...]:
     """Read the participants and verify their consent signatures. Raises MalformedError if the file is damaged."""
     try:
-        found = decode((folder / NAME).read_bytes())
+        decoded = decode((folder / NAME).read_bytes())
     except FileNotFoundError:
         return ()
-    if not isinstance(found, list):
+    if not isinstance(decoded, list):
         raise MalformedError("the participants file does not contain a list")
     signable = consent(opening.session, opening.policy, opening.started)
-    participants = [from_value(Participant, one) for one in found]
+    participants = [from_value(Participant, one) for one in decoded]
     if not all(
         verify(participant.key, participant.signature, "consent", opening.network, signable)
         for participant in participants
@@ -50,13 +50,13 @@ def save_link_guests(folder: Path, keys: Iterable[NodeId]) -> None:
 def load_link_guests(folder: Path) -> tuple[NodeId, ...]:
     """Read the keys of the guests by link. Raises MalformedError if the file is damaged."""
     try:
-        found = decode((folder / LINK_GUESTS_NAME).read_bytes())
+        decoded = decode((folder / LINK_GUESTS_NAME).read_bytes())
     except FileNotFoundError:
         return ()
-    if not isinstance(found, list):
+    if not isinstance(decoded, list):
         raise MalformedError("the file of guests by link does not contain a list")
-    keys = tuple(NodeId(key) for key in found if isinstance(key, bytes) and len(key) == 32)
-    if len(keys) != len(found):
+    keys = tuple(NodeId(key) for key in decoded if isinstance(key, bytes) and len(key) == 32)
+    if len(keys) != len(decoded):
         raise MalformedError("an entry in the file of guests by link is not a key")
     return keys
 

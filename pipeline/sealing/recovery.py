@@ -61,7 +61,7 @@ class _RecoveryState:
 
 
 async def close(
-    found: Interrupted,
+    kept: Interrupted,
     secret: bytes,
     identity: KeyPair,
     storage: SessionStorage,
@@ -73,14 +73,14 @@ async def close(
     `sealed` lists the files that have no ledger record. Damage in a journal becomes a damaging incident, which every
     later verification reports. Raises NoSpaceError or OSError, after which recovery can be retried.
     """
-    opening = found.opening
+    opening = kept.opening
     keys = SessionKeys(opening.network, opening.session, secret)
     rest = _RecoveryState(
-        list(found.chunks), list(found.gaps), last=max((c.last for c in found.chunks), default=opening.started)
+        list(kept.chunks), list(kept.gaps), last=max((c.last for c in kept.chunks), default=opening.started)
     )
     journals = journal.find(storage.journals)
-    heads = [unpack(Head, head.body) for head in found.heads]
-    for sentence in await trio.to_thread.run_sync(_check_unheaded_chunks, found, heads, keys, storage):
+    heads = [unpack(Head, head.body) for head in kept.heads]
+    for sentence in await trio.to_thread.run_sync(_check_unheaded_chunks, kept, heads, keys, storage):
         rest.incidents.append(Incident(now(), True, sentence))
     for stream in opening.streams:
         entries = [entry for entry in journals if entry[0] is stream]
@@ -117,7 +117,7 @@ async def close(
         chunk_count=len(chunks),
         root=merkle.root([chunk.leaf() for chunk in chunks]),
         listing=identity_of(Listing(chunks), opening.network),
-        heads=len(found.heads),
+        heads=len(kept.heads),
         last_head=identity_of(heads[-1] if heads else opening, opening.network),
         gaps=tuple(rest.gaps),
         incidents=(*_policy(storage.journals, opening), *marks, *rest.incidents),
@@ -162,12 +162,12 @@ async def _adopt_files(
         book = None if file is None else await trio.to_thread.run_sync(journal.recover, file, keys, stream, count)
         for name in sealed[stream, count]:
             noted = sum(gap.stream is stream for gap in rest.gaps)
-            found = await trio.to_thread.run_sync(_inspect_file, name, (stream, count), keys, storage, book, noted)
-            if found is not None:
+            seen = await trio.to_thread.run_sync(_inspect_file, name, (stream, count), keys, storage, book, noted)
+            if seen is not None:
                 break  # any candidate will do: their content is the same
         else:
             return wrong
-        chunk, plain = found
+        chunk, plain = seen
         start = sum(before.plain for before in line)
         lost = GapNote(stream, start, rest.last, rest.last, "the recorder noted a gap; its record was lost")
         gaps = _padded(() if book is None else book.gaps, chunk.gaps - noted, lost)
@@ -216,15 +216,15 @@ def _inspect_file(
 
 
 def _check_unheaded_chunks(
-    found: Interrupted, heads: Sequence[Head], keys: SessionKeys, storage: SessionStorage
+    kept: Interrupted, heads: Sequence[Head], keys: SessionKeys, storage: SessionStorage
 ) -> list[str]:
     """Check the recorded chunks that no head covers, before the identity key signs them. Return the problems found."""
     vouched = {leaf for head in heads for leaf in head.leaves}
     wrong = []
-    for chunk in found.chunks:
+    for chunk in kept.chunks:
         if chunk.leaf() not in vouched:
             try:
-                open_chunk(found.opening, chunk, storage.sink.read(chunk.file), keys)
+                open_chunk(kept.opening, chunk, storage.sink.read(chunk.file), keys)
             except DamagedChunkError as error:
                 wrong.append(str(error))
             except (KeyError, OSError):
@@ -233,13 +233,13 @@ def _check_unheaded_chunks(
 
 
 def _check_against_heads(
-    heads: Sequence[Head], found: journal.Recovered, keys: SessionKeys, where: str = "journal"
+    heads: Sequence[Head], saved: journal.Recovered, keys: SessionKeys, where: str = "journal"
 ) -> list[str]:
     """Return a message if a head commits to different data than was recovered for an open chunk."""
-    tails = [tail for head in heads for tail in head.tails if (tail.stream, tail.index) == (found.stream, found.index)]
+    tails = [tail for head in heads for tail in head.tails if (tail.stream, tail.index) == (saved.stream, saved.index)]
     # Missing bytes are left to the verifier, whose fault names the head.
-    wrong = [tail for tail in tails if len(found.data) >= tail.size and not holds(tail, found.data, keys)]
-    name = f"{found.stream.name.lower()}/{found.index}"
+    wrong = [tail for tail in tails if len(saved.data) >= tail.size and not holds(tail, saved.data, keys)]
+    name = f"{saved.stream.name.lower()}/{saved.index}"
     return [f"the {where} of {name} holds other bytes than a head vouches for"] if wrong else []
 
 
@@ -259,27 +259,27 @@ async def _seal_rest(
         rest.incidents.append(Incident(now(), True, missing))
     left: dict[int, journal.Recovered] = {}
     for _, index, file in journals:
-        found = await trio.to_thread.run_sync(journal.recover, file, keys, stream, index)
-        rest.unread += [file] if found.damage else []
-        damage = (*found.damage, *(_check_against_heads(heads, found, keys) if index >= count else ()))
+        inspected = await trio.to_thread.run_sync(journal.recover, file, keys, stream, index)
+        rest.unread += [file] if inspected.damage else []
+        damage = (*inspected.damage, *(_check_against_heads(heads, inspected, keys) if index >= count else ()))
         rest.incidents += [Incident(now(), True, sentence[:1000]) for sentence in damage]
-        if index >= count and (found.data or found.gaps):
-            left[index] = found
+        if index >= count and (inspected.data or inspected.gaps):
+            left[index] = inspected
     end = max(left, default=count if not (line and line[-1].flags & Flags.LAST) else -1)
     for index in range(count, end + 1):
-        found = left.get(index) or journal.Recovered(stream, index, b"", rest.last, rest.last, (), ())
-        rest.gaps += found.gaps
-        rest.last = max(rest.last, found.last)
+        inspected = left.get(index) or journal.Recovered(stream, index, b"", rest.last, rest.last, (), ())
+        rest.gaps += inspected.gaps
+        rest.last = max(rest.last, inspected.last)
         gaps = sum(gap.stream is stream for gap in rest.gaps)
-        chunk = await trio.to_thread.run_sync(_seal, keys, found, index == end, gaps, storage)
-        chunk = replace(chunk, first=found.first or rest.last, last=found.last or rest.last)
-        await storage.ledger.sealed(chunk, found.gaps)
+        chunk = await trio.to_thread.run_sync(_seal, keys, inspected, index == end, gaps, storage)
+        chunk = replace(chunk, first=inspected.first or rest.last, last=inspected.last or rest.last)
+        await storage.ledger.sealed(chunk, inspected.gaps)
         rest.chunks.append(chunk)
 
 
-def _seal(keys: SessionKeys, found: journal.Recovered, last: bool, gaps: int, storage: SessionStorage) -> Chunk:
-    plain = memoryview(found.data)
-    position = (found.stream, found.index)
+def _seal(keys: SessionKeys, saved: journal.Recovered, last: bool, gaps: int, storage: SessionStorage) -> Chunk:
+    plain = memoryview(saved.data)
+    position = (saved.stream, saved.index)
     chunk, sealed = seal_chunk(sealing_buffer(len(plain)), keys, position, plain, last=last, gaps=gaps)
     storage.sink.put(chunk.file, sealed, reserve=True)
     return chunk

@@ -283,11 +283,9 @@ async def check(address: str, source: str) -> str:
         return _SILENT if data is None else ""
 
     with trio.move_on_after(START_S):
-        found = await trio.run_process(
-            _listener(address, source), capture_stdout=True, capture_stderr=True, check=False
-        )
-        device = found.stdout.decode()
-        reason = found.stderr.decode(errors="replace").strip()
+        done = await trio.run_process(_listener(address, source), capture_stdout=True, capture_stderr=True, check=False)
+        device = done.stdout.decode()
+        reason = done.stderr.decode(errors="replace").strip()
         if device:
             reason = await _run(command(address, device), hear, stop)
     if not stop.is_set():

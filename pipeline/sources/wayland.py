@@ -59,8 +59,8 @@ def find_socket(display: str) -> str | None:
     """Return the socket of a Wayland session, given its name or that of its X display, or None if there is none."""
     folder = os.environ.get("XDG_RUNTIME_DIR") or f"/run/user/{os.getuid()}"
     name = os.environ.get("WAYLAND_DISPLAY", "wayland-0") if ":" in display else display
-    found = os.path.join(folder, name)
-    return found if os.path.exists(found) else None
+    path = os.path.join(folder, name)
+    return path if os.path.exists(path) else None
 
 
 def describe_absent(display: str) -> str:

@@ -21,11 +21,11 @@ def locate_zones(zones: Zones, logical: Rect | None, rect: Rect) -> list[Rect]:
             "the policy has zones, but this desktop does not say where its monitors are: remove zones from the policy"
         )
     (width, height), (logical_width, logical_height) = rect.size, logical.size
-    found = []
+    rects = []
     for x, y, *size in zones:
         part = Rect(0, 0, *size).moved(x, y).within(logical).moved(-logical.left, -logical.top)
         if not part.is_empty:
             left, top = part.left * width // logical_width, part.top * height // logical_height
             right, bottom = -(-part.right * width // logical_width), -(-part.bottom * height // logical_height)
-            found.append(Rect(left, top, right, bottom).moved(rect.left, rect.top))
-    return found
+            rects.append(Rect(left, top, right, bottom).moved(rect.left, rect.top))
+    return rects

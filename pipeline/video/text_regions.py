@@ -56,7 +56,7 @@ def find_regions(grey: Grey) -> list[TextRegion]:
     edges[:, 1:] = _difference(grey[:, 1:], grey[:, :-1]) > _EDGE
     rules = _rules(edges)
     edges &= ~rules
-    found = []
+    regions = []
     waiting = [TextRegion(0, 0, *grey.shape)]
     while waiting:
         region = waiting.pop()
@@ -64,10 +64,10 @@ def find_regions(grey: Grey) -> list[TextRegion]:
         if pieces != [region]:
             waiting += reversed(pieces)
         elif region.is_line:
-            found.append(region)
+            regions.append(region)
         else:
-            found += _groups(edges, rules, region)
-    return found
+            regions += _groups(edges, rules, region)
+    return regions
 
 
 def _difference(first: Grey, second: Grey) -> Grey:

@@ -75,17 +75,17 @@ def _leaves(data: bytes, start: int, end: int) -> Iterator[tuple[bytes, int, int
 def read_track_settings(moov: bytes, first: int) -> tuple[bytes, VideoSegment]:
     """Return the handler type and the settings of the track in a `moov` box."""
     tracks = sum(name == b"trak" for name, _, _ in _children(moov, 8, len(moov)))
-    found = {name: (start, end) for name, start, end in _leaves(moov, 8, len(moov))}
-    if tracks != 1 or not {b"mdhd", b"hdlr", b"stsd", b"trex"} <= found.keys():
+    spans = {name: (start, end) for name, start, end in _leaves(moov, 8, len(moov))}
+    if tracks != 1 or not {b"mdhd", b"hdlr", b"stsd", b"trex"} <= spans.keys():
         raise MalformedVideoError(
             f"it has {tracks} tracks, but only one is supported" if tracks > 1 else "it is not fragmented"
         )
-    (mdhd, _), (hdlr, _), (stsd, end), (trex, _) = (found[name] for name in (b"mdhd", b"hdlr", b"stsd", b"trex"))
+    (mdhd, _), (hdlr, _), (stsd, end), (trex, _) = (spans[name] for name in (b"mdhd", b"hdlr", b"stsd", b"trex"))
     (scale,) = struct.unpack_from(">I", moov, mdhd + (20 if moov[mdhd] else 12))
     (size,) = struct.unpack_from(">I", moov, stsd + 8)
     if not 36 <= size <= end - stsd - 8 or not scale:
         raise MalformedVideoError("its track settings are truncated")
-    edit = _edit(moov, *found[b"elst"]) if b"elst" in found else 0
+    edit = _edit(moov, *spans[b"elst"]) if b"elst" in spans else 0
     defaults = Defaults(*_ONE.unpack_from(moov, trex + 12))
     return moov[hdlr + 8 : hdlr + 12], VideoSegment(first, moov[stsd + 8 : stsd + 8 + size], scale, edit, defaults)
 

@@ -85,18 +85,18 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
             print(f"  round {number + 1} of {rounds}, {name}: {took}", flush=True)
     shutil.rmtree(out, ignore_errors=True)
     rows = []
-    for name, found in costs.items():
-        ours = [theirs[0].wall / one[0].wall for one, theirs in zip(costs["lucid"], found, strict=True)]
-        back = [theirs[2].wall / one[2].wall for one, theirs in zip(costs["lucid"], found, strict=True)]
+    for name, samples in costs.items():
+        ours = [theirs[0].wall / one[0].wall for one, theirs in zip(costs["lucid"], samples, strict=True)]
+        back = [theirs[2].wall / one[2].wall for one, theirs in zip(costs["lucid"], samples, strict=True)]
         rows.append(
             [
                 name,
-                spread([size / 1e6 / one[0].wall for one in found], "{:.0f}"),
-                spread([one[0].cpu * 1e9 / size for one in found], "{:.1f}"),
-                spread([one[1].wall for one in found], "{:.1f}"),
-                spread([size / 1e6 / one[2].wall for one in found], "{:.0f}"),
-                spread([one[2].cpu * 1e9 / size for one in found], "{:.1f}"),
-                f"{statistics.median(one[3] for one in found) / size:.3f}",
+                spread([size / 1e6 / one[0].wall for one in samples], "{:.0f}"),
+                spread([one[0].cpu * 1e9 / size for one in samples], "{:.1f}"),
+                spread([one[1].wall for one in samples], "{:.1f}"),
+                spread([size / 1e6 / one[2].wall for one in samples], "{:.0f}"),
+                spread([one[2].cpu * 1e9 / size for one in samples], "{:.1f}"),
+                f"{statistics.median(one[3] for one in samples) / size:.3f}",
                 spread(ours),
                 spread(back),
             ]
@@ -113,4 +113,4 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
         "restore ÷ ours",
     ]
     table([heads, *rows])
-    return {name: [one[0].wall for one in found] for name, found in costs.items()}
+    return {name: [one[0].wall for one in samples] for name, samples in costs.items()}

@@ -125,8 +125,8 @@ async def _query_anchors(home: Path) -> dict[str, Any]:
 def _memory(daemon: int) -> dict[str, float]:
     """Return the PSS of a daemon and its children, in MB."""
     children = subprocess.run(["pgrep", "-P", str(daemon)], capture_output=True, text=True, check=False).stdout.split()
-    found = {"daemon": _pss(daemon), "worker": sum(_pss(int(one)) for one in children)}
-    return {**found, "all": sum(found.values())}
+    memory = {"daemon": _pss(daemon), "worker": sum(_pss(int(one)) for one in children)}
+    return {**memory, "all": sum(memory.values())}
 
 
 def _pss(pid: int) -> float:

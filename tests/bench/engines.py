@@ -167,7 +167,7 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
 
     Raises RuntimeError if a rumour was not delivered, or if the other engines' event counts differ.
     """
-    rows, found = [("nodes", "engine", "events", "events/CPU-s", "relative to ours")], {}
+    rows, results = [("nodes", "engine", "events", "events/CPU-s", "relative to ours")], {}
     for nodes in NODES:
         runs: dict[str, list[dict[str, float]]] = {name: [] for name in (OURS, *ENGINES)}
         for _ in range(rounds):
@@ -183,9 +183,9 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
             rates = [run["rate"] for run in done]
             ratio = spread([one / own for one, own in zip(rates, ours, strict=True)])
             rows.append((f"{nodes:,}", name, f"{done[0]['events']:,.0f}", spread(rates, "{:,.0f}"), ratio))
-            found[f"{name}, {nodes}"] = median(rates)
+            results[f"{name}, {nodes}"] = median(rates)
     table(rows)
-    return dict(found)
+    return dict(results)
 
 
 if __name__ == "__main__":

@@ -122,8 +122,8 @@ def main(folder: Path, rounds: int) -> None:
     path.mkdir()
 
     def measured(step: Callable[[Path], Awaitable[float]]) -> list[float]:
-        found: list[float] = run_json([sys.executable, "-m", __name__, step.__name__, str(path)], cwd=Path.cwd())
-        return found
+        values: list[float] = run_json([sys.executable, "-m", __name__, step.__name__, str(path)], cwd=Path.cwd())
+        return values
 
     try:
         measured(build)

@@ -81,8 +81,8 @@ class Network:
     def look_up(self, case: Case, me: int, target: int, ms: Callable[[], int]) -> tuple[list[int], int, int]:
         """Run a lookup, and return the positions found, the number of queries and the duration."""
         if not case.paths:
-            found, queries, _, took = crawl(self.theirs, me, target, K, case.alpha, ms)
-            return found, queries, took
+            nearest, queries, _, took = crawl(self.theirs, me, target, K, case.alpha, ms)
+            return nearest, queries, took
         limits = LookupLimits(k=K, alpha=case.alpha, paths=case.paths)
         lookup = Lookup(Millis(0), target, self.closest(me, target), self.by_position[me], limits)
         ended, _ = follow(lookup, lambda node: (ms(), self.closest(key_position(node), target)))
@@ -91,13 +91,13 @@ class Network:
 
 def _contacts(everybody: Sequence[int], at: int, rng: random.Random) -> list[int]:
     """Return up to k nodes per distance bucket of `at`, in random order. `everybody` must be sorted."""
-    found: list[int] = []
+    contacts: list[int] = []
     for bit in range(255, 225, -1):
         low = ((at >> bit) ^ 1) << bit
         part = range(bisect_left(everybody, low), bisect_left(everybody, low + (1 << bit)))
-        found += [everybody[number] for number in (part if len(part) <= K else rng.sample(part, K))]
-    rng.shuffle(found)
-    return found
+        contacts += [everybody[number] for number in (part if len(part) <= K else rng.sample(part, K))]
+    rng.shuffle(contacts)
+    return contacts
 
 
 def _built(make: Callable[[], dict[int, Any]]) -> tuple[dict[int, Any], tuple[float, float]]:
@@ -140,7 +140,7 @@ def measure(size: int, seed: int) -> dict[str, Any]:
             * statistics.mean(_answer_recall(network, side, near[0], target) for _, target, near in tasks),
             "recall": _recall(done, truths),
             "nearest": 100
-            * statistics.mean(truth[0] in found for (found, *_), truth in zip(done, truths, strict=True)),
+            * statistics.mean(truth[0] in nearest for (nearest, *_), truth in zip(done, truths, strict=True)),
             "queries": statistics.mean(queries for _, queries, _ in done),
             "rounds": statistics.mean(ms / 1000 for *_, ms in done),
             "seconds": statistics.median(ms for *_, ms in slow) / 1000,
@@ -152,7 +152,9 @@ def measure(size: int, seed: int) -> dict[str, Any]:
 
 def _recall(done: Sequence[tuple[list[int], int, int]], truths: Sequence[list[int]]) -> float:
     """Return the mean percentage of the k nearest nodes that the lookups found."""
-    return 100 * statistics.mean(len({*found} & {*truth}) / K for (found, *_), truth in zip(done, truths, strict=True))
+    return 100 * statistics.mean(
+        len({*nearest} & {*truth}) / K for (nearest, *_), truth in zip(done, truths, strict=True)
+    )
 
 
 def _answer_recall(network: Network, side: str, at: int, target: int) -> float:

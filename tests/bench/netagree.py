@@ -68,14 +68,14 @@ class Outcome(NamedTuple):
 
 def _hops(brought: Mapping[int, Mapping[int, int]], authors: Sequence[int]) -> Counter[int]:
     """Count deliveries by hops. `brought` maps each message and node to the peer that delivered it first."""
-    found: Counter[int] = Counter()
+    hops: Counter[int] = Counter()
     for message, sources in brought.items():
         for node in sources:
             count, at = 1, node
             while (at := sources[at]) != authors[message]:
                 count += 1
-            found[count] += 1
-    return found
+            hops[count] += 1
+    return hops
 
 
 def simulated(seed: int) -> Outcome:

@@ -87,14 +87,14 @@ class NodeGroup:
         pipe = self._processes[number].stdout
         assert pipe is not None
         until = time.monotonic() + PATIENCE_S
-        line, found, rest = self._rest[number].partition(b"\n")
-        while not found:
+        line, newline, rest = self._rest[number].partition(b"\n")
+        while not newline:
             if not select.select([pipe], [], [], max(0.0, until - time.monotonic()))[0]:
                 raise RuntimeError(f"node {number} did not answer within {PATIENCE_S:.0f} s")
             data = os.read(pipe.fileno(), 1 << 16)
             if not data:
                 raise RuntimeError(f"node {number} exited")
-            line, found, rest = (line + data).partition(b"\n")
+            line, newline, rest = (line + data).partition(b"\n")
         self._rest[number] = rest
         return json.loads(line)
 

@@ -44,7 +44,7 @@ async def _idle(folder: Path) -> tuple[list[tuple[int, float, float]], dict[str,
 
 
 def _starts(net: Devnet) -> dict[str, list[tuple[float, float]]]:
-    found: dict[str, list[tuple[float, float]]] = {" ".join(words): [] for words in COMMANDS}
+    samples: dict[str, list[tuple[float, float]]] = {" ".join(words): [] for words in COMMANDS}
     environment = {**os.environ, "LUCID_HOME": str(net.nodes[0].home.path)}
     for number in range(STARTS + 1):  # the first round is a warm-up
         for words in COMMANDS:
@@ -52,8 +52,8 @@ def _starts(net: Devnet) -> dict[str, list[tuple[float, float]]]:
                 [str(Path(sys.executable).parent / "lucid-node"), *words], cwd=net.folder, environment=environment
             )
             if number:
-                found[" ".join(words)].append((cost.wall, cost.cpu))
-    return found
+                samples[" ".join(words)].append((cost.wall, cost.cpu))
+    return samples
 
 
 def _resident_mb(pid: int) -> float:

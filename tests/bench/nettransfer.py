@@ -108,7 +108,7 @@ def _cpu(pid: int) -> tuple[float, float]:
 
 
 async def _measure(folder: Path, rounds: int) -> dict[str, list[tuple[float, ...]]]:
-    found: dict[str, list[tuple[float, ...]]] = {MEMORY: [], DISK: [], PLAIN: []}
+    samples: dict[str, list[tuple[float, ...]]] = {MEMORY: [], DISK: [], PLAIN: []}
     with _holder(folder / "holder") as (address, port, pid):
         async with trio.open_nursery() as nursery:
             swarm = Libp2pSwarm(ASKER, Loopback(), lambda _node: (address,), random.Random(2))
@@ -146,9 +146,9 @@ async def _measure(folder: Path, rounds: int) -> dict[str, list[tuple[float, ...
                     gigabytes = REPLICAS * BYTES / 1e9
                     spent = [(after - before) / gigabytes for before, after in zip(cpu, _cpu(pid), strict=True)]
                     if number:
-                        found[name].append((1000 * gigabytes / wall, *spent, 1000 / max(spent)))
+                        samples[name].append((1000 * gigabytes / wall, *spent, 1000 / max(spent)))
             nursery.cancel_scope.cancel()
-    return found
+    return samples
 
 
 async def _fetch_over_slow_link(folder: Path) -> float:
@@ -178,17 +178,17 @@ async def _fetch_over_slow_link(folder: Path) -> float:
 def main(folder: Path, rounds: int) -> dict[str, list[tuple[float, ...]]]:
     """Run the benchmark, print its table and return the measurements of each round."""
     with tempfile.TemporaryDirectory(dir=folder) as directory:
-        found = trio.run(_measure, Path(directory), rounds)
+        samples = trio.run(_measure, Path(directory), rounds)
         far = [trio.run(_fetch_over_slow_link, Path(directory) / f"far-{number}") for number in range(rounds)]
     print(f"  {REPLICAS} × {BYTES >> 20} MiB per round, {rounds} rounds; median [lowest … highest]")
-    rows = [(name, *(spread(one, "{:.1f}") for one in zip(*seen, strict=True))) for name, seen in found.items()]
+    rows = [(name, *(spread(one, "{:.1f}") for one in zip(*seen, strict=True))) for name, seen in samples.items()]
     table([("", "MB/s", "CPU-s/GB, sender", "CPU-s/GB, receiver", "MB per CPU-s, busier side"), *rows])
     ideal = FAR_REPLICAS * BYTES / FAR_RATE
     print(
         f"  slow link: {FAR_REPLICAS * BYTES >> 20} MiB at 600 ms and 2.4 MiB/s in {spread(far, '{:.1f}')} s; "
         f"the link alone needs {ideal:.1f} s"
     )
-    return found
+    return samples
 
 
 if __name__ == "__main__":

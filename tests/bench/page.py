@@ -98,15 +98,15 @@ async def _seek(tab: Browser, second: int) -> float:
 
 def _memory(words: str) -> float:
     """Return the resident MB of the largest descendant process whose command line contains `words`."""
-    found = [0]
+    peak = [0]
     for folder in Path("/proc").glob("[0-9]*"):
         try:
             if words in (folder / "cmdline").read_text() and _is_ours(folder):
                 status = (folder / "status").read_text()
-                found.append(int(status.partition("VmRSS:")[2].split()[0]))
+                peak.append(int(status.partition("VmRSS:")[2].split()[0]))
         except (OSError, IndexError):
             continue  # the process has just exited
-    return max(found) / 1000
+    return max(peak) / 1000
 
 
 def _is_ours(folder: Path) -> bool:
@@ -176,15 +176,15 @@ async def _players(folder: Path, homes: Homes, rounds: int) -> Mapping[str, list
     with _files(folder) as files:
         for _ in range(rounds):
             async with _daemon_with_web_ui(homes) as port:  # restart, so that the recording is not already open
-                for name, found in seen.items():
+                for name, samples in seen.items():
                     opens = partial(trio.open_tcp_stream, "127.0.0.1", port if name == "Lucid" else files)
                     async with relayed(opens) as (relay, where), browser("chromium") as tab:
                         if name == "Lucid":
                             await _sign_in(tab, where, Home(homes.path(0)))
                             metrics = await _measure_player(tab, relay, f"{where}/play/{session}", OURS)
-                            found.append(metrics | {"memory of the server, MB": _memory("node.web")})
+                            samples.append(metrics | {"memory of the server, MB": _memory("node.web")})
                         else:
-                            found.append(await _measure_player(tab, relay, f"{where}/{name}.html"))
+                            samples.append(await _measure_player(tab, relay, f"{where}/{name}.html"))
     return seen
 
 
@@ -289,7 +289,7 @@ def _columns(head: str, seen: Mapping[str, Sequence[Mapping[str, float]]]) -> li
     """Return table rows with a row per metric and a column per subject."""
     names = next(iter(seen.values()))[0]
     rows = [
-        [name, *(spread([one[name] for one in found]) if name in found[0] else "–" for found in seen.values())]
+        [name, *(spread([one[name] for one in samples]) if name in samples[0] else "–" for samples in seen.values())]
         for name in names
     ]
     return [[head, *seen], *rows]

@@ -67,15 +67,15 @@ async def measure(folder: Path, count: int, speed: int = 1) -> PaydayLoad:
             await stage.preparing(payroll).review(file)
             await end_step()
             async with sending(stage.tron, stage.store, stage.payouts, folder, look_s=POLL_S / speed) as post:
-                found = await post.send(file)
+                results = await post.send(file)
             await end_step()
         return PaydayLoad(
-            sum(one.sent.state is OutcomeState.SOLID for one in found if one.order.payment is not None),
+            sum(one.sent.state is OutcomeState.SOLID for one in results if one.order.payment is not None),
             {name: [after - before for before, after in pairwise(steps)] for name, steps in totals.items()},
             (await provider.counts())["bans"],
             trio.current_time() - began,
             made.sun,
-            sum(one.sent.fee for one in found),
+            sum(one.sent.fee for one in results),
         )
 
 

@@ -45,10 +45,10 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
             measured["computed"].append(time.process_time() - began)
             data = (Path(made) / "one" / "0.payroll").read_bytes()
             began = time.process_time()
-            found = trio.run(_node(hall, Path(made) / "two").check, read_payroll(data))
+            result = trio.run(_node(hall, Path(made) / "two").check, read_payroll(data))
             measured["checked"].append(time.process_time() - began)
-            if found != (None, ()) or len(payroll.rows()) != HOLDERS + 1:
-                raise RuntimeError(f"unexpected payroll: {found}")
+            if result != (None, ()) or len(payroll.rows()) != HOLDERS + 1:
+                raise RuntimeError(f"unexpected payroll: {result}")
     rows = [(name, spread(values), f"{WANTED_S}") for name, values in measured.items()]
     table([(f"{HOLDERS:,} holders, {SLOTS:,} blocks", "CPU s", "limit"), *rows])
     return dict(measured)

@@ -73,18 +73,18 @@ async def _record(way: str, home: str, display: str, size: tuple[int, int]) -> d
             pids = [recorder.pid, *_children(recorder.pid)]
             before, served = _cpu(*pids), _cpu(server)
             await trio.sleep(SECONDS)
-            found = {
+            usage = {
                 "recording": (_cpu(*pids) - before) / SECONDS * 100,
                 "X server": (_cpu(server) - served) / SECONDS * 100,
             }
         out.seek(0)
         whole = out.read()
         taken = json.loads(whole.splitlines()[-1])["bytes_in"] if way == "Lucid" else len(whole)
-    return found | {"kB/s": taken / (SETTLE_S + SECONDS) / 1000}
+    return usage | {"kB/s": taken / (SETTLE_S + SECONDS) / 1000}
 
 
 async def _measure(rounds: int) -> dict[tuple[str, str, str], dict[str, list[float]]]:
-    found: dict[tuple[str, str, str], dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
+    samples: dict[tuple[str, str, str], dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     with tempfile.TemporaryDirectory(prefix="lucid-bench-") as folder:
         home = f"{folder}/home"
         lucid = [sys.executable, "-m", "node", "--home", home]
@@ -99,19 +99,19 @@ async def _measure(rounds: int) -> dict[tuple[str, str, str], dict[str, list[flo
                             await output.receive_some(1)
                             for way in WAYS:
                                 for name, value in (await _record(way, home, display, size)).items():
-                                    found[f"{size[1]}p", load, way][name].append(value)
-    return found
+                                    samples[f"{size[1]}p", load, way][name].append(value)
+    return samples
 
 
 def main(_folder: Path, rounds: int) -> dict[str, object]:
     """Run the benchmark, print its table and return the medians."""
-    found = trio.run(_measure, rounds)
+    samples = trio.run(_measure, rounds)
     rows = [["15 fps", "load", "", "% of a core", "X server %, beyond the desktop's own", "kB/s"]]
     result: dict[str, object] = {}
-    for (size, load, way), figures in found.items():
+    for (size, load, way), figures in samples.items():
         if way == "nobody":
             continue
-        own = statistics.median(found[size, load, "nobody"]["X server"])
+        own = statistics.median(samples[size, load, "nobody"]["X server"])
         server = [value - own for value in figures["X server"]]
         rows.append(
             [

@@ -111,14 +111,14 @@ async def working(display: str, load: str) -> AsyncIterator[None]:
 
 async def _own_cost(size: Size) -> dict[str, float]:
     """Return the X server's CPU use for each workload without a viewer."""
-    found = {}
+    costs = {}
     async with virtual_display(*size) as display:
         for load in LOADS:
             async with working(display, load):
                 before = _cpu([_server(display)])
                 await trio.sleep(OWN_S)
-                found[load] = (_cpu([_server(display)]) - before) / OWN_S * 100
-    return found
+                costs[load] = (_cpu([_server(display)]) - before) / OWN_S * 100
+    return costs
 
 
 async def _until(guest: Guest, letter: int, seconds: float = FIRST_S) -> bool:

@@ -88,7 +88,7 @@ def main(folder: Path, rounds: int) -> None:
             return await measured(store, rows)
 
     heads = ["records per second", "one caller", "fifty callers", "100 per commit", "read", "read from MongoDB"]
-    found = dict[str, list[list[float]]]()
+    samples = dict[str, list[list[float]]]()
     with mongod.servers() as one, mongod.servers() as three:
         urls = {
             "LMDB": None,
@@ -97,7 +97,7 @@ def main(folder: Path, rounds: int) -> None:
         }
         for _ in range(rounds):
             for name, url in urls.items():
-                found.setdefault(name, []).append(trio.run(once, url))
+                samples.setdefault(name, []).append(trio.run(once, url))
     shutil.rmtree(folder / "store", ignore_errors=True)
-    cells = {name: [spread(one, "{:,.0f}") for one in zip(*runs, strict=True)] for name, runs in found.items()}
+    cells = {name: [spread(one, "{:,.0f}") for one in zip(*runs, strict=True)] for name, runs in samples.items()}
     table([heads, *([name, *row, *["–"] * (len(heads) - 1 - len(row))] for name, row in cells.items())])

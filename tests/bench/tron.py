@@ -70,7 +70,7 @@ def figures(path: Path) -> Iterator[Figure]:
 def main(folder: Path, rounds: int) -> dict[str, object]:
     """Print the comparison, and return the sandbox's costs, which are deterministic."""
     with TemporaryDirectory(dir=folder) as made:
-        found = [*figures(Path(made) / "blocks")]
+        rows = [*figures(Path(made) / "blocks")]
         paying = tronpay.main(Path(made), rounds)
-    table([("", "sandbox", "mainnet"), *((one.work, f"{one.sandbox:,}", f"{one.mainnet:,}") for one in found)])
-    return {one.work: one.sandbox for one in found} | paying
+    table([("", "sandbox", "mainnet"), *((one.work, f"{one.sandbox:,}", f"{one.mainnet:,}") for one in rows)])
+    return {one.work: one.sandbox for one in rows} | paying

@@ -66,7 +66,9 @@ async def _measured(folder: Path, rounds: int) -> dict[str, list[float]]:
 
 def main(folder: Path, rounds: int) -> dict[str, object]:
     """Run the benchmark and print its table."""
-    found = trio.run(_measured, folder, max(20, rounds))
-    rows = [(name, *(f"{one:.0f}" for one in (min(ms), statistics.median(ms), max(ms)))) for name, ms in found.items()]
+    measured = trio.run(_measured, folder, max(20, rounds))
+    rows = [
+        (name, *(f"{one:.0f}" for one in (min(ms), statistics.median(ms), max(ms)))) for name, ms in measured.items()
+    ]
     table([("time to broadcast a payment, ms", "minimum", "median", "maximum"), *rows])
-    return {f"payment_{name}_ms": round(statistics.median(ms), 1) for name, ms in found.items()}
+    return {f"payment_{name}_ms": round(statistics.median(ms), 1) for name, ms in measured.items()}

@@ -63,8 +63,8 @@ def verify_proof(public: bytes, alpha: bytes, proof: bytes) -> bytes | None:
     asked = public, alpha, proof
     if asked not in _PROVEN:
         _PROVEN[asked] = vrf.verify(*asked)
-    found: bytes | None = _PROVEN[asked]
-    return found
+    output: bytes | None = _PROVEN[asked]
+    return output
 
 
 class ClusterNode:

@@ -110,13 +110,13 @@ def test_retarget_changes_difficulty_by_at_most_a_factor_of_four() -> None:
 def test_retarget_is_bounded_and_monotonic_in_admissions(
     difficulty: int, admitted: int, wanted: int, least: int
 ) -> None:
-    found = retarget(difficulty, admitted, wanted, least)
-    assert least <= found <= DIFFICULTY_MAX
-    assert found <= max(least, RETARGET * difficulty)
-    assert found >= min(DIFFICULTY_MAX, difficulty // RETARGET)
-    assert retarget(difficulty, admitted + 1, wanted, least) >= found
+    adjusted = retarget(difficulty, admitted, wanted, least)
+    assert least <= adjusted <= DIFFICULTY_MAX
+    assert adjusted <= max(least, RETARGET * difficulty)
+    assert adjusted >= min(DIFFICULTY_MAX, difficulty // RETARGET)
+    assert retarget(difficulty, admitted + 1, wanted, least) >= adjusted
     if admitted <= wanted and least <= difficulty:
-        assert found <= difficulty
+        assert adjusted <= difficulty
 
 
 # ------------------------------------------------------------------ signature lists

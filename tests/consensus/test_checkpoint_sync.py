@@ -59,8 +59,8 @@ class SyncSource:
         self.offers: dict[int, list[bytes]] = {}
         for epoch in range(1, EPOCHS):
             self.cluster.run(epoch * ERAS.hour_slots)
-            if (found := sections(self.me.stored)) is not None:
-                self.offers[epoch] = [*found]
+            if (parts := sections(self.me.stored)) is not None:
+                self.offers[epoch] = [*parts]
         self.last = self.offers[max(self.offers)]
 
     @property
@@ -118,9 +118,9 @@ def test_node_started_from_checkpoint_votes_and_offers_checkpoints() -> None:
     """
     cluster = Cluster(3, ERAS, work=FULL)
     cluster.run(10 * ERAS.hour_slots + 2)
-    found = sections(cluster.up[1].stored)
-    assert found is not None
-    rows = rows_of(accept(cluster.spec, found, verify))
+    parts = sections(cluster.up[1].stored)
+    assert parts is not None
+    rows = rows_of(accept(cluster.spec, parts, verify))
     cluster.stop(0)
     journal = {key: row for key, row in cluster.down.pop(0).items() if key[0] == "journal"}
     cluster.start(0, rows | journal)
@@ -201,9 +201,9 @@ def test_corrupt_rows_yield_no_valid_checkpoint(source: SyncSource, table: str) 
                         path, state.checkpoint.point, source.me.participant.tree.block
                     )
                 ] == []
-            elif (found := sections(stored)) is not None:
+            elif (parts := sections(stored)) is not None:
                 with pytest.raises((MalformedError, InvalidProofError)):
-                    accept(source.spec, found, verify)
+                    accept(source.spec, parts, verify)
 
 
 def test_startup_reads_few_of_many_handovers(source: SyncSource) -> None:

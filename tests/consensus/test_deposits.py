@@ -142,11 +142,11 @@ def test_corrupt_record_is_malformed_or_decodes_differently(data: st.DataObject)
         packed = bytearray(pack(record))
         packed[data.draw(st.integers(0, len(packed) - 1))] ^= 1 << data.draw(st.integers(0, 7))
         try:
-            found: Deposit | Receipt = read(bytes(packed), NETWORK)
+            decoded: Deposit | Receipt = read(bytes(packed), NETWORK)
         except MalformedError:
             continue
-        assert pack(found) == packed
-        assert found != record
+        assert pack(decoded) == packed
+        assert decoded != record
 
 
 SLOT = RECEIPT.since
@@ -172,8 +172,8 @@ SLOT = RECEIPT.since
 def test_receipt_mismatch_with_deposit_or_time_is_reported(
     change: dict[str, Any], slot: int, sentence: str | None
 ) -> None:
-    found = discrepancy(replace(RECEIPT, **change), DEPOSIT, slot, 10)
-    assert (found is None) if sentence is None else (found is not None and sentence in found)
+    fault = discrepancy(replace(RECEIPT, **change), DEPOSIT, slot, 10)
+    assert (fault is None) if sentence is None else (fault is not None and sentence in fault)
 
 
 @given(st.integers(0, 1 << 40), st.integers(1, 100), st.integers(1, 400), st.integers(0, 50))
@@ -318,9 +318,9 @@ def test_first_holder_vectors_have_distinct_entities_excluding_owner() -> None:
 def test_replicas_go_to_distinct_entities_while_enough_exist(entities: list[int], chunk: Digest, owner: int) -> None:
     registry = [Registrant(NodeId(bytes([at]) * 32), bytes([entity]), 10) for at, entity in enumerate(entities)]
     chosen = first_holders(NETWORK, SEED, chunk, 10, bytes([owner]), registry)
-    found = [registry[node[0]].entity for node in chosen if node is not None]
-    assert len(set(found)) == len(found) == min(REPLICAS, len(set(entities) - {owner}))
-    assert bytes([owner]) not in found
+    holders = [registry[node[0]].entity for node in chosen if node is not None]
+    assert len(set(holders)) == len(holders) == min(REPLICAS, len(set(entities) - {owner}))
+    assert bytes([owner]) not in holders
     assert first_holders(NETWORK, SEED, chunk, 11, bytes([owner]), registry) == (None,) * REPLICAS
 
 

@@ -174,9 +174,9 @@ def test_eligibility_requires_registration_age_uptime_and_work() -> None:
     founder = candidate(9, registered=0, uptime=0, work=0)
     able = [candidate(1), candidate(2, uptime=800), candidate(3, work=25), candidate(4, registered=721)]
     unable = [candidate(5, registered=719), candidate(6, uptime=799), candidate(7, work=24)]
-    found = eligible_voters([*unable, founder, *able], [founder.node], MAINNET)
-    assert found == [NodeId(named(number)) for number in (4, 1, 2, 3, 9)]
-    assert eligible_voters([*unable, founder, *able], [], MAINNET) == found[:-1]
+    voters = eligible_voters([*unable, founder, *able], [founder.node], MAINNET)
+    assert voters == [NodeId(named(number)) for number in (4, 1, 2, 3, 9)]
+    assert eligible_voters([*unable, founder, *able], [], MAINNET) == voters[:-1]
     assert eligible_voters([], [founder.node], MAINNET) == []
 
 

@@ -43,14 +43,14 @@ def test_report_for_epoch_unknown_to_state_is_rejected() -> None:
 
 
 def test_report_is_includable_for_report_slots_after_its_epoch() -> None:
-    found = {}
+    records = {}
     for slot in range(1, 20):
         state = V.at(V.genesis, slot)
-        found[slot] = check_report(V.rules, state, slot, V.report(V.at(V.genesis, 4), 1, 0)) if slot >= 4 else None
-    good = {slot for slot, seen in found.items() if isinstance(seen, IncludedReport)}
+        records[slot] = check_report(V.rules, state, slot, V.report(V.at(V.genesis, 4), 1, 0)) if slot >= 4 else None
+    good = {slot for slot, seen in records.items() if isinstance(seen, IncludedReport)}
     assert good == {*range(8, 8 + LASTING.report_slots)}
-    assert {seen for seen in found.values() if isinstance(seen, Reason)} == {Reason.OUT_OF_TIME}
-    assert found[8] == IncludedReport(FULL, b"")
+    assert {seen for seen in records.values() if isinstance(seen, Reason)} == {Reason.OUT_OF_TIME}
+    assert records[8] == IncludedReport(FULL, b"")
 
 
 def test_vote_is_checked_against_its_target_checkpoint() -> None:

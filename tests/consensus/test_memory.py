@@ -47,11 +47,11 @@ class LoneNode(Cluster):
         self.rules.shared.clear()  # only a simulation has this cache
         seen, waiting = {}, [participant]
         while waiting:
-            found = waiting.pop()
-            if id(found) not in seen and not isinstance(found, EXEMPT):
-                seen[id(found)] = found
-                waiting += gc.get_referents(found)
-        return Counter(type(found) for found in seen.values() if type(found) is not int)
+            item = waiting.pop()
+            if id(item) not in seen and not isinstance(item, EXEMPT):
+                seen[id(item)] = item
+                waiting += gc.get_referents(item)
+        return Counter(type(item) for item in seen.values() if type(item) is not int)
 
 
 def test_participant_keeps_no_more_objects_after_sixteen_more_eras(tmp_path, monkeypatch):

@@ -16,8 +16,8 @@ def test_old_module_name_imports_and_runs_the_renamed_module(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.delitem(sys.modules, OLD, raising=False)
-    found: Any = find_spec(OLD)
-    assert found.loader.get_code(OLD).co_filename == found.origin == deposits.__file__
+    spec: Any = find_spec(OLD)
+    assert spec.loader.get_code(OLD).co_filename == spec.origin == deposits.__file__
     assert import_module(OLD) is deposits
     assert deposits.__spec__ is not None
     assert deposits.__spec__.name == deposits.__name__ == "consensus.replicas.deposits"

@@ -1169,8 +1169,8 @@ def test_admission_work_is_requested_and_stale_proofs_are_ignored() -> None:
     (spread,) = me.participant.on_work_proven(latest.call, bytes(16))
     assert isinstance(spread, Spread)
     assert spread.topic is Topic.ADMISSIONS
-    found = unpack(SignedRegistration, spread.data).registration
-    assert (found.era, found.checkpoint) == (1, latest.checkpoint)
+    registration = unpack(SignedRegistration, spread.data).registration
+    assert (registration.era, registration.checkpoint) == (1, latest.checkpoint)
     assert me.participant.on_work_proven(latest.call, bytes(16)) == []
     assert observer(cluster).on_work_proven(1, bytes(16)) == []
 

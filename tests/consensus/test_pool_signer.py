@@ -100,8 +100,8 @@ class PoolCluster(Cluster):
         for slot in range(first, first + 2 * ERA):
             for rank in range(RANKS + 1):
                 self.run(slot, rank * DEVNET.rank_ms)
-                if found := [sent for sent in self.messages if isinstance(sent[2], BlockHeader)]:
-                    return found[0]
+                if headers := [sent for sent in self.messages if isinstance(sent[2], BlockHeader)]:
+                    return headers[0]
         raise AssertionError("the pool never led")
 
 

@@ -144,8 +144,8 @@ def test_statement_signs_node_epoch_root_and_work() -> None:
 def test_report_yields_median_or_too_few_witnesses(spoke: list[Work | None]) -> None:
     report = report_with(*spoke)
     assert report.mask == sum(1 << index for index, work in enumerate(spoke) if work is not None)
-    found = median([work for work in spoke if work is not None], WITNESSES)
-    assert verified_work(report) == (Reason.FEW_WITNESSES if found is None else found)
+    middle = median([work for work in spoke if work is not None], WITNESSES)
+    assert verified_work(report) == (Reason.FEW_WITNESSES if middle is None else middle)
 
 
 def test_report_requires_majority_of_witnesses() -> None:

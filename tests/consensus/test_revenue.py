@@ -97,13 +97,13 @@ def test_every_unit_is_paid_or_carried_in_the_books(books: Books, income: int, s
 @given(st.integers(0, 10**13), snapshots)
 def test_shares_are_rounded_down(distributable: int, snapshot: Mapping[Address, int]) -> None:
     total = sum(snapshot.values())
-    found = shares(distributable, snapshot)
-    assert sum(found.values()) <= distributable
+    amounts = shares(distributable, snapshot)
+    assert sum(amounts.values()) <= distributable
     assert all(
         0 <= Fraction(distributable * snapshot[holder], total) - share < 1 and share >= 0
-        for holder, share in found.items()
+        for holder, share in amounts.items()
     )
-    assert found.keys() == (snapshot.keys() if total else set())
+    assert amounts.keys() == (snapshot.keys() if total else set())
 
 
 @given(states, incomes, snapshots, st.data())

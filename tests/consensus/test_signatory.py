@@ -65,7 +65,7 @@ def state_with_other_key(number: int, era: int = 1) -> State:
 
 def test_proposals_are_scheduled_by_rank_and_vote_from_assigned_slot() -> None:
     start = Millis(1_000)
-    found: list[list[Wake]] = []
+    wakes: list[list[Wake]] = []
     for number in range(3):
         made = []
         for slot in range(4, 8):
@@ -76,8 +76,8 @@ def test_proposals_are_scheduled_by_rank_and_vote_from_assigned_slot() -> None:
             proposals = [Wake(("propose", slot, rank), Millis(start + rank * LASTING.rank_ms)) for rank in ranks]
             assert due[: len(ranks)] == proposals
             made += due[len(ranks) :]
-        found.append(made)
-    for made in found:
+        wakes.append(made)
+    for made in wakes:
         assert all(one.at == start + LASTING.vote_ms for one in made)
         slots = [one.key[1] for one in made]
         # starts in neither the first nor the last slot, and repeats until the vote is cast

@@ -24,8 +24,8 @@ def row_of(rows: Rows) -> dict[bytes, bytes]:
 def states(cluster: Cluster) -> list[State]:
     """Return the state at the start of the next epoch for each block up to the first node's head."""
     participant, size = cluster.up[0].participant, cluster.spec.params.hour_slots
-    found = participant.tree.ancestors(participant.head().id)
-    return [at_slot(cluster.spec, one, (one.checkpoint.epoch + 1) * size) for one in found]
+    ancestors = participant.tree.ancestors(participant.head().id)
+    return [at_slot(cluster.spec, one, (one.checkpoint.epoch + 1) * size) for one in ancestors]
 
 
 @pytest.fixture(scope="module")
@@ -41,14 +41,14 @@ def cluster() -> Cluster:
 
 
 def test_state_round_trips(cluster: Cluster) -> None:
-    found = states(cluster)
+    history = states(cluster)
     for of in ("reports", "joining", "misses"):
-        assert any(getattr(state.checkpoint, of) for state in found)
+        assert any(getattr(state.checkpoint, of) for state in history)
     for of in ("published", "publishers", "links"):
-        assert any(getattr(state, of) for state in found)
-    assert any(state.happened.votes for state in found)
+        assert any(getattr(state, of) for state in history)
+    assert any(state.happened.votes for state in history)
     first = at_slot(cluster.spec, cluster.builder.genesis, cluster.spec.params.hour_slots)
-    for state in [*found, first]:
+    for state in [*history, first]:
         rows = rows_of(state)
         back, point = read(cluster.spec, rows.snapshot, row_of(rows).get)
         assert (back, point) == (state, state.checkpoint.point)

@@ -156,8 +156,8 @@ def test_all_founders_of_tiny_network_are_leaders(founders: int) -> None:
 def test_proposer_keys_are_found_only_for_valid_proposer() -> None:
     state = V.at(chain()[-1], 15)
     header = V.header(chain()[-1], 15, BlockBody())
-    found = proposer(V.spec, state, header)
-    assert found == ((header.entity,), 1, header.entity)
+    leader = proposer(V.spec, state, header)
+    assert leader == ((header.entity,), 1, header.entity)
     assert proposer(V.spec, state, replace(header, slot=1 << 40)) is None
     assert proposer(V.spec, state, replace(header, entity=bytes(32))) is None
     assert proposer(V.spec, state, replace(header, rank=SERVER_RANK, entity=V.nodes[1])) is None

@@ -48,11 +48,11 @@ def test_median_requires_five_of_nine_witnesses() -> None:
 def test_lying_minority_cannot_move_median_outside_honest_range(said: list[Work], data: st.DataObject) -> None:
     liars = (len(said) - 1) // 2
     lied = [*data.draw(st.lists(works, min_size=liars, max_size=liars)), *said[liars:]]
-    found = median(lied, len(lied))
-    assert found is not None
+    middle = median(lied, len(lied))
+    assert middle is not None
     for index in range(3):
         honest = [one[index] for one in said[liars:]]
-        assert min(honest) <= found[index] <= max(honest)
+        assert min(honest) <= middle[index] <= max(honest)
 
 
 @given(works, st.integers(0, 1_000), st.integers(0, CAP))

@@ -340,13 +340,13 @@ def test_rule_violation_is_named_and_leaves_state_unchanged(context: BlockContex
 
 
 def test_valid_block_with_every_record_type_is_applied(context: BlockContext) -> None:
-    found = double_vote(context, 5)
+    evidence = double_vote(context, 5)
     block = context.block(
         votes=(vote(context),),
         reports=(report(context), report(context, epoch=0, number=2)),
         registrations=(registration_of(context),),
         pools=(sign_pool(pool()),),
-        double_votes=(found,),
+        double_votes=(evidence,),
         double_proposals=(double_proposal(context),),
         uncles=(uncle_header(context, 1), uncle_header(context, 0)),
         payload=b"anything",
@@ -372,7 +372,7 @@ def test_valid_block_with_every_record_type_is_applied(context: BlockContext) ->
             again = BlockBody(reports=(report(context),))
             extend(context.rules, state, context.builder.block(state, slot, again, SERVER_RANK))
         with pytest.raises(InvalidBlockError, match="already expelled"):
-            again = BlockBody(double_votes=(found,))
+            again = BlockBody(double_votes=(evidence,))
             extend(context.rules, state, context.builder.block(state, slot, again, SERVER_RANK))
 
 
@@ -523,10 +523,10 @@ def test_conflicting_finality_needs_a_third_to_equivocate_and_expels_them() -> N
         start = builder.after(builder.genesis, 1, rank=int(side[0] > 0))
         for voter in side:
             votes[voter].append(builder.vote(builder.at(start, 5), voter))
-    found = tuple(DoubleVote(*both) for both in votes.values() if len(both) == 2)
-    assert 3 * len(found) > 7
+    evidence = tuple(DoubleVote(*both) for both in votes.values() if len(both) == 2)
+    assert 3 * len(evidence) > 7
     for branch in (one, other):
-        after = builder.at(builder.after(branch, 10, BlockBody(double_votes=found)), 12)
+        after = builder.at(builder.after(branch, 10, BlockBody(double_votes=evidence)), 12)
         assert {*after.checkpoint.expelled} == {*builder.nodes[2:5]}
         assert {*after.checkpoint.weights} == {*builder.nodes[:2], *builder.nodes[5:]}
         assert {*after.checkpoint.expelled.values()} == {2}
@@ -606,8 +606,8 @@ def test_pool_proposes_with_multisig_and_is_expelled_as_a_whole() -> None:
     led = extend(builder.rules, state, Block(sign(header, 30, 31), BlockBody()))
     assert led.publishers[-1] == (slot, name)
     second = replace(header, payload=Digest(blake3(b"x").digest()))
-    found = BlockBody(double_proposals=(DoubleProposal(sign(header, 30, 31), sign(second, 30, 31)),))
-    assert builder.after(led, slot + 1, found, SERVER_RANK).happened.expelled == (name,)
+    body = BlockBody(double_proposals=(DoubleProposal(sign(header, 30, 31), sign(second, 30, 31)),))
+    assert builder.after(led, slot + 1, body, SERVER_RANK).happened.expelled == (name,)
     half = BlockBody(double_proposals=(DoubleProposal(sign(header, 30, 31), sign(second, 31)),))
     with pytest.raises(InvalidBlockError, match="not signed by the accused"):
         builder.after(led, slot + 1, half, SERVER_RANK)

@@ -48,23 +48,23 @@ def _payment_costs(router: Address, name: str, factor: int) -> dict[str, int]:
 
 def _successors() -> dict[str, int]:
     """Measure the routers that replace others. The first payment also retires a predecessor of version 2."""
-    found = {}
+    costs = {}
     for version, earlier in ((1, [V0, KYC_ROUTER]), (2, [PLAIN_2])):
         tron, plain = Tron(), Address(b"\x33" * 20)
         tron.create_pair(plain, Address(b"\x44" * 20), earlier=earlier)
         name = f"PayoutRouter2.disburse, after routers of version {version}"
-        found[f"{name}, first, to who has none"] = tron.pay(plain, payment(1)).energy
-        found[f"{name}, to who has some"] = tron.pay(plain, payment(2)).energy
-    return found
+        costs[f"{name}, first, to who has none"] = tron.pay(plain, payment(1)).energy
+        costs[f"{name}, to who has some"] = tron.pay(plain, payment(2)).energy
+    return costs
 
 
 def _changes() -> dict[str, int]:
     tron = Tron()
-    found = {"proposeChange": tron.send(DISBURSER, PLAIN_2, call(PROPOSE_CHANGE, *SETTINGS.words)).energy}
-    found["cancelChange"] = tron.send(DISBURSER, PLAIN_2, CANCEL_CHANGE).energy
+    costs = {"proposeChange": tron.send(DISBURSER, PLAIN_2, call(PROPOSE_CHANGE, *SETTINGS.words)).energy}
+    costs["cancelChange"] = tron.send(DISBURSER, PLAIN_2, CANCEL_CHANGE).energy
     tron.send(DISBURSER, PLAIN_2, call(PROPOSE_CHANGE, *SETTINGS.words))
     tron.now_s += CHANGE_DELAY_S
-    return found | {"applyChange": tron.send(DISBURSER, PLAIN_2, call(APPLY_CHANGE, *SETTINGS.words)).energy}
+    return costs | {"applyChange": tron.send(DISBURSER, PLAIN_2, call(APPLY_CHANGE, *SETTINGS.words)).energy}
 
 
 def energies() -> dict[str, int]:

@@ -34,12 +34,12 @@ def test_artefacts_match_compiled_sources(tmp_path: Path, target: Target) -> Non
 )
 def test_artefact_records_its_settings_and_source_hashes(target: Target, version: str, code: str) -> None:
     for file in sorted(target.built.glob("*.json")):
-        found = json.loads(file.read_text())
-        assert found["contract"] == file.stem
-        assert (found["contract"] in IN_GENESIS) == (target is GENESIS)
-        assert found["settings"]["evmVersion"] == version
-        assert 0 < len(found[code]) // 2 <= CODE_BYTES_MAX
-        for name, digest in found["sources"].items():
+        artifact = json.loads(file.read_text())
+        assert artifact["contract"] == file.stem
+        assert (artifact["contract"] in IN_GENESIS) == (target is GENESIS)
+        assert artifact["settings"]["evmVersion"] == version
+        assert 0 < len(artifact[code]) // 2 <= CODE_BYTES_MAX
+        for name, digest in artifact["sources"].items():
             path = target.sources / name[4:] if name.startswith("src/") else PACKAGES / "node_modules" / name
             assert hashlib.sha256(path.read_bytes()).hexdigest() == digest
 

@@ -69,9 +69,9 @@ def test_calls_for_unknown_session_revert(world: World) -> None:
 @given(st.binary(min_size=20, max_size=20), st.binary(min_size=16, max_size=16), st.binary(min_size=32, max_size=32))
 def test_contract_session_id_matches_recorder(owner: bytes, uuid: bytes, key: bytes) -> None:
     """Compare the contract with consensus.ids and with the hash of eth-abi's packed encoding."""
-    found = World().ask("LucidAnchors", "idOf", owner, uuid, key)
+    actual = World().ask("LucidAnchors", "idOf", owner, uuid, key)
     packed = encode_packed(["address", "bytes16", "bytes32"], ["0x" + owner.hex(), uuid, key])
-    assert found == session_id(Address(owner), uuid, key) == keccak256(packed)
+    assert actual == session_id(Address(owner), uuid, key) == keccak256(packed)
 
 
 # ------------------------------------------------------------------ LucidChunkStore
@@ -133,8 +133,8 @@ def test_probe_emits_result_with_sender_as_prober(world: World) -> None:
     said = {"session": ID, "holder": "0x" + OWNER.address.hex(), "prober": "0x" + OTHER.address.hex()}
     for number, replica, available in ((0, 0, True), (2, 2, False)):
         done = world.send(OTHER, "LucidChunkStore", "probe", ID, number, replica, OWNER.address, available)
-        found = {"number": number, "replica": replica, "available": available}
-        assert done.events == (ContractEvent("ChunkProbed", said | found),)
+        fields = {"number": number, "replica": replica, "available": available}
+        assert done.events == (ContractEvent("ChunkProbed", said | fields),)
 
 
 def test_hold_and_probe_revert_for_unknown_chunk_or_replica(world: World) -> None:
@@ -253,8 +253,8 @@ def test_only_minter_mints_and_past_balances_are_queryable(world: World) -> None
     sent = world.block
     world.pass_blocks()
     for at, of in ((minted - 1, (0, 0, 0)), (minted, (50, 0, 50)), (sent - 1, (50, 0, 50)), (sent, (30, 20, 50))):
-        found = [world.ask("LucidToken", "balanceOfAt", who.address, at) for who in (OWNER, OTHER)]
-        assert (*found, world.ask("LucidToken", "totalSupplyAt", at)) == of
+        balances = [world.ask("LucidToken", "balanceOfAt", who.address, at) for who in (OWNER, OTHER)]
+        assert (*balances, world.ask("LucidToken", "totalSupplyAt", at)) == of
     with pytest.raises(Reverted, match="FutureLookup"):
         world.ask("LucidToken", "balanceOfAt", OWNER.address, world.block)
     assert world.refusal(OWNER, "LucidToken", "transfer", OTHER.address, 31)[0] == "ERC20InsufficientBalance"

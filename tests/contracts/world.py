@@ -47,8 +47,8 @@ class CallResult(NamedTuple):
 
 def abi_of(contract: str) -> Sequence[Mapping[str, Any]]:
     """Return a contract's committed ABI, which is empty if the contract has not been built."""
-    found = artefact(contract)
-    return () if found is None else found["abi"]
+    artifact = artefact(contract)
+    return () if artifact is None else artifact["abi"]
 
 
 def _types(of: list[Mapping[str, Any]]) -> list[str]:
@@ -143,14 +143,14 @@ class World:
 
     def send(self, who: Account, contract: str, function: str, *said: Any) -> CallResult:
         """Send a transaction in the current block. On failure raise Reverted; only the nonce and balance change."""
-        found, data = _call(contract, function, said)
+        entry, data = _call(contract, function, said)
         nonce = self._vm.state.get_nonce(who.address)
         transaction = signed(who, nonce, ADDRESSES[contract], data)
         header = self._vm.get_header().copy(gas_used=0)
         receipt, computation = self._vm.apply_transaction(header, transaction)
         if computation.is_error:
             raise _reverted(contract, computation.output)
-        return CallResult(receipt.gas_used, _returned(found, computation.output), _receipt_events(receipt.logs))
+        return CallResult(receipt.gas_used, _returned(entry, computation.output), _receipt_events(receipt.logs))
 
     def refusal(self, who: Account, contract: str, function: str, *said: Any) -> tuple[str, tuple[Any, ...]]:
         """Send a transaction that must revert, and return the error's name and arguments."""
@@ -162,20 +162,20 @@ class World:
 
     def act(self, contract: str, by: str, function: str, *said: Any) -> CallResult:
         """Call a contract with the genesis contract `by` as the sender."""
-        found, data = _call(contract, function, said)
+        entry, data = _call(contract, function, said)
         computation = self._run(ADDRESSES[by], ADDRESSES[contract], data)
         if computation.is_error:
             raise _reverted(contract, computation.output)
         logs = computation.get_log_entries()
-        return CallResult(computation.get_gas_used(), _returned(found, computation.output), _decode_events(logs))
+        return CallResult(computation.get_gas_used(), _returned(entry, computation.output), _decode_events(logs))
 
     def ask(self, contract: str, function: str, *said: Any) -> Any:
         """Call a view and return its single value, or a tuple of several."""
-        found, data = _call(contract, function, said)
+        entry, data = _call(contract, function, said)
         computation = self._run(ACCOUNTS[-1].address, ADDRESSES[contract], data)
         if computation.is_error:
             raise _reverted(contract, computation.output)
-        answered = _returned(found, computation.output)
+        answered = _returned(entry, computation.output)
         return answered[0] if len(answered) == 1 else answered
 
     def _run(self, sender: bytes, to: bytes, data: bytes) -> Any:
@@ -191,10 +191,10 @@ def encoded(contract: str, function: str, *said: Any) -> bytes:
 
 
 def _call(contract: str, function: str, said: tuple[Any, ...]) -> tuple[Mapping[str, Any], bytes]:
-    found: Mapping[str, Any] = next(
+    entry: Mapping[str, Any] = next(
         one for one in abi_of(contract) if one["type"] == "function" and one["name"] == function
     )
-    return found, _signature(found)[:4] + encode(_types(found["inputs"]), said)
+    return entry, _signature(entry)[:4] + encode(_types(entry["inputs"]), said)
 
 
 def _returned(function: Mapping[str, Any], output: bytes) -> tuple[Any, ...]:

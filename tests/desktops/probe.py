@@ -55,8 +55,8 @@ class Consumer(pw.Stream):
 
     def _read(self, buffer: pw.Buffer) -> None:
         def unpack(kind: int, layout: struct.Struct, offset: int = 0) -> Any:
-            found = buffer.find(kind)
-            return found and layout.unpack(ctypes.string_at(found.data + offset, layout.size))
+            data = buffer.find(kind)
+            return data and layout.unpack(ctypes.string_at(data.data + offset, layout.size))
 
         is_known, _, x, y, _, _, bitmap = unpack(pw.CURSOR, pw.CURSOR_META)
         self.pointer = (x, y) if is_known else None

@@ -89,11 +89,11 @@ class JsNode:
     ) -> dict[str, Any]:
         """Wait for the first event of a kind that meets the condition."""
 
-        def found() -> list[dict[str, Any]]:
+        def is_match() -> list[dict[str, Any]]:
             return [event for event in self.events if event["event"] == kind and holds(event)]
 
-        await self._until(found, kind)
-        return found()[0]
+        await self._until(is_match, kind)
+        return is_match()[0]
 
     async def close(self) -> None:
         await self._input.aclose()

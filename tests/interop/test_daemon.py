@@ -82,6 +82,6 @@ async def test_js_nodes_gossip_and_store_values_through_daemons(net: Devnet) -> 
         assert {node.node.hex() for node in net.nodes} <= set(put["kept"])
     async with js_node(keys_of(79), network) as late:  # both js nodes have exited, so only the daemons have the value
         await join_network(late, second, net.nodes)
-        found = await late.request("get", name=name.hex())
-        assert {each["value"] for each in found} == {value}
-        assert {each["from"] for each in found} <= {node.node.hex() for node in net.nodes}
+        reply = await late.request("get", name=name.hex())
+        assert {each["value"] for each in reply} == {value}
+        assert {each["from"] for each in reply} <= {node.node.hex() for node in net.nodes}

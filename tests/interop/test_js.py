@@ -177,8 +177,8 @@ async def test_dht_values_are_exchanged_in_both_directions(cluster: MixedNetwork
     key = key_of(js.id, b"name")
     put = await js.request("put", name=key.hex(), value=value.hex())
     assert (set(put["kept"]), put["errors"]) == ({one.id.hex() for one in cluster.ours}, [])
-    found: ValueFound = await third.host.request(GetValue(key))
-    assert found.value == value
+    reply: ValueFound = await third.host.request(GetValue(key))
+    assert reply.value == value
 
     value = second.value(second.keys, b"written by ours")
     key = key_of(second.id, b"name")

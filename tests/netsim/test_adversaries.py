@@ -97,9 +97,9 @@ def test_20_percent_adversaries_cause_no_entry_loss_and_few_failed_lookups(name:
     assert len(measures.sent) == 40 + (name == "sybil-flood")
     assert measures.missing() == []
     assert set(measures.delivered.values()) == {len(attack.peers())}
-    found = sum(one.found for one in measures.look_ups)
+    successes = sum(one.found for one in measures.look_ups)
     assert len(measures.look_ups) == 100
-    assert found >= 95
+    assert successes >= 95
 
 
 @pytest.mark.component

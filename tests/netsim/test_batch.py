@@ -108,28 +108,28 @@ def runs(*values: float, name: str = "hops", **more: Any) -> dict[str, Any]:
 def test_paired_seeds_detect_significant_difference() -> None:
     a = runs(*[10.0 + number % 3 for number in range(12)])
     b = runs(*[11.0 + number % 3 for number in range(12)])
-    found = compare_batches(a, b)
-    rows = {one.name: one for one in found.rows}
-    assert (found.paired, found.needed, found.differ) == (True, None, [])
+    comparison = compare_batches(a, b)
+    rows = {one.name: one for one in comparison.rows}
+    assert (comparison.paired, comparison.needed, comparison.differ) == (True, None, [])
     assert rows["hops"].differs
     assert rows["hops"].ratio == pytest.approx(12 / 11)
     assert rows["same"].chance is None
     assert rows["wall_s"].chance is None  # host-dependent
-    assert any(line.startswith("  hops") and line.endswith("differs") for line in format_lines(found))
+    assert any(line.startswith("  hops") and line.endswith("differs") for line in format_lines(comparison))
 
 
 def test_required_seed_count_is_reported_and_noise_is_not_significant() -> None:
-    found = compare_batches(runs(1.0, 2.0, 3.0), runs(1.5, 2.5, 3.5))
-    assert found.needed == 6
-    assert "both sides need at least 6" in "\n".join(format_lines(found))
+    comparison = compare_batches(runs(1.0, 2.0, 3.0), runs(1.5, 2.5, 3.5))
+    assert comparison.needed == 6
+    assert "both sides need at least 6" in "\n".join(format_lines(comparison))
     scattered = compare_batches(runs(*range(12)), runs(*[float(11 - number) for number in range(12)]))
     assert not any(one.differs for one in scattered.rows)
 
 
 def test_configuration_differences_are_reported() -> None:
     a, b = runs(1.0), runs(2.0, 3.0, scenario="t", options={"x": 1}, virtual_s=90.0, broken={"check": "C"})
-    found = compare_batches(a, b)
-    assert found.differ == [
+    comparison = compare_batches(a, b)
+    assert comparison.differ == [
         "scenario: s and t",
         "option x: none and 1",
         "virtual seconds: 60 and 90",
@@ -137,8 +137,8 @@ def test_configuration_differences_are_reported() -> None:
         "in B, seed 0 failed C",
         "in B, seed 1 failed C",
     ]
-    assert not found.paired
-    assert "seeds are not paired" in format_lines(found)
+    assert not comparison.paired
+    assert "seeds are not paired" in format_lines(comparison)
 
 
 def test_single_run_can_be_compared_with_batch(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -191,6 +191,6 @@ def test_key_metrics_exist_for_each_scenario_kind(capsys: pytest.CaptureFixture[
         ["poot-baseline", "--nodes", "5", "--minutes", "1200"],
     ):
         main(["run", *words, "--json"])
-        found = dict(leaves(json.loads(capsys.readouterr().out)))
-        missing = {*kind_of(words[0]).decides} - {*found}
+        values = dict(leaves(json.loads(capsys.readouterr().out)))
+        missing = {*kind_of(words[0]).decides} - {*values}
         assert missing <= {"repair_h.mean"}, words  # present only after a repair

@@ -34,7 +34,7 @@ STRANGERS = [address_of((1_000 + number).to_bytes(32, "big")) for number in rang
 
 def calls_by_slot(sessions: int) -> dict[int, list[tuple[int, Order]]]:
     """Return the calls of consecutive sessions, each with five chunks and about thirteen slots long."""
-    found: dict[int, list[tuple[int, Order]]] = {}
+    calls: dict[int, list[tuple[int, Order]]] = {}
     for number in range(sessions):
         begin, owner, uuid = FIRST + 1 + 8 * number, number % 2, number.to_bytes(16, "big")
         session = session_id(ACCOUNTS[owner], uuid, KEY)
@@ -49,8 +49,8 @@ def calls_by_slot(sessions: int) -> dict[int, list[tuple[int, Order]]]:
             (14, owner, close_session(session, named(1), named(2), CHUNKS, 2)),
         ]
         for slot, who, order in said:
-            found.setdefault(begin + slot, []).append((who, order))
-    return found
+            calls.setdefault(begin + slot, []).append((who, order))
+    return calls
 
 
 def measure_blocks(folder: Path, sessions: int) -> tuple[int, int, int]:

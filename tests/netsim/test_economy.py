@@ -227,14 +227,14 @@ def test_exceeding_target_is_a_breach_only_if_significant() -> None:
 
 def test_sessions_without_enough_storage_nodes_earn_nothing() -> None:
     """With two machines no session gets three storage nodes, so blocks mint as much as blocks without sessions."""
-    found = {}
+    results = {}
     for count in (2, 3, 6):
         operators = [Operator(f"{number}", (Rig(50_000, 5_000, 1_000),)) for number in range(count)]
         economy = Economy(1, operators, MAINNET, 1_200, 60)
         economy.run(1_200)
-        found[count] = economy.minted
-    assert found[2] <= 2 * 1_200 < found[3]
-    assert found[3] == pytest.approx(found[6], rel=0.5)
+        results[count] = economy.minted
+    assert results[2] <= 2 * 1_200 < results[3]
+    assert results[3] == pytest.approx(results[6], rel=0.5)
 
 
 def test_idle_slots_go_to_the_founder_under_rules_1_and_follow_work_under_rules_2() -> None:

@@ -101,12 +101,12 @@ def test_injected_bug_is_found_within_budget(
     for number in range(BUDGET):
         if named(random_recipe(3, number).scenario).kind != kind:
             continue  # the fuzzer would run this one too, but it cannot expose the bug
-        found = hunt(3, [number], 0, build, lambda _prey: None)
-        if found and found[0].broken is not None and found[0].broken.check == check:
+        failures = hunt(3, [number], 0, build, lambda _prey: None)
+        if failures and failures[0].broken is not None and failures[0].broken.check == check:
             break
     else:
         pytest.fail(f"not found within {BUDGET} simulations")
-    path, left, of = save_failure(found[0], build, tmp_path)
+    path, left, of = save_failure(failures[0], build, tmp_path)
     assert left <= of
     assert replay.replay(replay.read(path, COMMAND_TYPES), build).digest()
 
@@ -121,9 +121,9 @@ def test_hunt_prints_summary_and_writes_replay_files(
     assert main(["hunt", "--world", str(number), "--seed", "3", "--out", str(tmp_path), "--json"]) == 1
     said = json.loads(capsys.readouterr().out)
     assert (said["worlds"], said["scenarios"]) == (1, {"bootstrap": 1})
-    (found,) = said["broken"]
-    assert (found["check"], found["faults"]) == ("KeptBounded", 0)
-    assert main(["replay", found["tape"]]) == 1
+    (failure,) = said["broken"]
+    assert (failure["check"], failure["faults"]) == ("KeptBounded", 0)
+    assert main(["replay", failure["tape"]]) == 1
 
 
 def test_largest_names_biggest_container_of_state_machine() -> None:

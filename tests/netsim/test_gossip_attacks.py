@@ -35,9 +35,9 @@ def attack_recipe(name: str, nodes: int = NODES, seed: int = 1, **options: Any) 
 def simulate(what: Recipe) -> GossipAttackStage:
     from netsim.engine.checks import judge
 
-    found = stage(what)
-    found.broken = judge(found.world, found.world.now + what.duration_ms, found.checks)
-    return found
+    staged = stage(what)
+    staged.broken = judge(staged.world, staged.world.now + what.duration_ms, staged.checks)
+    return staged
 
 
 def test_all_twelve_attack_setups_are_scenarios() -> None:
@@ -49,20 +49,20 @@ def test_all_twelve_attack_setups_are_scenarios() -> None:
 
 @pytest.mark.parametrize("name", ATTACKS)
 def test_no_message_is_lost_under_published_attacks(name: str) -> None:
-    found = simulate(attack_recipe(name, sybils=0 if name == "gossip-calm" else 150))
-    ledger = found.measures
-    assert found.broken is None
+    run = simulate(attack_recipe(name, sybils=0 if name == "gossip-calm" else 150))
+    ledger = run.measures
+    assert run.broken is None
     assert ledger.lost == 0
     assert ledger.wanted == len(ledger.sent) * (NODES - 1) > 0
-    hostile = sum(isinstance(node.machine, Sybil) for node in found.world.nodes)
+    hostile = sum(isinstance(node.machine, Sybil) for node in run.world.nodes)
     assert hostile == len(ledger.sybils) == (0 if name == "gossip-calm" else 18)
     most = max((one.sybils for one in ledger.watched), default=0)
     assert (most > 0) == (name != "gossip-calm")
 
 
 def test_lost_deliveries_count_with_the_time_that_they_have_waited() -> None:
-    found = stage(attack_recipe("gossip-calm"))
-    world, ledger = found.world, found.measures
+    staged = stage(attack_recipe("gossip-calm"))
+    world, ledger = staged.world, staged.measures
     world.run(ledger.begun + 60_000)
     world.stop_node(NODES - 1, "the test stops it")
     world.run(ledger.begun + 120_000)
@@ -72,8 +72,8 @@ def test_lost_deliveries_count_with_the_time_that_they_have_waited() -> None:
 
 def test_sybils_join_at_time_and_target_of_their_attack() -> None:
     for name, joined_by in (("gossip-cold-boot", 5), ("gossip-eclipse-net", 65)):
-        found = stage(attack_recipe(name, sybils=50))
-        world, ledger = found.world, found.measures
+        staged = stage(attack_recipe(name, sybils=50))
+        world, ledger = staged.world, staged.measures
         world.run(ledger.begun + 1_000 * joined_by - 4_000)
         before = ledger.watched[-1].sybils if ledger.watched else 0
         world.run(ledger.begun + 1_000 * joined_by + 10_000)
@@ -90,9 +90,9 @@ def test_sybils_join_at_time_and_target_of_their_attack() -> None:
 
 
 def test_censor_drops_only_victims_messages() -> None:
-    found = simulate(attack_recipe("gossip-censor", sybils=50))
-    victims = sum(author == found.measures.victim for _, author in found.measures.sent.values())
-    dropped = [node.machine.dropped for node in found.world.nodes if isinstance(node.machine, Sybil)]
+    run = simulate(attack_recipe("gossip-censor", sybils=50))
+    victims = sum(author == run.measures.victim for _, author in run.measures.sent.values())
+    dropped = [node.machine.dropped for node in run.world.nodes if isinstance(node.machine, Sybil)]
     assert 0 < max(dropped) <= victims
     degraded = simulate(attack_recipe("gossip-degrade", sybils=50))
     dropped = [node.machine.dropped for node in degraded.world.nodes if isinstance(node.machine, Sybil)]
@@ -101,8 +101,8 @@ def test_censor_drops_only_victims_messages() -> None:
 
 
 def test_covert_flash_sybils_drop_nothing_before_attack() -> None:
-    found = stage(attack_recipe("gossip-covert-flash", sybils=50))
-    world, begun = found.world, found.measures.begun
+    staged = stage(attack_recipe("gossip-covert-flash", sybils=50))
+    world, begun = staged.world, staged.measures.begun
     world.run(begun + 119_000)
     assert sum(node.machine.dropped for node in world.nodes if isinstance(node.machine, Sybil)) == 0
     world.run(begun + 150_000)
@@ -128,9 +128,9 @@ def test_trace_is_determined_by_recipe_and_seed() -> None:
 def test_run_fails_if_attack_never_happened(monkeypatch: pytest.MonkeyPatch) -> None:
     calm = replace(ATTACKS["gossip-eclipse-net"], drops=0)
     monkeypatch.setattr(gossip_attacks, "ATTACKS", {"gossip-eclipse-net": calm})
-    found = simulate(attack_recipe("gossip-eclipse-net", sybils=50))
-    assert found.broken is not None
-    assert found.broken.check == "AttackTook"
+    run = simulate(attack_recipe("gossip-eclipse-net", sybils=50))
+    assert run.broken is not None
+    assert run.broken.check == "AttackTook"
 
 
 def test_invalid_attack_options_are_rejected() -> None:
@@ -171,23 +171,23 @@ def test_attack_run_writes_report_and_replays(
 
 def test_publishing_stops_in_time_for_delivery() -> None:
     what = attack_recipe("gossip-calm", 50, rate=10)  # five publishers, each every 50 s, which exceeds the cool-down
-    found = simulate(what)
-    last = max(at for at, _ in found.measures.sent.values()) - found.measures.begun
+    run = simulate(what)
+    last = max(at for at, _ in run.measures.sent.values()) - run.measures.begun
     assert (
         what.duration_ms - gossip_attacks.COOL_DOWN_MS
         < last
         <= what.duration_ms - gossip_attacks.COOL_DOWN_MS + gossip_attacks.LAST_WORD_MS
     )
-    assert found.measures.lost == 0
+    assert run.measures.lost == 0
 
 
 @pytest.mark.component
 def test_slow_nodes_raise_tail_latency_but_not_median(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """A tenth of the nodes have a latency of 500 ms."""
-    file, found = tmp_path / "slow.toml", {}
+    file, results = tmp_path / "slow.toml", {}
     for slow in ("", "[[faults.slow]]\nnodes = [17, 18]\nat = 0\nlatency_ms = 500\n"):
         file.write_text(f'base = "gossip-calm"\nnodes = 20\noptions = {{ rate = 60 }}\n{slow}')
         assert main(["run", str(file), "--json"]) == 0
-        found[bool(slow)] = json.loads(capsys.readouterr().out)["delivery_ms"]
-    assert found[True]["p50"] <= found[False]["p50"] + 10
-    assert found[True]["p99"] > 500 > found[False]["max"]
+        results[bool(slow)] = json.loads(capsys.readouterr().out)["delivery_ms"]
+    assert results[True]["p50"] <= results[False]["p50"] + 10
+    assert results[True]["p99"] > 500 > results[False]["max"]

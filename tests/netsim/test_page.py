@@ -72,8 +72,8 @@ async def inspect_report(path: Path) -> dict[str, Any]:
             for button in (".next", ".on", ".back"):
                 await shown.press(f".player {button}")
                 stepped.append(await shown.run("return document.querySelector('.player .now').textContent"))
-        found: dict[str, Any] = await shown.run(LOOK)
-    return found | {"played": stepped + found["played"]}
+        report: dict[str, Any] = await shown.run(LOOK)
+    return report | {"played": stepped + report["played"]}
 
 
 async def test_report_is_self_contained(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

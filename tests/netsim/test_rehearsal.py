@@ -27,7 +27,7 @@ def test_rehearsal_is_determined_by_seed() -> None:
 
 def test_rehearsal_is_independent_of_process_and_hash_seed() -> None:
     words = [sys.executable, "-m", "netsim", "rehearse", "--nodes", "6", "--minutes", "10", "--json"]
-    found = [
+    results = [
         json.loads(
             subprocess.run(
                 words, env={**os.environ, "PYTHONHASHSEED": seed}, cwd=ROOT, capture_output=True, check=True
@@ -35,8 +35,8 @@ def test_rehearsal_is_independent_of_process_and_hash_seed() -> None:
         )
         for seed in ("1", "2")
     ]
-    assert found[0] == found[1]
-    assert found[0]["rehearsals"][0]["digest"] == rehearse(1, 6, 10).digest
+    assert results[0] == results[1]
+    assert results[0]["rehearsals"][0]["digest"] == rehearse(1, 6, 10).digest
 
 
 @pytest.mark.parametrize("seed", range(6))

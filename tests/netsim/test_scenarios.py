@@ -86,9 +86,9 @@ def test_guests_find_moved_hosts_and_check_fails_otherwise() -> None:
     assert told["found_again"] > 0
     assert told["searches_unfinished"] > told["unfinished_both_online"] == 0
     desktops.counted.resolved -= desktops.counted.settled // 10
-    found = judge(made.world, made.world.now, [HostsFound(desktops)])
-    assert found is not None
-    assert "returned the host's address" in found.sentence
+    violation = judge(made.world, made.world.now, [HostsFound(desktops)])
+    assert violation is not None
+    assert "returned the host's address" in violation.sentence
 
 
 @pytest.mark.component

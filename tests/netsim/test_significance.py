@@ -25,9 +25,9 @@ VALUES = st.lists(st.floats(-1e6, 1e6), min_size=2, max_size=8)
 
 def test_estimate_uses_students_t() -> None:
     # Expected: mean 3, standard deviation 1.5811, t(4) = 2.776
-    found = estimate([1, 2, 3, 4, 5])
-    assert (found.seeds, found.mean, found.least, found.most) == (5, 3.0, 1, 5)
-    assert [found.low, found.high] == pytest.approx([1.0371, 4.9629], abs=1e-4)
+    estimated = estimate([1, 2, 3, 4, 5])
+    assert (estimated.seeds, estimated.mean, estimated.least, estimated.most) == (5, 3.0, 1, 5)
+    assert [estimated.low, estimated.high] == pytest.approx([1.0371, 4.9629], abs=1e-4)
     assert estimate([7.0]) == Estimate(1, 7.0, 7.0, 7.0, 7.0, 7.0)
     many = [float(number % 7) for number in range(200)]
     half = 1.959964 * statistics.stdev(many) / math.sqrt(200)
@@ -37,8 +37,8 @@ def test_estimate_uses_students_t() -> None:
 def test_intervals_have_95_percent_coverage() -> None:
     rng, held = Random(5), 0
     for _ in range(1_000):
-        found = estimate([rng.gauss(10, 3) for _ in range(6)])
-        held += found.low <= 10 <= found.high
+        estimated = estimate([rng.gauss(10, 3) for _ in range(6)])
+        held += estimated.low <= 10 <= estimated.high
     assert 930 <= held <= 970
 
 
@@ -57,9 +57,9 @@ def test_exact_p_values_match_known_counts() -> None:
 @given(VALUES, st.floats(-100, 100), st.booleans())
 def test_p_value_is_symmetric_and_in_range_after_shift(values: list[float], more: float, paired: bool) -> None:
     other = [value + (number % 3) * 1_000 for number, value in enumerate(values)]
-    found = p_value(values, other, paired=paired)
-    assert 0 < found <= 1
-    assert p_value(other, values, paired=paired) == pytest.approx(found)
+    p = p_value(values, other, paired=paired)
+    assert 0 < p <= 1
+    assert p_value(other, values, paired=paired) == pytest.approx(p)
     shifted = [[round(one + more, 3) for one in side] for side in (values, other)]
     assert 0 < p_value(*shifted, paired=paired) <= 1
 

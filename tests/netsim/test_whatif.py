@@ -83,10 +83,10 @@ def test_every_valid_description_gives_valid_recipes(network: NetworkDescription
 def test_formula_for_three_replicas_matches_durability_closed_form(departure: int, hours: float) -> None:
     mean_ms = lifetime_ms(departure)
     assert mean_ms is not None
-    found = lost_by_formula(NetworkDescription(departure=departure), hours)
-    assert found == pytest.approx(closed_form(mean_ms, hours * 3_600_000))
+    lost = lost_by_formula(NetworkDescription(departure=departure), hours)
+    assert lost == pytest.approx(closed_form(mean_ms, hours * 3_600_000))
     fewer = lost_by_formula(NetworkDescription(departure=departure, replicas=2), hours)
-    assert found / fewer == pytest.approx(1.5 * hours * 3_600_000 / mean_ms)
+    assert lost / fewer == pytest.approx(1.5 * hours * 3_600_000 / mean_ms)
 
 
 def test_no_departures_means_no_loss() -> None:
@@ -109,13 +109,13 @@ def test_club_has_only_as_many_copies_as_other_members() -> None:
 def shortened_parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
     """Return the parts, shortened to a month of durability, six hours of consensus and two days of credits."""
     minutes = {"durability": 30 * 24 * 60, "consensus": 6 * 60, "credits": 2 * 24 * 60}
-    found = []
+    shortened = []
     for part in parts(network, whole=whole):
         words = [*part.words]
         if part.name in minutes:
             words[words.index("--minutes") + 1] = str(minutes[part.name])
-        found.append(part._replace(words=tuple(words)))
-    return found
+        shortened.append(part._replace(words=tuple(words)))
+    return shortened
 
 
 @pytest.mark.component
@@ -128,26 +128,26 @@ def test_command_reports_intervals_and_shortfalls(
     )
     assert main(["what-if", str(tmp_path / "n.toml"), "--seeds", "2", "--json"]) == 0
     told = json.loads(capsys.readouterr().out)
-    found = {one["name"]: one for one in told["answers"]}
-    lost = found["chunks lost, by formula"]
-    repair_h = found["time to a new copy"]["value"]["mean"]
+    answers = {one["name"]: one for one in told["answers"]}
+    lost = answers["chunks lost, by formula"]
+    repair_h = answers["time to a new copy"]["value"]["mean"]
     mean_ms = lifetime_ms(20)
     assert mean_ms is not None
     assert lost["value"]["mean"] == pytest.approx(2 * YEAR_MS / mean_ms * repair_h * 3_600_000 / mean_ms, rel=1e-3)
     assert "above the target of 0.001" in lost["verdict"]
-    assert "chunks lost" not in found  # the simulation uses three replicas, so it does not apply to two
-    assert "above the 1 GB" in found["disk of replicas and the chain"]["verdict"]
-    moved = [one["value"]["mean"] for name, one in found.items() if name.startswith("traffic of")]
+    assert "chunks lost" not in answers  # the simulation uses three replicas, so it does not apply to two
+    assert "above the 1 GB" in answers["disk of replicas and the chain"]["verdict"]
+    moved = [one["value"]["mean"] for name, one in answers.items() if name.startswith("traffic of")]
     assert len(moved) == 7
-    assert found["traffic in all"]["value"]["mean"] == pytest.approx(sum(moved))
-    kb_s = found["traffic in all, in the mean"]
+    assert answers["traffic in all"]["value"]["mean"] == pytest.approx(sum(moved))
+    kb_s = answers["traffic in all, in the mean"]
     assert kb_s["value"]["mean"] == pytest.approx(sum(moved) * 1e6 / (365 * 86_400))
     assert kb_s["verdict"] == "above a node's bandwidth of 1 kB/s"
     assert all(one["value"]["seeds"] <= 2 and one["value"]["low"] >= 0 for one in told["answers"])
-    assert found["finality behind"]["value"]["mean"] <= 3
+    assert answers["finality behind"]["value"]["mean"] <= 3
     blocks = 365 * 86_400 / 120 * BLOCK_BYTES / 1e9
-    assert found["disk of the chain"]["value"]["mean"] > blocks  # payloads are stored too
-    assert 0 < found["room in blocks that sessions take"]["value"]["mean"] < 100
+    assert answers["disk of the chain"]["value"]["mean"] > blocks  # payloads are stored too
+    assert 0 < answers["room in blocks that sessions take"]["value"]["mean"] < 100
     assert {part["name"] for part in told["parts"]} == WHOLE.keys()
     assert all(len(set(part["digests"])) == 2 for part in told["parts"])
     page = whatif_report.write(tmp_path / "out", told).read_text()

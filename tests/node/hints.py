@@ -23,7 +23,7 @@ class Hint(NamedTuple):
 
 def hints_in(text: str) -> list[str]:
     """Return the commands in a text, without an explanation that follows after a gap."""
-    commands = [next(filter(None, found.groups())) for found in _HINT.finditer(text.replace("\\\n", " "))]
+    commands = [next(filter(None, match.groups())) for match in _HINT.finditer(text.replace("\\\n", " "))]
     return [re.split(r" {3,}(?![ -])", command)[0].strip() for command in commands]
 
 

@@ -52,9 +52,9 @@ async def test_prover_solves_the_most_recent_request() -> None:
         assert searching()
         host.request(Prove(2, LATER, 4))
         with trio.fail_after(180):
-            found = await host.proofs.receive()
-        assert found.call == 2
-        assert is_proof(NETWORK, ME, LATER, found.nonce, 4)
+            proof = await host.proofs.receive()
+        assert proof.call == 2
+        assert is_proof(NETWORK, ME, LATER, proof.nonce, 4)
         host.request(Prove(3, AT, DIFFICULTY_MAX))
         await trio.testing.wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()

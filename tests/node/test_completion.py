@@ -22,9 +22,9 @@ printf '%s\\n' "${COMPREPLY[@]}"
 @pytest.fixture(scope="module")
 def paths(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
     share = tmp_path_factory.mktemp("share")
-    found = install(parser(), share)
-    assert {shell: str(path.relative_to(share)) for shell, path in found.items()} == PATHS
-    return found
+    paths = install(parser(), share)
+    assert {shell: str(path.relative_to(share)) for shell, path in paths.items()} == PATHS
+    return paths
 
 
 @pytest.mark.parametrize(

@@ -93,8 +93,8 @@ def test_invalid_arguments_delete_nothing(
     words: tuple[str, ...], code: int, sentence: str, recorded: str, typed: Typed, home: Path
 ) -> None:
     before = files(home)
-    found = typed("delete", *(recorded if word == "RECORDED" else word for word in words))
-    assert (found[0], sentence in found[2]) == (code, True), found
+    outcome = typed("delete", *(recorded if word == "RECORDED" else word for word in words))
+    assert (outcome[0], sentence in outcome[2]) == (code, True), outcome
     assert files(home) == before
 
 

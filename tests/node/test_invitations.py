@@ -56,8 +56,8 @@ def test_link_works_without_its_prefix(tmp_path: Path, monkeypatch: pytest.Monke
     monkeypatch.setattr(fetch, "fetch_network", lambda link, _home, _report: link)
     local = JoinLink(LINK.network, Carrier.LOOPBACK, (loopback.address(1),))
     for link in (LINK, local):
-        found: object = fetch.find_network(link.text().removeprefix(PREFIX), Home(tmp_path), print)
-        assert found == link
+        network: object = fetch.find_network(link.text().removeprefix(PREFIX), Home(tmp_path), print)
+        assert network == link
     with pytest.raises(UsageError, match="quotation marks"):  # a shell runs only the first line of a wrapped link
         fetch.find_network(LINK.text()[len(PREFIX) : 70], Home(tmp_path), print)
     with pytest.raises(UsageError, match="not an invitation"):
@@ -109,7 +109,7 @@ def test_loopback_link_is_not_dialled_unless_the_owner_chose_loopback(tmp_path: 
             fetch.find_network(link.text(), Home(tmp_path), print)
 
 
-def _ask(monkeypatch: pytest.MonkeyPatch, *responses: Welcome | None) -> fetch.FoundNetwork:
+def _ask(monkeypatch: pytest.MonkeyPatch, *responses: Welcome | None) -> fetch.FetchedNetwork:
     """Query the link's members, which respond one second apart. None is a member that is asleep."""
 
     async def request(_dial: fetch.Dial, address: bytes, _link: JoinLink) -> Welcome:
@@ -128,9 +128,9 @@ def test_newest_revision_wins_and_only_onion_addresses_are_kept(monkeypatch: pyt
         MemberContact(NodeId(bytes(32)), (b"x",)),
     )
     old, new = (Welcome(seal_terms(replace(TERMS, sequence=n), AUTHOR), members) for n in (1, 2))
-    found = _ask(monkeypatch, None, old, new)
-    assert found.terms.sequence == 2
-    assert found.members == (MemberContact(ME, invited=(ONIONS[1],)),)
+    network = _ask(monkeypatch, None, old, new)
+    assert network.terms.sequence == 2
+    assert network.members == (MemberContact(ME, invited=(ONIONS[1],)),)
 
 
 def test_forged_and_foreign_files_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -46,10 +46,10 @@ def test_export_passes_check_until_rotation_outdates_it(
     assert typed("keys", "export", "--out", tmp_path / "old", *with_phrase)[0] == 0
     code, result, _ = typed("keys", "drill", "--from", tmp_path / "old", *with_phrase)
     assert (code, result["ok"]) == (0, True)
-    found = result["drill"]
-    assert (found["generations"], found["sessions"], found["opened"], found["faults"]) == (1, 1, 1, [])
+    drill = result["drill"]
+    assert (drill["generations"], drill["sessions"], drill["opened"], drill["faults"]) == (1, 1, 1, [])
     assert findings(typed) == {}
-    assert typed("doctor")[1]["drill"] == found
+    assert typed("doctor")[1]["drill"] == drill
 
     code, result, _ = typed("keys", "rotate")
     assert (code, result["generations"]) == (0, 2)

@@ -96,9 +96,9 @@ async def test_daemon_stores_and_returns_annotations(recorded: str, home: Path) 
 def test_invalid_annotation_changes_nothing(
     words: tuple[str, ...], code: int, sentence: str, recorded: str, typed: Typed
 ) -> None:
-    found = typed(*(recorded if word == "RECORDED" else word for word in words))
-    assert found[0] == code
-    assert sentence in found[2]
+    outcome = typed(*(recorded if word == "RECORDED" else word for word in words))
+    assert outcome[0] == code
+    assert sentence in outcome[2]
     (row,) = typed("sessions")[1]["sessions"]
     assert (row["label"], row["notes"], row["holds"]) == ("", [], [])
 

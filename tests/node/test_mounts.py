@@ -51,9 +51,9 @@ def test_data_directory_on_unmounted_disk_is_not_created_or_used(
     ):
         code, _, error = typed("--home", there, *words)
         assert (code, f"a disk that is not mounted at {disk}: run `mount" in error) == (3, True), error
-    code, found, _ = typed("--home", there, "doctor")
+    code, diagnosis, _ = typed("--home", there, "doctor")
     assert code == 1
-    assert [one["code"] for one in found["findings"] if one["check"] == "home and settings"] == ["home.unmounted"]
+    assert [one["code"] for one in diagnosis["findings"] if one["check"] == "home and settings"] == ["home.unmounted"]
     assert [*disk.iterdir()] == []
     monkeypatch.setattr("os.path.ismount", lambda path: Path(path) in {disk, Path("/")})
     assert typed("--home", there, "init", "--insecure-plaintext-keys")[0] == 0
@@ -65,8 +65,8 @@ def test_existing_data_below_unmounted_point_works_and_doctor_warns(
     assert typed("--home", tmp_path / "old", "init", "--insecure-plaintext-keys")[0] == 0
     expected(tmp_path)
     assert typed("--home", tmp_path / "old", "sessions")[0] == 0
-    found = typed("--home", tmp_path / "old", "doctor")[1]
-    assert {one["code"]: one["stops"] for one in found["findings"]}["home.unmounted"] is False
+    diagnosis = typed("--home", tmp_path / "old", "doctor")[1]
+    assert {one["code"]: one["stops"] for one in diagnosis["findings"]}["home.unmounted"] is False
 
 
 def test_mount_units_and_removable_media_count_like_fstab(

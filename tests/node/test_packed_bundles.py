@@ -33,9 +33,9 @@ PARTS = small().parts()
 def test_every_packaging_unpacks_to_the_original_bundle(tmp_path: Path) -> None:
     assert unpack_bundle(memoryview(archived(PARTS))).layers == ()
     for name, (file, layers) in readable(PARTS, tmp_path).items():
-        found = unpack_bundle(memoryview(file))
-        assert (found.problem, list(found.layers)) == (None, layers), name
-        assert found.data == archived(PARTS), name
+        unpacked = unpack_bundle(memoryview(file))
+        assert (unpacked.problem, list(unpacked.layers)) == (None, layers), name
+        assert unpacked.data == archived(PARTS), name
 
 
 def test_packaging_problem_is_not_called_a_change(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -56,11 +56,11 @@ def test_unpacking_hides_no_change() -> None:
     for at in [*range(512), *rng.sample(range(len(bundle)), 300), len(bundle) - 1]:
         changed = bytearray(bundle)
         changed[at] ^= 1 << rng.randrange(8)
-        found = unpack_bundle(memoryview(changed))
-        assert found.problem or not verify_bundle(found.data).valid, at
+        unpacked = unpack_bundle(memoryview(changed))
+        assert unpacked.problem or not verify_bundle(unpacked.data).valid, at
     last = list(PARTS)[-1]
-    found = unpack_bundle(memoryview(tarred((PARTS | {last: PARTS[last][:-1] + b"?"}).items())))
-    assert [fault.reason for fault in verify_bundle(found.data).faults] == ["its bytes were changed"]
+    unpacked = unpack_bundle(memoryview(tarred((PARTS | {last: PARTS[last][:-1] + b"?"}).items())))
+    assert [fault.reason for fault in verify_bundle(unpacked.data).faults] == ["its bytes were changed"]
     newer = unpack_bundle(memoryview(archived(PARTS | {VERSION_NAME: b"4\n", "new.cbor": b""})))
     assert newer.layers == ()
     assert "use a newer version" in verify_bundle(newer.data).faults[0].reason
@@ -92,10 +92,10 @@ def test_download_is_one_page_or_one_zip_file(recorded, home, passphrase, typed,
     handover = passphrase_handover(unlock(Home(home), str(passphrase)), opening, PHRASE.encode())
     for limit, media_type, layer in ((10**8, "text/html", "page"), (1, "application/zip", "zip")):
         monkeypatch.setattr(proof_page, "EMBEDDED_BYTES_MAX", limit)
-        name, found_type, parts = playable_download(Home(home), recorded, handover)
+        name, actual_type, parts = playable_download(Home(home), recorded, handover)
         (tmp_path / name).write_bytes(content := b"".join(parts))
         code, verdict, _ = typed("verify", tmp_path / name)
-        assert (code, found_type, verdict["playable"], verdict["packaging"]) == (0, media_type, True, [layer])
+        assert (code, actual_type, verdict["playable"], verdict["packaging"]) == (0, media_type, True, [layer])
     assert zipfile.ZipFile(io.BytesIO(content)).namelist() == [f"{name[:-4]}.html", f"{name[:-4]}.tar"]
 
 

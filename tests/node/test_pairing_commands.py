@@ -127,8 +127,8 @@ def test_invalid_offer_or_code_changes_nothing(
 ) -> None:
     breaks(tmp_path)
     before = (tmp_path / "offer").read_bytes()
-    found, _, stderr = paired(typed, tmp_path, "laptop")
-    assert (found, stderr.count("\n")) == (code, 1)
+    result, _, stderr = paired(typed, tmp_path, "laptop")
+    assert (result, stderr.count("\n")) == (code, 1)
     assert sentence in stderr
     assert not (tmp_path / "laptop").exists()
     assert (tmp_path / "offer").read_bytes() == before

@@ -41,8 +41,8 @@ def many(home: Path, typed: Typed) -> list[Row]:
         typed("label", rows[number]["session"], text)
     typed("note", rows[8]["session"], "paid at the café")
     typed("hold", rows[9]["session"], "--reason", "the bank's case")
-    found: list[Row] = typed("sessions")[1]["sessions"]
-    return found
+    listed: list[Row] = typed("sessions")[1]["sessions"]
+    return listed
 
 
 FILTERS: dict[tuple[str, ...], Callable[[int, Row], bool]] = {

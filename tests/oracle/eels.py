@@ -69,19 +69,19 @@ class Oracle:
         """Raise Disagreement if the payload's header differs from the EELS result, or EELS accepts an omitted
         transaction.
         """
-        header, found = rlp.decode(payload, PragueBlock).header, self.execute(payload, left_out)
+        header, result = rlp.decode(payload, PragueBlock).header, self.execute(payload, left_out)
         label = f"block {header.block_number}"
-        if "refused" in found:
-            raise Disagreement(f"{label} is refused by EELS: {found['refused']}")
+        if "refused" in result:
+            raise Disagreement(f"{label} is refused by EELS: {result['refused']}")
         said = {name: getattr(header, name) for name in ROOTS} | {
             "bloom": header.bloom.to_bytes(256, "big"),
             "name": header.hash,
         }
         for name, value in said.items():
-            if found[name] != (value.hex() if isinstance(value, bytes) else value):
-                raise Disagreement(f"{label} has another {name} in EELS; its receipts there: {found['gas']}")
-        if found["taken"]:
-            raise Disagreement(f"{label} could have had these in EELS: {found['taken']}")
+            if result[name] != (value.hex() if isinstance(value, bytes) else value):
+                raise Disagreement(f"{label} has another {name} in EELS; its receipts there: {result['gas']}")
+        if result["taken"]:
+            raise Disagreement(f"{label} could have had these in EELS: {result['taken']}")
 
     def _ask(self, said: Mapping[str, Any]) -> Mapping[str, Any]:
         self._input.write(json.dumps(said) + "\n")
@@ -164,15 +164,15 @@ class Comparison:
 
 def _left_out(payload: bytes, offered: Sequence[bytes]) -> list[tuple[int, bytes]]:
     """Return the offered transactions missing from a payload, each with the number of included ones before it."""
-    taken, index, found = [one.encode() for one in rlp.decode(payload, PragueBlock).transactions], 0, []
+    taken, index, left_out = [one.encode() for one in rlp.decode(payload, PragueBlock).transactions], 0, []
     for data in offered:
         if index < len(taken) and taken[index] == data:
             index += 1
         else:
-            found.append((index, data))
+            left_out.append((index, data))
     if index != len(taken):
         raise Disagreement("a transaction is in a block in another spelling than it was offered in")
-    return found
+    return left_out
 
 
 def replayed(oracle: Oracle, chain: Recorded) -> Tally:

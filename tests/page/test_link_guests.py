@@ -29,10 +29,10 @@ def test_signature_of_a_guest_by_link_is_not_reported_as_proof(
     )
     marks = tuple(link_guest_incident(pair.public, Millis(1)) for pair in (by_link, absent))
     bundle = archived(retold(made, incidents=marks, participants=guests).parts())
-    (found,) = verify_with_both([bundle], Home(tmp_path))
-    assert (found["valid"], found["incidents"], found["link_guests"]) == (True, [], [by_link.public.hex()])
-    (signed,) = (one for one in found["proven"] if "signed the recording notice" in one)
-    (caveat,) = (one for one in found["not_proven"] if LINK_CAVEAT in one)
+    (verdict,) = verify_with_both([bundle], Home(tmp_path))
+    assert (verdict["valid"], verdict["incidents"], verdict["link_guests"]) == (True, [], [by_link.public.hex()])
+    (signed,) = (one for one in verdict["proven"] if "signed the recording notice" in one)
+    (caveat,) = (one for one in verdict["not_proven"] if LINK_CAVEAT in one)
     assert by_node.public.hex() in signed
     assert by_link.public.hex() in caveat
 

@@ -78,14 +78,14 @@ def verify_with_both(bundles: Sequence[bytes], home: Home, network: Path | None 
     terms = None if network is None else load(network)[1]
     more = [] if network is None else [network.read_bytes()]
     answers = call_page("verify", [(bundle, *more) for bundle in bundles])
-    for number, (bundle, found) in enumerate(zip(bundles, answers, strict=True)):
+    for number, (bundle, verdict) in enumerate(zip(bundles, answers, strict=True)):
         result = verify_session_or_bundle(unpack_bundle(memoryview(bundle)), LocalSessions.of(home), network=terms)
         policy = None if result.verdict.policy is None else [*describe_policy(result.verdict.policy)]
         expected = json.loads(json.dumps({**result.to_json(), "policy": policy}, default=bytes.hex))
         for fault in expected["faults"]:  # the exception text depends on the library
             fault["reason"] = re.sub("(are not valid RLP|lead to a receipt): .+", r"\1", fault["reason"])
-        assert found == {name: expected[name] for name in found}, f"bundle {number}"
-        yield found
+        assert verdict == {name: expected[name] for name in verdict}, f"bundle {number}"
+        yield verdict
 
 
 @pytest.fixture
@@ -96,11 +96,11 @@ def home(tmp_path: Path) -> Home:
 def test_golden_bundles_get_same_verdict_as_cli(home: Home) -> None:
     golden = [(FOLDER / name / "bundle.tar").read_bytes() for name in ("session_v1", "session_v2", "anchored_v1")]
     given = handed_on(bytes.fromhex(vector("handover_v1")["handover"]))
-    for found in verify_with_both(
+    for verdict in verify_with_both(
         [*golden, given, BUNDLE, archived(SOUND.records()), archived(HOSTED.parts()), deleted()], home
     ):
-        assert found["valid"]
-        assert found["proven"]
+        assert verdict["valid"]
+        assert verdict["proven"]
 
 
 @pytest.mark.parametrize(
@@ -117,8 +117,8 @@ def test_golden_bundles_get_same_verdict_as_cli(home: Home) -> None:
 def test_network_file_is_read_in_any_encoding_or_wrapping(saved: Callable[[str], bytes]) -> None:
     folder = FOLDER / "anchored_v1"
     file = saved((folder / "network").read_text())
-    (found,) = call_page("verify", [((folder / "bundle.tar").read_bytes(), file)])
-    assert found["anchored"] == "final"
+    (verdict,) = call_page("verify", [((folder / "bundle.tar").read_bytes(), file)])
+    assert verdict["anchored"] == "final"
 
 
 def test_signature_verification_matches_ed25519_vectors() -> None:
@@ -208,15 +208,15 @@ def damaged() -> list[bytes]:
 
 
 def test_1000_corrupted_bundles_get_same_faults_as_cli(home: Home) -> None:
-    valid = [found["valid"] for found in verify_with_both(damaged(), home)]
+    valid = [verdict["valid"] for verdict in verify_with_both(damaged(), home)]
     assert valid.count(False) > 0.85 * DAMAGED  # a fifteenth is only shuffled, which leaves the content intact
 
 
 def test_packed_bundles_get_same_verdict_as_cli(home: Home, tmp_path: Path) -> None:
     packed = [file for file, _ in readable(SOUND.parts(), tmp_path).values()]
-    assert all(found["valid"] for found in verify_with_both(packed, home))
+    assert all(verdict["valid"] for verdict in verify_with_both(packed, home))
     unreadable = verify_with_both([file for file, _ in refused(SOUND.parts())], home)
-    assert {fault["part"] for found in unreadable for fault in found["faults"]} == {"packaging"}
+    assert {fault["part"] for verdict in unreadable for fault in verdict["faults"]} == {"packaging"}
 
 
 def test_corrupted_anchors_get_same_verdict_as_cli(home: Home) -> None:
@@ -226,7 +226,7 @@ def test_corrupted_anchors_get_same_verdict_as_cli(home: Home) -> None:
     changed = [archived(parts | {ANCHORS: changed_field(decode(parts[ANCHORS]), rng)}) for _ in range(150)]
     first, *rest = verify_with_both([whole, *changed], home, folder / "network")
     assert (first["anchored"], first["trust"]) == ("final", "server")
-    assert sum(found["anchored"] == "none" for found in rest) > 100
+    assert sum(verdict["anchored"] == "none" for verdict in rest) > 100
 
 
 def python_verdict(proof: bytes, trust: TrustPoint) -> list[str] | str:
@@ -240,8 +240,10 @@ def python_verdict(proof: bytes, trust: TrustPoint) -> list[str] | str:
 def test_network_file_under_rules_2_is_read(home: Home, tmp_path: Path) -> None:
     (tmp_path / "club.network").write_text(vector("chain_proof_v2")["network"]["file"])
     assert load(tmp_path / "club.network")[1].network.hex() == vector("chain_proof_v2")["network"]["id"]
-    (found,) = verify_with_both([(FOLDER / "anchored_v1" / "bundle.tar").read_bytes()], home, tmp_path / "club.network")
-    assert "belongs to another network" in found["anchored_why"]
+    (verdict,) = verify_with_both(
+        [(FOLDER / "anchored_v1" / "bundle.tar").read_bytes()], home, tmp_path / "club.network"
+    )
+    assert "belongs to another network" in verdict["anchored_why"]
 
 
 @pytest.mark.parametrize("name", ["chain_proof_v1", "chain_proof_v2"])
@@ -254,8 +256,8 @@ def test_finality_proofs_get_same_verdict_as_cli(name: str) -> None:
         assert (whole["trust"], whole["proven"]) == (verdict["trust"], verdict["proven"])
         assert [HEADER_ALONE, *whole["notProven"]] == verdict["not_proven"]
         assert whole["fewestLiars"] == verdict.get("fewest_liars")
-        for one, found in zip(changed, rest, strict=True):
-            assert found.get("wrong", found.get("proven")) == python_verdict(one, unpack(TrustPoint, spelled))
+        for one, actual in zip(changed, rest, strict=True):
+            assert actual.get("wrong", actual.get("proven")) == python_verdict(one, unpack(TrustPoint, spelled))
 
 
 def test_every_label_is_translated() -> None:

@@ -45,9 +45,9 @@ async def shows(page: Browser, scene: Scene) -> None:
     """Wait for a scene's colour, and for the hard edge of its blue bar, which only the lossless tiles have."""
 
     async def is_shown() -> bool:
-        if not (found := await page.run(PIXELS.format(scene.tops[0]))):
+        if not (pixels := await page.run(PIXELS.format(scene.tops[0]))):
             return False
-        border, bar, below = found
+        border, bar, below = pixels
         is_scene = all(abs(border[at] - value) < TOLERANCE for at, value in enumerate(scene.colour))
         return is_scene and (bar[2], below[2]) == (238, 0)
 

@@ -46,10 +46,10 @@ def verify_with_both(bundles: Sequence[bytes], roots: bytes, folder: Path) -> li
     (folder / "roots.pem").write_bytes(roots)
     files = [str(folder / "roots.pem")] if roots else []
     answers = call_page("verify", [(bundle, b"", roots) for bundle in bundles])
-    for bundle, found in zip(bundles, answers, strict=True):
+    for bundle, verdict in zip(bundles, answers, strict=True):
         result = verify_session_or_bundle(memoryview(bundle), LocalSessions.of(Home(folder)), timestamp_roots=files)
         expected = json.loads(json.dumps(result.to_json(), default=bytes.hex)) | {"policy": None}
-        assert found == {name: expected[name] for name in found}
+        assert verdict == {name: expected[name] for name in verdict}
     return answers
 
 
@@ -70,9 +70,9 @@ def test_time_is_proven_only_under_a_trusted_root(tmp_path: Path) -> None:
     assert NO_TIME not in whole["not_proven"]
     assert any("its manifest has no timestamp" in statement for statement in unfinished["not_proven"])
     for roots in (b"", certify("Root", None, CA).pem):
-        (found,) = verify_with_both([bundle_with(*tokens)], roots, tmp_path)
-        assert (found["valid"], NO_TIME in found["not_proven"]) == (True, True)
-        assert not any("no later than" in statement for statement in found["proven"])
+        (verdict,) = verify_with_both([bundle_with(*tokens)], roots, tmp_path)
+        assert (verdict["valid"], NO_TIME in verdict["not_proven"]) == (True, True)
+        assert not any("no later than" in statement for statement in verdict["proven"])
 
 
 def test_certificates_that_may_not_issue_timestamps_are_not_trusted(tmp_path: Path) -> None:
@@ -87,8 +87,10 @@ def test_certificates_that_may_not_issue_timestamps_are_not_trusted(tmp_path: Pa
         certify("too deep", certify("Deep", no_children, CA), TIME_STAMPING),
     ]
     response = stamp(SIGNER, MANIFEST)
-    found = verify_with_both([of_manifest(signed_again(response, SIGNER, one)) for one in signers], ROOT.pem, tmp_path)
-    assert [one["timestamps"][0]["trusted"] for one in found] == [True] + [False] * 6
+    verdicts = verify_with_both(
+        [of_manifest(signed_again(response, SIGNER, one)) for one in signers], ROOT.pem, tmp_path
+    )
+    assert [one["timestamps"][0]["trusted"] for one in verdicts] == [True] + [False] * 6
 
 
 def test_changed_or_misplaced_token_is_a_fault(tmp_path: Path) -> None:
@@ -102,8 +104,8 @@ def test_changed_or_misplaced_token_is_a_fault(tmp_path: Path) -> None:
         bundle_with(Timestamp(RecordKind.HEAD, 2, response)),
         *(of_manifest(response[:length]) for length in random.Random(1).sample(range(len(response)), 10)),
     ]
-    for found in verify_with_both(bundles, ROOT.pem, tmp_path):
-        assert ([fault["part"] for fault in found["faults"]], found["proven"]) == (["timestamps"], [])
+    for verdict in verify_with_both(bundles, ROOT.pem, tmp_path):
+        assert ([fault["part"] for fault in verdict["faults"]], verdict["proven"]) == (["timestamps"], [])
 
 
 async def test_page_trusts_a_root_once_the_auditor_chooses_it(tmp_path: Path) -> None:

@@ -35,14 +35,14 @@ Run = Callable[..., tuple[int, str]]
 
 def verify_with_both(*files: bytes) -> list[dict[str, Any]]:
     """Verify each file in Python and with the page, assert that they agree, and return the results."""
-    found = call_page("verifyVisit", [(file,) for file in files])
-    assert found == [json.loads(json.dumps(verify_visit(BytesIO(file)).to_json())) for file in files]
-    return found
+    verdicts = call_page("verifyVisit", [(file,) for file in files])
+    assert verdicts == [json.loads(json.dumps(verify_visit(BytesIO(file)).to_json())) for file in files]
+    return verdicts
 
 
 def reasons(*files: Sequence[Sequence[bytes]]) -> list[str | None]:
-    found = verify_with_both(*map(joined, files))
-    return [one["faults"][0]["reason"] if one["faults"] else None for one in found]
+    verdicts = verify_with_both(*map(joined, files))
+    return [one["faults"][0]["reason"] if one["faults"] else None for one in verdicts]
 
 
 @pytest.fixture
@@ -57,13 +57,13 @@ def run(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Run:
 
 
 def test_golden_visit_file_proves_frames_chat_and_receipts() -> None:
-    (found,) = verify_with_both(bytes.fromhex(vector("visit_v1")["file"]))
-    assert found["valid"]
-    assert (found["signer"], found["guest"], found["by_link"]) == (OWNER.public.hex(), GUEST.public.hex(), True)
-    assert (found["frames"], found["first"], found["last"]) == (12, STARTED, STARTED + 5500)
-    assert (found["shown"], found["received"], found["connections"], found["gaps"]) == (3, 2, 2, 0)
-    assert [line["text"] for line in found["chat"]] == ["Hello", "Grüße"]
-    assert "prove nothing against the guest" in found["not_proven"][0]
+    (verdict,) = verify_with_both(bytes.fromhex(vector("visit_v1")["file"]))
+    assert verdict["valid"]
+    assert (verdict["signer"], verdict["guest"], verdict["by_link"]) == (OWNER.public.hex(), GUEST.public.hex(), True)
+    assert (verdict["frames"], verdict["first"], verdict["last"]) == (12, STARTED, STARTED + 5500)
+    assert (verdict["shown"], verdict["received"], verdict["connections"], verdict["gaps"]) == (3, 2, 2, 0)
+    assert [line["text"] for line in verdict["chat"]] == ["Hello", "Grüße"]
+    assert "prove nothing against the guest" in verdict["not_proven"][0]
 
 
 def test_every_changed_or_removed_byte_is_a_fault() -> None:
@@ -82,8 +82,8 @@ def test_removed_repeated_or_swapped_boxes_are_faults() -> None:
     for one, other in combinations(range(len(boxes)), 2):
         if boxes[one] != boxes[other]:
             files.append([boxes[{one: other, other: one}.get(at, at)] for at in range(len(boxes))])
-    valid = [found for file in files if (found := verify_visit(BytesIO(b"".join(file)))).fault is None]
-    assert [found.gap_count for found in valid] == [1]  # the block that consists of a statement alone was removed
+    valid = [verdict for file in files if (verdict := verify_visit(BytesIO(b"".join(file)))).fault is None]
+    assert [verdict.gap_count for verdict in valid] == [1]  # the block that consists of a statement alone was removed
 
 
 def test_cut_file_is_valid_only_at_the_end_of_a_block() -> None:
@@ -92,8 +92,8 @@ def test_cut_file_is_valid_only_at_the_end_of_a_block() -> None:
     ends = [*accumulate(len(box) for part in parts for box in part)]
     block_ends = [len(joined(parts[: at + 1])) for at, part in enumerate(parts) if STATEMENT_TAG in part[-1]]
     cuts = [0, *(end + more for end in ends[:-1] for more in (0, 3, 9)), len(whole)]
-    found = verify_with_both(*(whole[:cut] for cut in cuts))
-    assert [cut for cut, one in zip(cuts, found, strict=True) if one["valid"]] == block_ends
+    verdicts = verify_with_both(*(whole[:cut] for cut in cuts))
+    assert [cut for cut, one in zip(cuts, verdicts, strict=True) if one["valid"]] == block_ends
 
 
 def test_first_header_may_precede_a_block_without_frames() -> None:
@@ -157,10 +157,10 @@ def test_owner_cannot_spoil_the_file_with_signed_nonsense() -> None:
         replace(genuine, stream=9),
     )
     content = [*items, chat(1, "\ud800 \U0001f600"), frame(1, 2**64 - 1, b"", key=True)]
-    (found,) = verify_with_both(joined([[header], block(2**64 - 1, header, content, receipts=receipts)]))
-    assert (found["valid"], found["shown"], found["received"]) == (True, 0, 0)
-    assert [line["text"] for line in found["chat"]] == ["\ufffd \U0001f600"]
-    assert [note.rpartition(": ")[2] for note in found["notes"][1:]] == [str(len(items)), "3"]
+    (verdict,) = verify_with_both(joined([[header], block(2**64 - 1, header, content, receipts=receipts)]))
+    assert (verdict["valid"], verdict["shown"], verdict["received"]) == (True, 0, 0)
+    assert [line["text"] for line in verdict["chat"]] == ["\ufffd \U0001f600"]
+    assert [note.rpartition(": ")[2] for note in verdict["notes"][1:]] == [str(len(items)), "3"]
 
 
 def test_corrupted_files_get_the_same_faults_on_the_page() -> None:
@@ -174,15 +174,15 @@ def test_corrupted_files_get_the_same_faults_on_the_page() -> None:
         body = changed_field(decode(signed["body"]), rng)
         statement = encode({"v": 1, "body": body, "signature": OWNER.sign(DOMAIN, NETWORK, body)})
         files += bytes(damaged), joined([*parts[:4], [tagged_box(STATEMENT_TAG, statement)]])
-    assert sum(not found["valid"] for found in verify_with_both(*files)) > 90
+    assert sum(not verdict["valid"] for verdict in verify_with_both(*files)) > 90
 
 
 def test_lists_are_bounded_and_the_rest_is_counted() -> None:
     lines = [chat(number, "x" * 15_000) for number in range(CHAT_LISTED_BYTES // 15_000 + 5)]
-    (found,) = verify_with_both(joined([block(0, b"", lines)]))
-    unlisted = len(lines) - len(found["chat"])
-    assert found["chat_lines"] == len(lines) > len(found["chat"]) > 100
-    assert found["notes"] == [f"further chat lines that are signed but not listed: {unlisted}"]
+    (verdict,) = verify_with_both(joined([block(0, b"", lines)]))
+    unlisted = len(lines) - len(verdict["chat"])
+    assert verdict["chat_lines"] == len(lines) > len(verdict["chat"]) > 100
+    assert verdict["notes"] == [f"further chat lines that are signed but not listed: {unlisted}"]
     holed = verify_visit(BytesIO(joined([block(2 * number + 1, b"", []) for number in range(GAPS_LISTED + 2)])))
     assert holed.notes[GAPS_LISTED:] == ("further gaps that are not listed: 2",)
 
@@ -206,8 +206,8 @@ def test_verify_command_checks_the_signer_and_quotes_chat(run: Run, tmp_path: Pa
     assert f"guest {GUEST.public.hex()[:12]} ('Ann'): 'Grüße'" in text
     assert "(frames shown: 3, frames only received: 2)" in text
     code, text = run("--json", "verify", file, "--signer", OWNER.public.hex(), "--require", "signer")
-    found = json.loads(text)
-    assert (code, found["ok"], found["signer_trusted"], NO_SIGNER in found["not_proven"]) == (0, True, True, False)
+    parsed = json.loads(text)
+    assert (code, parsed["ok"], parsed["signer_trusted"], NO_SIGNER in parsed["not_proven"]) == (0, True, True, False)
     code, text = run("verify", file, "--signer", GUEST.public.hex(), "--require", "signer")
     assert (code, text.startswith("NOT ACCEPTED: --require signer")) == (1, True)
     assert run("verify", file, "--require", "final")[0] == 2

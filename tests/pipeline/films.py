@@ -78,11 +78,15 @@ def tracks(film: bytes) -> list[Track]:
     ]
 
 
-def track(film: bytes, found: dict[bytes, bytes]) -> Track:
-    durations = [ticks for count, ticks in pairs(numbers(found[b"stts"], 8)) for _ in range(count)]
-    sizes, offsets, of_chunks = numbers(found[b"stsz"], 12), numbers(found[b"co64"], 8, "Q"), numbers(found[b"stsc"], 8)
+def track(film: bytes, children: dict[bytes, bytes]) -> Track:
+    durations = [ticks for count, ticks in pairs(numbers(children[b"stts"], 8)) for _ in range(count)]
+    sizes, offsets, of_chunks = (
+        numbers(children[b"stsz"], 12),
+        numbers(children[b"co64"], 8, "Q"),
+        numbers(children[b"stsc"], 8),
+    )
     rows = list(zip(of_chunks[::3], of_chunks[1::3], strict=True))
-    keys = set(numbers(found[b"stss"], 8)) if b"stss" in found else set(range(1, len(sizes) + 1))
+    keys = set(numbers(children[b"stss"], 8)) if b"stss" in children else set(range(1, len(sizes) + 1))
     samples, time = list[tuple[int, bytes, bool]](), 0
     for chunk, offset in enumerate(offsets, 1):
         position = offset
@@ -91,14 +95,14 @@ def track(film: bytes, found: dict[bytes, bytes]) -> Track:
             samples.append((time, film[position : position + size], len(samples) + 1 in keys))
             time, position = time + durations[len(samples) - 1], position + size
     assert len(samples) == len(sizes) == len(durations)
-    edits = [struct.unpack_from(">QqI", found[b"elst"], at) for at in range(8, len(found[b"elst"]), 20)]
+    edits = [struct.unpack_from(">QqI", children[b"elst"], at) for at in range(8, len(children[b"elst"]), 20)]
     entry, entries = 8, []
-    while entry < len(found[b"stsd"]):
-        size = int.from_bytes(found[b"stsd"][entry : entry + 4], "big")
-        entries.append(found[b"stsd"][entry : entry + size])
+    while entry < len(children[b"stsd"]):
+        size = int.from_bytes(children[b"stsd"][entry : entry + 4], "big")
+        entries.append(children[b"stsd"][entry : entry + size])
         entry += size
-    width, height = struct.unpack(">II", found[b"tkhd"][-8:])
-    (scale,) = struct.unpack_from(">I", found[b"mdhd"], 20)
+    width, height = struct.unpack(">II", children[b"tkhd"][-8:])
+    (scale,) = struct.unpack_from(">I", children[b"mdhd"], 20)
     delay = sum(lasts for lasts, begins, _ in edits if begins < 0)
     return Track(scale, delay, time, (width >> 16, height >> 16), entries, samples)
 

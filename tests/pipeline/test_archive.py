@@ -29,8 +29,8 @@ def test_files_round_trip_in_order_with_both_readers(files: dict[str, bytes]) ->
     data = archived(files)
     assert [(entry.name, bytes(entry.data)) for entry in entries(memoryview(data))] == list(files.items())
     with tarfile.open(fileobj=io.BytesIO(data)) as tar:
-        found = [(member.name, tar.extractfile(member)) for member in tar]
-        assert [(name, file.read()) for name, file in found if file] == list(files.items())
+        members = [(member.name, tar.extractfile(member)) for member in tar]
+        assert [(name, file.read()) for name, file in members if file] == list(files.items())
 
 
 def test_tarfile_reads_a_bundle() -> None:

@@ -66,9 +66,9 @@ def test_ffmpeg_reads_size_colours_times_and_keyframes(profile: str, tmp_path: P
     ]
     out.write_bytes(segment_header(pictures[0][0], 70, 50) + b"".join(frames))
     shown = ["-show_streams", "-show_packets", "-of", "json", str(out)]
-    found = subprocess.run(["ffprobe", "-v", "error", *shown], check=True, capture_output=True)
-    assert found.stderr == b""
-    parsed = json.loads(found.stdout)
+    probe = subprocess.run(["ffprobe", "-v", "error", *shown], check=True, capture_output=True)
+    assert probe.stderr == b""
+    parsed = json.loads(probe.stdout)
     (video,) = parsed["streams"]
     assert (video["codec_name"], video["width"], video["height"], video["time_base"]) == ("h264", 70, 50, "1/1000")
     assert {video[name] for name in ("color_space", "color_transfer", "color_primaries")} == {"bt709"}

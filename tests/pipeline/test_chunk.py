@@ -186,9 +186,9 @@ def test_large_video_is_compressed_only_if_samples_compress() -> None:
     # The zeros compress well, but are outside the sampled ranges.
     unseen = NOISE[:probe] + bytes(200_000) + NOISE[probe : 3 * probe] + bytes(200_000) + NOISE[3 * probe : 4 * probe]
     assert compress(memoryview(unseen), always=False) is None
-    found = compress(memoryview(unseen), always=True)
-    assert found is not None
-    assert len(found) < len(unseen) * 0.5
+    packed = compress(memoryview(unseen), always=True)
+    assert packed is not None
+    assert len(packed) < len(unseen) * 0.5
     for at in (0, room, len(NOISE) - probe):
         seen = NOISE[:at] + bytes(probe) + NOISE[at + probe :]
         assert compress(memoryview(seen), always=False) is not None

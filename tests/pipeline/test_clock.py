@@ -79,9 +79,9 @@ def test_time_is_monotonic_and_each_suspend_or_change_reported_once(
             moved += -change if back else change
         assert clock.now() == BEGUN + passed >= before
         before = clock.now()
-        found = clock.poll()
-        assert [type(one) for one in found] == {"run": [], "suspend": [Suspended], "set": [ClockSet]}[what]
-        reported += found
+        events = clock.poll()
+        assert [type(one) for one in events] == {"run": [], "suspend": [Suspended], "set": [ClockSet]}[what]
+        reported += events
     assert clock.poll() == ()
     assert sum(one.last - one.first for one in reported if isinstance(one, Suspended)) == slept
     assert sum(one.shows - one.was for one in reported if isinstance(one, ClockSet)) == moved

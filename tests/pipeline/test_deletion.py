@@ -20,7 +20,7 @@ OF = terms()
 OPENING = OF.opening
 NONE = Digest(bytes(32))
 MANIFEST = Manifest(OPENING.session, NONE, Millis(9), True, "", Closer.EPHEMERAL, 3, NONE, NONE, 0, NONE, (), (), ())
-FOUND = Deletion(
+DELETION = Deletion(
     OPENING.session,
     identity(MANIFEST, OPENING.network),
     NodeId(OF.identity.public),
@@ -30,7 +30,7 @@ FOUND = Deletion(
     3,
     12_000_000,
 )
-SIGNED = sign_deletion(FOUND, OF.identity, OPENING)
+SIGNED = sign_deletion(DELETION, OF.identity, OPENING)
 
 
 def test_encoding_matches_version_1() -> None:
@@ -50,24 +50,24 @@ def test_encoding_matches_version_1() -> None:
 
 
 def test_deletion_by_session_signer_is_accepted_and_reported() -> None:
-    assert verify_deletion(SIGNED, OPENING, MANIFEST) == FOUND
+    assert verify_deletion(SIGNED, OPENING, MANIFEST) == DELETION
     verdict = with_deletion(Verdict((), OPENING, MANIFEST), SIGNED)
-    assert (verdict.valid, verdict.deletion) == (True, FOUND)
+    assert (verdict.valid, verdict.deletion) == (True, DELETION)
     assert verdict.not_proven[0] == "what was recorded: the recording was deleted"
-    assert deletion_to_json(FOUND)["cause"] == "retention"
+    assert deletion_to_json(DELETION)["cause"] == "retention"
 
 
 @pytest.mark.parametrize(
     ("signed", "reason"),
     [
-        (sign_deletion(FOUND, KeyPair.from_seed(bytes(32)), OPENING), "signer did not sign"),
-        (sign_deletion(replace(FOUND, by=NodeId(bytes(32))), OF.identity, OPENING), "signer did not sign"),
+        (sign_deletion(DELETION, KeyPair.from_seed(bytes(32)), OPENING), "signer did not sign"),
+        (sign_deletion(replace(DELETION, by=NodeId(bytes(32))), OF.identity, OPENING), "signer did not sign"),
         (
-            sign_deletion(replace(FOUND, session=SessionId(bytes(32))), OF.identity, OPENING),
+            sign_deletion(replace(DELETION, session=SessionId(bytes(32))), OF.identity, OPENING),
             "another session or manifest",
         ),
         (
-            sign_deletion(replace(FOUND, manifest=Digest(bytes(32))), OF.identity, OPENING),
+            sign_deletion(replace(DELETION, manifest=Digest(bytes(32))), OF.identity, OPENING),
             "another session or manifest",
         ),
         (b"", "."),
@@ -90,4 +90,4 @@ def test_changing_any_byte_invalidates_record(at: int, by: int) -> None:
 
 
 def test_reading_needs_no_key() -> None:
-    assert read_deletion(SIGNED) == FOUND == unpack(Deletion, pack(FOUND))
+    assert read_deletion(SIGNED) == DELETION == unpack(Deletion, pack(DELETION))

@@ -55,11 +55,11 @@ def of_libxau(number: bytes) -> bytes | None:
     best = library.XauGetBestAuthByAddr
     best.restype = ctypes.POINTER(Xauth)
     names, lengths = (ctypes.c_char_p * 1)(COOKIE), (ctypes.c_int * 1)(len(COOKIE))
-    found = best(FAMILY_LOCAL, len(HOST), HOST, len(number), number, 1, names, lengths)
-    if not found:
+    entry = best(FAMILY_LOCAL, len(HOST), HOST, len(number), number, 1, names, lengths)
+    if not entry:
         return None
-    data = ctypes.string_at(found.contents.data, found.contents.data_length)
-    library.XauDisposeAuth(found)
+    data = ctypes.string_at(entry.contents.data, entry.contents.data_length)
+    library.XauDisposeAuth(entry)
     return data
 
 

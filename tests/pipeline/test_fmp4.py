@@ -49,10 +49,10 @@ def portions(draw: st.DrawFn, data: bytes) -> list[bytes]:
 )
 def test_garbage_is_rejected_after_complete_boxes_are_yielded(garbage: bytes) -> None:
     good = box(b"ftyp") + box(b"moov") + box(b"moof") + box(b"mdat", b"frame")
-    found = boxes([good + garbage])
-    assert [name for name, _, _, _ in islice(found, 4)] == [b"ftyp", b"moov", b"moof", b"mdat"]
+    parsed = boxes([good + garbage])
+    assert [name for name, _, _, _ in islice(parsed, 4)] == [b"ftyp", b"moov", b"moof", b"mdat"]
     with pytest.raises(MalformedVideoError):
-        next(found)
+        next(parsed)
 
 
 @given(st.data(), st.lists(st.tuples(heads, st.lists(fragments, max_size=3)), max_size=4), st.binary(max_size=7))

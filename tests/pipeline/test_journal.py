@@ -68,9 +68,9 @@ def read(data: bytes, index: int = 3, stream: Stream = Stream.AUDIT) -> Recovere
     return recover(file, KEYS, stream, index)
 
 
-def holds(found: Recovered, items: list[Record]) -> bool:
+def holds(recovered: Recovered, items: list[Record]) -> bool:
     data = b"".join(item for item in items if isinstance(item, bytes))
-    return (found.data, found.gaps) == (data, tuple(item for item in items if isinstance(item, GapNote)))
+    return (recovered.data, recovered.gaps) == (data, tuple(item for item in items if isinstance(item, GapNote)))
 
 
 @settings(max_examples=examples(12))
@@ -79,14 +79,14 @@ def test_truncated_journal_yields_prefix_of_whole_records(items: list[Record]) -
     with folder() as where:
         data, starts = written(where, items)
         for cut in range(len(data) + 1):
-            found = read(data[:cut])
+            recovered = read(data[:cut])
             whole = sum(start <= cut for start in starts[1:])
-            assert holds(found, items[:whole])
-            assert not found.damage
-        found = read(data)
+            assert holds(recovered, items[:whole])
+            assert not recovered.damage
+        recovered = read(data)
         times = [at for at, item in enumerate(items) if isinstance(item, bytes)]
         expected = (100 + times[0], 101 + times[-1]) if times else (0, 0)
-        assert (found.first, found.last) == expected
+        assert (recovered.first, recovered.last) == expected
 
 
 @pytest.mark.component
@@ -96,10 +96,10 @@ def test_flipped_byte_loses_only_its_record_and_is_reported(items: list[Record],
     with folder() as where:
         data, starts = written(where, items)
         for at in range(len(data)):
-            found = read(data[:at] + bytes([data[at] ^ 1 << bit]) + data[at + 1 :])
+            recovered = read(data[:at] + bytes([data[at] ^ 1 << bit]) + data[at + 1 :])
             hit = [number for number in range(len(items)) if starts[number] <= at < starts[number + 1]]
-            assert holds(found, [item for number, item in enumerate(items) if number not in hit])
-            assert len(found.damage) == 1, (at, found.damage)
+            assert holds(recovered, [item for number, item in enumerate(items) if number not in hit])
+            assert len(recovered.damage) == 1, (at, recovered.damage)
 
 
 @settings(max_examples=examples(40))
@@ -109,10 +109,10 @@ def test_removed_repeated_and_reordered_records_are_reported(data: st.DataObject
         raw, starts = written(where, items)
         pieces = [raw[a:b] for a, b in itertools.pairwise(starts)]
         order = data.draw(st.lists(st.integers(0, len(items) - 1), max_size=8))
-        found = read(raw[:HEADER_BYTES] + b"".join(pieces[number] for number in order))
+        recovered = read(raw[:HEADER_BYTES] + b"".join(pieces[number] for number in order))
         kept = [n for at, n in enumerate(order) if n > max(order[:at], default=-1)]
-        assert holds(found, [items[number] for number in kept])
-        assert bool(found.damage) == (order != list(range(len(order))))
+        assert holds(recovered, [items[number] for number in kept])
+        assert bool(recovered.damage) == (order != list(range(len(order))))
 
 
 def test_journal_of_other_chunk_or_session_is_rejected() -> None:
@@ -121,9 +121,9 @@ def test_journal_of_other_chunk_or_session_is_rejected() -> None:
         for index, stream, of in [(4, Stream.AUDIT, KEYS), (3, Stream.VIDEO, KEYS), (3, Stream.AUDIT, OTHER)]:
             file = path(where, stream, index)
             file.write_bytes(raw)
-            found = recover(file, of, stream, index)
-            assert (found.data, found.gaps) == (b"", ())
-            assert "the header of the journal" in found.damage[0]
+            recovered = recover(file, of, stream, index)
+            assert (recovered.data, recovered.gaps) == (b"", ())
+            assert "the header of the journal" in recovered.damage[0]
         secret = replace(KEYS, secret=bytes(32))
         assert recover(path(where, Stream.AUDIT, 3), secret, Stream.AUDIT, 3).data == b""
 
@@ -133,8 +133,8 @@ def test_arbitrary_bytes_neither_raise_nor_yield_data(data: bytes) -> None:
     with folder() as where:
         raw, _ = written(where, [b"one"])
         assert read(data).data == b""
-        found = read(raw + data)
-        assert found.data == b"one"
+        recovered = read(raw + data)
+        assert recovered.data == b"one"
 
 
 def test_no_plaintext_is_in_the_file() -> None:
@@ -168,10 +168,10 @@ def test_golden_journal_round_trips_exactly() -> None:
         at = path(where, Stream.VIDEO, golden["index"])
         at.write_bytes(bytes.fromhex(golden["file"]))
         session = SessionKeys(*(bytes.fromhex(golden[name]) for name in ("network", "session", "secret")))  # type: ignore[arg-type]
-        found = recover(at, session, Stream.VIDEO, golden["index"])
-    assert (found.data, found.damage) == (bytes.fromhex(golden["data"]), ())
-    assert [pack(gap) for gap in found.gaps] == [bytes.fromhex(golden["gap"])]
-    assert (found.first, found.last) == (1_700_000_000_000, 1_700_000_102_000)
+        recovered = recover(at, session, Stream.VIDEO, golden["index"])
+    assert (recovered.data, recovered.damage) == (bytes.fromhex(golden["data"]), ())
+    assert [pack(gap) for gap in recovered.gaps] == [bytes.fromhex(golden["gap"])]
+    assert (recovered.first, recovered.last) == (1_700_000_000_000, 1_700_000_102_000)
     assert journal_v1()["file"] == golden["file"]
 
 
@@ -223,8 +223,8 @@ def test_journal_rejects_appends_after_failed_write(monkeypatch: pytest.MonkeyPa
         with pytest.raises(OSError, match="Bad file descriptor"):
             book.append(b"later", Millis(3), Millis(4))
         assert book.file.stat().st_size == torn
-        found = recover(book.file, KEYS, Stream.VIDEO, 0)
-        assert (found.data, found.damage) == (b"first", ())
+        recovered = recover(book.file, KEYS, Stream.VIDEO, 0)
+        assert (recovered.data, recovered.damage) == (b"first", ())
         book.discard()
 
 

@@ -23,10 +23,10 @@ messages = st.lists(
 def test_messages_round_trip_with_any_fragmentation(data: st.DataObject, sent: list[ScreenMessage]) -> None:
     stream = b"".join(message.pack() for message in sent)
     cuts = [0, *sorted(data.draw(st.lists(st.integers(0, len(stream)), max_size=9))), len(stream)]
-    inbox, found = ScreenMessageParser(), list[ScreenMessage]()
+    inbox, messages = ScreenMessageParser(), list[ScreenMessage]()
     for begin, end in pairwise(cuts):
-        found += inbox.feed(stream[begin:end])
-    assert found == sent
+        messages += inbox.feed(stream[begin:end])
+    assert messages == sent
 
 
 @given(st.lists(st.binary(max_size=60), max_size=6))

@@ -197,8 +197,8 @@ async def test_wall_clock_change_is_reported_and_leaves_no_gap(autojump_clock: t
     assert gaps(pieces, machine.opened) == []
     times = [one.first - machine.opened for one in pieces]
     assert times == [*range(0, 5_750, 500)]
-    (found,) = machine.set
-    assert (found.at - machine.opened, found.shows - found.was) == (3_000, -3_600_000)
+    (change,) = machine.set
+    assert (change.at - machine.opened, change.shows - change.was) == (3_000, -3_600_000)
 
 
 async def test_suspend_also_reported_by_source_is_one_gap(autojump_clock: trio.testing.MockClock) -> None:

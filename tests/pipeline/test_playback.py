@@ -45,22 +45,22 @@ def test_frames_keep_their_times_with_any_input_fragmentation(
 ) -> None:
     times = list(accumulate((step for step, _, _ in steps), initial=opened))
     frames = {ms: key + data for ms, (_, key, data) in zip(times, steps, strict=False)}
-    found = only_track(recorded(frames), None, 0, sizes)
-    assert found.samples == [(ms - times[0], data, data[:1] == b"K") for ms, data in frames.items()]
-    assert (found.scale, found.delay_ms, found.duration) == (1000, 0, times[len(frames) - 1] - times[0] + 500)
+    track = only_track(recorded(frames), None, 0, sizes)
+    assert track.samples == [(ms - times[0], data, data[:1] == b"K") for ms, data in frames.items()]
+    assert (track.scale, track.delay_ms, track.duration) == (1000, 0, times[len(frames) - 1] - times[0] + 500)
 
 
 def test_resize_continues_track_with_parameter_sets_in_keyframes() -> None:
     first, second = recorded({40: b"Ka", 90: b"pb"}), recorded({900: b"Kc", 950: b"pd", 990: b"Ke"}, 3)
-    found = only_track(first + second + recorded({2000: b"Kf"}))
+    track = only_track(first + second + recorded({2000: b"Kf"}))
     expected = [(0, sets(1) + b"Ka", True), (50, b"pb", False), (860, sets(3) + b"Kc", True), (910, b"pd", False)]
-    assert found.samples == [*expected, (950, sets(3) + b"Ke", True), (1960, sets(1) + b"Kf", True)]
-    assert (found.sides, len(found.entries)) == ((100, 80), 1)
+    assert track.samples == [*expected, (950, sets(3) + b"Ke", True), (1960, sets(1) + b"Kf", True)]
+    assert (track.sides, len(track.entries)) == ((100, 80), 1)
 
 
 def test_encoder_restart_with_same_settings_adds_no_parameter_sets() -> None:
-    found = only_track(recorded({0: b"Ka"}) + recorded({700: b"Kb"}))
-    assert found.samples == [(0, b"Ka", True), (700, b"Kb", True)]
+    track = only_track(recorded({0: b"Ka"}) + recorded({700: b"Kb"}))
+    assert track.samples == [(0, b"Ka", True), (700, b"Kb", True)]
 
 
 @pytest.mark.parametrize("wide", [False, True])
@@ -70,12 +70,12 @@ def test_ffmpeg_segments_with_different_time_scales_keep_their_speed(wide: bool)
     second = encoded(12_288, 1024, [b"Kd", b"pe", b"pf"], wide=wide)
     third = encoded(90_000, 9000, [b"Kg"], wide=wide)
     starts = {0: 0, len(first): 3000, len(first + second): 8500}
-    found = only_track(first + second + third, starts, 12_000)
+    track = only_track(first + second + third, starts, 12_000)
     times = [0, 1024, 2048, *(46_080 + 1280 * n for n in range(3)), 130_560]
-    assert [(time, data[-2:]) for time, data, _ in found.samples] == list(
+    assert [(time, data[-2:]) for time, data, _ in track.samples] == list(
         zip(times, [b"Ka", b"pb", b"pc", b"Kd", b"pe", b"pf", b"Kg"], strict=True)
     )
-    assert found.duration == 12 * 15_360, "the last picture stands for the gap at the end"
+    assert track.duration == 12 * 15_360, "the last picture stands for the gap at the end"
 
 
 @given(st.lists(pictures, min_size=1, max_size=30), st.integers(0, 4_000), st.integers(0, 4_000), st.integers(1, 50))
@@ -100,9 +100,9 @@ def test_times_are_monotonic() -> None:
 
 def test_gap_of_weeks_falls_back_to_millisecond_time_scale() -> None:
     first, weeks = encoded(90_000, 6000, [b"Ka", b"pb", b"pc"]), 30 * 86_400_000
-    found = only_track(first + encoded(90_000, 6000, [b"Kd"]), {0: 0, len(first): weeks})
-    assert (found.scale, [time for time, _, _ in found.samples]) == (1000, [0, 67, 133, weeks])
-    assert found.duration == weeks + 67
+    track = only_track(first + encoded(90_000, 6000, [b"Kd"]), {0: 0, len(first): weeks})
+    assert (track.scale, [time for time, _, _ in track.samples]) == (1000, [0, 67, 133, weeks])
+    assert track.duration == weeks + 67
 
 
 @given(st.integers(1, 200))
@@ -146,9 +146,9 @@ def test_clip_starting_during_a_keyframe_is_copied() -> None:
 
     def part(since: int, until: int) -> list[tuple[int, bytes]]:
         chapters = [(500, "recording"), (7000, "nothing"), (8000, "recording")]
-        (found,) = tracks(b"".join(movie([RecordedStream(lambda: [first + second])], chapters, (since, until)).parts))
-        assert found.duration == min(until, 8750) - since
-        return [(ms, data[-4:]) for ms, data, _ in found.samples]
+        (track,) = tracks(b"".join(movie([RecordedStream(lambda: [first + second])], chapters, (since, until)).parts))
+        assert track.duration == min(until, 8750) - since
+        return [(ms, data[-4:]) for ms, data, _ in track.samples]
 
     assert part(1200, 1900) == [(0, b"1500"), (50, b"1750"), (300, b"2000"), (550, b"2250")]
     assert [data for _, data in part(5100, 6600)] == [b"5500", b"5750", b"6000", b"6250", b"6500", b"6750", b"7000"]
@@ -160,8 +160,8 @@ def test_clip_starting_during_a_keyframe_is_copied() -> None:
 
 def test_segments_in_memory_can_be_joined() -> None:
     first, second = encoded(1000, 100, [b"Ka"]), encoded(500, 50, [b"Kb"])
-    (found,) = tracks(b"".join(join_epochs([first, second], [0, 400])))
-    assert found.samples == [(0, b"Ka", True), (400, b"Kb", True)]
+    (track,) = tracks(b"".join(join_epochs([first, second], [0, 400])))
+    assert track.samples == [(0, b"Ka", True), (400, b"Kb", True)]
 
 
 @pytest.mark.component

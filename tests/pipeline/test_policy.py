@@ -70,9 +70,9 @@ def test_policy_missing_after_crash_is_listed_as_not_proven() -> None:
     assert any("its policy" in sentence for sentence in verdict.not_proven)
 
 
-@pytest.mark.parametrize(("left", "found"), [(POLICY, POLICY), (replace(POLICY, rights=()), None), (None, None)])
+@pytest.mark.parametrize(("left", "expected"), [(POLICY, POLICY), (replace(POLICY, rights=()), None), (None, None)])
 async def test_recovery_includes_policy_stored_with_journals(
-    left: Policy | None, found: Policy | None, tmp_path: Path
+    left: Policy | None, expected: Policy | None, tmp_path: Path
 ) -> None:
     of = terms()
     opening: Opening = replace(of.opening, policy=OPENING.policy)
@@ -82,9 +82,9 @@ async def test_recovery_includes_policy_stored_with_journals(
         (tmp_path / POLICY_FILE).write_bytes(sign_policy(left, of.identity, opening.network))
     interrupted = disk.ledger.interrupted(opening)
     manifest = await recovery.close(interrupted, of.secret, of.identity, disk.storage, lambda: Millis(STARTED + 9))
-    assert (extract_policy(manifest.incidents) is None) is (found is None)
+    assert (extract_policy(manifest.incidents) is None) is (expected is None)
     verdict = verify(disk.ledger.evidence(disk.chunks))
-    assert (verdict.faults, verdict.policy) == ((), found)
+    assert (verdict.faults, verdict.policy) == ((), expected)
     assert not list(tmp_path.iterdir())
 
 

@@ -78,18 +78,18 @@ async def recorded(disk: Disk) -> None:
 
 def unrecorded(disk: Disk) -> dict[tuple[Stream, int], list[Digest]]:
     """Return the sealed files that have no record, keyed by the stream and index in their headers."""
-    known, found = {chunk.file for chunk in disk.ledger.chunks}, dict[tuple[Stream, int], list[Digest]]()
+    known, digests = {chunk.file for chunk in disk.ledger.chunks}, dict[tuple[Stream, int], list[Digest]]()
     for digest in disk.chunks.digests():
         if digest not in known:
             header, _ = parse(disk.chunks.read(digest))
-            found.setdefault((header.stream, header.index), []).append(digest)
-    return found
+            digests.setdefault((header.stream, header.index), []).append(digest)
+    return digests
 
 
 async def recovered(disk: Disk) -> None:
-    found, sealed = disk.ledger.interrupted(OF.opening), unrecorded(disk)
+    interrupted, sealed = disk.ledger.interrupted(OF.opening), unrecorded(disk)
     at = lambda: Millis(STARTED)  # noqa: E731
-    await crashed(disk, lambda: recovery.close(found, OF.secret, OF.identity, disk.storage, at, sealed))
+    await crashed(disk, lambda: recovery.close(interrupted, OF.secret, OF.identity, disk.storage, at, sealed))
 
 
 def streams(disk: Disk) -> dict[Stream, bytes]:
@@ -106,8 +106,8 @@ def check_session(disk: Disk) -> Manifest:
     assert verdict.faults == ()
     assert verdict.manifest
     assert not any(incident.damaging for incident in verdict.manifest.incidents)
-    for stream, found in streams(disk).items():
-        assert CONTENT[stream].startswith(found)
+    for stream, data in streams(disk).items():
+        assert CONTENT[stream].startswith(data)
     assert not list(disk.folder.glob("*.journal"))
     return verdict.manifest
 
@@ -149,12 +149,12 @@ async def test_recorder_killed_at_any_step_loses_at_most_two_seconds(tmp_path: P
                 if power:
                     disk.cut_power()
                 await recovered(disk)
-                manifest, found = check_session(disk), streams(disk)
+                manifest, by_stream = check_session(disk), streams(disk)
                 assert (manifest.complete, manifest.closer) == (False, Closer.IDENTITY)
                 for stream in BOTH:
-                    assert len(found[stream]) >= sent(stream, died - 2), (dies_at, power, stream.name)
+                    assert len(by_stream[stream]) >= sent(stream, died - 2), (dies_at, power, stream.name)
                 for _, stream, data in killed.journalled:
-                    assert power or data in found[stream], (dies_at, stream.name)
+                    assert power or data in by_stream[stream], (dies_at, stream.name)
 
 
 @pytest.mark.parametrize("dies_at", [25, 50])
@@ -204,9 +204,9 @@ async def opened(folder: Path) -> Disk:
 
 async def closed(disk: Disk, sealed: recovery.SealedFiles = MappingProxyType({})) -> tuple[Manifest, list[str]]:
     """Run recovery. Return the manifest and the reasons of any verification faults."""
-    found = disk.ledger.interrupted(VIDEO_ONLY.opening)
+    interrupted = disk.ledger.interrupted(VIDEO_ONLY.opening)
     at = lambda: Millis(STARTED + 9)  # noqa: E731
-    manifest = await recovery.close(found, VIDEO_ONLY.secret, VIDEO_ONLY.identity, disk.storage, at, sealed)
+    manifest = await recovery.close(interrupted, VIDEO_ONLY.secret, VIDEO_ONLY.identity, disk.storage, at, sealed)
     return manifest, [fault.reason for fault in verify(disk.ledger.evidence(disk.chunks)).faults]
 
 

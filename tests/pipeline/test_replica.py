@@ -40,9 +40,9 @@ def test_cipher_matches_independent_chacha20(data: bytes) -> None:
 
 def test_each_replica_has_a_distinct_root() -> None:
     sealed = bytes(3 * SEGMENT + 5)
-    found = roots(sealed, SECRET, CHUNK)
-    assert len(set(found)) == 3
-    assert found[2] == segment_root(encode(sealed, replica_key(SECRET, CHUNK, 2)))
+    actual = roots(sealed, SECRET, CHUNK)
+    assert len(set(actual)) == 3
+    assert actual[2] == segment_root(encode(sealed, replica_key(SECRET, CHUNK, 2)))
 
 
 def test_replica_secret_differs_per_session() -> None:

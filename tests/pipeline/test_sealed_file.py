@@ -67,10 +67,10 @@ headers = st.builds(
 def test_header_round_trips(spelt: Header, nonce: bytes, packed: int) -> None:
     payload = spelt.plain if spelt.flags & Flags.RAW else min(packed, spelt.plain - 1)
     data = spelt.spell(nonce) + bytes(payload + TAG_BYTES)
-    found, found_nonce = parse(data)
-    assert (found, found_nonce) == (spelt, nonce)
-    assert (type(found.stream), type(found.flags)) == (Stream, Flags)
-    assert parse(memoryview(data)) == (found, nonce)
+    parsed, parsed_nonce = parse(data)
+    assert (parsed, parsed_nonce) == (spelt, nonce)
+    assert (type(parsed.stream), type(parsed.flags)) == (Stream, Flags)
+    assert parse(memoryview(data)) == (parsed, nonce)
 
 
 @given(headers, headers)
@@ -126,11 +126,11 @@ def test_compressed_payload_must_be_shorter_than_plaintext() -> None:
 def parses(data: bytes) -> bool:
     """Return whether the data parses. If it does, check that the header encodes to the same bytes."""
     try:
-        found, nonce = parse(data)
+        parsed, nonce = parse(data)
     except MalformedError:
         return False
-    assert found.spell(nonce) == data[:HEADER_BYTES]
-    assert 0 <= len(data) - OVERHEAD <= found.plain <= PLAIN_BYTES_MAX
+    assert parsed.spell(nonce) == data[:HEADER_BYTES]
+    assert 0 <= len(data) - OVERHEAD <= parsed.plain <= PLAIN_BYTES_MAX
     return True
 
 

@@ -128,9 +128,9 @@ async def test_heads_every_30_seconds_attest_sealed_and_synced_data(
         head = unpack(Head, signed.body)
         safe = {}
         for stream, index, file in find(disk.folder):
-            found = recover(file, keys(of), stream, index)
-            assert not found.damage
-            safe[stream] = found.data
+            recovered = recover(file, keys(of), stream, index)
+            assert not recovered.damage
+            safe[stream] = recovered.data
         for tail in head.tails:
             chunk = next((c for c in disk.ledger.chunks if (c.stream, c.index) == (tail.stream, tail.index)), None)
             data = plain_of(chunk) if chunk else safe[tail.stream]
@@ -321,10 +321,10 @@ async def test_unstorable_chunk_stays_in_journal_for_recovery(
     manifest = await recovered(disk, of)
     assert manifest == valid_manifest(disk)
     assert manifest.incidents == ()
-    found = b"".join(plain(disk, of))
-    assert DATA.startswith(found)
-    assert len(found) == sum(len(data) for _, _, data in disk.journalled)
-    assert len(found) > disk.ledger.rows[0][0].plain
+    data = b"".join(plain(disk, of))
+    assert DATA.startswith(data)
+    assert len(data) == sum(len(data) for _, _, data in disk.journalled)
+    assert len(data) > disk.ledger.rows[0][0].plain
 
 
 async def test_failing_chunk_does_not_block_earlier_chunks(
@@ -554,9 +554,9 @@ async def test_shrinking_input_file_leaves_recoverable_session(
         await recording(of, disk.storage, {Stream.VIDEO: file}, exact=True, stored=stored)
     manifest = await recovered(disk, of)
     assert manifest == valid_manifest(disk)
-    found = b"".join(plain(disk, of))
-    assert 3 * of.bounds.low < len(found)
-    assert DATA.startswith(found)
+    data = b"".join(plain(disk, of))
+    assert 3 * of.bounds.low < len(data)
+    assert DATA.startswith(data)
 
 
 async def test_stop_ends_file_input_at_chunk_boundary(autojump_clock: MockClock, disk: Disk, file: int) -> None:

@@ -40,11 +40,11 @@ def adts(body: bytes) -> bytes:
 
 @given(st.lists(st.binary(max_size=1500), max_size=8), st.integers(1, 700))
 def test_aac_frames_are_reassembled_from_any_fragmentation(bodies: list[bytes], portion: int) -> None:
-    data, pending, found = b"".join(map(adts, bodies)), bytearray(), list[bytes]()
+    data, pending, packets = b"".join(map(adts, bodies)), bytearray(), list[bytes]()
     for at in range(0, len(data), portion):
         pending += data[at : at + portion]
-        found += frames(pending)
-    assert found == bodies
+        packets += frames(pending)
+    assert packets == bodies
     assert not pending
 
 
@@ -212,10 +212,10 @@ async def test_beeps_are_recorded_in_sync_across_server_restart(tmp_path: Path) 
     assert gap.first < gap.last
     file = tmp_path / "sound.mp4"
     file.write_bytes(b"".join(piece.data for piece in pieces if isinstance(piece, Fragment)))
-    found = await onsets(file)
-    away = [min((at - one for at in found), key=abs) for one in beeps]
-    assert abs(statistics.median(away)) < 150, (beeps, found)
-    assert sum(abs(one) < 300 for one in away) >= 4, (beeps, found)
+    starts = await onsets(file)
+    away = [min((at - one for at in starts), key=abs) for one in beeps]
+    assert abs(statistics.median(away)) < 150, (beeps, starts)
+    assert sum(abs(one) < 300 for one in away) >= 4, (beeps, starts)
     times = [piece.first for piece in pieces if isinstance(piece, Fragment)]
     assert times == sorted(times)
     assert Millis(since) <= times[0] <= times[-1] <= died + 1_000

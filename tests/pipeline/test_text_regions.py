@@ -23,10 +23,10 @@ def test_each_line_of_overlapping_windows_on_a_busy_wallpaper_is_a_region() -> N
     screen = Image.fromarray(np.random.default_rng(1).integers(100, 156, (300, 480), np.uint8))
     boxes = draw_window(screen, 40, 30, 255, ["first light line", "second light line"])
     boxes += draw_window(screen, 200, 49, 0, ["first dark line", "second dark line", "third dark line"])
-    found = [
+    regions = [
         (each.left, each.top, each.left + each.width, each.top + each.height) for each in find_regions(np.array(screen))
     ]
-    assert [box for box in boxes if np.abs(np.array(found) - box).max(axis=1).min() > 2] == []
+    assert [box for box in boxes if np.abs(np.array(regions) - box).max(axis=1).min() > 2] == []
 
 
 def test_a_line_is_recalled_after_scrolling_but_not_after_one_digit_changed() -> None:

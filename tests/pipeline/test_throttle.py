@@ -34,11 +34,11 @@ def zone(root, number, kind, **trips):
 
 def test_hot_raspberry_pi_records_slower_until_it_has_cooled(tmp_path):
     sensor = zone(tmp_path, 0, "cpu-thermal", critical=110_000, active=50_000)
-    throttle, found = Throttle(25, 0, Thermometer(tmp_path).is_hot), []
+    throttle, readings = Throttle(25, 0, Thermometer(tmp_path).is_hot), []
     for minute, degrees in enumerate([79, 80, 76, 74]):
         sensor.write_text(f"{degrees}000\n")
-        found.append(run(throttle, 60_000 * minute, 60, 5))
-    assert found == [[], [RateLimit(8, HOT)], [], [RateLimit(25)]]
+        readings.append(run(throttle, 60_000 * minute, 60, 5))
+    assert readings == [[], [RateLimit(8, HOT)], [], [RateLimit(25)]]
 
 
 def test_only_a_used_passive_trip_point_counts_on_other_machines(tmp_path):

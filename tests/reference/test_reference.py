@@ -55,10 +55,10 @@ def findings_in(source: str) -> Iterator[tuple[str, bool | None]]:
 
 
 def test_every_doctor_code_is_documented_with_its_severity() -> None:
-    found: list[tuple[str, bool | None]] = [*COMPUTED.items()]
+    cases: list[tuple[str, bool | None]] = [*COMPUTED.items()]
     for file in (ROOT / "node").rglob("*.py"):
         if not file.relative_to(ROOT).as_posix().startswith(NOT_DOCTOR) and "Finding(" in (source := file.read_text()):
-            found += findings_in(source)
+            cases += findings_in(source)
     explained = {code: severity == doctor.FAIL for rows in doctor.CODES.values() for code, severity, _, _ in rows}
-    assert {code for code, _ in found} == explained.keys()
-    assert [code for code, stops in found if stops not in {None, explained[code]}] == []
+    assert {code for code, _ in cases} == explained.keys()
+    assert [code for code, stops in cases if stops not in {None, explained[code]}] == []

@@ -189,8 +189,8 @@ class RecordedChain:
         }
 
     async def rpc(self, method: str, params: str) -> list[Any]:
-        found: list[Any] = self._engine.verbs["rpc"](method, params, self._tags)
-        return found
+        reply: list[Any] = self._engine.verbs["rpc"](method, params, self._tags)
+        return reply
 
     async def moved(self) -> None:
         await trio.sleep_forever()
@@ -225,29 +225,31 @@ def cases(folder: Path) -> Iterator[Case]:
             yield Case(name, question.encode(), json.loads(source), "speconly" in text)
 
 
-def agrees(found: Any, wanted: Any, *, is_shape: bool) -> bool:
+def agrees(actual: Any, wanted: Any, *, is_shape: bool) -> bool:
     """Return whether a response matches the recorded one, or with `is_shape`, has its shape."""
     if "error" in wanted:
-        return "error" in found and found["error"]["code"] == wanted["error"]["code"]
-    return "result" in found and _contains(found["result"], wanted["result"], is_shape=is_shape)
+        return "error" in actual and actual["error"]["code"] == wanted["error"]["code"]
+    return "result" in actual and _contains(actual["result"], wanted["result"], is_shape=is_shape)
 
 
 OPTIONAL: Final = {"deleteStrategy"}
 """The fields that the specification lets a node omit, in shape comparisons."""
 
 
-def _contains(found: Any, wanted: Any, *, is_shape: bool) -> bool:
+def _contains(actual: Any, wanted: Any, *, is_shape: bool) -> bool:
     """Return whether everything recorded is present. Extra fields are allowed."""
-    if isinstance(wanted, dict) and isinstance(found, dict):
+    if isinstance(wanted, dict) and isinstance(actual, dict):
         names = wanted.keys() - (OPTIONAL if is_shape else set())
-        return names <= found.keys() and all(_contains(found[name], wanted[name], is_shape=is_shape) for name in names)
-    if isinstance(wanted, list) and isinstance(found, list) and wanted:
-        if is_shape:
-            return all(_contains(one, wanted[0], is_shape=True) for one in found)
-        return len(found) == len(wanted) and all(
-            _contains(one, other, is_shape=False) for one, other in zip(found, wanted, strict=True)
+        return names <= actual.keys() and all(
+            _contains(actual[name], wanted[name], is_shape=is_shape) for name in names
         )
-    return {type(found), type(wanted)} in ({type(found)}, {int, float}) if is_shape else bool(found == wanted)
+    if isinstance(wanted, list) and isinstance(actual, list) and wanted:
+        if is_shape:
+            return all(_contains(one, wanted[0], is_shape=True) for one in actual)
+        return len(actual) == len(wanted) and all(
+            _contains(one, other, is_shape=False) for one, other in zip(actual, wanted, strict=True)
+        )
+    return {type(actual), type(wanted)} in ({type(actual)}, {int, float}) if is_shape else bool(actual == wanted)
 
 
 async def run_cases(folder: Path) -> list[tuple[Case, Any]]:
@@ -263,12 +265,12 @@ def reason_of(case: Case) -> str | None:
 
 def main(checkout: str) -> int:
     """Print the mismatches and the totals, and return 1 if any case fails."""
-    found = trio.run(run_cases, Path(checkout) / "tests")
-    fitting = [(case, answer) for case, answer in found if reason_of(case) is None]
+    results = trio.run(run_cases, Path(checkout) / "tests")
+    fitting = [(case, answer) for case, answer in results if reason_of(case) is None]
     wrong = [one for one in fitting if not agrees(one[1], one[0].answer, is_shape=one[0].is_shape)]
     for case, answer in wrong:
         print(f"{case.name}: {json.dumps(answer)[:300]}\n    recorded {json.dumps(case.answer)[:300]}")
-    for reason, count in Counter(reason_of(case) for case, _ in found).items():
+    for reason, count in Counter(reason_of(case) for case, _ in results).items():
         print(f"{count:>4} {'tried' if reason is None else 'left out: ' + reason}")
     print(f"{len(fitting) - len(wrong)} of {len(fitting)} passed")
     return int(bool(wrong))

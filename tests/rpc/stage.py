@@ -63,8 +63,8 @@ class Served:
         return self._account(address)
 
     async def rpc(self, method: str, params: str) -> list[Any]:
-        found: list[Any] = self.engine.verbs["rpc"](method, params, {"finalized": GENESIS_PAYLOAD, "safe": self.head})
-        return found
+        reply: list[Any] = self.engine.verbs["rpc"](method, params, {"finalized": GENESIS_PAYLOAD, "safe": self.head})
+        return reply
 
     async def submit(self, data: bytes) -> Transaction:
         one = read(data, SPEC.chain_id)

@@ -193,9 +193,9 @@ def test_fee_history_reports_tip_percentiles() -> None:
         chain.mempool.learn(one.sender, *chain._account(one.sender))
         chain.mempool.add(one, raw)
     chain.block()
-    found = rpc(chain, "eth_feeHistory", "0x2", "latest", [0, 40, 100])
-    assert found["reward"] == [["0x0"] * 3, ["0x5", "0x5", "0x9"]]
-    assert len(found["baseFeePerGas"]) == 3
+    history = rpc(chain, "eth_feeHistory", "0x2", "latest", [0, 40, 100])
+    assert history["reward"] == [["0x0"] * 3, ["0x5", "0x5", "0x9"]]
+    assert len(history["baseFeePerGas"]) == 3
 
 
 def test_wrong_parameter_count_is_reported() -> None:

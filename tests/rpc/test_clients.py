@@ -42,9 +42,9 @@ def test_web3_reads_sends_and_decodes() -> None:
         assert web3.eth.chain_id == SPEC.chain_id
         me = Account.from_key(SECRETS[0])
         assert bytes.fromhex(me.address[2:]) == ACCOUNTS[0]
-        found = artefact("LucidAnchors")
-        assert found is not None
-        anchors: Any = web3.eth.contract(address=Web3.to_checksum_address(ANCHORS), abi=found["abi"])
+        artifact = artefact("LucidAnchors")
+        assert artifact is not None
+        anchors: Any = web3.eth.contract(address=Web3.to_checksum_address(ANCHORS), abi=artifact["abi"])
         opening = anchors.functions.open(b"u" * 16, b"k" * 32, bytes(32))
         session = opening.call({"from": me.address})
         built = opening.build_transaction({"from": me.address, "nonce": web3.eth.get_transaction_count(me.address)})
@@ -66,7 +66,7 @@ def test_web3_reads_sends_and_decodes() -> None:
         eth: Any = web3.eth
         proof = eth.get_proof(Web3.to_checksum_address(me.address), [0])
         assert (proof["nonce"], proof["balance"]) == (1, web3.eth.get_balance(me.address))
-        assert web3.eth.get_code(anchors.address).hex().endswith(found["code"][-40:])
+        assert web3.eth.get_code(anchors.address).hex().endswith(artifact["code"][-40:])
         history = web3.eth.fee_history(5, "latest")
         assert len(history["baseFeePerGas"]) == len(history["gasUsedRatio"]) + 1
 
@@ -130,9 +130,9 @@ def test_viem_sends_subscribes_simulates_and_classifies_errors() -> None:
                         chain.block()
 
             nursery.start_soon(blocks)
-            found = await trio.to_thread.run_sync(in_node, "viem.mjs", url, *words)
+            result = await trio.to_thread.run_sync(in_node, "viem.mjs", url, *words)
             nursery.cancel_scope.cancel()
-            return found
+            return result
 
     result = trio.run(main)
     assert (result["chainId"], result["status"], result["sessions"]) == (SPEC.chain_id, "success", 1)

@@ -30,11 +30,11 @@ async def exchange(url: str, raw: bytes) -> bytes:
     async with stream:
         await stream.send_all(raw)
         await stream.send_eof()
-        found = b""
+        received = b""
         with trio.fail_after(PATIENCE_S):
             while part := await stream.receive_some():
-                found += part
-        return found
+                received += part
+        return received
 
 
 def http(url: str, body: bytes, *headers: str, method: str = "POST") -> bytes:
@@ -189,10 +189,10 @@ def test_arbitrary_params_yield_result_or_known_error_code(method: str, params: 
 
         return json.loads(await RpcServer(CHAIN, 0).answer(json.dumps(call(method, *params)).encode()))
 
-    found = trio.run(main)
-    assert ("result" in found) != ("error" in found)
-    if "error" in found:
-        assert found["error"]["code"] in {-32602, -32601, -32000, -32001, -32005, 3}
+    result = trio.run(main)
+    assert ("result" in result) != ("error" in result)
+    if "error" in result:
+        assert result["error"]["code"] in {-32602, -32601, -32000, -32001, -32005, 3}
 
 
 def test_transaction_lifecycle_duplicates_and_sync_status() -> None:

@@ -60,21 +60,23 @@ CALLS = {"tracer": "callTracer"}
 
 def test_call_frame_gas_matches_receipt() -> None:
     engine, (opening, _, _) = chain()
-    found = trace(engine, opening, CALLS)
-    assert (found["type"], found["from"], found["value"]) == ("CALL", "0x" + ME.hex(), "0x0")
-    assert found["to"] == "0x" + ADDRESSES["LucidAnchors"].hex()
-    assert found["input"].startswith("0x" + calldata("LucidAnchors", "open", bytes(16), bytes(32), bytes(32))[:4].hex())
-    assert (found["gas"], found["gasUsed"]) == (hex(75_000), receipt(engine, opening)["gasUsed"])
-    assert "calls" not in found
-    assert "error" not in found
-    assert len(found["output"]) == 2 + 64
+    traced = trace(engine, opening, CALLS)
+    assert (traced["type"], traced["from"], traced["value"]) == ("CALL", "0x" + ME.hex(), "0x0")
+    assert traced["to"] == "0x" + ADDRESSES["LucidAnchors"].hex()
+    assert traced["input"].startswith(
+        "0x" + calldata("LucidAnchors", "open", bytes(16), bytes(32), bytes(32))[:4].hex()
+    )
+    assert (traced["gas"], traced["gasUsed"]) == (hex(75_000), receipt(engine, opening)["gasUsed"])
+    assert "calls" not in traced
+    assert "error" not in traced
+    assert len(traced["output"]) == 2 + 64
 
 
 def test_reverted_call_has_error_and_reason_in_output() -> None:
     engine, (_, again, _) = chain()
-    found = trace(engine, again, CALLS)
-    assert found["error"] == "execution reverted"
-    assert found["output"][2:10] == engine_selector("SessionExists(bytes32)")
+    traced = trace(engine, again, CALLS)
+    assert traced["error"] == "execution reverted"
+    assert traced["output"][2:10] == engine_selector("SessionExists(bytes32)")
     assert receipt(engine, again)["status"] == "0x0"
 
 
@@ -87,15 +89,15 @@ def engine_selector(spelled: str) -> str:
 def test_default_tracer_logs_each_step_with_gas_cost() -> None:
     engine, (opening, again, minting) = chain()
     for name, ok in ((opening, True), (again, False), (minting, True)):
-        found, frame = trace(engine, name), trace(engine, name, CALLS)
-        assert (found["failed"], hex(found["gas"])) == (not ok, receipt(engine, name)["gasUsed"])
-        assert found["returnValue"] == frame["output"]
-        steps = found["structLogs"]
+        traced, frame = trace(engine, name), trace(engine, name, CALLS)
+        assert (traced["failed"], hex(traced["gas"])) == (not ok, receipt(engine, name)["gasUsed"])
+        assert traced["returnValue"] == frame["output"]
+        steps = traced["structLogs"]
         own = [step for step in steps if step["depth"] == 1]
         assert (own[-1]["op"] == "REVERT") is not ok
         inner = int(frame["gas"], 16) - own[0]["gas"] + sum(step["gasCost"] for step in own)
         back = [after["gas"] - (step["gas"] - step["gasCost"]) for step, after in pairwise(own)]
-        assert inner - sum(back) == found["gas"]
+        assert inner - sum(back) == traced["gas"]
         assert all(gas == 0 or step["op"].endswith("CALL") for gas, step in zip(back, own, strict=False))
         assert max(step["depth"] for step in steps) == (2 if "calls" in frame else 1)
     written = [step for step in trace(engine, opening)["structLogs"] if step["op"] == "SSTORE"]
@@ -107,13 +109,13 @@ def test_default_tracer_logs_each_step_with_gas_cost() -> None:
 
 def test_inner_calls_are_nested_in_frame() -> None:
     engine, (_, _, minting) = chain()
-    found = trace(engine, minting, CALLS)
-    kinds = [(one["type"], one["from"], one["to"]) for one in found["calls"]]
+    traced = trace(engine, minting, CALLS)
+    kinds = [(one["type"], one["from"], one["to"]) for one in traced["calls"]]
     minter, token = ("0x" + ADDRESSES[name].hex() for name in ("RewardMinter", "LucidToken"))
     beacon = "0x000f3df6d732807ef1319fb7b8bb8522d0beac02"
     assert kinds == [("STATICCALL", minter, beacon), ("CALL", minter, token)]
-    assert found["calls"][0]["output"] != "0x"
-    assert "value" not in found["calls"][0]
+    assert traced["calls"][0]["output"] != "0x"
+    assert "value" not in traced["calls"][0]
     assert receipt(engine, minting)["status"] == "0x1"
 
 

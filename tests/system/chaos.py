@@ -214,9 +214,9 @@ class Chaos:
         await trio.run_process(["find", home.path, "-mindepth", "1", "-delete"])
         self.promises.disk_lost(number)
         secrets = open_vault(vault, None)
-        found = OpenedSeries(SnapshotSeries.of(secrets), secrets, vault)
+        opened = OpenedSeries(SnapshotSeries.of(secrets), secrets, vault)
         await trio.to_thread.run_sync(
-            restore, home, found, store, found.series.list_snapshots(store)[-1], lambda *_: None
+            restore, home, opened, store, opened.series.list_snapshots(store)[-1], lambda *_: None
         )
         home.log.symlink_to(log)
         await self._start(number)
@@ -273,15 +273,15 @@ class Chaos:
         await self._updated(number, bad=True)
 
     async def _child_killed(self, number: int) -> None:
-        if found := children(self.running[number].pid):
-            signal_all([self._draw.choice(found)], signal.SIGKILL)
+        if pids := children(self.running[number].pid):
+            signal_all([self._draw.choice(pids)], signal.SIGKILL)
 
     async def _still(self, number: int) -> None:
         await self._stopped(self.running[number].pid)
 
     async def _child_still(self, number: int) -> None:
-        if found := children(self.running[number].pid):
-            await self._stopped(self._draw.choice(found))
+        if pids := children(self.running[number].pid):
+            await self._stopped(self._draw.choice(pids))
 
     async def _relay_still(self, _number: int) -> None:
         """Freeze a relay, so that its traffic stalls without any error."""

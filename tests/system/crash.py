@@ -58,8 +58,8 @@ def lucid(home: Path, *words: str) -> subprocess.CompletedProcess[str]:
 def answer(done: subprocess.CompletedProcess[str]) -> dict[str, object]:
     """Return the JSON object on the last line of a command's output."""
     assert done.stdout, done.stderr
-    found: dict[str, object] = json.loads(done.stdout.splitlines()[-1])
-    return found
+    result: dict[str, object] = json.loads(done.stdout.splitlines()[-1])
+    return result
 
 
 def last_clock(video: Path, width: int = WIDTH, height: int = HEIGHT) -> int | None:

@@ -196,8 +196,8 @@ async def record_desktop(day: Day, home: Path, seconds: float, rest: tuple[float
                 out, err = await trio.to_thread.run_sync(partial(recorder.communicate, timeout=PATIENCE_S))
                 if recorder.returncode:
                     day.wrong.append(f"the recorder exited with {recorder.returncode}: {err}")
-                found: dict[str, Any] = json.loads(out.splitlines()[-1])
-                return found
+                result: dict[str, Any] = json.loads(out.splitlines()[-1])
+                return result
         await trio.sleep(day.draw.uniform(*rest))
 
 
@@ -274,8 +274,8 @@ def _gap_mismatches(stream: str, gaps: list[tuple[int, int, str]], done: list[tu
     """Yield the mismatches between recorded gaps and the intervals without a desktop."""
     for event, first, last in done:
         if event in {"suspend", "logout"}:
-            found = [gap for gap in gaps if gap[0] <= first + SLACK_MS and gap[1] >= last - 200 and gap[1] > first]
-            if not found:
+            covering = [gap for gap in gaps if gap[0] <= first + SLACK_MS and gap[1] >= last - 200 and gap[1] > first]
+            if not covering:
                 yield f"the {stream} has no gap for a {event} of {(last - first) / 1000:.1f} s: {gaps}"
     for first, last, reason in gaps:
         if not any(one[1] - SLACK_MS <= first and last <= one[2] + 3 * SLACK_MS for one in done):

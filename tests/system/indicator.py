@@ -58,11 +58,11 @@ def _describe(window: Any, is_on_top: bool) -> Indicator:
 
 async def indicator(display: str, holds: Any = lambda _: True) -> Indicator:
     """Wait for an indicator for which a condition holds."""
-    found = None
-    with within(lambda: f"the indicator is not as expected: {found and (found.box, found.buttons, found.disabled)}"):
-        while not ((found := find_indicator(display)) and holds(found)):
+    panel = None
+    with within(lambda: f"the indicator is not as expected: {panel and (panel.box, panel.buttons, panel.disabled)}"):
+        while not ((panel := find_indicator(display)) and holds(panel)):
             await trio.sleep(0.05)
-    return found
+    return panel
 
 
 def centre(box: Box) -> tuple[int, int]:
@@ -71,8 +71,8 @@ def centre(box: Box) -> tuple[int, int]:
 
 async def enabled_button(display: str, name: str) -> tuple[int, int]:
     """Wait until a button (stop, revoke, move, allow, once, deny) is enabled, and return its centre."""
-    found = await indicator(display, lambda found: name in found.buttons.keys() - found.disabled)
-    return centre(found.buttons[name])
+    panel = await indicator(display, lambda panel: name in panel.buttons.keys() - panel.disabled)
+    return centre(panel.buttons[name])
 
 
 async def click_button(display: str, name: str) -> None:

@@ -57,8 +57,8 @@ def commands(page: str) -> Iterator[Command]:
         marker = block[1] or ""
         if block[2] == "console":
             assert _PROMPTED.match(block[3]), f"a console block must start with a prompt: {block[3]}"
-            for found in _PROMPTED.finditer(page, *block.span(3)):
-                yield Command(found[1], found[2], marker, found.span(3))
+            for match in _PROMPTED.finditer(page, *block.span(3)):
+                yield Command(match[1], match[2], marker, match.span(3))
         else:
             yield from (Command("", text, marker, None) for text in re.findall(_COMMAND, block[3]))
 

@@ -80,12 +80,12 @@ class Guarantees:
         async def finals() -> list[int]:
             return [(await self.homes.until(one, bool))[-1]["chain"]["final_hour"] for one in self._nodes]
 
-        found = await finals()
-        self.final = max(found) + more
-        with within(lambda: f"epoch {self.final} is not final on all nodes: {found}", PATIENCE_S):
-            while min(found) < self.final:
+        finalised = await finals()
+        self.final = max(finalised) + more
+        with within(lambda: f"epoch {self.final} is not final on all nodes: {finalised}", PATIENCE_S):
+            while min(finalised) < self.final:
                 await trio.sleep(1)
-                found = await finals()
+                finalised = await finals()
 
     async def typed(self, number: int, *words: str) -> Reply:
         """Run a command that must succeed on a node, and return its JSON result."""
@@ -218,9 +218,9 @@ class Guarantees:
             first: int | None = 0
             while first is not None:
                 page = await self._asked(number, "rewards", {"first": first})
-                found = [one for one in page["rewards"] if one["block"] <= all_of_it["block"]]
-                slots, first = [*slots, *(one["slot"] for one in found)], page["next"]
-                earned += sum(one["lucid"] for one in found)
+                rewards = [one for one in page["rewards"] if one["block"] <= all_of_it["block"]]
+                slots, first = [*slots, *(one["slot"] for one in rewards)], page["next"]
+                earned += sum(one["lucid"] for one in rewards)
         broken = [f"slot {slot} was paid for twice" for slot in {*slots} if slots.count(slot) > 1]
         if earned * 10**18 != int(all_of_it["supply"]):
             broken.append(f"slots earned {earned} LUCID, but the supply is {int(all_of_it['supply']) / 10**18}")

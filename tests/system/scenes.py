@@ -78,8 +78,8 @@ async def sees(display, scene, *, least=LEGIBLE_DB):
     """Wait until a display shows a scene at its actual size with this PSNR, and never with a stale tile."""
 
     def measure():
-        found = scene.find(screenshot(display))
-        return scene.check(found[0]) if found and found[1] == 1 else None
+        position = scene.find(screenshot(display))
+        return scene.check(position[0]) if position and position[1] == 1 else None
 
     quality = None
     with within(lambda: f"{scene} is shown with {quality} dB"):

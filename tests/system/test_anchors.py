@@ -26,7 +26,7 @@ async def anchors(home: Path, holds: Callable[[Reply], bool]) -> Reply:
 
 def workers(daemon: int) -> list[int]:
     """Return the PIDs of a daemon's execution workers."""
-    found = []
+    pids = []
     for folder in Path("/proc").iterdir():
         if folder.name.isdecimal():
             try:
@@ -35,8 +35,8 @@ def workers(daemon: int) -> list[int]:
             except OSError:
                 continue
             if parent == daemon and b"node.chain.worker" in words:
-                found.append(int(folder.name))
-    return found
+                pids.append(int(folder.name))
+    return pids
 
 
 async def test_anchoring_survives_kills_and_verifies_with_network_file() -> None:

@@ -21,9 +21,9 @@ def test_node_survives_bad_release_and_disk_loss_and_sends_alerts() -> None:
     if done.returncode == UNAVAILABLE and "cannot start a systemd container" in done.stderr:
         pytest.skip(done.stderr.strip())
     assert done.returncode == 0, done.stderr
-    found = json.loads(done.stdout.splitlines()[-1])
-    heard = [(one["labels"]["alertname"], one["annotations"]["summary"]) for one in found["alerts"]]
-    first, good, bad = found["first"], found["good"], found["bad"]
+    result = json.loads(done.stdout.splitlines()[-1])
+    heard = [(one["labels"]["alertname"], one["annotations"]["summary"]) for one in result["alerts"]]
+    first, good, bad = result["first"], result["good"], result["bad"]
     assert ("ReleaseRuns", f"the node was updated to {good} (previous version: {first})") in heard
     failed = next(summary for name, summary in heard if name == "ReleaseFailed")
     assert failed.startswith(f"{bad} failed its health check, and the node runs {good}: the node exited unexpectedly")

@@ -63,11 +63,11 @@ async def test_buttons_work_without_taking_keyboard_focus() -> None:
                 await click_button(display, decision)
                 await calls.expect((key, decision))
                 desktop.show(WATCHED)
-                await indicator(display, lambda found: found.pixels == small.pixels)
+                await indicator(display, lambda panel: panel.pixels == small.pixels)
             await click_button(display, "move")
-            low = await indicator(display, lambda found: found.box.y + found.box.height == 600)
+            low = await indicator(display, lambda panel: panel.box.y + panel.box.height == 600)
             desktop.show(asking(9, offers_once=False))
-            asked = await indicator(display, lambda found: "deny" in found.buttons)
+            asked = await indicator(display, lambda panel: "deny" in panel.buttons)
             assert "once" not in asked.buttons
             assert asked.buttons["stop"] == low.buttons["stop"]
             assert await xdotool(display, "getwindowfocus") == terminal
@@ -85,7 +85,7 @@ async def test_grant_requires_deliberate_click(monkeypatch: pytest.MonkeyPatch) 
         await xdotool(display, "mousemove", *await enabled_button(display, "allow"), "mousedown", 1)
         first = await indicator(display)
         desktop.show(asking(2))  # replace the prompt while the button is pressed
-        await indicator(display, lambda found: found.pixels != first.pixels and not found.disabled)
+        await indicator(display, lambda panel: panel.pixels != first.pixels and not panel.disabled)
         await xdotool(display, "mouseup", 1)
         await xdotool(display, "mousedown", 1, "mousemove", 5, 500, "mouseup", 1)  # released elsewhere
         await xdotool(display, "mousemove", *centre(first.buttons["allow"]), "click", 3, "click", 4)
@@ -101,7 +101,7 @@ async def test_grant_requires_deliberate_click(monkeypatch: pytest.MonkeyPatch) 
 
         monkeypatch.setattr(view, "ARMING_S", 3600)
         desktop.show(asking(3))
-        early = await indicator(display, lambda found: found.disabled == {"allow", "once"})
+        early = await indicator(display, lambda panel: panel.disabled == {"allow", "once"})
         for name in ("allow", "once", "deny"):
             await xdotool(display, "mousemove", *centre(early.buttons[name]), "click", 1)
         await calls.expect((3, "deny"))
@@ -116,8 +116,8 @@ async def test_indicator_is_restored_after_being_hidden_moved_or_killed(is_compo
         desktop.show(WATCHED)
         first = await indicator(display)
 
-        def is_restored(found) -> bool:
-            return found.is_on_top and (found.box, found.pixels) == (first.box, first.pixels)
+        def is_restored(panel) -> bool:
+            return panel.is_on_top and (panel.box, panel.pixels) == (first.box, first.pixels)
 
         await stack.enter_async_context(full_screen_terminal(display))
         connection = stack.enter_context(closing(open_display(display)))
@@ -135,7 +135,7 @@ async def test_indicator_is_restored_after_being_hidden_moved_or_killed(is_compo
         await xrandr(display, "--newmode", "1001x701", "60", *MODE)
         await xrandr(display, "--addmode", "VNC-0", "1001x701")
         await xrandr(display, "--output", "VNC-0", "--mode", "1001x701")
-        await indicator(display, lambda found: (found.box.x, found.box.y + found.box.height) == (290, 701))
+        await indicator(display, lambda panel: (panel.box.x, panel.box.y + panel.box.height) == (290, 701))
         await click_button(display, "stop")
         await calls.expect("stop")
         assert calls.warnings == []
@@ -194,11 +194,11 @@ async def test_sway_shows_indicator_above_full_screen_window() -> None:
             async def until_visible() -> None:
                 with within(lambda: "the compositor does not show the indicator"):
                     while True:
-                        found = await indicator(display)
-                        area = "{},{} {}x{}".format(*found.box)
+                        panel = await indicator(display)
+                        area = "{},{} {}x{}".format(*panel.box)
                         grim = ["env", f"WAYLAND_DISPLAY={socket}", "grim", "-t", "ppm", "-g", area, "-"]
                         shown = (await trio.run_process(grim, capture_stdout=True)).stdout.split(b"\n", 3)[3]
-                        if shown[1::3] == found.pixels[1::4]:
+                        if shown[1::3] == panel.pixels[1::4]:
                             return
                         await trio.sleep(0.1)
 
@@ -222,13 +222,13 @@ async def test_sway_shows_indicator_above_full_screen_window() -> None:
                 hands.inject([["t", "mine\n"]], lambda _: True)
                 await awaited("text in the terminal", lambda: typed.exists() and typed.read_text() == "mine\n")
                 await click("move")
-                await indicator(display, lambda found: found.box.y + found.box.height == 720)
+                await indicator(display, lambda panel: panel.box.y + panel.box.height == 720)
                 with closing(open_display(display)) as other:
                     root = other.screen().root
                     root.create_window(0, 600, 1280, 120, 0, 0, background_pixel=0, override_redirect=True).map()
                     other.sync()
                     await sway("workspace", "2")
-                    await indicator(display, lambda found: found.is_on_top)
+                    await indicator(display, lambda panel: panel.is_on_top)
                     await click("stop")
                     await calls.expect("stop")
             assert desktop.hotkey == ""

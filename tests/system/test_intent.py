@@ -178,9 +178,9 @@ async def test_guest_cannot_gain_rights_through_owners_terminal(folder):
 
     async def shown(pattern, count=1):
         with within(lambda: f"the terminal never showed {pattern}: {log.read_text()}"):
-            while len(found := re.findall(pattern, log.read_text(errors="replace"))) < count:
+            while len(matches := re.findall(pattern, log.read_text(errors="replace"))) < count:
                 await trio.sleep(0.1)
-        return found[-1]
+        return matches[-1]
 
     async with (
         two_nodes(folder) as (owner, guest, _),

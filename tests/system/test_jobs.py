@@ -176,9 +176,9 @@ class Visitor:
         """Reload the page until it matches a pattern, and return the pattern's group, if any."""
         text = ""
         with within(lambda: f"the page does not match {pattern!r}: {text}"):
-            while not (found := re.search(pattern, text := unescape((await self._client.get("/remote")).text))):
+            while not (match := re.search(pattern, text := unescape((await self._client.get("/remote")).text))):
                 await trio.sleep(0.5)
-        return found[found.lastindex or 0]
+        return match[match.lastindex or 0]
 
 
 @asynccontextmanager

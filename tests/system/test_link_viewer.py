@@ -120,12 +120,12 @@ class Guest:
     async def sees(self, colour):
         """Wait for a colour in a screenshot, because Tor Browser adds noise to what a page reads from a canvas."""
         self.screen.colour = colour
-        found = (0, 0, 0)
-        with within(lambda: f"the picture has the colour {found} instead of {colour}"):
-            while max(abs(one - other) for one, other in zip(found, colour, strict=True)) > COLOUR_TOLERANCE:
+        seen = (0, 0, 0)
+        with within(lambda: f"the picture has the colour {seen} instead of {colour}"):
+            while max(abs(one - other) for one, other in zip(seen, colour, strict=True)) > COLOUR_TOLERANCE:
                 await trio.sleep(0.1)
                 picture = Image.open(io.BytesIO(await self.window.page.picture())).convert("RGB")
-                found = picture.getpixel((picture.width // 3, picture.height // 2))
+                seen = picture.getpixel((picture.width // 3, picture.height // 2))
 
     async def types(self, text):
         done = self.stage.devices.done
@@ -138,8 +138,8 @@ class Guest:
         await self.window.click(control)
 
         def finished():
-            found = [file for file in self.downloads.glob(pattern) if file.stat().st_size]
-            return not [*self.downloads.glob("*.part")] and found
+            files = [file for file in self.downloads.glob(pattern) if file.stat().st_size]
+            return not [*self.downloads.glob("*.part")] and files
 
         (file,) = await awaited(f"a download {pattern}", finished)
         return file

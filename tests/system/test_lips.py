@@ -55,8 +55,8 @@ async def flashes(video: Path) -> list[int]:
         capture_stdout=True,
         capture_stderr=True,
     )
-    found = re.findall(r"pts_time:([0-9.]+)\n\S+YAVG=([0-9.]+)", done.stdout.decode())
-    lit = [(float(at), float(level) > BRIGHT) for at, level in found]
+    matches = re.findall(r"pts_time:([0-9.]+)\n\S+YAVG=([0-9.]+)", done.stdout.decode())
+    lit = [(float(at), float(level) > BRIGHT) for at, level in matches]
     return [round(1000 * at) for (at, now), (_, before) in zip(lit[1:], lit, strict=False) if now and not before]
 
 

@@ -118,8 +118,8 @@ class Terminal:
             self._web_address = re.findall(r"http://(127\.0\.0\.1:\d+)", output)[0]
             await poll_until(home / ".lucid", lambda status: bool(status["peers"]))
         for name, pattern in VARIABLES.items():
-            if found := re.search(pattern, output):
-                self.environment[name] = found[1]
+            if match := re.search(pattern, output):
+                self.environment[name] = match[1]
         output = output.replace(str(home), "~").replace(f"{self._directory}/", "")
         return without_busy_gaps(output.replace(self._web_address, WEB_ADDRESS))
 
@@ -146,9 +146,9 @@ class Terminal:
             running = child(command, stderr=file.fileno(), ending=signal.SIGTERM)
             await self._stack.enter_async_context(running)
         with within(lambda: f"`{text}` has not started: {log.read_text()}{errors.read_text()[-2000:]}"):
-            while not (found := re.match(rf"(?s:.*?){ready}.*\n", log.read_text())):
+            while not (match := re.match(rf"(?s:.*?){ready}.*\n", log.read_text())):
                 await trio.sleep(0.1)
-        return found[0]
+        return match[0]
 
 
 @asynccontextmanager

@@ -169,6 +169,6 @@ async def test_duplicate_identity_is_reported_by_both_nodes(tmp_path: Path) -> N
             result = subprocess.run(words, capture_output=True, text=True, check=False)
             assert "another process is running with this node's keys" in result.stdout
             assert (await homes.until(number, lambda status: True))[-1]["chain"]["doubled"]
-            found = answer(lucid(homes.path(number), "doctor"))["findings"]
-            assert "identity.twice" in [one["code"] for one in found]  # type: ignore[attr-defined]
+            findings = answer(lucid(homes.path(number), "doctor"))["findings"]
+            assert "identity.twice" in [one["code"] for one in findings]  # type: ignore[attr-defined]
             assert "identity.twice" in (homes.path(number) / "log").read_text()

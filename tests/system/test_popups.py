@@ -53,15 +53,15 @@ class Watch:
 
     def windows(self) -> set[int]:
         """List the top-level windows that are on the screen."""
-        found = set[int]()
+        numbers = set[int]()
         for window in self._connection.screen().root.query_tree().children:
             try:
                 state, shape = window.get_attributes(), window.get_geometry()
             except error.XError:
                 continue
             if state.map_state == X.IsViewable and state.win_class == X.InputOutput and shape.width > 15:
-                found.add(window.id)
-        return found
+                numbers.add(window.id)
+        return numbers
 
     def visible(self) -> dict[RedactionRules, int]:
         """Count, for each policy, the bytes of a frame that are neither stripes nor background."""
@@ -182,8 +182,8 @@ async def test_audit_trail_omits_titles_of_redacted_window_and_dialog() -> None:
             while True:
                 piece = await receive.receive()
                 assert isinstance(piece, Fragment)
-                if found := [e for e in map(json.loads, piece.data.splitlines()) if e["k"] == "focus" and e["class"]]:
-                    return found[-1]["title"]
+                if events := [e for e in map(json.loads, piece.data.splitlines()) if e["k"] == "focus" and e["class"]]:
+                    return events[-1]["title"]
 
     async with program("qt") as display, trio.open_nursery() as nursery:
         await act_on(display, "News", "windowactivate")

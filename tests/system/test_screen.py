@@ -85,12 +85,12 @@ class CapturedStream:
 
     def epochs(self) -> list[list[Fragment]]:
         """Return the fragments grouped by segment."""
-        found: list[list[Fragment]] = []
+        segments: list[list[Fragment]] = []
         for fragment in self.fragments:
             if fragment.data[4:8] == b"ftyp":
-                found.append([])
-            found[-1].append(fragment)
-        return found
+                segments.append([])
+            segments[-1].append(fragment)
+        return segments
 
 
 async def capture_during(
@@ -121,8 +121,8 @@ async def capture_during(
 
 def times(fragments: list[Fragment], film: CapturedStream) -> list[Millis]:
     """Return each frame's timestamp, read from its `tfdt` box."""
-    found = [struct.unpack_from(">Q", one.data, one.data.index(b"tfdt") + 8)[0] for one in fragments]
-    return [Millis(film.since + ms) for ms in found]
+    times = [struct.unpack_from(">Q", one.data, one.data.index(b"tfdt") + 8)[0] for one in fragments]
+    return [Millis(film.since + ms) for ms in times]
 
 
 def decoded(fragments: list[Fragment], form: str = "rgb24") -> tuple[int, int, list[bytes]]:
@@ -190,8 +190,8 @@ def pixel(picture: bytes, width: int, x: int, y: int) -> Colour:
     return picture[at], picture[at + 1], picture[at + 2]
 
 
-def near(found: Colour, wanted: Colour, apart: int = 12) -> bool:
-    return all(abs(one - other) <= apart for one, other in zip(found, wanted, strict=True))
+def near(actual: Colour, wanted: Colour, apart: int = 12) -> bool:
+    return all(abs(one - other) <= apart for one, other in zip(actual, wanted, strict=True))
 
 
 def check_timestamps(drawn: list[int], stamped: list[int], film: CapturedStream) -> None:
@@ -338,7 +338,7 @@ async def test_colours_follow_bt709() -> None:
         film = await capture_during(display, act)
     width, height, pictures = decoded(film.fragments, "yuv420p")
     offsets = width * height // 4, width * height + width * height // 8, width * height * 5 // 4 + 99
-    found = [tuple(picture[offset] for offset in offsets) for picture in pictures]
+    actual = [tuple(picture[offset] for offset in offsets) for picture in pictures]
     for red, green, blue in colours:
         luma = 0.2126 * red + 0.7152 * green + 0.0722 * blue
         wanted = (
@@ -346,8 +346,8 @@ async def test_colours_follow_bt709() -> None:
             128 + 224 * (blue - luma) / 1.8556 / 255,
             128 + 224 * (red - luma) / 1.5748 / 255,
         )
-        assert any(all(abs(a - b) <= 2.5 for a, b in zip(one, wanted, strict=True)) for one in found), (
-            f"{wanted} {found}"
+        assert any(all(abs(a - b) <= 2.5 for a, b in zip(one, wanted, strict=True)) for one in actual), (
+            f"{wanted} {actual}"
         )
 
 
@@ -388,8 +388,8 @@ async def test_servers_with_different_extension_opcodes_work_together() -> None:
         for names in ((one, other), (other, one)):
             with closing(open_display(names[0])) as first, closing(open_display(names[1])) as second:
                 numbers = [
-                    [found.query_extension(name).major_opcode for name in ("XFIXES", "RANDR")]
-                    for found in (first, second)
+                    [fragments.query_extension(name).major_opcode for name in ("XFIXES", "RANDR")]
+                    for fragments in (first, second)
                 ]
                 assert numbers[0] != numbers[1]
                 assert first.xfixes_query_version().major_version >= 4

@@ -87,8 +87,8 @@ def _status(machine: SystemdContainer, home: Path) -> dict[str, Any]:
     command = machine.enters("setpriv", "--reuid", USER, "--regid", USER, "--clear-groups")
     command += [sys.executable, "-P", "-m", "node", "status", "--json", "--home", str(home)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
-    found: dict[str, Any] = json.loads(done.stdout.splitlines()[-1]) if done.returncode == 0 else {}
-    return found
+    status: dict[str, Any] = json.loads(done.stdout.splitlines()[-1]) if done.returncode == 0 else {}
+    return status
 
 
 def _active(machine: SystemdContainer) -> bool:
@@ -161,10 +161,10 @@ def test_doctor_detects_listening_sockets_of_service(machine: SystemdContainer, 
 
     assert leaks() == []
     kept = machine.run("cat", confined / "torrc")
-    for torrc, found in ((f"{kept}\nHTTPTunnelPort 0.0.0.0:9080\n", ["leak.listening"]), (kept, [])):
+    for torrc, expected in ((f"{kept}\nHTTPTunnelPort 0.0.0.0:9080\n", ["leak.listening"]), (kept, [])):
         _write(machine, confined / "torrc", torrc)
         machine.run("systemctl", "restart", NAME)
-        machine.until(lambda found=found: leaks() == found)
+        machine.until(lambda expected=expected: leaks() == expected)
 
 
 def test_killed_or_hung_node_is_restarted(machine: SystemdContainer, confined: Path) -> None:

@@ -84,9 +84,9 @@ async def check_scaled(window):
     """Check the picture that is enlarged to its column against the same enlargement of the original."""
 
     def is_sharp():
-        if not (found := UPPER.find(screenshot(window.display))):
+        if not (position := UPPER.find(screenshot(window.display))):
             return False
-        shown, scale = found
+        shown, scale = position
         size = round(scale * UPPER.size[0]), round(scale * UPPER.size[1])
         wanted = np.asarray(Image.fromarray(UPPER.pixels()).resize(size, Image.Resampling.BILINEAR))
         card = np.s_[round(27 * scale) : round((27 + HEIGHT) * scale), : round((LEFT + WIDTH) * scale)]

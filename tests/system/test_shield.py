@@ -42,13 +42,13 @@ def create_window(
 def count_secret_pixels(film: CapturedStream) -> int:
     """Count the pixels in all frames that are close to the secret colour."""
     much, little = (bytes(is_one(value) for value in range(256)) for is_one in (lambda v: v > 150, lambda v: v < 90))
-    found = 0
+    count = 0
     for epoch in film.epochs():
         for picture in decoded(epoch)[2]:
             planes = (picture[colour::3].translate(table) for colour, table in enumerate((much, little, much)))
             red, green, blue = (int.from_bytes(plane, "big") for plane in planes)
-            found += (red & green & blue).bit_count()
-    return found
+            count += (red & green & blue).bit_count()
+    return count
 
 
 def move_secret_window(display: str, step: Callable[[], None]) -> None:

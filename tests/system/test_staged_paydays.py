@@ -105,7 +105,7 @@ class Club:
             await self.start(at, chain)
         await chain.give_trx(self.payouts.treasury)
         for home in self.homes:
-            await poll_until(home.path, lambda found: bool(found["rewards"]), "rewards")
+            await poll_until(home.path, lambda reply: bool(reply["rewards"]), "rewards")
 
     async def change(self, *words: object) -> int:
         """Sign a change of the payouts, and return its first period."""
@@ -122,7 +122,7 @@ class Club:
     async def payroll(self, period: int) -> Reply:
         """Wait until a period is closed, and return the payroll on which all nodes agree."""
         for home in self.homes:
-            await poll_until(home.path, lambda found: found["month"] >= period, "payroll")
+            await poll_until(home.path, lambda reply: reply["month"] >= period, "payroll")
         shown = [await self.run(at, "payroll", "show", period) for at in NODES]
         assert len({one["hash"] for one in shown}) == 1
         return shown[0]
@@ -168,7 +168,7 @@ class Club:
         """Wait until a node has seen its payment for a period, and return all that `earnings` lists, by period."""
         await poll_until(
             self.homes[at].path,
-            lambda found: any(row["txid"] and row["month"] == period for row in found["payouts"]),
+            lambda reply: any(row["txid"] and row["month"] == period for row in reply["payouts"]),
             "payouts",
         )
         return {row["month"]: row["paid"] for row in (await self.run(at, "earnings"))["payouts"] if row["txid"]}
@@ -208,7 +208,7 @@ async def test_payday_after_going_live_owes_nothing_from_the_rehearsal(tmp_path:
         await club.start(1, new)  # the author's node has to switch without a restart
 
         # Node 2 learns of the switch late, after it has closed a period of the new books with the old ones.
-        await poll_until(club.homes[2].path, lambda found: found["month"] >= first, "payroll")
+        await poll_until(club.homes[2].path, lambda reply: reply["month"] >= first, "payroll")
         await club.install(2)
         await club.start(2, new)
 

@@ -116,8 +116,8 @@ def test_tokens_are_exported_backed_up_and_deleted_with_their_session(owner: Own
     for what in ("proof.tar", session):
         unknown = owner.run("verify", what, "--require", "timestamped", expected=1)
         assert [(one["root"], one["no_later_than"]) for one in unknown["timestamps"]] == [("unknown", None)] * 4
-        found = owner.run("verify", what, "--require", "timestamped", "--timestamp-root", "root.pem")
-        assert {one["authority"] for one in found["timestamps"]} == {"First TSA", "Second TSA"}
+        result = owner.run("verify", what, "--require", "timestamped", "--timestamp-root", "root.pem")
+        assert {one["authority"] for one in result["timestamps"]} == {"First TSA", "Second TSA"}
     assert main(["verify", "proof.tar", "--timestamp-root", "root.pem"]) == 0
     assert "by Second TSA, under a root that you supplied" in owner.capsys.readouterr().out
     assert "not a certificate file" in owner.run("verify", "last", "--timestamp-root", "phrase", expected=2)["error"]
@@ -145,9 +145,9 @@ def test_bad_responses_are_refused_and_the_timestamps_are_requested_later(owner:
     assert len(owner.tokens(session)) == 2
 
     def failure() -> str:
-        found = owner.run("timestamps", expected=3)
-        assert (found["pending"], found["received"]) == ([session], 0)
-        return found["failures"][second.url]
+        result = owner.run("timestamps", expected=3)
+        assert (result["pending"], result["received"]) == ([session], 0)
+        return result["failures"][second.url]
 
     assert "not an RFC 3161 token" in failure()
     second.response = bytes(40_000)

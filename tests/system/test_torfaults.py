@@ -61,7 +61,7 @@ def tracing(tmp_path: Path) -> None:
 
 def addressed_calls(trace: Path) -> list[tuple[str, ...]]:
     """Return the PID, call, family and address of each traced call that has an address."""
-    return [found.groups("") for line in trace.read_text().splitlines() if (found := FAMILY.match(line))]
+    return [match.groups("") for line in trace.read_text().splitlines() if (match := FAMILY.match(line))]
 
 
 @pytest.mark.usefixtures("namespaces", "tracing")

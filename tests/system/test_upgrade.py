@@ -35,8 +35,8 @@ def folder() -> Iterator[Path]:
 
 
 def finality(status: Reply) -> Reply:
-    found: Reply = status["chain"]["finality"]
-    return found
+    summary: Reply = status["chain"]["finality"]
+    return summary
 
 
 async def findings(home: Path) -> set[str]:

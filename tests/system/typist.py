@@ -77,10 +77,10 @@ class Typist:
 
     async def _copy(self) -> None:
         """Copy the last line on the owner's machine, find it on the guest's, and paste it again."""
-        line, found = self.source.splitlines(keepends=True)[-1], ""
+        line, text = self.source.splitlines(keepends=True)[-1], ""
         await self._keys("shift+Up", "ctrl+c", "ctrl+End")
-        with within(lambda: f"the guest's clipboard has {found!r} instead of {line!r}"):
-            while (found := await self._clipboard()) != line:
+        with within(lambda: f"the guest's clipboard has {text!r} instead of {line!r}"):
+            while (text := await self._clipboard()) != line:
                 script = "return !document.querySelector('#take').hidden && document.body.dataset.stale !== 'true'"
                 if await self._window.page.run(script):
                     await self._window.click("#take")

@@ -141,7 +141,7 @@ def names() -> dict[str, str]:
     drawn = witnesses(NETWORK, named(12), 1 << 33, nodes[3], {one: one for one in nodes}, nodes)
     electors = [Voter(NodeId(named(number)), named(1_000 + number)) for number in range(ERA_LOT + 8)]
     lot = {*electors} - {*select_era_voters(electors, NETWORK, named(12))}
-    found: dict[str, bytes] = {
+    values: dict[str, bytes] = {
         "block_id": block_id(BLOCK.header, NETWORK),
         "body_digest": body_digest(BODY),
         "header_signable": header_signable(BLOCK.header, NETWORK),
@@ -159,7 +159,7 @@ def names() -> dict[str, str]:
         "vote_slots": bytes(vote_slot(MAINNET, named(12), 0, one) for one in nodes),
         "not_in_the_lot": b"".join(sorted(voter.node for voter in lot)),
     }
-    return {name: made.hex() for name, made in found.items()}
+    return {name: made.hex() for name, made in values.items()}
 
 
 def history() -> list[dict[str, Any]]:

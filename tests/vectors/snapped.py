@@ -61,8 +61,8 @@ def checkpoint_v3() -> dict[str, Any]:
     """Return the checkpoint file that the node serves in the second era: one handover, a snapshot and its credits."""
     cluster = Cluster(FOUNDERS, PARAMS, work=FULL)
     cluster.run(16 * PARAMS.hour_slots + 2)
-    found, point = sections(cluster.up[0].stored), cluster.up[0].participant.finalised.snapshots.point
-    assert found is not None
+    parts, point = sections(cluster.up[0].stored), cluster.up[0].participant.finalised.snapshots.point
+    assert parts is not None
     assert point is not None
     return {
         "origin": (
@@ -72,6 +72,6 @@ def checkpoint_v3() -> dict[str, Any]:
         "network": NETWORK.hex(),
         "founders": [node.hex() for node in cluster.builder.nodes],
         "window_hours": PARAMS.window_hours,
-        "file": b"".join(encode_sections(found)).hex(),
+        "file": b"".join(encode_sections(parts)).hex(),
         "point": [point.hour, point.block.hex()],
     }

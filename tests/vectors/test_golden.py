@@ -101,9 +101,9 @@ def test_version_1_vault_opens() -> None:
 def test_vault_with_former_accounts_opens() -> None:
     stored = vector("vault_v2")
     for name, phrase in (("closed", stored["passphrase"].encode()), ("open", None)):
-        found = open_vault(bytes.fromhex(stored[name]), phrase)
-        assert found == spoken.ROTATED
-        assert [account_address(key).hex() for key in (*found.former, found.account_key)] == stored["addresses"]
+        opened = open_vault(bytes.fromhex(stored[name]), phrase)
+        assert opened == spoken.ROTATED
+        assert [account_address(key).hex() for key in (*opened.former, opened.account_key)] == stored["addresses"]
     assert encode_secrets(spoken.ROTATED).hex() == stored["secrets"]
 
 
@@ -148,12 +148,12 @@ def test_version_1_replica_is_plain_chacha20_of_sealed_file() -> None:
             key = blake3(b"lucid/replica/v1" + chunk + bytes((j,)), key=secret).digest()
             replica = ChaCha20.new(key=key, nonce=bytes(12)).encrypt(data)
             leaves = [blake3(replica[at : at + 16_384]).digest() for at in range(0, len(replica), 16_384)]
-            found = {
+            actual = {
                 "begins": replica[:200].hex(),
                 "hash": blake3(replica).hexdigest(),
                 "root": make.root(leaves).hex(),
             }
-            assert found == kept
+            assert actual == kept
 
 
 def test_every_vector_documents_its_origin() -> None:

@@ -31,7 +31,7 @@ def test_generator_never_overwrites_recorded_chain(tmp_path: Path) -> None:
 
 def test_recorded_chain_covers_successes_failures_and_grants() -> None:
     blocks = recorded("payloads_v1").blocks
-    receipts = [one for *_, found in blocks for one in found]
+    receipts = [one for *_, expected in blocks for one in expected]
     assert (len(blocks), len(receipts)) == (20, 99)
     assert {ok for ok, _, _ in receipts} == {True, False}
     assert {len(attributes.grants) for attributes, *_ in blocks} == {0, 2}

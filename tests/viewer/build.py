@@ -56,4 +56,4 @@ def build_viewer() -> str:
     if any(re.search(r"</(script|style)|<!--", text, re.IGNORECASE) for text in parts.values()):
         raise ValueError("a style or a script that would end its own element")
     parts |= {f"{name}-hash": b64encode(sha256(text.encode()).digest()).decode() for name, text in parts.items()}
-    return re.sub(r"\{([a-z-]+)\}", lambda found: parts[found[1]], (SOURCES / "page.html").read_text())
+    return re.sub(r"\{([a-z-]+)\}", lambda match: parts[match[1]], (SOURCES / "page.html").read_text())

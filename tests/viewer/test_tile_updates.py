@@ -51,7 +51,7 @@ def test_parsers_agree():
         pictures.append(intact[:at] + bytes((rng.choice([0, 1, 3, 40, 255]),)) + intact[at + 1 :])
     script = bundle_script("tiles/update.ts", "--global-name=tiles")
     script += f"const [WIDTH, HEIGHT, PICTURES] = {json.dumps([WIDTH, HEIGHT, [[*data] for data in pictures]])};{PARSE}"
-    found = json.loads(subprocess.run([NODE], input=script.encode(), stdout=subprocess.PIPE, check=True).stdout)
-    assert found == json.loads(json.dumps([[*map(parse, payloads(picture))] for picture in pictures]))
-    assert [update[0] for update in found[0]] == [7, 8]
-    assert found[1:4] == [[None]] * 3
+    result = json.loads(subprocess.run([NODE], input=script.encode(), stdout=subprocess.PIPE, check=True).stdout)
+    assert result == json.loads(json.dumps([[*map(parse, payloads(picture))] for picture in pictures]))
+    assert [update[0] for update in result[0]] == [7, 8]
+    assert result[1:4] == [[None]] * 3

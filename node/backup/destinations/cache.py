@@ -75,9 +75,9 @@ class DestinationCache:
         """Return a snapshot from the cache, else from the destination. Raises ObjectChangedError, UnavailableError."""
         with suppress(OSError, MalformedError):
             return unpack(HomeCopy, self._file(name).read_bytes())
-        found = series.read(self._store, name)
-        self.save_snapshot(name, found)
-        return found
+        snapshot = series.read(self._store, name)
+        self.save_snapshot(name, snapshot)
+        return snapshot
 
     def save_snapshot(self, name: str, copy: HomeCopy) -> None:
         """Cache a snapshot."""
@@ -125,11 +125,11 @@ class DestinationCache:
 
 def read_cached_snapshots(directory: Path, title: str) -> list[HomeCopy]:
     """Return the cached snapshots of a destination, newest first, without contacting it."""
-    found = []
+    snapshots = []
     for file in _folder(directory, title).glob(COPIES):
         with suppress(OSError, MalformedError):
-            found.append(unpack(HomeCopy, file.read_bytes()))
-    return sorted(found, key=lambda snapshot: snapshot.at, reverse=True)
+            snapshots.append(unpack(HomeCopy, file.read_bytes()))
+    return sorted(snapshots, key=lambda snapshot: snapshot.at, reverse=True)
 
 
 def _folder(directory: Path, title: str) -> Path:

@@ -63,11 +63,11 @@ def identify(
     set.
     """
     key = DestinationKey.of(secrets)
-    found = key.marker_id(store)
+    marker = key.marker_id(store)
     expected = known.marker_id()
     cached = known.cached_snapshots()
-    is_replaced = None not in (found, expected) and found != expected
-    if found is None:
+    is_replaced = None not in (marker, expected) and marker != expected
+    if marker is None:
         account = load_backup_status(status_directory)
         expects_backups = bool(cached) or expected is not None or (account.made > 0 and account.place == store.title)
     else:
@@ -82,12 +82,12 @@ def identify(
         expected = None
     elif expected is None:
         known.claim(sorted(cached))  # earlier releases had no marker and kept only this cache
-    if found is None:
-        found = expected or os.urandom(16).hex()
-        key.put(store, key.marker, bytes.fromhex(found))
+    if marker is None:
+        marker = expected or os.urandom(16).hex()
+        key.put(store, key.marker, bytes.fromhex(marker))
     warnings = []
     if is_replaced:
         known.clear()
         warnings.append(f"{store.title} holds a different backup of this node than last time, such as a second disk")
-    known.save_marker_id(found)
+    known.save_marker_id(marker)
     return warnings

@@ -108,8 +108,8 @@ class SnapshotSeries:
 
     def objects(self, store: ObjectStore, kind: str, shard: str = "") -> dict[str, int]:
         """List the `copies`, `pieces` or `chunks` with their sizes. Foreign files are omitted, so they are kept."""
-        found = store.names(self.prefix(kind) + (f"{shard}/" if shard else ""))
-        return {name: size for name, size in found.items() if _OBJECT.fullmatch(name)}
+        names = store.names(self.prefix(kind) + (f"{shard}/" if shard else ""))
+        return {name: size for name, size in names.items() if _OBJECT.fullmatch(name)}
 
     def put(self, store: ObjectStore, name: str, plain: bytes) -> int:
         """Encrypt and upload an object, and return its stored size."""

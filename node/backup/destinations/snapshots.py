@@ -76,10 +76,10 @@ class SnapshotCatalog:
 
     def find_by_id(self, wanted: str) -> list[str]:
         """Return the names of the snapshots with an ID. Raises UsageError if there is none."""
-        found = [name for name in self.names() if snapshot_id(name).lstrip("0") == wanted.strip().lower().lstrip("0")]
-        if not found:
+        matches = [name for name in self.names() if snapshot_id(name).lstrip("0") == wanted.strip().lower().lstrip("0")]
+        if not matches:
             raise UsageError(f"{self.store.title} has no snapshot {wanted}: `lucid-node backup list` shows their IDs")
-        return found
+        return matches
 
     def unreferenced(self, series: SnapshotSeries, pieces: Iterable[str]) -> set[str]:
         """Return those of the given pieces (stored batches of rows) that no readable snapshot refers to."""

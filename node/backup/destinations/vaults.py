@@ -76,8 +76,8 @@ def open_series(
         phrase = passphrase_of(data, option, name)
         secrets = replace(open_vault(data, phrase), eras=None)
         return OpenedSeries(SnapshotSeries.of(secrets), secrets, seal_vault(secrets, phrase))
-    found = list({opened.secrets: opened for opened in _open_all(store, option, wanted)}.values())
-    newest = [opened for opened in found if not any(_supersedes(other.secrets, opened.secrets) for other in found)]
+    series = list({opened.secrets: opened for opened in _open_all(store, option, wanted)}.values())
+    newest = [opened for opened in series if not any(_supersedes(other.secrets, opened.secrets) for other in series)]
     if len({opened.series.name for opened in newest}) > 1:
         names = ", ".join(sorted({opened.series.name[:8] for opened in newest}))
         raise UsageError(

@@ -84,13 +84,13 @@ def _of_leaf(value: Any) -> Iterator[tuple[bytes, bool | None]]:
     yield account[3], None
 
 
-def adopt(rows: ChainRows, header: bytes, name: Digest, found: Iterable[bytes]) -> int:
+def adopt(rows: ChainRows, header: bytes, name: Digest, addresses: Iterable[bytes]) -> int:
     """Start a chain database at a block, from the trie nodes and code in its state snapshot. Return their number.
 
     Raises MalformedError, changing nothing, unless the values are exactly those of the header's state, in walk order.
     """
     number = int.from_bytes(header_fields(header, name)[NUMBER], "big")
-    given = [*found]
+    given = [*addresses]
     by_hash: Mapping[bytes, bytes] = {keccak256(value): value for value in given}
     if [*values(header, name, by_hash.get)] != given:
         raise MalformedError("the account state is out of order or has extra entries")

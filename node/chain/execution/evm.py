@@ -277,25 +277,25 @@ class Evm:
 
     def canonical_hash(self, number: int) -> Digest | None:
         """Return the hash of the block at this height on the current chain, or None."""
-        found = self.genesis if number == 0 else self._rows.get(index.number_key(number))
-        return None if found is None else Digest(found)
+        name = self.genesis if number == 0 else self._rows.get(index.number_key(number))
+        return None if name is None else Digest(name)
 
     def header(self, name: Digest) -> Any:
         """Return a payload's header. Raises KeyError if it is unknown."""
-        found = self._rows.get(name)
-        if found is None:
+        row = self._rows.get(name)
+        if row is None:
             raise KeyError(name)
-        return rlp.decode(found, PragueBlockHeader)
+        return rlp.decode(row, PragueBlockHeader)
 
     def receipts(self, name: Digest) -> tuple[TransactionReceipt, ...]:
         """Return a payload's receipts. The genesis has none."""
-        found = self._rows.get(index.receipts_key(name))
-        return () if found is None else index.read_receipts(found)
+        row = self._rows.get(index.receipts_key(name))
+        return () if row is None else index.read_receipts(row)
 
     def block(self, name: Digest) -> Any:
         """Return an executed payload as a decoded block, or None for the genesis or an unknown hash."""
-        found = self.payload(name)
-        return None if found is None else rlp.decode(found, PragueBlock)
+        block = self.payload(name)
+        return None if block is None else rlp.decode(block, PragueBlock)
 
     def node(self, name: bytes) -> bytes | None:
         """Return a raw row, such as a trie node by its hash."""

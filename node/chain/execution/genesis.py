@@ -121,9 +121,9 @@ def allocation(spec: ChainSpec, system: Mapping[Address, bytes]) -> dict[Address
         WITHDRAWALS: bytes.fromhex(_system()["withdrawals"]),
         CONSOLIDATIONS: bytes.fromhex(_system()["consolidations"]),
         **{
-            address: bytes.fromhex(found["code"])
+            address: bytes.fromhex(artifact["code"])
             for name, address in ADDRESSES.items()
-            if (found := artefact(REPLACEMENTS[spec.contracts].get(name, name))) is not None
+            if (artifact := artefact(REPLACEMENTS[spec.contracts].get(name, name))) is not None
         },
     }
     return {

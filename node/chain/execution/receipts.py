@@ -69,8 +69,8 @@ def _trie(receipts: Sequence[bytes]) -> Any:  # the library is untyped
 
 def root(receipts: Sequence[bytes]) -> bytes:
     """Return the receipts root of a block."""
-    found: bytes = _trie(receipts).root_hash
-    return found
+    digest: bytes = _trie(receipts).root_hash
+    return digest
 
 
 def proof(receipts: Sequence[bytes], at: int) -> tuple[bytes, ...]:

@@ -24,23 +24,23 @@ class StateView:
 
     def balance(self, address: Address) -> int:
         """Return an account's balance in wei."""
-        found: int = self._vm.state.get_balance(address)
-        return found
+        balance: int = self._vm.state.get_balance(address)
+        return balance
 
     def nonce(self, address: Address) -> int:
         """Return an account's nonce."""
-        found: int = self._vm.state.get_nonce(address)
-        return found
+        nonce: int = self._vm.state.get_nonce(address)
+        return nonce
 
     def code(self, address: Address) -> bytes:
         """Return an account's code."""
-        found: bytes = self._vm.state.get_code(address)
-        return found
+        code: bytes = self._vm.state.get_code(address)
+        return code
 
     def storage(self, address: Address, slot: int) -> int:
         """Return a word of an account's storage."""
-        found: int = self._vm.state.get_storage(address, slot)
-        return found
+        value: int = self._vm.state.get_storage(address, slot)
+        return value
 
     def call(
         self, sender: Address, to: Address, data: bytes, gas: int = CALL_GAS, value: int = 0

@@ -228,12 +228,12 @@ class Simulation:
             state.mark_address_warm = mark
             state.mark_storage_warm = mark_slot
         free = {asked.sender, asked.to or NEW, Address(state.coinbase)}
-        found = [
+        entries = [
             (address, sorted(slots))
             for address, slots in touched.items()
             if slots or (address not in free and int.from_bytes(address, "big") > PRECOMPILES)
         ]
-        return found, self.run(asked._replace(access=found), asked.gas)
+        return entries, self.run(asked._replace(access=entries), asked.gas)
 
 
 def _fault_of(made: Any) -> RpcError | None:

@@ -117,14 +117,14 @@ class ChainLogs:
         return [name for number in range(first, last + 1) if (name := self._evm.canonical_hash(number)) is not None]
 
     def _find_logs(self, names: Sequence[Digest], wanted: EthLogFilter, *, removed: bool = False) -> list[Any]:
-        found: list[Any] = []
+        logs: list[Any] = []
         for name in names:
             row = self._evm.node(index.receipts_key(name))
             if row is not None and wanted.may_be_in(row):
-                found += self._of(name, row, wanted, removed=removed)
-            if len(found) > LOGS_MAX:
+                logs += self._of(name, row, wanted, removed=removed)
+            if len(logs) > LOGS_MAX:
                 raise RpcError(TOO_MUCH, f"query returned more than {LOGS_MAX} results: request fewer blocks")
-        return found
+        return logs
 
     def _of(self, name: Digest, row: bytes, wanted: EthLogFilter, *, removed: bool) -> list[Any]:
         numbered = [(order, log) for order, receipt in enumerate(index.read_receipts(row)) for log in receipt.logs]

@@ -311,13 +311,13 @@ class EthereumMethods:
 
     def _format_txpool(self, ready: Sequence[Any], queued: Sequence[Any]) -> dict[str, dict[str, dict[str, object]]]:
         """Format the pending transactions that the caller passed as bytes, by sender and nonce."""
-        found: dict[str, dict[str, dict[str, object]]] = {"pending": {}, "queued": {}}
-        for kind, some in zip(found, (ready, queued), strict=True):
+        pool: dict[str, dict[str, dict[str, object]]] = {"pending": {}, "queued": {}}
+        for kind, some in zip(pool, (ready, queued), strict=True):
             for transaction in (self._evm.transaction(as_bytes(raw)) for raw in some):
-                found[kind].setdefault(to_checksum_address(transaction.sender), {})[str(transaction.nonce)] = (
+                pool[kind].setdefault(to_checksum_address(transaction.sender), {})[str(transaction.nonce)] = (
                     transaction_of(transaction)
                 )
-        return found
+        return pool
 
     # ------------------------------------------------------------------ accounts and calls
 
@@ -359,8 +359,8 @@ class EthereumMethods:
 
     def _access_list(self, call: Any, at: Any = "latest", accounts: Any = None) -> Any:
         asked = read_call(call)
-        found, ran = self._simulation(asked, at, accounts, None).create_access_list(asked)
-        made = {"accessList": access_of(found), "gasUsed": quantity(ran.gas_used)}
+        accesses, ran = self._simulation(asked, at, accounts, None).create_access_list(asked)
+        made = {"accessList": access_of(accesses), "gasUsed": quantity(ran.gas_used)}
         return made if ran.fault is None else made | {"error": ran.fault.message}
 
     def _fee_history(self, count: Any, newest: Any, percentiles: Sequence[Any] | None = None) -> Any:

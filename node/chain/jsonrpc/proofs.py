@@ -20,10 +20,10 @@ class _Nodes(dict[bytes, bytes]):
         self._get = get
 
     def __missing__(self, name: bytes) -> bytes:
-        found = self._get(name)
-        if found is None:
+        node = self._get(name)
+        if node is None:
             raise KeyError(name)
-        return found
+        return node
 
     def __contains__(self, name: object) -> bool:
         return isinstance(name, bytes) and self._get(name) is not None
@@ -40,8 +40,8 @@ def _lookup(get: Get, root: bytes, key: bytes) -> tuple[bytes, list[str]]:
 
 def proof(get: Get, root: bytes, address: Address, slots: Sequence[int]) -> dict[str, object]:
     """Return an account and some of its storage slots, each with its Merkle proof."""
-    found, nodes = _lookup(get, root, address)
-    nonce, balance, storage, code = rlp.decode(found) if found else (b"", b"", NO_NODES, NO_CODE)
+    account, nodes = _lookup(get, root, address)
+    nonce, balance, storage, code = rlp.decode(account) if account else (b"", b"", NO_NODES, NO_CODE)
     words = []
     for slot in slots:
         value, way = _lookup(get, storage, slot.to_bytes(32, "big"))

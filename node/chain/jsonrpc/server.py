@@ -261,15 +261,15 @@ def _parse_body(body: bytes) -> Any:
 
 
 def _params(asked: Mapping[str, object]) -> list[Any]:
-    found = asked.get("params", [])
-    if not isinstance(found, list):
+    params = asked.get("params", [])
+    if not isinstance(params, list):
         raise RpcError(-32602, "params must be an array")
-    return found
+    return params
 
 
-def _is_id(found: Any) -> bool:
-    is_number = isinstance(found, (int, float)) and not isinstance(found, bool) and math.isfinite(found)
-    return found is None or ((isinstance(found, str) or is_number) and len(str(found)) <= 100)
+def _is_id(value: Any) -> bool:
+    is_number = isinstance(value, (int, float)) and not isinstance(value, bool) and math.isfinite(value)
+    return value is None or ((isinstance(value, str) or is_number) and len(str(value)) <= 100)
 
 
 async def _too_large(_method: str, _params: list[Any]) -> str:

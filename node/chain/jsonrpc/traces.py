@@ -175,8 +175,8 @@ class StepTracer:
 
 def frame_of(computation: Any, gas: int, gas_used: int, *, whole: bool = True) -> dict[str, object]:
     """Return the top call frame, with the transaction's own gas figures. Subcalls are included only if `whole`."""
-    found = {**_frame(computation), "gas": quantity(gas), "gasUsed": quantity(gas_used)}
-    return found if whole else {name: value for name, value in found.items() if name != "calls"}
+    frame = {**_frame(computation), "gas": quantity(gas), "gasUsed": quantity(gas_used)}
+    return frame if whole else {name: value for name, value in frame.items() if name != "calls"}
 
 
 def _frame(computation: Any) -> dict[str, object]:

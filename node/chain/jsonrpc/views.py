@@ -51,18 +51,18 @@ def as_bytes(text: Any) -> bytes:
 
 def as_address(text: Any) -> Address:
     """Parse a hex address. Raises RpcError."""
-    found = as_bytes(text)
-    if len(found) != 20:
+    decoded = as_bytes(text)
+    if len(decoded) != 20:
         raise RpcError(-32602, f"{text[:60]!r} is not an address: expected 20 bytes")
-    return Address(found)
+    return Address(decoded)
 
 
 def as_hash(text: Any) -> Digest:
     """Parse a hex hash. Raises RpcError."""
-    found = as_bytes(text)
-    if len(found) != 32:
+    decoded = as_bytes(text)
+    if len(decoded) != 32:
         raise RpcError(-32602, f"{text[:80]!r} is not a hash: expected 32 bytes")
-    return Digest(found)
+    return Digest(decoded)
 
 
 # ------------------------------------------------------------------ results
@@ -141,7 +141,7 @@ def transaction_of(
 ) -> dict[str, object]:
     """Format an included or pending transaction."""
     kind = getattr(transaction, "type_id", 0) or 0
-    found: dict[str, object] = {
+    fields: dict[str, object] = {
         "blockHash": None if name is None else data(name),
         "blockNumber": None if header is None else quantity(header.block_number),
         "blockTimestamp": None if header is None else quantity(header.timestamp),
@@ -160,8 +160,8 @@ def transaction_of(
         **({} if transaction.chain_id is None else {"chainId": quantity(transaction.chain_id)}),
     }
     if not kind:
-        return {**found, "v": quantity(transaction.v)}
-    found |= {
+        return {**fields, "v": quantity(transaction.v)}
+    fields |= {
         "v": quantity(transaction.y_parity),
         "yParity": quantity(transaction.y_parity),
         "accessList": access_of(transaction.access_list),
@@ -171,8 +171,8 @@ def transaction_of(
             "maxFeePerGas": transaction.max_fee_per_gas,
             "maxPriorityFeePerGas": transaction.max_priority_fee_per_gas,
         }
-        found |= {key: quantity(fee) for key, fee in fees.items()}
-    return found
+        fields |= {key: quantity(fee) for key, fee in fees.items()}
+    return fields
 
 
 def access_of(lists: Sequence[tuple[Address, Sequence[int]]]) -> list[dict[str, object]]:
@@ -205,7 +205,7 @@ def receipt_of(
     name: Digest, header: Any, taken: Sequence[Any], receipts: Sequence[TransactionReceipt]
 ) -> list[dict[str, object]]:
     """Format a payload's receipts, in transaction order."""
-    found = list[dict[str, object]]()
+    entries = list[dict[str, object]]()
     gas = 0
     logs = 0
     for at, (transaction, receipt) in enumerate(zip(taken, receipts, strict=True)):
@@ -214,7 +214,7 @@ def receipt_of(
             log_of(log, name, header, transaction, at, logs + number) for number, log in enumerate(receipt.logs)
         ]
         logs += len(formatted)
-        found.append(
+        entries.append(
             {
                 "transactionHash": data(transaction.hash),
                 "transactionIndex": quantity(at),
@@ -232,7 +232,7 @@ def receipt_of(
                 "status": quantity(int(receipt.ok)),
             }
         )
-    return found
+    return entries
 
 
 def log_of(log: EmittedLog, name: Digest, header: Any, transaction: Any, position: int, at: int) -> dict[str, object]:

@@ -99,12 +99,12 @@ class Subscriptions:
             while True:
                 seen = self._chain.head
                 try:
-                    found = await self._since(head, wanted)
+                    events = await self._since(head, wanted)
                 except RpcError as fault:  # too many results; the client can fetch them in parts with eth_getLogs
                     await self._socket.aclose(1011, fault.message[:100])
                     return
-                head = found["head"]
-                for result in found["results"]:
+                head = events["head"]
+                for result in events["results"]:
                     await self._notify(name, result)
                 if self._chain.head == seen:
                     await self._chain.moved()
@@ -119,10 +119,10 @@ class Subscriptions:
                 known = pool.taken
                 for one in new:
                     raw = pool.get(one)
-                    found = data(one)
+                    digest = data(one)
                     if whole and raw is not None:
-                        found = await self._request("eth_getTransactionByHash", data(one), data(raw))
-                    await self._notify(name, found)
+                        digest = await self._request("eth_getTransactionByHash", data(one), data(raw))
+                    await self._notify(name, digest)
 
 
 Answer = Callable[[bytes, Callable[[str, list[Any]], Awaitable[str | None]]], Awaitable[str]]

@@ -139,8 +139,8 @@ async def parameters(views: GovernanceViews, head: Digest) -> list[RecordedParam
 
 async def signers_of(views: GovernanceViews, head: Digest) -> list[Address]:
     """Return the payout signers. The list is empty until a vote has appointed them."""
-    (found,) = await views.calls(head, ADDRESSES["SignerRegistry"], [calldata("SignerRegistry", "signers")])
-    (signers,) = decode(["address[3]"], found or b"")
+    (output,) = await views.calls(head, ADDRESSES["SignerRegistry"], [calldata("SignerRegistry", "signers")])
+    (signers,) = decode(["address[3]"], output or b"")
     return [Address(bytes.fromhex(signer[2:])) for signer in signers if int(signer, 16)]
 
 
@@ -160,7 +160,7 @@ async def voters(views: GovernanceViews, head: Digest, snapshot: int, account: A
 async def periods_of(views: GovernanceViews, head: Digest) -> Periods:
     """Return the periods of the governance contract, which are shorter on a devnet."""
     asked = [calldata("Governance", name) for name in ("VOTING", "DELAY", "EXECUTION")]
-    return Periods(*(number_of(found or b"") for found in await views.calls(head, ADDRESSES["Governance"], asked)))
+    return Periods(*(number_of(output or b"") for output in await views.calls(head, ADDRESSES["Governance"], asked)))
 
 
 async def proposals(chain: LogSource, height: int, blocks: int) -> list[Proposal]:
@@ -171,12 +171,12 @@ async def proposals(chain: LogSource, height: int, blocks: int) -> list[Proposal
         "topics": ["0x" + topic("Governance", "ProposalMade").hex()],
         "fromBlock": hex(first),
     }
-    code, found, *_ = await chain.rpc("eth_getLogs", json.dumps([wanted]))
+    code, logs, *_ = await chain.rpc("eth_getLogs", json.dumps([wanted]))
     if code:
-        raise UnavailableError(f"cannot read the proposals from the chain: {found}")
+        raise UnavailableError(f"cannot read the proposals from the chain: {logs}")
     return [
         read_proposal([bytes.fromhex(word[2:]) for word in log["topics"]], bytes.fromhex(log["data"][2:]))
-        for log in json.loads(found)
+        for log in json.loads(logs)
     ]
 
 
@@ -196,9 +196,9 @@ async def tallies(
         for proposal in voted
         for function, arguments in (("state", ()), ("tallyOf", ()), ("hasVoted", (account,)))
     ]
-    found = iter(await views.calls(head, ADDRESSES["Governance"], asked))
+    outputs = iter(await views.calls(head, ADDRESSES["Governance"], asked))
     made = []
-    for state, tally, has in zip(found, found, found, strict=True):
+    for state, tally, has in zip(outputs, outputs, outputs, strict=True):
         _, against, in_favour, abstaining = decode(["uint256"] * 4, tally or b"")
         where = ProposalState(number_of(state or b""))
         made.append(BallotCount(where, against, in_favour, abstaining, number_of(has or b"") != 0))
@@ -207,8 +207,8 @@ async def tallies(
 
 async def proposal_id(views: GovernanceViews, head: Digest, proposal: Proposal) -> Digest:
     """Return the ID that a proposal will have."""
-    (found,) = await views.calls(head, ADDRESSES["Governance"], [calldata("Governance", "idOf", *_parts(proposal))])
-    return Digest(found or b"")
+    (output,) = await views.calls(head, ADDRESSES["Governance"], [calldata("Governance", "idOf", *_parts(proposal))])
+    return Digest(output or b"")
 
 
 def execution_of(proposal: Proposal) -> bytes:

@@ -211,11 +211,11 @@ class GovernanceApi:
                 support = Support.__members__.get(request.text("support").upper())
                 if support is None:
                     raise UsageError("a vote must be for, against or abstain")
-                found = await self._find_proposal(request)
-                return _GovernanceCall(found, calldata("Governance", "vote", found.name, support))
+                proposal = await self._find_proposal(request)
+                return _GovernanceCall(proposal, calldata("Governance", "vote", proposal.name, support))
             case "execute":
-                found = await self._find_proposal(request)
-                return _GovernanceCall(found, execution_of(found))
+                proposal = await self._find_proposal(request)
+                return _GovernanceCall(proposal, execution_of(proposal))
             case _:
                 raise UsageError("the argument do must be propose, vote or execute")
 
@@ -248,11 +248,11 @@ class GovernanceApi:
         begins = request.text("proposal").lower()
         periods = await periods_of(self._chain.executor, self._chain.head)
         listed = await proposals(self._chain, await self._height(), sum(periods) + EXPIRED_BLOCKS)
-        found = [proposal for proposal in listed if begins and proposal.name.hex().startswith(begins)]
-        if len(found) != 1:
-            many = "several proposal IDs start" if found else "no proposal ID starts"
+        matches = [proposal for proposal in listed if begins and proposal.name.hex().startswith(begins)]
+        if len(matches) != 1:
+            many = "several proposal IDs start" if matches else "no proposal ID starts"
             raise UsageError(f"{many} with {begins!r}: run `lucid-node governance list` to list them")
-        return found[0]
+        return matches[0]
 
     async def _dry_run(self, call: _GovernanceCall) -> Order:
         """Dry-run a contract call and return it with its gas limit. Raises CheckFailedError or UnavailableError."""
@@ -308,8 +308,8 @@ class GovernanceApi:
         """Return a block's number with its time, or with its earliest time if it is still to come."""
         if number > height:
             return f"block {number} ({format_time(self._earliest(number, height))} at the earliest)"
-        code, found, *_ = await self._chain.rpc("eth_getBlockByNumber", json.dumps([hex(number), False]))
-        block = None if code else json.loads(found)  # it may have been pruned
+        code, reply, *_ = await self._chain.rpc("eth_getBlockByNumber", json.dumps([hex(number), False]))
+        block = None if code else json.loads(reply)  # it may have been pruned
         return f"block {number}" + (f" ({format_time(1_000 * int(block['timestamp'], 16))})" if block else "")
 
 
@@ -320,12 +320,12 @@ def _last_blocks(proposal: Proposal, periods: Periods) -> dict[ProposalState, in
 
 def _address(text: str) -> Address:
     try:
-        found = bytes.fromhex(text)
+        decoded = bytes.fromhex(text)
     except ValueError:
-        found = b""
-    if len(found) != 20:
+        decoded = b""
+    if len(decoded) != 20:
         raise UsageError(f"{text} is not an account address: expected 40 hex digits")
-    return Address(found)
+    return Address(decoded)
 
 
 def _check_description(text: str) -> str:

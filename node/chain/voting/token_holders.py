@@ -92,16 +92,16 @@ def approvals_in(evm: Evm, first: int, last: int, spender: bytes) -> list[list[b
     """Return [owner, amount] for the last allowance that each owner gave `spender` in blocks `first` to `last`."""
     approval = topic("LucidToken", "Approval")
     wanted = (ADDRESSES["LucidToken"], (approval,), (spender.rjust(32, b"\0"),))
-    found = dict[bytes, bytes]()
+    slots = dict[bytes, bytes]()
     for number in range(first, last + 1):
         name = evm.canonical_hash(number)
         row = None if name is None else evm.node(receipts_key(name))
         if row is not None and spender in row:
             logs = [log for receipt in read_receipts(row) for log in receipt.logs]
-            found |= {
+            slots |= {
                 log.topics[1][12:]: log.data for log in logs if (log.address, log.topics[:1], log.topics[2:]) == wanted
             }
-    return [*map(list, found.items())]
+    return [*map(list, slots.items())]
 
 
 def allowances(evm: Evm, name: Digest, pairs: Sequence[Sequence[bytes]]) -> list[bytes]:
@@ -112,9 +112,9 @@ def allowances(evm: Evm, name: Digest, pairs: Sequence[Sequence[bytes]]) -> list
         slot = keccak256(owner.rjust(32, b"\0") + encode_uint256(_ALLOWANCES))
         return word(number_of(keccak256(spender.rjust(32, b"\0") + slot)))
 
-    found = [encode_uint256(allowance(*pair)) for pair in pairs]
+    values = [encode_uint256(allowance(*pair)) for pair in pairs]
     _node.cache_clear()
-    return found
+    return values
 
 
 def balances(evm: Evm, name: Digest, block: int, accounts: Sequence[bytes]) -> list[bytes]:
@@ -126,7 +126,7 @@ def balances(evm: Evm, name: Digest, block: int, accounts: Sequence[bytes]) -> l
         first = number_of(keccak256(slot))
         low = 0
         high = word(number_of(slot))
-        found = 0
+        total = 0
         while low < high:  # find the last entry at or before that block, usually the newest
             middle = high - 1 if high - low < _FEW else (low + high) // 2
             entry = word(first + middle)
@@ -134,12 +134,12 @@ def balances(evm: Evm, name: Digest, block: int, accounts: Sequence[bytes]) -> l
                 high = middle
             else:
                 low = middle + 1
-                found = entry >> _BLOCK.bit_length()
-        return found
+                total = entry >> _BLOCK.bit_length()
+        return total
 
-    found = [encode_uint256(had(account)) for account in accounts]
+    values = [encode_uint256(had(account)) for account in accounts]
     _node.cache_clear()  # several MB that are not needed until the next payout period
-    return found
+    return values
 
 
 def _token_storage(evm: Evm, name: Digest) -> Callable[[int], int]:

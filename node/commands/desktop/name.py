@@ -40,12 +40,12 @@ def _find_node(home: Home, prefix: str) -> str:
     """Return the whole ID for a prefix. Raises UsageError."""
     if len(prefix) == 64:
         return prefix
-    found = {node for node in _known_nodes(home) if node.startswith(prefix)}
-    if not found:
+    matches = {node for node in _known_nodes(home) if node.startswith(prefix)}
+    if not matches:
         raise UsageError(f"no known node or connected guest has the ID {prefix}: give all 64 digits")
-    if len(found) > 1:
-        raise UsageError(f"{len(found)} nodes have an ID that starts with {prefix}: give more digits")
-    return found.pop()
+    if len(matches) > 1:
+        raise UsageError(f"{len(matches)} nodes have an ID that starts with {prefix}: give more digits")
+    return matches.pop()
 
 
 def _known_nodes(home: Home) -> Iterator[str]:

@@ -20,8 +20,8 @@ def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print each finding with its fix. Exit with 1 if one prevents the node from running; warnings exit with 0."""
     from node.health.check_portal import command_without_consent
 
-    found = run_checks(home, _checks(args.display) | _tron_check(home, is_offline=args.offline))
-    for name, findings in found:
+    diagnosis = run_checks(home, _checks(args.display) | _tron_check(home, is_offline=args.offline))
+    for name, findings in diagnosis:
         for finding in findings:
             console.say(f"  {'FAIL' if finding.stops else 'warn'}  {name}: {finding.mend}")
         if findings:
@@ -37,14 +37,14 @@ def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(f"  The exported keys in {tried.file} were last checked at {format_time(tried.at)}.")
     listed = [
         {"check": name, "code": finding.code, "stops": finding.stops, "mend": finding.mend}
-        for name, findings in found
+        for name, findings in diagnosis
         for finding in findings
     ]
     stopped = any(one["stops"] for one in listed)
     result = {
         "ok": not stopped,
         "findings": listed,
-        "checked": [name for name, _ in found],
+        "checked": [name for name, _ in diagnosis],
         "drill": tried and asdict(tried),
     }
     console.result(result)

@@ -86,11 +86,11 @@ def oci(args: argparse.Namespace, _home: Home, console: Console) -> int:
             packages = [
                 debian.built(checkout, OCI_PYTHON, architecture, Path(folder)) for architecture in debian.ARCHITECTURES
             ]
-        found = {debian.control_fields(str(file))["Architecture"]: file for file in packages}
-        console.say(f"Building the image for {' and '.join(sorted(found))} …")
-        digest = image(found, OCI_PYTHON, out)
+        by_arch = {debian.control_fields(str(file))["Architecture"]: file for file in packages}
+        console.say(f"Building the image for {' and '.join(sorted(by_arch))} …")
+        digest = image(by_arch, OCI_PYTHON, out)
     console.say(f"Wrote {args.out}, {size(Path(args.out).stat().st_size)}: {digest}")
-    console.result({"out": args.out, "digest": digest, "architectures": sorted(found)})
+    console.result({"out": args.out, "digest": digest, "architectures": sorted(by_arch)})
     return DONE
 
 
@@ -102,9 +102,9 @@ def _wifi(text: str) -> str:
 
 
 def _country(text: str) -> str:
-    if not re.fullmatch("[A-Za-z]{2}", found := line(text)):
+    if not re.fullmatch("[A-Za-z]{2}", code := line(text)):
         raise UsageError(f"{text!r} is not a country code: write two letters, such as DE or US")
-    return found.upper()
+    return code.upper()
 
 
 def _time_zone(text: str) -> str:
@@ -118,9 +118,9 @@ def _time_zone(text: str) -> str:
 
 
 def _host_name(text: str) -> str:
-    if not re.fullmatch("[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?", found := line(text).lower()):
+    if not re.fullmatch("[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?", value := line(text).lower()):
         raise UsageError(f"{text!r} is not a valid host name: use letters a to z, digits and hyphens")
-    return found
+    return value
 
 
 def _keys(name: str) -> list[str]:
@@ -131,10 +131,10 @@ def _keys(name: str) -> list[str]:
         raise UsageError(f"{name} is not an SSH key: {error}") from error
     if any("PRIVATE KEY" in row for row in rows):
         raise UsageError(f"{name} is a private key, which must stay with you: use {name}.pub")
-    found = [row for row in rows if row and not row.startswith("#")]
-    if not found or not all(_KEY.fullmatch(row) for row in found):
+    keys = [row for row in rows if row and not row.startswith("#")]
+    if not keys or not all(_KEY.fullmatch(row) for row in keys):
         raise UsageError(f"{name} contains no public SSH key: `ssh-keygen` creates one in ~/.ssh/id_ed25519.pub")
-    return found
+    return keys
 
 
 def define_image(parser: CommandParser) -> None:

@@ -59,7 +59,7 @@ def _page_name(command: CommandParser) -> str:
 
 def _escape(text: str) -> str:
     """Convert one line of help text to ASCII roff, with `code` in bold."""
-    escaped = re.sub(r"[^\x00-\x7f]", lambda found: rf"\[u{ord(found[0]):04X}]", text.translate(_ESCAPES))
+    escaped = re.sub(r"[^\x00-\x7f]", lambda match: rf"\[u{ord(match[0]):04X}]", text.translate(_ESCAPES))
     escaped = re.sub(r"`([^`]*)`", r"\\fB\1\\fR", escaped)
     return rf"\&{escaped}" if escaped.startswith(".") else escaped
 

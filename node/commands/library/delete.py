@@ -67,28 +67,28 @@ def _format_plans(plans: list[PlannedDeletion]) -> Iterator[str]:
 
 
 def _delete_unknown(args: argparse.Namespace, home: Home, console: Console) -> int:
-    found = ask_or_run_locally(home, DELETE_UNKNOWN, DeleteUnknownArguments(look=True), args.passphrase_file)
-    if found["files"]:
+    result = ask_or_run_locally(home, DELETE_UNKNOWN, DeleteUnknownArguments(look=True), args.passphrase_file)
+    if result["files"]:
         console.say(
-            f"No record refers to {format_count(found['files'], 'sealed file')} ({size(found['bytes'])}) of "
-            f"{format_count(len(found['sessions']), 'session')}. They could be played again if their records were "
+            f"No record refers to {format_count(result['files'], 'sealed file')} ({size(result['bytes'])}) of "
+            f"{format_count(len(result['sessions']), 'session')}. They could be played again if their records were "
             "restored "
             "from a store or from the network."
         )
         if not console.confirm("Delete?", "nothing was deleted", yes=args.yes):
             return NO
-        confirmed = OrphanSummary(files=found["files"], bytes=found["bytes"], sessions=found["sessions"])
-        found = ask_or_run_locally(
+        confirmed = OrphanSummary(files=result["files"], bytes=result["bytes"], sessions=result["sessions"])
+        result = ask_or_run_locally(
             home, DELETE_UNKNOWN, DeleteUnknownArguments(confirmed=confirmed), args.passphrase_file
         )
-    console.say(f"Freed {size(found['bytes'])}.")
-    if kept := found.get("kept"):
+    console.say(f"Freed {size(result['bytes'])}.")
+    if kept := result.get("kept"):
         console.warn(
             f"{format_count(kept, 'file was', 'files were')} kept for sessions that are on legal hold or were "
             "interrupted: "
             "`lucid-node recover` closes the interrupted ones"
         )
-    console.result(found)
+    console.result(result)
     return NO if kept else DONE
 
 

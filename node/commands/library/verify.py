@@ -145,8 +145,8 @@ def _print_packaging(given: str, packaging: Packaging, console: Console) -> None
         console.say(f"The bundle was unpacked from {containers}. Nothing else in {name} was checked.")
 
 
-def _print_views(found: "Mapping[NodeId, ViewCount]", by_link: "list[NodeId]", console: Console) -> None:
-    for node, sight in found.items():
+def _print_views(views: "Mapping[NodeId, ViewCount]", by_link: "list[NodeId]", console: Console) -> None:
+    for node, sight in views.items():
         same = (
             "and they match the recording"
             if sight.same == sight.signed
@@ -158,21 +158,21 @@ def _print_views(found: "Mapping[NodeId, ViewCount]", by_link: "list[NodeId]", c
         console.say(f"  seen     {node.hex()} signed for {sight.signed} frames {what}, {same}")
         if node in by_link:
             console.say(f"           This guest came by link: {LINK_CAVEAT}.")
-    if not found:
+    if not views:
         console.say("  seen     no guest signed for any frame")
 
 
-def _unmet(found: VerificationResult) -> str:
-    match found.required:
+def _unmet(result: VerificationResult) -> str:
+    match result.required:
         case "signer":
             return "Required: a trusted signer. Either --signer is missing, or it names another key."
         case "chunks":
-            where = "This bundle does not contain them" if found.verdict.deletion is None else "They were deleted"
+            where = "This bundle does not contain them" if result.verdict.deletion is None else "They were deleted"
             return f"Required: the sealed chunks. {where}."
         case "timestamped":
             return "Required: a timestamp of the manifest from a trusted authority. There is none."
         case level:
-            why = found.anchored.why or "its anchors are invalid"
+            why = result.anchored.why or "its anchors are invalid"
             return f"Required: anchored as {level}. It is not: {why}."
 
 
@@ -234,30 +234,30 @@ def _print_session(verdict: Verdict, console: Console) -> None:
             console.say(f"  noted: {incident.what}")
 
 
-def _print_anchors(found: AnchorLevel, console: Console) -> None:
-    at = found.verdict
+def _print_anchors(level: AnchorLevel, console: Console) -> None:
+    at = level.verdict
     if at is None:
-        why = "" if found.is_untrusted else f": {found.why}"  # that reason is printed last, as the cause of the failure
-        console.say(f"  anchors  {'none' if found.level == 'none' else 'not checked'}{why}")
+        why = "" if level.is_untrusted else f": {level.why}"  # that reason is printed last, as the cause of the failure
+        console.say(f"  anchors  {'none' if level.level == 'none' else 'not checked'}{why}")
         return
-    console.say(f"  opened   in {_where(at.opened)} on {found.network}")
+    console.say(f"  opened   in {_where(at.opened)} on {level.network}")
     if at.heads:
         console.say(f"  heads    {len(at.heads)} anchored, the last in {_where(list(at.heads.values())[-1])}")
-    console.say(f"  closed   in {_where(at.closed)}" if at.closed else f"  closed   not anchored: {found.why}")
+    console.say(f"  closed   in {_where(at.closed)}" if at.closed else f"  closed   not anchored: {level.why}")
     console.say(f"  longest time between anchors: {at.stretch_s} s")
     console.say(f"  trust    {describe_trust(at.trust, at.trust_hour, at.fewest_liars)}")
 
 
-def _print_timestamps(found: TimestampVerdict, console: Console) -> None:
+def _print_timestamps(verdict: TimestampVerdict, console: Console) -> None:
     """Print each authority's timestamps of the opening, its last head and the manifest."""
-    last = {(stamp.subject.kind, stamp.authority, stamp.root_sha256): stamp for stamp in found.trusted}
+    last = {(stamp.subject.kind, stamp.authority, stamp.root_sha256): stamp for stamp in verdict.trusted}
     for stamp in sorted(last.values(), key=lambda stamp: stamp.subject):
         root = "a root that Lucid pins" if stamp.root == "pinned" else "a root that you supplied"
         console.say(
             f"  stamped  {stamp.subject.name} existed no later than {format_time(1000 * stamp.latest_s)}, "
             f"by {stamp.authority}, under {root}"
         )
-    if unknown := len(found.checked) - len(found.trusted):
+    if unknown := len(verdict.checked) - len(verdict.trusted):
         console.say(
             f"  stamped  {format_count(unknown, 'timestamp')} NOT TRUSTED: if you trust the authority, "
             "name its root certificate with --timestamp-root FILE"

@@ -56,12 +56,12 @@ def _payouts(home: Home, console: Console, since: int) -> tuple[list[PayoutRow],
     """Return the payouts of periods that ended since a time, or the reason why they are unavailable."""
     progress = console.progress("Payouts")
     try:
-        found = ask(home.path, PAYOUTS, progress=lambda update: progress.show(update["doing"]))
+        payouts = ask(home.path, PAYOUTS, progress=lambda update: progress.show(update["doing"]))
     except CommandError as error:
         return [], str(error)
     finally:
         progress.end()
-    return [payout for payout in found["payouts"] if payout["ends"] >= since], None
+    return [payout for payout in payouts["payouts"] if payout["ends"] >= since], None
 
 
 def _table(rows: Sequence[MonthTotals], begins: int) -> Iterator[str]:

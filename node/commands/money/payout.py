@@ -159,11 +159,11 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def distribute(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Send a payment batch to the nodes that attest and sign it. Exit with 1 if it reached none."""
-    found = _distribute_batch(load_batch(home, args.file).file, home, console)
-    has_gone = any(node["problem"] is None for node in found["nodes"])
+    result = _distribute_batch(load_batch(home, args.file).file, home, console)
+    has_gone = any(node["problem"] is None for node in result["nodes"])
     if has_gone:
         console.say("On those nodes, `lucid-node payout sign` finds the batch without a file name.")
-    console.result(found)
+    console.result(result)
     return DONE if has_gone else NO
 
 
@@ -176,9 +176,9 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     progress = console.progress("Sending", "")
     advice = "the node sends the rest; repeat the command to see the result"
     with memory_file(pack(whole)) as fd, explain_interruption(advice):
-        found = ask(home.path, SEND_BATCH, fd=fd, progress=SendingDisplay(console, progress).update)
+        result = ask(home.path, SEND_BATCH, fd=fd, progress=SendingDisplay(console, progress).update)
     progress.end()
-    payments = [transaction for transaction in found["transactions"] if transaction["account"] is not None]
+    payments = [transaction for transaction in result["transactions"] if transaction["account"] is not None]
     for one in sorted(payments, key=lambda one: one["done"])[:SHOWN] if len(payments) > SHOWN else payments:
         end = "" if one["done"] else f"  not paid: {one['reason']}"
         console.say(f"  {_tron(one['to'])}{format_amount(one['amount'], fixed=True):>16} USDT  {one['txid']}{end}")
@@ -187,17 +187,17 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     paid = sum(payment["done"] for payment in payments)
     next_step = "" if paid == len(payments) else " The unpaid amounts will be in the next batch for this period."
     console.say(f"{paid} of {len(payments)} payments are final.{next_step}")
-    console.result(found)
+    console.result(result)
     return DONE if paid == len(payments) else NO
 
 
 def pause(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Pause or resume all payouts."""
     home.check()
-    found = ask(home.path, PAUSE_PAYOUTS, PausePayoutsArguments(pause=not args.end))
+    result = ask(home.path, PAUSE_PAYOUTS, PausePayoutsArguments(pause=not args.end))
     state = "active" if args.end else "paused until you run `lucid-node payout pause --resume`"
-    console.say(f"The routers are {'now' if found['changed'] else 'already'} {state}.")
-    console.result(found)
+    console.say(f"The routers are {'now' if result['changed'] else 'already'} {state}.")
+    console.result(result)
     return DONE
 
 
@@ -214,18 +214,18 @@ def _distribute_batch(file: BatchFile, home: Home, console: Console) -> StoredBa
     progress = console.progress("Distributing")
     with memory_file(pack(file)) as fd:
         show_progress = lambda update: progress.show(f"Sent to {update['done']} of {update['of']} nodes")  # noqa: E731
-        found = ask(home.path, PASS_BATCH, fd=fd, progress=show_progress)
+        result = ask(home.path, PASS_BATCH, fd=fd, progress=show_progress)
     progress.end()
-    problems = [node for node in found["nodes"] if node["problem"] is not None]
-    console.say(f"Sent to {len(found['nodes']) - len(problems)} of {len(found['nodes'])} participating nodes.")
+    problems = [node for node in result["nodes"] if node["problem"] is not None]
+    console.say(f"Sent to {len(result['nodes']) - len(problems)} of {len(result['nodes'])} participating nodes.")
     for problem in problems:
         console.say(f"  node {problem['node'][:12]}: {problem['problem']}")
-    if not found["nodes"]:
+    if not result["nodes"]:
         console.say(
             "  No other signer's node is known: list them as partners under [payouts] in config.toml, "
             "or send the file yourself."
         )
-    return found
+    return result
 
 
 def _format_orders(payouts: Payouts, file: BatchFile, orders: Sequence[PayrollOrder]) -> Iterator[str]:

@@ -37,15 +37,15 @@ def set_address(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise UsageError("give either the TRON address to be paid at, or `--withdraw`")
     request = AddressChange(args.account, args.out, args.passphrase_file)
     with _waiting(console) as progress:
-        account, to, found = change_address(home, request, progress)
-    is_recorded = found is not None and not found["pending"]
+        account, to, result = change_address(home, request, progress)
+    is_recorded = result is not None and not result["pending"]
     own = "its own account, " if to == account else ""
     console.say(f"This node's USDT will go to {own}{format_address(to)}.")
     if is_recorded:
         console.say(f"The request is on the chain, where every signer sees it. {args.out} is a copy.")
     else:
         later = "The daemon records the request on the chain when it runs in a network with payouts."
-        console.say(later if found is None else _pending(found))
+        console.say(later if result is None else _pending(result))
         console.say(f"Wrote {args.out}. If payouts are prepared before then, give it to the person who does that.")
     console.result({"file": args.out, "account": account, "to": to, "recorded": is_recorded})
     return DONE
@@ -56,11 +56,11 @@ def set_fee_share(args: argparse.Namespace, home: Home, console: Console) -> int
     home.check()
     share = SetFeeShareArguments(percent=args.percent)
     with _waiting(console) as progress:
-        found = ask(home.path, SET_FEE_SHARE, share, progress=lambda update: progress(update["doing"]))
-    for line in format_requests(found):
+        result = ask(home.path, SET_FEE_SHARE, share, progress=lambda update: progress(update["doing"]))
+    for line in format_requests(result):
         console.say(line)
-    console.result(found)
-    return NO if found["pending"] else DONE
+    console.result(result)
+    return NO if result["pending"] else DONE
 
 
 def show_requests(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -72,32 +72,32 @@ def show_requests(args: argparse.Namespace, home: Home, console: Console) -> int
             console.say(line)
         console.result(own)
         return DONE
-    found = ask(home.path, PERIOD_REQUESTS, PeriodRequestsArguments(month=args.month))
-    if found["requests"]:
+    requests = ask(home.path, PERIOD_REQUESTS, PeriodRequestsArguments(month=args.month))
+    if requests["requests"]:
         console.say(f"{'account':<36}{'paid at':<36}fee share")
     else:
         console.say(f"No recipient of payout period {args.month} has made a request.")
-    for one in found["requests"]:
+    for one in requests["requests"]:
         console.say(f"{one['account']:<36}{one['to'] or 'the same address':<36}{one['fee_share']:>7} %")
-    console.result(found)
+    console.result(requests)
     return DONE
 
 
-def format_requests(found: OwnRequests) -> Iterator[str]:
+def format_requests(own: OwnRequests) -> Iterator[str]:
     """Explain where this node is paid, and which amounts are carried over."""
-    yield f"Payouts go to {found['to']}." if found["to"] else f"Payouts go to this node's account, {found['account']}."
-    minimum = f"Amounts below {format_amount(found['minimum'])} USDT are carried over to the next period"
-    if found["reference_fee"] is None:
-        yield f"{minimum}. Your fee share of {found['fee_share']} % applies once the network adopts payroll version 2."
+    yield f"Payouts go to {own['to']}." if own["to"] else f"Payouts go to this node's account, {own['account']}."
+    minimum = f"Amounts below {format_amount(own['minimum'])} USDT are carried over to the next period"
+    if own["reference_fee"] is None:
+        yield f"{minimum}. Your fee share of {own['fee_share']} % applies once the network adopts payroll version 2."
     else:
         yield (
-            f"{minimum}, so that a fee of {format_amount(found['reference_fee'])} USDT takes at most "
-            f"{found['fee_share']} %. A payment that is due also waits while the real fee would take more. "
+            f"{minimum}, so that a fee of {format_amount(own['reference_fee'])} USDT takes at most "
+            f"{own['fee_share']} %. A payment that is due also waits while the real fee would take more. "
             "To change the share, run for example `lucid-node payout set-fee-share 20`."
         )
-    if found["pending"]:
-        yield _pending(found)
-    if found["to"] is None:
+    if own["pending"]:
+        yield _pending(own)
+    if own["to"] is None:
         yield EXCHANGE_ADVICE
 
 
@@ -109,8 +109,8 @@ def explain_requests(home: Home, console: Console) -> None:
                 console.say(line)
 
 
-def _pending(found: OwnRequests) -> str:
-    if found["lacks_coins"]:
+def _pending(requests: OwnRequests) -> str:
+    if requests["lacks_coins"]:
         return "A change is queued until the account has coins, which a node receives when it registers."
     return "A change is queued, but not in a block yet: `lucid-node payout requests` shows when it is."
 

@@ -32,35 +32,35 @@ ROWS_SHOWN: Final = 40
 def recompute(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Show what recomputing a period changes, ask, and replace the payrolls."""
     home.check()
-    found = _ask(home, console, RecomputeArguments(month=args.month))
-    if not found["periods"]:
+    result = _ask(home, console, RecomputeArguments(month=args.month))
+    if not result["periods"]:
         console.say(f"The stored payrolls from payout period {args.month} on are right. Nothing was changed.")
-        console.result(found)
+        console.result(result)
         return DONE
-    for line in _differences(found):
+    for line in _differences(result):
         console.say(line)
     if args.dry_run:
         console.say("Nothing was changed.")
-        console.result(found)
+        console.result(result)
         return NO
     if not console.confirm("Replace these payrolls?", "nothing was changed", yes=args.yes):
         return NO
-    found = _ask(home, console, RecomputeArguments(month=args.month, confirm=found["plan"]))
-    console.say(f"Replaced. The old files are in {found['kept']}.")
+    result = _ask(home, console, RecomputeArguments(month=args.month, confirm=result["plan"]))
+    console.say(f"Replaced. The old files are in {result['kept']}.")
     console.say("Compare the result with the other signers' payrolls: `lucid-node payroll check FILE`.")
-    console.result(found)
+    console.result(result)
     return DONE
 
 
 def _ask(home: Home, console: Console, arguments: RecomputeArguments) -> RecomputeResult:
     progress = console.progress("Payroll")
-    found = ask(home.path, RECOMPUTE_PAYROLL, arguments, progress=lambda update: progress.show(update["doing"]))
+    result = ask(home.path, RECOMPUTE_PAYROLL, arguments, progress=lambda update: progress.show(update["doing"]))
     progress.end()
-    return found
+    return result
 
 
-def _differences(found: RecomputeResult) -> Iterator[str]:
-    for period in found["periods"]:
+def _differences(result: RecomputeResult) -> Iterator[str]:
+    for period in result["periods"]:
         yield f"Payout period {period['month']}: {period['difference']}"
         yield f"  {'':<8}{'stored':>20}{'recomputed':>20}"
         for what, old, new in (
@@ -70,12 +70,12 @@ def _differences(found: RecomputeResult) -> Iterator[str]:
             stored = "unknown" if old is None else format_amount(old, fixed=True)
             yield f"  {what:<8}{stored:>20}{format_amount(new, fixed=True):>20}"
         yield f"  Accounts whose amount changes: {period['accounts']}"
-    if found["payments"]:
-        yield f"Payments on TRON: {found['payments']}. They follow the recomputed payrolls, not the stored ones."
+    if result["payments"]:
+        yield f"Payments on TRON: {result['payments']}. They follow the recomputed payrolls, not the stored ones."
     else:
         yield "TRON shows no payment for these periods."
-    if found["batches"]:
-        yield f"Unsigned or expired batches that are discarded: {found['batches']}"
+    if result["batches"]:
+        yield f"Unsigned or expired batches that are discarded: {result['batches']}"
 
 
 def define_recompute(parser: CommandParser) -> None:
@@ -130,19 +130,19 @@ def check(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise UsageError(f"{args.file} is not a payroll ({error}): `lucid-node payroll export` writes one") from error
     progress = console.progress("Payroll")
     with memory_file(data) as fd:
-        found = ask(home.path, CHECK_PAYROLL, fd=fd, progress=lambda update: progress.show(update["doing"]))
+        result = ask(home.path, CHECK_PAYROLL, fd=fd, progress=lambda update: progress.show(update["doing"]))
     progress.end()
-    if found["difference"] is None:
+    if result["difference"] is None:
         console.say(
             f"Yes: this node calculates the same payroll for payout period {listed.month}. "
             f"Its hash is {payroll_hash(listed).hex()}."
         )
     else:
-        console.say(f"No: {found['difference']}.")
-    for one in found["not_proven"]:
+        console.say(f"No: {result['difference']}.")
+    for one in result["not_proven"]:
         console.say(f"  not proven  {one}: this node's chain starts later")
-    console.result({"file": args.file, "hash": payroll_hash(listed), **found})
-    return DONE if found["difference"] is None else NO
+    console.result({"file": args.file, "hash": payroll_hash(listed), **result})
+    return DONE if result["difference"] is None else NO
 
 
 def _close_period(args: argparse.Namespace, home: Home, console: Console) -> tuple[PayrollResult, Payroll]:

@@ -47,19 +47,19 @@ def statement(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     progress = console.progress("Statement")
     arguments = StatementArguments(month=args.month)
-    found = ask(home.path, TREASURY_STATEMENT, arguments, progress=lambda update: progress.show(update["doing"]))
+    books = ask(home.path, TREASURY_STATEMENT, arguments, progress=lambda update: progress.show(update["doing"]))
     progress.end()
-    for line in (*_balances(found), "", *_funds(found), "", *_transfers(found)):
+    for line in (*_balances(books), "", *_funds(books), "", *_transfers(books)):
         console.say(line)
-    for problem in found["problems"]:
+    for problem in books["problems"]:
         console.say(f"Not explained: {problem}.")
-    if not found["problems"]:
+    if not books["problems"]:
         console.say("Every amount is explained, and the balances agree with TRON.")
     if args.csv is not None:
-        write_new_file(Path(args.csv), _csv(found).encode())
+        write_new_file(Path(args.csv), _csv(books).encode())
         console.say(f"Wrote every entry to {args.csv}.")
-    console.result({**found, "csv": args.csv})
-    return NO if found["problems"] else DONE
+    console.result({**books, "csv": args.csv})
+    return NO if books["problems"] else DONE
 
 
 def _address(address: str) -> str:
@@ -70,41 +70,41 @@ def _line(name: str, *amounts: int) -> str:
     return f"  {name:<26}" + "".join(f"{format_amount(amount, fixed=True):>18}" for amount in amounts)
 
 
-def _balances(found: StatementResult) -> Iterator[str]:
-    first, last = found["first"], found["last"]
+def _balances(books: StatementResult) -> Iterator[str]:
+    first, last = books["first"], books["last"]
     periods = f"period {first}" if first == last else f"periods {first} to {last}"
-    yield f"Treasury and routers in payout {periods}, until {format_time(found['until'])}, in USDT"
-    yield _line("opening balance", sum(found["opening"].values()))
+    yield f"Treasury and routers in payout {periods}, until {format_time(books['until'])}, in USDT"
+    yield _line("opening balance", sum(books["opening"].values()))
     for kind, name in _FLOWS.items():
-        if (amount := sum(entry["amount"] for entry in found["entries"] if entry["kind"] == kind)) or kind == "income":
+        if (amount := sum(entry["amount"] for entry in books["entries"] if entry["kind"] == kind)) or kind == "income":
             yield _line(name, amount)
-    yield _line("closing balance", sum(found["closing"].values()))
-    for at, account in enumerate(found["accounts"]):
+    yield _line("closing balance", sum(books["closing"].values()))
+    for at, account in enumerate(books["accounts"]):
         name = "  in a router" if at else "  in the treasury"
         yield f"{_line(name, account['closing'])}  {_address(account['address'])}"
 
 
-def _funds(found: StatementResult) -> Iterator[str]:
+def _funds(books: StatementResult) -> Iterator[str]:
     yield f"  {'':<26}" + "".join(f"{title:>18}" for title in ("opening", "added", "taken", "closing"))
     for fund, name in _FUNDS.items():
-        changes = [entry["changes"].get(fund, 0) for entry in found["entries"]]
+        changes = [entry["changes"].get(fund, 0) for entry in books["entries"]]
         added = sum(change for change in changes if change > 0)
-        yield _line(name, found["opening"][fund], added, sum(changes) - added, found["closing"][fund])
+        yield _line(name, books["opening"][fund], added, sum(changes) - added, books["closing"][fund])
     yield ""
     yield "Available to move now"
-    for purpose, amount in found["available"].items():
+    for purpose, amount in books["available"].items():
         yield _line(purpose, amount)
 
 
-def _transfers(found: StatementResult) -> Iterator[str]:
-    for entry in found["entries"]:
+def _transfers(books: StatementResult) -> Iterator[str]:
+    for entry in books["entries"]:
         if entry["kind"] in ("move", "manual_payment") and entry["to"] is not None:
             what = f"move of {entry['remark']}" if entry["kind"] == "move" else "manual payment"
             amount = format_amount(-entry["amount"], fixed=True)
             yield f"Period {entry['month']}, {what}: {amount} to {_address(entry['to'])} in {entry['txid']}"
 
 
-def _csv(found: StatementResult) -> str:
+def _csv(books: StatementResult) -> str:
     """Return the entries between the opening and closing balances. No field contains user-written text."""
 
     def amounts(funds: Mapping[str, int]) -> list[str]:
@@ -116,14 +116,14 @@ def _csv(found: StatementResult) -> str:
     out = StringIO()
     writer = csv.writer(out)
     writer.writerow(["month", "kind", "usdt", *_FUNDS, "address", "txid", "remark"])
-    writer.writerow([found["first"], "opening", *amounts(found["opening"]), "", "", ""])
-    for entry in found["entries"]:
+    writer.writerow([books["first"], "opening", *amounts(books["opening"]), "", "", ""])
+    for entry in books["entries"]:
         to = "" if entry["to"] is None else _address(entry["to"])
         writer.writerow([entry["month"], entry["kind"], *amounts(entry["changes"]), to, entry["txid"], entry["remark"]])
-    writer.writerow([found["last"], "closing", *amounts(found["closing"]), "", "", ""])
-    for account in found["accounts"]:
+    writer.writerow([books["last"], "closing", *amounts(books["closing"]), "", "", ""])
+    for account in books["accounts"]:
         balance = format_amount(account["closing"], fixed=True)
-        writer.writerow([found["last"], "balance", balance, *[""] * len(_FUNDS), _address(account["address"]), "", ""])
+        writer.writerow([books["last"], "balance", balance, *[""] * len(_FUNDS), _address(account["address"]), "", ""])
     return out.getvalue()
 
 

@@ -83,10 +83,10 @@ def cancel(args: argparse.Namespace, home: Home, console: Console) -> int:
 def _create(request: TreasuryRequest, args: argparse.Namespace, home: Home, console: Console) -> int:
     out = args.out or f"{request['action']}.order"
     with _reading_books(console):
-        found = create_order(home, request, out)
-    _print_review(found, console)
+        review = create_order(home, request, out)
+    _print_review(review, console)
     console.say(f"Wrote {out}. Two of the three signers must run `lucid-node treasury sign {shell_word(out)}`")
-    console.result({**found, "file": out})
+    console.result({**review, "file": out})
     return DONE
 
 
@@ -128,30 +128,30 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     count = len(order["transactions"])
     progress = console.progress("Sending", "", count)
     with explain_interruption("repeat the command to continue; nothing is sent twice"):
-        found = ask(home.path, SEND_TREASURY_ORDER, order, progress=lambda update: progress.update(update["done"]))
+        result = ask(home.path, SEND_TREASURY_ORDER, order, progress=lambda update: progress.update(update["done"]))
     progress.end()
     done = f"The order is final on TRON, in {format_count(count, 'transaction')}:"
-    console.say(done if found["sent"] else "This order was carried out before, and nothing was sent now:")
-    for name in found["txids"]:
+    console.say(done if result["sent"] else "This order was carried out before, and nothing was sent now:")
+    for name in result["txids"]:
         console.say(f"  {name}")
-    if found["sent"] and order["request"].get("action") == "propose":
+    if result["sent"] and order["request"].get("action") == "propose":
         console.say("`lucid-node treasury routers` shows when you can apply the change.")
-    console.result(found)
+    console.result(result)
     return DONE
 
 
 def routers(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Show the routers with their balances, keys and caps, and any pending change."""
     check_treasury(home)
-    found = ask(home.path, TREASURY_ROUTERS)
-    for router in found["routers"]:
+    routers = ask(home.path, TREASURY_ROUTERS)
+    for router in routers["routers"]:
         states = ["KYC" if router["kyc"] else "plain", f"version {router['version']}"]
         states += ["paused"] * router["paused"] + ["replaced"] * (not router["current"])
         console.say(f"{router['address']}{format_amount(router['usdt']):>16} USDT  {', '.join(states)}")
-    settings = _format_settings(found["settings"])
+    settings = _format_settings(routers["settings"])
     for label, value in settings.items():
         console.say(f"{label:<17}{value}")
-    if (pending := found["pending"]) is None:
+    if (pending := routers["pending"]) is None:
         console.say("No change is pending.")
     else:
         when = "now" if pending["is_due"] else f"from {format_time(pending['due'])}"
@@ -159,7 +159,7 @@ def routers(_args: argparse.Namespace, home: Home, console: Console) -> int:
         for label, value in _format_settings(pending).items():
             if value != settings[label]:
                 console.say(f"  {label:<17}{value}")
-    console.result(found)
+    console.result(routers)
     return DONE
 
 
@@ -184,14 +184,14 @@ def _review(name: str, home: Home, console: Console) -> ReviewedOrder:
     return order
 
 
-def _print_review(found: OrderReview, console: Console) -> None:
-    for sentence in found["summary"]:
+def _print_review(review: OrderReview, console: Console) -> None:
+    for sentence in review["summary"]:
         console.say(sentence)
-    for warning in found["warnings"]:
+    for warning in review["warnings"]:
         console.say(f"Warning: {warning}.")
     console.say(
-        f"It burns up to {format_amount(found['sun'])} of the treasury's TRX, "
-        f"and must be sent by {format_time(found['expires'])}."
+        f"It burns up to {format_amount(review['sun'])} of the treasury's TRX, "
+        f"and must be sent by {format_time(review['expires'])}."
     )
 
 

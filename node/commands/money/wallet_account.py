@@ -36,12 +36,12 @@ SINGLE_NODE_WARNING: Final = (
 def show(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print each signer's name, as `--by` accepts it, and its account on both chains."""
     home.check()
-    found = list[dict[str, object]]()
+    keys = list[dict[str, object]]()
     absent = list[dict[str, str]]()
     for kind in ("vault", "pkcs11", "ledger"):
         try:
             for name, address in list_signers(home, kind, args.passphrase_file):
-                found.append({"signer": name, "account": address, "tron": format_address(address)})
+                keys.append({"signer": name, "account": address, "tron": format_address(address)})
                 console.say(f"{name}\n  on this network 0x{address.hex()}\n  on TRON         {format_address(address)}")
         except CommandError as error:
             if kind == "vault":
@@ -49,7 +49,7 @@ def show(args: argparse.Namespace, home: Home, console: Console) -> int:
             absent.append({"signer": kind, "why": str(error)})
     for one in absent:
         console.say(f"{one['signer']}: {one['why']}")
-    console.result({"signers": found, "absent": absent})
+    console.result({"signers": keys, "absent": absent})
     return DONE
 
 

@@ -31,11 +31,11 @@ def explain(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Describe a transaction from its raw bytes, ignoring any description that came with it."""
     signed = read_transaction(args.file).signed
     print_transaction(home, signed, console)
-    found = describe_transaction(signed.raw, account_names(home))
+    described = describe_transaction(signed.raw, account_names(home))
     signers = [signer_of(signed.raw, signature) for signature in signed.signatures]
     if (problem := transaction_problem(known_payouts(home), signed.raw)) is not None:
         console.say(f"  Do not sign it: {problem}.")
-    console.result({"txid": txid(signed.raw), **found._asdict(), "signers": signers, "problem": problem})
+    console.result({"txid": txid(signed.raw), **described._asdict(), "signers": signers, "problem": problem})
     return DONE
 
 
@@ -68,48 +68,48 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
         return NO
     progress = console.progress("Sending", "")
     asked = SendSignedArguments(raw=signed.raw.hex(), signatures=[signature.hex() for signature in signed.signatures])
-    found = ask(
+    result = ask(
         home.path, SEND_SIGNED, asked, progress=lambda _: progress.show("Accepted by TRON; final in about a minute")
     )
     progress.end()
-    fee = f", for a fee of {format_amount(found['fee'])} TRX" if found["fee"] else ""  # a lite node reports none
-    console.say(f"The transaction is final in block {found['block']}{fee}.")
-    console.result(found)
+    fee = f", for a fee of {format_amount(result['fee'])} TRX" if result["fee"] else ""  # a lite node reports none
+    console.say(f"The transaction is final in block {result['block']}{fee}.")
+    console.result(result)
     return DONE
 
 
 def signers(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Compare the treasury's signers with those that the nodes voted for. Exit with 1 if they differ."""
     home.check()
-    found = ask(home.path, TREASURY_SIGNERS)
+    signers = ask(home.path, TREASURY_SIGNERS)
     present, voted = (
         [format_address(Address(bytes.fromhex(one))) for one in accounts]
-        for accounts in (found["present"], found["voted"])
+        for accounts in (signers["present"], signers["voted"])
     )
     for one in present:
         console.say(f"{one}  signs for the treasury{'' if one in voted else ', and was voted out'}")
     for one in voted:
         if one not in present:
             console.say(f"{one}  was voted in, and cannot sign yet")
-    if found["raw"] is not None and args.out:
-        write_unsigned(args.out, bytes.fromhex(found["raw"]))
+    if signers["raw"] is not None and args.out:
+        write_unsigned(args.out, bytes.fromhex(signers["raw"]))
         console.say(
             f"Wrote {args.out}. Two of the current signers must sign it: "
             f"`lucid-node wallet sign {shell_word(args.out)}`"
         )
-    elif found["raw"] is not None:
+    elif signers["raw"] is not None:
         console.say("Add --out FILE to write the change, which two of the current signers must sign.")
-    console.result({**found, "file": args.out})
-    return DONE if found["raw"] is None else NO
+    console.result({**signers, "file": args.out})
+    return DONE if signers["raw"] is None else NO
 
 
 def print_transaction(home: Home, signed: SignedTransaction, console: Console) -> None:
     """Print a transaction's effect, its risks and its signers."""
-    found = describe_transaction(signed.raw, account_names(home))
-    console.say(f"{found.does}.")
-    for term in found.terms:
+    described = describe_transaction(signed.raw, account_names(home))
+    console.say(f"{described.does}.")
+    for term in described.terms:
         console.say(f"  It {term}.")
-    for danger in found.dangers:
+    for danger in described.dangers:
         console.say(f"  Warning: {danger}.")
     console.say(f"  Its transaction ID is {txid(signed.raw).hex()}.")
     for signature in signed.signatures:

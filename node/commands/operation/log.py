@@ -26,15 +26,15 @@ def list_entries(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     query = LogQuery(args.search, args.session or "", args.outcome or "", args.since or 0, args.until)
     limit = args.last or (TERMINAL_ROWS if console.is_live and not args.all else None)
-    found = search_log(home.admin_log, query, limit)
-    entries = found["entries"][::-1]
+    page = search_log(home.admin_log, query, limit)
+    entries = page["entries"][::-1]
     for entry in entries:
         console.say(_format_entry(entry))
     if not entries:
         console.say("The administrative log has no such entries.")
-    elif found["next"] is not None:
+    elif page["next"] is not None:
         console.say(f"Showing the newest {len(entries)}. Use --all for the rest, or filters such as --since.")
-    console.result({"entries": entries, "more": found["next"] is not None})
+    console.result({"entries": entries, "more": page["next"] is not None})
     return DONE
 
 

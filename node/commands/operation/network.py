@@ -21,7 +21,7 @@ from node.files.output_files import output
 from node.health.check_system import default_offer_gb
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS
-from node.joining.enrolment import FoundNetwork, check_can_join, join_network, public_node_id, remember_members
+from node.joining.enrolment import FetchedNetwork, check_can_join, join_network, public_node_id, remember_members
 from node.joining.revisions import install_revision, next_revision, write_revision
 from node.network_spec.description import describe_network
 from node.network_spec.membership import joined_network, load
@@ -78,7 +78,7 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
-def _join_created(network: FoundNetwork, replicas_gb: int | None, home: Home, console: Console) -> bool:
+def _join_created(network: FetchedNetwork, replicas_gb: int | None, home: Home, console: Console) -> bool:
     """Join a network that was just created, and return whether that was possible. The file is useful either way."""
     try:
         if replicas_gb is None and home.is_unset("replicas_gb"):
@@ -124,7 +124,7 @@ def _timing(usual: Timing, changes: Sequence[tuple[str, int]]) -> Timing:
 
 def _bootstrap(texts: Sequence[str], author: NodeId) -> tuple[BootstrapNode, ...]:
     """Group [NODE@]MULTIADDR arguments by node, in order of first appearance. The default node is the author."""
-    found: dict[NodeId, tuple[str, ...]] = {}
+    nodes: dict[NodeId, tuple[str, ...]] = {}
     for text in texts:
         head, at, address = text.rpartition("@")
         try:
@@ -133,11 +133,11 @@ def _bootstrap(texts: Sequence[str], author: NodeId) -> tuple[BootstrapNode, ...
             node = NodeId(b"")
         if len(node) != 32:
             raise UsageError(f"{text} does not start with a node ID of 64 hex digits: write NODE@MULTIADDR")
-        found[node] = (*found.get(node, ()), address)
-    return tuple(BootstrapNode(node, addresses) for node, addresses in found.items())
+        nodes[node] = (*nodes.get(node, ()), address)
+    return tuple(BootstrapNode(node, addresses) for node, addresses in nodes.items())
 
 
-def open_source(source: str, home: Home, console: Console) -> FoundNetwork:
+def open_source(source: str, home: Home, console: Console) -> FetchedNetwork:
     """Read a network file, or fetch it through an invitation. Raise UsageError or UnavailableError."""
     from node.joining.fetch import find_network  # imported here because it loads the network stack
 
@@ -167,7 +167,7 @@ def join(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(f"{home.path} is a member of {terms.genesis.name} already, and has learned the members' addresses.")
         if newer(terms, held):
             console.say(f"The members have a newer network file: `lucid-node network update {shell_word(args.file)}`")
-        _show(FoundNetwork(*load(home.network)), console, {"replicas_gb": home.config().replicas_gb})
+        _show(FetchedNetwork(*load(home.network)), console, {"replicas_gb": home.config().replicas_gb})
         return DONE
     if offer is None and home.is_unset("replicas_gb"):
         check_can_join(home, terms)  # before the question
@@ -229,7 +229,7 @@ def update(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
-def _show(network: FoundNetwork, console: Console, more: dict[str, object]) -> None:
+def _show(network: FetchedNetwork, console: Console, more: dict[str, object]) -> None:
     signed, terms = network.signed, network.terms
     for line in describe_network(terms):
         console.say(f"  {line}")

@@ -95,12 +95,12 @@ def new_recovery_codes(args: argparse.Namespace, home: Home, console: Console) -
 
 def list_accounts(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """List the accounts and their roles."""
-    found = _accounts(home).all()
-    for one in found:
+    accounts = _accounts(home).all()
+    for one in accounts:
         console.say(f"{one['name']:<32}  {one['role']}")
-    if not found:
+    if not accounts:
         console.say("There are no accounts: `lucid-node web account add NAME` creates one.")
-    console.result({"accounts": found})
+    console.result({"accounts": accounts})
     return DONE
 
 
@@ -123,12 +123,12 @@ def revoke_token(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def list_tokens(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """List the API tokens and their scopes."""
-    found = _accounts(home).tokens()
-    for one in found:
+    tokens = _accounts(home).tokens()
+    for one in tokens:
         console.say(f"{one['name']:<32}  since {format_time(1_000 * one['made'])}  {', '.join(one['scopes'])}")
-    if not found:
+    if not tokens:
         console.say("There are no API tokens: `lucid-node web token add NAME --scope read:sessions` creates one.")
-    console.result({"tokens": found})
+    console.result({"tokens": tokens})
     return DONE
 
 

@@ -104,12 +104,12 @@ def backup(args: argparse.Namespace, home: Home, console: Console, store: Object
 def list_snapshots(args: argparse.Namespace, home: Home, console: Console, store: ObjectStore) -> int:
     """List the snapshots at the destination."""
     del home
-    found = _open_backup(args, store)
-    catalog = read_catalog(store, found.secrets, console.warn)
+    opened = _open_backup(args, store)
+    catalog = read_catalog(store, opened.secrets, console.warn)
     listed = []
     for name, snapshot in catalog.readable.items():
         copy = snapshot.copy
-        is_former = snapshot.series != found.series
+        is_former = snapshot.series != opened.series
         console.say(
             f"{format_time(copy.at)}  {snapshot_id(name)}  {format_count(copy.sessions, 'session')}, "
             f"{format_count(copy.chunks, 'chunk')} "
@@ -120,7 +120,7 @@ def list_snapshots(args: argparse.Namespace, home: Home, console: Console, store
     if not listed:
         console.say(f"{no_snapshot(catalog)}.")
     damaged = [snapshot_id(name) for name in catalog.damaged]
-    console.result({"place": store.title, "of": found.series.name, "copies": listed, "damaged": damaged})
+    console.result({"place": store.title, "of": opened.series.name, "copies": listed, "damaged": damaged})
     return DONE
 
 
@@ -167,25 +167,25 @@ def check_backup(args: argparse.Namespace, home: Home, console: Console, store: 
     trial = RestoreTest(
         BackupSource.of(home), held, series, store, append_only=_settings(args, home).backup_append_only
     )
-    found = trial.run(whole=args.all, progress=_progress(console, "fetched"))
-    if found.faults:
+    drill = trial.run(whole=args.all, progress=_progress(console, "fetched"))
+    if drill.faults:
         console.say(
             f"NOT SAFE: {store.title} would not restore everything. "
             "The next backup uploads the data that this node still has."
         )
-        for fault in found.faults:
+        for fault in drill.faults:
             console.say(f"  {fault}")
     else:
-        since = f"; {found.since} more started after it" if found.since else ""
+        since = f"; {drill.since} more started after it" if drill.since else ""
         console.say(
-            f"The snapshot of {format_time(found.at)} was restored and compared: "
-            f"{format_count(found.sessions, 'session')}{since}."
+            f"The snapshot of {format_time(drill.at)} was restored and compared: "
+            f"{format_count(drill.sessions, 'session')}{since}."
         )
-        console.say(f"{format_count(found.chunks, 'chunk')} of recordings decrypted, {found.absent} not in the backup.")
-        if found.absent:
+        console.say(f"{format_count(drill.chunks, 'chunk')} of recordings decrypted, {drill.absent} not in the backup.")
+        if drill.absent:
             console.warn("this backup alone cannot restore every recording: `lucid-node backup --chunks` includes them")
-    console.result({"place": store.title, "ok": not found.faults, **asdict(found)})
-    return NO if found.faults else DONE
+    console.result({"place": store.title, "ok": not drill.faults, **asdict(drill)})
+    return NO if drill.faults else DONE
 
 
 @_with_destination

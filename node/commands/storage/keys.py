@@ -249,19 +249,19 @@ def check_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     held = unlock(home, args.passphrase_file)
     option = args.export_passphrase_file or args.passphrase_file
     exported = open_data(read_export(args.file), option, args.file, flag="--export-passphrase-file")
-    found = check_stored_sessions(home, os.path.abspath(args.file), exported, held)
-    if found.faults:
+    drill = check_stored_sessions(home, os.path.abspath(args.file), exported, held)
+    if drill.faults:
         console.say(f"NOT SAFE: {args.file} would not restore everything.")
-        for fault in found.faults:
+        for fault in drill.faults:
             console.say(f"  {fault}")
     else:
         console.say(
-            f"{args.file} restores the identity, {format_count(found.generations, 'master key')} and "
-            f"{format_count(found.sessions, 'session')}."
+            f"{args.file} restores the identity, {format_count(drill.generations, 'master key')} and "
+            f"{format_count(drill.sessions, 'session')}."
         )
-        console.say(f"{format_count(found.opened, 'chunk was', 'chunks were')} decrypted using only this export.")
-    console.result({"ok": not found.faults, "drill": asdict(found)})
-    return NO if found.faults else DONE
+        console.say(f"{format_count(drill.opened, 'chunk was', 'chunks were')} decrypted using only this export.")
+    console.result({"ok": not drill.faults, "drill": asdict(drill)})
+    return NO if drill.faults else DONE
 
 
 def _add_export_passphrase(parser: CommandParser) -> None:

@@ -39,18 +39,18 @@ def _draw(text: str, console: Console) -> None:
 
 def devices(args: argparse.Namespace, home: Home, console: Console) -> int:
     """List the paired devices. Exit with 1 if two of them were set up from the same pairing offer."""
-    found = ask_or_run_locally(home, DEVICES, NoFields(), args.passphrase_file)["devices"]
-    for row in found:
+    devices = ask_or_run_locally(home, DEVICES, NoFields(), args.passphrase_file)["devices"]
+    for row in devices:
         mark = "  PAIRED WITH AN OFFER THAT WAS USED TWICE" if row["reused"] else ""
         console.say(f"{row['node'][:12]}  {format_time(row['at'])}  {row['name']}{mark}")
-    reused = any(row["reused"] for row in found)
+    reused = any(row["reused"] for row in devices)
     if reused:
         console.say(
             "An offer is for one device. If you recognise only one of these, run `lucid-node keys rotate` on it."
         )
-    if not found:
+    if not devices:
         console.say("No other device is paired: `lucid-node pair offer --out FILE` creates an offer.")
-    console.result({"devices": found, "ok": not reused})
+    console.result({"devices": devices, "ok": not reused})
     return NO if reused else DONE
 
 

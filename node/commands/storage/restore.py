@@ -22,22 +22,22 @@ _RESULT: Final = (
 def restore(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Fetch sessions from the network. Exit with 0 only if everything requested is on this disk."""
     home.check()
-    found = _ask(home, console, {"session": args.session} if args.session else {"all": args.all})
-    if found["sessions"]:
-        console.say(f"Restored the records of {format_count(found['sessions'], 'session')}.")
-    if found["chunks"]:
-        console.say(f"Fetched {format_count(found['chunks'], 'chunk')} from storage nodes.")
-    if found["deleted"]:
-        which = f": {found['session'][:12]}" if args.session else ""
-        console.say(f"Skipped {format_count(found['deleted'], 'deleted session')}{which}.")
-    problems = [] if args.session else [*_problems(found)]
+    result = _ask(home, console, {"session": args.session} if args.session else {"all": args.all})
+    if result["sessions"]:
+        console.say(f"Restored the records of {format_count(result['sessions'], 'session')}.")
+    if result["chunks"]:
+        console.say(f"Fetched {format_count(result['chunks'], 'chunk')} from storage nodes.")
+    if result["deleted"]:
+        which = f": {result['session'][:12]}" if args.session else ""
+        console.say(f"Skipped {format_count(result['deleted'], 'deleted session')}{which}.")
+    problems = [] if args.session else [*_problems(result)]
     for _, sentence in problems:
         console.say(sentence)
-    if args.session and not found["deleted"]:
-        console.say(f"Session {found['session'][:12]} is on this disk, and all its chunks are intact.")
+    if args.session and not result["deleted"]:
+        console.say(f"Session {result['session'][:12]} is on this disk, and all its chunks are intact.")
     elif not args.session and not problems:
-        console.say(_summary(found, with_chunks=args.all))
-    console.result({**{name: found.get(name, 0) for name in _RESULT}, "complete": not problems})
+        console.say(_summary(result, with_chunks=args.all))
+    console.result({**{name: result.get(name, 0) for name in _RESULT}, "complete": not problems})
     return max((code for code, _ in problems), default=DONE)
 
 
@@ -67,53 +67,53 @@ def _progress(update: Mapping[str, int]) -> str:
     return f"looking for your recordings: {format_count(update['holders_asked'], 'node')} asked"
 
 
-def _summary(found: RestoreResult, *, with_chunks: bool) -> str:
-    if not found["known"]:
+def _summary(done: RestoreResult, *, with_chunks: bool) -> str:
+    if not done["known"]:
         return (
             "No node in this network holds a recording for these keys. `lucid-node sessions --chain` may still list "
             "your sessions: the chain stores their hashes, not their contents. A session that was never replicated "
             f"can only come from a backup: {_BACKUP}."
         )
     rest = "with all their chunks" if with_chunks else "and `lucid-node restore --all` fetches their chunks"
-    return f"This node has {format_count(found['known'], 'session')}, {rest}."
+    return f"This node has {format_count(done['known'], 'session')}, {rest}."
 
 
-def _problems(found: RestoreResult) -> Iterator[tuple[int, str]]:
+def _problems(result: RestoreResult) -> Iterator[tuple[int, str]]:
     """Yield each reason why the restore is not complete, with its exit code."""
     later = "Run this command again when more of the network is online."
-    if not found["connected"]:
+    if not result["connected"]:
         yield UNAVAILABLE, "This node has not reached any other node: `lucid-node doctor` shows why."
-    lost = found.get("pages_lost", 0)
-    if unfetched := found["pages_missing"] - lost:
+    lost = result.get("pages_lost", 0)
+    if unfetched := result["pages_missing"] - lost:
         yield UNAVAILABLE, f"Could not fetch {format_count(unfetched, 'page')} of your session index. {later}"
     if lost:
         pages = format_count(lost, "page")
         yield NO, f"The storage nodes no longer have {pages} of your session index. If sessions are missing, {_BACKUP}."
-    if found["missing"]:
-        yield UNAVAILABLE, f"Could not fetch the records of {format_count(found['missing'], 'session')}. {later}"
-    if found["incomplete"]:
-        chunks = format_count(found["chunks_missing"], "chunk")
-        sessions = format_count(found["incomplete"], "session")
-        yield UNAVAILABLE, f"Could not fetch {chunks} of {sessions}: {found['reason']}."
-    if found["unreadable"]:
+    if result["missing"]:
+        yield UNAVAILABLE, f"Could not fetch the records of {format_count(result['missing'], 'session')}. {later}"
+    if result["incomplete"]:
+        chunks = format_count(result["chunks_missing"], "chunk")
+        sessions = format_count(result["incomplete"], "session")
+        yield UNAVAILABLE, f"Could not fetch {chunks} of {sessions}: {result['reason']}."
+    if result["unreadable"]:
         yield NO, f"{KEYS_MISSING[0].upper()}{KEYS_MISSING[1:]}."
-    if found["unindexed_chunks"]:
-        chunks = format_count(found["unindexed_chunks"], "chunk")
+    if result["unindexed_chunks"]:
+        chunks = format_count(result["unindexed_chunks"], "chunk")
         cause = (
             "A session was not yet replicated when the disk was lost, or the nodes that store the index are offline: "
             f"{_BACKUP}."
         )
         yield NO, f"Storage nodes have {chunks} of yours that no session in your index refers to. {cause}"
-    unasked = found["holders_unreached"] + found["holders_outdated"]
-    if not found["known"] and not found["missing"] and unasked:
+    unasked = result["holders_unreached"] + result["holders_outdated"]
+    if not result["known"] and not result["missing"] and unasked:
         why = (
-            f"{found['holders_unreached']} did not respond, {found['holders_outdated']} run a version that cannot "
+            f"{result['holders_unreached']} did not respond, {result['holders_outdated']} run a version that cannot "
             "list its replicas"
         )
         yield (
             UNAVAILABLE,
             (
-                f"Found no session, but {unasked} of {format_count(found['holders'], 'storage node')} could not be "
+                f"Found no session, but {unasked} of {format_count(result['holders'], 'storage node')} could not be "
                 "queried "
                 f"({why})."
             ),

@@ -130,8 +130,8 @@ async def _elected(context: DaemonContext) -> Collection[Address]:
 
 
 async def _payout_address(requests: RequestBook, account: Address) -> Address:
-    found = (await requests.addresses([account])).get(account)
-    return account if found is None else found.to
+    address = (await requests.addresses([account])).get(account)
+    return account if address is None else address.to
 
 
 def _stage_api(context: DaemonContext, payrolls: PayrollCalculator, tron: TronFeature) -> StageApi:

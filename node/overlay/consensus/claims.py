@@ -69,8 +69,8 @@ class Claims:
         """Return the requested replicas of a claim, omitting any that are no longer stored."""
         claim = self._claims.get(epoch)
         claimed = set() if claim is None else {*claim.entries}
-        found = [self._inventory.get_evidence(name) for name in names if name in claimed]
-        return [replica for replica in found if replica is not None]
+        evidence = [self._inventory.get_evidence(name) for name in names if name in claimed]
+        return [replica for replica in evidence if replica is not None]
 
     def take(self, epoch: int, index: int, statement: bytes) -> list[Persist]:
         """Store a witness's statement. Only its first statement counts."""

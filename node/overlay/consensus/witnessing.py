@@ -278,8 +278,8 @@ class WitnessProtocol:
         """Sample a claim's replicas at random, weighted by size."""
         entries = claim.entries
         upto = [*accumulate(claim.sizes)]
-        found = (bisect_right(upto, self._rng.randrange(upto[-1])) for _ in range(SAMPLED))
-        return tuple(sorted({entries[at]: None for at in found}))
+        indexes = (bisect_right(upto, self._rng.randrange(upto[-1])) for _ in range(SAMPLED))
+        return tuple(sorted({entries[at]: None for at in indexes}))
 
     def _on_sample(self, peer: NodeId, names: tuple[Digest, ...], sample: WitnessSample) -> list[Out]:
         """Verify a sample. The claim counts only if every requested replica is proven."""
@@ -408,12 +408,12 @@ class WitnessProtocol:
     def on_read(self, order: SegmentsRead) -> list[Out]:
         """Send a witness its sample once the host has read the replica segments from disk."""
         waiting = self._reading.pop(order.ref, None)
-        if waiting is None or any(found is None for found in order.found):
+        if waiting is None or any(proven is None for proven in order.segments):
             return []
         peer, exchange, wanted = waiting
         parts = []
-        for replica, found in zip(wanted, order.found, strict=True):
-            segments = tuple(ShownSegment(part.number, part.data, part.proof) for part in found or ())
+        for replica, read in zip(wanted, order.segments, strict=True):
+            segments = tuple(ShownSegment(part.number, part.data, part.proof) for part in read or ())
             parts.append(
                 ShownReplica(replica.receipt, replica.signature, replica.deposit, replica.deposit_signature, segments)
             )

@@ -81,21 +81,21 @@ def compare_ranges(logs: Logs, spans: tuple[Span, ...], marks: tuple[bytes, ...]
 
 def pieces(spans: tuple[Span, ...], parts: tuple[tuple[int, Cuts], ...]) -> list[tuple[Span, int, bytes]]:
     """Return each author range that a peer reports as different, with its author count and hash (0, b"" if unsplit)."""
-    found: list[tuple[Span, int, bytes]] = []
+    split: list[tuple[Span, int, bytes]] = []
     for at, cuts in parts:
         if at >= len(spans):
             raise MalformedError("a peer's log sync response covers a range of authors that was not requested")
         log, low, high = spans[at]
         if not cuts.counts:
-            found.append((spans[at], 0, b""))
+            split.append((spans[at], 0, b""))
             continue
         below = low
         for bound, count, mark in zip((*cuts.bounds, high), cuts.counts, cuts.marks, strict=True):
             if bound is not high and not (bound is not None and below < bound and (high is None or bound < high)):
                 raise MalformedError("a peer's log sync response splits a range of authors at an invalid point")
-            found.append((Span(log, below, bound), count, mark))
+            split.append((Span(log, below, bound), count, mark))
             below = bound or b""
-    return found
+    return split
 
 
 def split_span(shelf: LogSet, span: Span, start: int, end: int) -> list[Span]:

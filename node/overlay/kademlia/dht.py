@@ -374,8 +374,8 @@ class Dht:
         effort = call.effort(now)
         match call.order:
             case FindNode(target, is_key):
-                found = bool(nearest) and (is_key or nearest[0] == target)
-                self._finish(now, call, NodesFound(tuple(nearest), found, effort), found, actions)
+                is_found = bool(nearest) and (is_key or nearest[0] == target)
+                self._finish(now, call, NodesFound(tuple(nearest), is_found, effort), is_found, actions)
             case PutValue() if call.value is not None:
                 self._store_on_nearest(now, call, call.value, nearest, actions)
             case GetValue():

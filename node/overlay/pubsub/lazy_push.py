@@ -127,7 +127,7 @@ class LazyPush:
         share = self._count(now, peer)
         out: list[Action] = []
         served = share.served
-        found = []
+        messages = []
         for message_id in wanted:
             if share.wanted >= limits.wanted_max:
                 self._throttle(peer, share, "IDs requested by IWANT", out)
@@ -147,8 +147,8 @@ class LazyPush:
                 continue
             served[message_id] = times + 1
             share.octets += size
-            found.append(message)
-        out.extend([Send(peer, Channel.GOSSIP, frame) for frame in batches(found, limits.frame_bytes)])
+            messages.append(message)
+        out.extend([Send(peer, Channel.GOSSIP, frame) for frame in batches(messages, limits.frame_bytes)])
         return out
 
     def has(self, now: Millis, peer: NodeId, message_id: bytes) -> None:

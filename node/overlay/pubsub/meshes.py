@@ -299,10 +299,10 @@ def _post(peers: Iterable[NodeId], rpc: Rpc) -> list[Action]:
 
 def _node_ids(peers: Iterable[bytes]) -> list[NodeId]:
     """Convert peer IDs to node IDs, skipping other key types."""
-    found = []
+    nodes = []
     for peer in peers:
         try:
-            found.append(node_id(peer))
+            nodes.append(node_id(peer))
         except MalformedError:
             continue
-    return found
+    return nodes

@@ -133,7 +133,7 @@ class SegmentsRead(NamedTuple):
     """The replica segments that the host has read for each request, or None if that replica is damaged."""
 
     ref: int
-    found: tuple[tuple[Segment, ...] | None, ...]
+    segments: tuple[tuple[Segment, ...] | None, ...]
 
 
 class Discard(NamedTuple):

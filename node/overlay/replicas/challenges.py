@@ -455,7 +455,7 @@ class ChallengeScheduler:
             return [], []
         items = []
         damaged = []
-        for chunk, segments in zip(read.chunks, order.found, strict=True):
+        for chunk, segments in zip(read.chunks, order.segments, strict=True):
             if segments is None:
                 damaged += [chunk] if chunk in self._custodies else []  # unless an earlier read already reported it
             else:

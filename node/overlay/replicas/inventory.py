@@ -117,13 +117,13 @@ class Inventory:
     def pages(self, owner: NodeId) -> list[Deposit]:
         """Return the storage requests (deposits) for the parts of an owner's session index that we own or hold."""
         prefix = page_prefix(owner)
-        found = list[Deposit]()
+        deposits = list[Deposit]()
         after = ("at", prefix)
         while (rows := self._custodies.rows.page(TABLE, ("at",), after, 1)) and bytes(rows[0][0][1]).startswith(prefix):  # type: ignore[arg-type]
             after = ("at", bytes(rows[0][0][1]))  # type: ignore[arg-type]
             if (deposit := self.deposit(Digest(after[1]))) is not None and deposit.owner == owner:
-                found.append(deposit)
-        return found
+                deposits.append(deposit)
+        return deposits
 
     @property
     def totals(self) -> Totals:

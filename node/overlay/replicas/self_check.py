@@ -64,6 +64,6 @@ class SelfCheck:
     def on_read(self, order: SegmentsRead) -> list[Digest]:
         """Return the chunk of one of our reads if its replica is damaged and still held."""
         replica = self._reads.pop(order.ref, None)
-        if replica is None or None not in order.found:
+        if replica is None or None not in order.segments:
             return []
         return [] if self._custodies.rows.get(HOLDINGS, ("held", replica.root)) is None else [replica.chunk]

@@ -123,8 +123,8 @@ class Sweep:
     def _load(self, keys: Iterable[RowKey]) -> list[Custody]:
         """Return the chunk records with these keys that are readable and not already being challenged."""
         chunks = [Digest(key[1]) for key in keys if isinstance(key[1], bytes)]
-        found = [self._custodies.get(chunk) for chunk in chunks if chunk not in self._custodies.watched]
-        return [custody for custody in found if custody is not None]
+        custodies = [self._custodies.get(chunk) for chunk in chunks if chunk not in self._custodies.watched]
+        return [custody for custody in custodies if custody is not None]
 
     # Review
 

@@ -19,12 +19,12 @@ def load_request(folder: Path, network: Network, books: int, account: Address) -
     """Return an account's stored request for these books, if there is an intact one. Raises UnavailableError."""
     file = request_file(folder, account)
     try:
-        found = read_address(network, file.read_bytes())
+        request = read_address(network, file.read_bytes())
     except (FileNotFoundError, MalformedError):
         return None
     except OSError as error:
         raise UnavailableError(f"cannot read {file}: {reason(error)}") from error
-    return found if (found.account, found.books) == (account, books) else None
+    return request if (request.account, request.books) == (account, books) else None
 
 
 def store_request(folder: Path, request: PayoutAddress) -> None:

@@ -71,18 +71,18 @@ class RequestBook:
         halves = await self._allowances(
             [(account, half) for account, word in words.items() for half in signature_spenders(self.network, word)]
         )
-        found = (
+        requests = (
             decode_address(self.network, self.books, account, word, first + second)
             for (account, word), first, second in zip(words.items(), halves[::2], halves[1::2], strict=True)
         )
-        return {request.account: request for request in found if request is not None}
+        return {request.account: request for request in requests if request is not None}
 
     async def stored(self, accounts: Collection[Address]) -> dict[Address, PayoutAddress]:
         """Return the accounts' address requests in this node's files."""
 
         def load() -> dict[Address, PayoutAddress]:
-            found = (load_request(self._folder, self.network, self.books, account) for account in accounts)
-            return {request.account: request for request in found if request is not None}
+            requests = (load_request(self._folder, self.network, self.books, account) for account in accounts)
+            return {request.account: request for request in requests if request is not None}
 
         return await trio.to_thread.run_sync(load)
 
@@ -140,7 +140,7 @@ class RequestBook:
 
     async def _allowances(self, pairs: Sequence[tuple[Address, Address]]) -> list[bytes]:
         head = self._chain.head
-        found = list[bytes]()
+        words = list[bytes]()
         for at in range(0, len(pairs), PAGE_SLOTS):
-            found += await self._chain.executor.ask("allowances", head, [*map(list, pairs[at : at + PAGE_SLOTS])])
-        return found
+            words += await self._chain.executor.ask("allowances", head, [*map(list, pairs[at : at + PAGE_SLOTS])])
+        return words

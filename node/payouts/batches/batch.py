@@ -243,8 +243,8 @@ def merge_batches(files: Sequence[BatchFile]) -> BatchFile:
     first = files[0]
     if any((file.network, file.batch) != (first.network, first.batch) for file in files):
         raise MalformedError("these files belong to different batches")
-    found = {approval.signer: approval for file in files for approval in file.approvals}
-    return replace(first, approvals=tuple(found[signer] for signer in sorted(found))[:SIGNERS])
+    approvals = {approval.signer: approval for file in files for approval in file.approvals}
+    return replace(first, approvals=tuple(approvals[signer] for signer in sorted(approvals))[:SIGNERS])
 
 
 def attach_signatures(orders: Sequence[PayrollOrder], approvals: Sequence[Approval]) -> Iterator[SignedTransaction]:
@@ -271,6 +271,6 @@ def read_batch(data: bytes) -> BatchFile:
 
 def read_address(network: Network, data: bytes) -> PayoutAddress:
     """Decode a payout address. Raises MalformedError unless its account signed it."""
-    found = unpack(PayoutAddress, data)
-    found.check(network)
-    return found
+    request = unpack(PayoutAddress, data)
+    request.check(network)
+    return request

@@ -179,25 +179,25 @@ class BatchApi:
 
     def _address_overrides(self, encoded: list[str]) -> dict[Address, PayoutAddress]:
         """Decode signed requests to be paid at another address, and return the latest one of each account."""
-        found = dict[Address, PayoutAddress]()
+        addresses = dict[Address, PayoutAddress]()
         try:
             for address in sorted((read_address(self._network, bytes.fromhex(text)) for text in encoded), key=_since):
-                found[address.account] = address
+                addresses[address.account] = address
         except (MalformedError, ValueError) as error:
             raise UsageError(
                 f"a payout address override is damaged or was not signed by its account ({error})"
             ) from error
-        return found
+        return addresses
 
     async def _review(self, request: Request[NoFields]) -> ReviewBatchResult:
         """Recompute a batch's payout period and summarise its transactions. Fail at the first discrepancy."""
         file = await trio.to_thread.run_sync(read_batch_fd, request.take_fd())
-        found = await self._preparing.review(file)
+        review = await self._preparing.review(file)
         sent = self._disbursing.progress(file)
         return {
             "month": file.batch.month,
-            "orders": len(found.orders),
-            "waiting": [payment.account.hex() for payment in found.waiting],
+            "orders": len(review.orders),
+            "waiting": [payment.account.hex() for payment in review.waiting],
             "signers": [signer.hex() for signer in await self._signers()],
             "sent": dict(sent),
         }
@@ -215,7 +215,7 @@ class BatchApi:
         async def progress(done: int, of: int, problem: str) -> None:
             await request.progress({"done": done, "of": of, "problem": problem})
 
-        found = await self._disbursing.send(file, progress)
+        results = await self._disbursing.send(file, progress)
         return {
             "month": file.batch.month,
             "transactions": [
@@ -229,7 +229,7 @@ class BatchApi:
                     "fee": result.sent.fee,
                     "reason": result.sent.reason,
                 }
-                for result in found
+                for result in results
             ],
         }
 

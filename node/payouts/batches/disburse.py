@@ -155,8 +155,8 @@ class PayoutSender:
                 await progress(done, len(posted), problem)
 
             funding = {key: entry for key, entry in posted.items() if entry[0].payment is None}
-            found = await self._send_and_wait(funding, {}, 0, tell)
-            if lost := [result.sent for result in found if result.sent.state is not OutcomeState.SOLID]:
+            outcomes = await self._send_and_wait(funding, {}, 0, tell)
+            if lost := [result.sent for result in outcomes if result.sent.state is not OutcomeState.SOLID]:
                 path.unlink(missing_ok=True)
                 raise UnavailableError(
                     f"funding the routers failed ({lost[0].reason or lost[0].state.name.lower()}), "
@@ -166,28 +166,28 @@ class PayoutSender:
             known = {*clearance.elsewhere, *clearance.withheld}
             fresh = [order for order, _ in self._unsent(payments).values() if txid(order.raw) not in known]
             withheld = {**clearance.withheld, **await self._simulate(file, fresh)}
-            found += await self._send_and_wait(payments, withheld, len(found), tell)
-            found = await self._explain(file, found, withheld)
+            outcomes += await self._send_and_wait(payments, withheld, len(outcomes), tell)
+            outcomes = await self._explain(file, outcomes, withheld)
             path.unlink(missing_ok=True)
-            unpaid = [result.sent for result in found if result.sent.state is not OutcomeState.SOLID]
+            unpaid = [result.sent for result in outcomes if result.sent.state is not OutcomeState.SOLID]
             self._report(file, _summary(_UNPAID, [row.reason or "the transaction expired" for row in unpaid]))
-            return found
+            return outcomes
 
     async def _simulate(self, file: BatchFile, orders: Sequence[PayrollOrder]) -> Mapping[Digest, str]:
         return {} if self._checker is None else await self._checker.simulate(file.batch, orders)
 
     async def _explain(
-        self, file: BatchFile, found: list[PayoutResult], withheld: Mapping[Digest, str]
+        self, file: BatchFile, sent: list[PayoutResult], withheld: Mapping[Digest, str]
     ) -> list[PayoutResult]:
         """Replace the reasons of failed payments, which TRON gives only as codes, with those of a new simulation."""
-        failed = [one.order for one in found if one.sent.state is OutcomeState.FAILED and one.sent.txid not in withheld]
+        failed = [one.order for one in sent if one.sent.state is OutcomeState.FAILED and one.sent.txid not in withheld]
         try:
             why = await self._simulate(file, failed)
         except UnavailableError:  # the outcomes are final, with or without an explanation
-            return found
+            return sent
         return [
             PayoutResult(order, replace(sent, reason=why.get(sent.txid, sent.reason)[:REASON_MAX]))
-            for order, sent in found
+            for order, sent in sent
         ]
 
     async def _send_and_wait(
@@ -206,8 +206,8 @@ class PayoutSender:
         }
         await self._outbox.put({key: signed for key, signed in unsent.items() if key not in left_out})
         while True:
-            found = [PayoutResult(order, left_out.get(key) or self._row(key)) for key, (order, _) in posted.items()]
-            over = sum(result.sent.state is not OutcomeState.WAITING for result in found)
+            results = [PayoutResult(order, left_out.get(key) or self._row(key)) for key, (order, _) in posted.items()]
+            over = sum(result.sent.state is not OutcomeState.WAITING for result in results)
             if refusals := [self._outbox.refusals[key] for key in posted if key in self._outbox.refusals]:
                 raise UnavailableError(
                     f"TRON rejects transactions of this batch ({refusals[0]}): check the treasury's TRX and signers; "
@@ -216,8 +216,8 @@ class PayoutSender:
             delays = [self._outbox.delays[key] for key in posted if key in self._outbox.delays]
             problem = _summary("{} delayed", delays) or _summary(_UNPAID, [row.reason for row in left_out.values()])
             await tell(done + over, problem)
-            if over == len(found):
-                return found
+            if over == len(results):
+                return results
             await trio.sleep(POLL_S)
 
     @contextmanager
@@ -303,14 +303,14 @@ class PayoutSender:
         if self._attended[self._path(file)]:
             return True
         try:
-            found = await self._send(file, _ignore_progress, retry=False)
+            results = await self._send(file, _ignore_progress, retry=False)
         except UnavailableError:
             return False
         except CheckFailedError:  # it can never be sent; the outbox finishes what it has
             self._path(file).unlink(missing_ok=True)
         else:
-            paid = sum(result.sent.state is OutcomeState.SOLID for result in found)
-            self._log.info("payout.sent", month=file.batch.month, transactions=len(found), done=paid)
+            paid = sum(result.sent.state is OutcomeState.SOLID for result in results)
+            self._log.info("payout.sent", month=file.batch.month, transactions=len(results), done=paid)
         return True
 
 

@@ -54,8 +54,8 @@ def batch_id(file: BatchFile) -> str:
 
 def list_batches(folder: Path) -> list[WaitingBatch]:
     """List an inbox with the batch to handle next first: the newest, with the most attestations and signatures."""
-    found = [WaitingBatch(path, file) for path, file in _read(folder)]
-    return sorted(found, key=_rank, reverse=True)
+    batches = [WaitingBatch(path, file) for path, file in _read(folder)]
+    return sorted(batches, key=_rank, reverse=True)
 
 
 def _rank(waiting: WaitingBatch) -> tuple[int, int, int, str]:
@@ -82,11 +82,11 @@ def incomplete_periods(folder: Path, now: Millis) -> WaitingPeriods:
     newest = dict[int, BatchFile]()
     for waiting in list_batches(folder):
         newest.setdefault(waiting.file.batch.month, waiting.file)
-    found = WaitingPeriods([], [])
+    periods = WaitingPeriods([], [])
     for period, file in sorted(newest.items()):
         if len(file.approvals) < NEEDED and file.batch.expires > now:
-            (found.unsigned if any(map(is_ready, file.batch.payments)) else found.unattested).append(period)
-    return found
+            (periods.unsigned if any(map(is_ready, file.batch.payments)) else periods.unattested).append(period)
+    return periods
 
 
 class BatchInbox:
@@ -128,11 +128,11 @@ class BatchInbox:
         return await trio.to_thread.run_sync(self._fresh, self._now())
 
     def _fresh(self, now: Millis) -> list[WaitingBatch]:
-        found = list_batches(self._folder)
-        for waiting in found:
+        batches = list_batches(self._folder)
+        for waiting in batches:
             if waiting.file.batch.expires <= now:
                 waiting.path.unlink(missing_ok=True)
-        return [waiting for waiting in found if waiting.file.batch.expires > now]
+        return [waiting for waiting in batches if waiting.file.batch.expires > now]
 
     def _take(self, file: BatchFile, signers: Collection[Address], now: Millis) -> WaitingBatch:
         path = self._folder / f"{file.batch.month}-{batch_id(file)[:16]}.batch"

@@ -12,13 +12,13 @@ from node.tron.addresses import format_address
 from node.wallet.signers import TronSigner, VaultSigner
 
 
-def check_not_withdrawn(file: BatchFile, found: KycList) -> None:
+def check_not_withdrawn(file: BatchFile, kyc: KycList) -> None:
     """Raise CheckFailedError if the batch already has an attestation for an account that the list does not approve."""
     for payment in file.batch.payments:
-        if payment.attestation is not None and payment.account in found.withheld:
+        if payment.attestation is not None and payment.account in kyc.withheld:
             raise CheckFailedError(
                 f"{format_address(payment.account)} is already attested in this batch, but "
-                f"{found.withheld[payment.account]}: tell the signers not to sign it, and prepare the period again"
+                f"{kyc.withheld[payment.account]}: tell the signers not to sign it, and prepare the period again"
             )
 
 

@@ -92,14 +92,14 @@ def read_kyc_list(text: str, name: str) -> KycList:
     """Parse a list with one account per row. An account is approved only if all its rows are. Raises UsageError."""
     headings, rows = _table(text, name)
     statuses = _status_columns(headings, rows)
-    found = KycList({}, {})
+    kyc = KycList({}, {})
     for row in rows:
         if (doubt := _doubt(row, headings, statuses)) is not None:
-            found.withheld.setdefault(row.account, f"line {row.number} {doubt}")
-            found.approved.pop(row.account, None)
-        elif row.account not in found.withheld:
-            found.approved[row.account] = row.reference
-    return found
+            kyc.withheld.setdefault(row.account, f"line {row.number} {doubt}")
+            kyc.approved.pop(row.account, None)
+        elif row.account not in kyc.withheld:
+            kyc.approved[row.account] = row.reference
+    return kyc
 
 
 def _status_columns(headings: Sequence[str], rows: Sequence[_Row]) -> set[int]:
@@ -157,8 +157,8 @@ def _missing_evidence(
 
 def _table(text: str, name: str) -> tuple[list[str], list[_Row]]:
     """Return the column headings, if there are any, and the rows. Raises UsageError for a row without an account."""
-    found = _DELIMITER.search(text)
-    delimiter = "," if found is None else found[found.lastindex or 0]
+    separator = _DELIMITER.search(text)
+    delimiter = "," if separator is None else separator[separator.lastindex or 0]
     headings = list[str]()
     rows = list[_Row]()
     for number, saved in _records(text, delimiter, name):

@@ -117,7 +117,7 @@ class BatchChecker:
 
         asked = paid + [txid(order.raw) for order in orders if order.payment is None]
         outcomes = await self._tron.outcomes([(name, batch.expires) for name in asked]) if asked else []
-        final = {name for name, found in zip(asked, outcomes, strict=True) if found.state is OutcomeState.SOLID}
+        final = {name for name, outcome in zip(asked, outcomes, strict=True) if outcome.state is OutcomeState.SOLID}
         if others := set(paid) - final:
             raise CheckFailedError(
                 f"{len(others)} of these payments were already made by another batch, or another node is sending this "

@@ -28,9 +28,9 @@ def note_problem(folder: Path, period: int, problem: str) -> bool:
 
 def read_problems(folder: Path) -> dict[int, str]:
     """Return the current problems, by payout period."""
-    found = {}
+    problems = {}
     for path in folder.glob("*" + SUFFIX):
         with suppress(OSError, ValueError):
             if time.time() - path.stat().st_mtime < SHOWN_S:
-                found[int(path.stem)] = path.read_text(encoding="utf-8")
-    return dict(sorted(found.items()))
+                problems[int(path.stem)] = path.read_text(encoding="utf-8")
+    return dict(sorted(problems.items()))

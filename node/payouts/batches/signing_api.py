@@ -80,10 +80,10 @@ class SigningApi:
 
     async def _attest(self, request: Request[AttestBatchArguments]) -> StoredBatch:
         """Attest the KYC status of recipients, given as a list in the format of `lucid-node payout attest`."""
-        found = await trio.to_thread.run_sync(read_kyc_list, request.args["people"], "the list")
-        if not (seen := found.approved):
+        kyc = await trio.to_thread.run_sync(read_kyc_list, request.args["people"], "the list")
+        if not (seen := kyc.approved):
             raise UsageError(
-                f"the list approves nobody ({next(iter(found.withheld.values()), 'it has no account')}): "
+                f"the list approves nobody ({next(iter(kyc.withheld.values()), 'it has no account')}): "
                 "write each account, then your reference for the identity documents"
             )
         compliance = (await self._router_keys()).compliance
@@ -91,7 +91,7 @@ class SigningApi:
         if secret is None:
             raise CheckFailedError(f"none of this node's accounts is the compliance key, {format_address(compliance)}")
         file = await trio.to_thread.run_sync(read_batch_fd, request.take_fd())
-        check_not_withdrawn(file, found)
+        check_not_withdrawn(file, kyc)
         return await self._passing.submit(
             attest_payments(file, self._payouts, seen, secret, int(time.time()) + LASTS_S)
         )

@@ -175,8 +175,8 @@ class TransferReader:
             await self._tron.logs(self._payouts.usdt, topics, used, min(until, used + PROBE_MS))
 
     async def _check_token(self) -> None:
-        found = await self._tron.view(self._payouts.usdt, routers.call("deprecated()"), self._payouts.treasury)
-        if found.refusal is None and any(found.output):
+        output = await self._tron.view(self._payouts.usdt, routers.call("deprecated()"), self._payouts.treasury)
+        if output.refusal is None and any(output.output):
             raise UnavailableError(
                 "the issuer has replaced the USDT contract, which no longer reports the treasury's transfers, "
                 "so nothing was stored: payouts need a Lucid release that supports the new contract"
@@ -232,10 +232,10 @@ class TransferReader:
                 later = await scan(since, top) if since < top else []
                 for account, reading in zip(unproven, readings, strict=True):
                     for view in reading:
-                        found = _surpluses(account, expected[account], later, view)
-                        if 0 not in found:
-                            raise UnreconciledError(self._payouts, account, min(found, key=abs))
-                        possible[account] = possible.get(account, found) & found
+                        surpluses = _surpluses(account, expected[account], later, view)
+                        if 0 not in surpluses:
+                            raise UnreconciledError(self._payouts, account, min(surpluses, key=abs))
+                        possible[account] = possible.get(account, surpluses) & surpluses
                 unproven = [account for account in unproven if possible[account] != {0}]
                 if not unproven:
                     return
@@ -273,14 +273,14 @@ class TransferReader:
         # The queries advance together, because the client resumes only those that have not finished.
         answers = await run_concurrently(*(partial(self._tron.logs, *query, since, until) for query in queries))
         # A transfer between own accounts is reported twice.
-        found = {log: _transfer(log) for logs in answers[: len(filters)] for log in logs}
+        decoded = {log: _transfer(log) for logs in answers[: len(filters)] for log in logs}
         payments = [
             CashbookTransfer(log.contract, event.to, event.amount, log.txid, log.block, event.id, event.reason)
             for logs in answers[len(filters) :]
             for log in logs
             if (event := routers.parse_paid_event(log.topics, log.data)) is not None
         ]
-        plain = Counter(found.values()) - Counter(replace(payment, payment=None, reason=0) for payment in payments)
+        plain = Counter(decoded.values()) - Counter(replace(payment, payment=None, reason=0) for payment in payments)
         # Anyone can make the token report a transfer of 0 from any account.
         transfers = [transfer for transfer in (*plain.elements(), *payments) if transfer.amount]
         return sorted(transfers, key=lambda transfer: (transfer.block, transfer.txid))
@@ -311,8 +311,8 @@ def _surpluses(account: Address, balance: int, later: Iterable[CashbookTransfer]
         if transfer.block <= view.last.ref.number:
             sign = (transfer.to == account) - (transfer.sender == account)
             changes[max(transfer.block, view.first.ref.number)] += sign * transfer.amount
-    found = set()
+    surpluses = set()
     for block in sorted(changes):
         balance += changes[block]
-        found.add(int.from_bytes(view.output, "big") - balance)
-    return found
+        surpluses.add(int.from_bytes(view.output, "big") - balance)
+    return surpluses

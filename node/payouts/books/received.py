@@ -97,6 +97,6 @@ def _read(file: Path) -> PaymentsSeen | None:
         return None  # TRON will be scanned again
 
 
-def _write(file: Path, found: PaymentsSeen) -> None:
+def _write(file: Path, seen: PaymentsSeen) -> None:
     file.parent.mkdir(mode=0o700, exist_ok=True)
-    durable.replace(file, pack(found))
+    durable.replace(file, pack(seen))

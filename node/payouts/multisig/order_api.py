@@ -71,16 +71,16 @@ def read_transactions(order: TreasuryOrder) -> list[SignedTransaction]:
 def _decode(transactions: Sequence[OrderTransaction]) -> list[SignedTransaction]:
     if not 0 < len(transactions) <= PARTS_MAX + 1:
         raise MalformedError(f"it must have 1 to {PARTS_MAX + 1} transactions")
-    found = [
+    decoded = [
         SignedTransaction(bytes.fromhex(one["raw_data_hex"]), tuple(map(bytes.fromhex, one["signature"])))
         for one in transactions
     ]
-    for signed in found:
+    for signed in decoded:
         if not isinstance(read(signed.raw).operation, ContractCall):
             raise MalformedError("it may only call contracts")
         for signature in signed.signatures:
             signer_of(signed.raw, signature)
-    return found
+    return decoded
 
 
 def write_transactions(transactions: Sequence[SignedTransaction]) -> list[OrderTransaction]:
@@ -230,13 +230,13 @@ class TreasuryOrderApi:
     async def _is_final(self, signed: SignedTransaction) -> bool:
         """Return whether a transaction has succeeded, whichever node sent it."""
         name = txid(signed.raw)
-        found = self._outbox.status((SIGNED, name)) or await self._tron.outcome(name, read(signed.raw).expires_ms)
-        return found.state is OutcomeState.SOLID
+        outcome = self._outbox.status((SIGNED, name)) or await self._tron.outcome(name, read(signed.raw).expires_ms)
+        return outcome.state is OutcomeState.SOLID
 
     async def _routers(self, _request: Request[NoFields]) -> TreasuryRouters:
         """Return the state of all routers that the treasury has had."""
         tron, payouts = self._tron, self._payouts
-        found: list[RouterSummary] = [
+        summaries: list[RouterSummary] = [
             {
                 "address": format_address(router),
                 "version": await version_of(tron, router),
@@ -248,11 +248,11 @@ class TreasuryOrderApi:
             for at, router in enumerate(payouts.all_routers)
         ]
         pending: PendingRouterChange | None = None
-        if found[-1]["version"] > 1 and (change := await pending_change(tron, payouts.router)) is not None:
+        if summaries[-1]["version"] > 1 and (change := await pending_change(tron, payouts.router)) is not None:
             due = change.due_s * 1000
             pending = {**_keys_and_caps(change.settings), "due": due, "is_due": due <= (await tron.newest()).time}
         settings = _keys_and_caps(await settings_of(tron, payouts.kyc_router))
-        return {"routers": found, "settings": settings, "pending": pending}
+        return {"routers": summaries, "settings": settings, "pending": pending}
 
 
 def _with_needed_signatures(signed: SignedTransaction, signers: Collection[Address]) -> SignedTransaction:

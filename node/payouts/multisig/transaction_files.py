@@ -127,8 +127,8 @@ def _parse_transaction(data: bytes) -> dict[str, Any]:
     except ValueError:
         return _unsigned_json(data)
     if text.startswith("{"):
-        found: dict[str, Any] = json.loads(text)
-        return found
+        fields: dict[str, Any] = json.loads(text)
+        return fields
     return _unsigned_json(bytes.fromhex(text.removeprefix("0x")) if text.isascii() and text[:1].isalnum() else data)
 
 

@@ -77,18 +77,18 @@ class TreasuryApi:
             raise CheckFailedError(f"{problem}: nothing was sent")
         await outbox.put({key: signed})
         await request.progress({"txid": key[1]})
-        found = await wait_final(outbox, key)
-        return {"txid": found.txid.hex(), "block": found.block, "fee": found.fee}
+        outcome = await wait_final(outbox, key)
+        return {"txid": outcome.txid.hex(), "block": outcome.block, "fee": outcome.fee}
 
 
 async def wait_final(outbox: TronOutbox, key: Key) -> TronOutboxEntry:
     """Wait until a transaction in the outbox has succeeded. Raises UnavailableError if it is rejected or fails."""
     try:
-        found = await outbox.wait_settled(key)
+        outcome = await outbox.wait_settled(key)
     except BroadcastRefusedError as error:
         raise UnavailableError(f"TRON rejected the transaction: {error}") from error
-    if found.state is not OutcomeState.SOLID:
+    if outcome.state is not OutcomeState.SOLID:
         raise UnavailableError(
-            f"TRON did not execute the transaction: {found.reason or 'it expired, so create a new one'}"
+            f"TRON did not execute the transaction: {outcome.reason or 'it expired, so create a new one'}"
         )
-    return found
+    return outcome

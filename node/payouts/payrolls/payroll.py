@@ -148,34 +148,34 @@ def largest_holders(balances: Mapping[Address, int], most: int = HOLDERS_MAX) ->
 
 
 def calculate_payroll(
-    network: Network, span: PeriodSpan, found: Snapshot, income: int, before: Payroll | None, reference_fee: int = 0
+    network: Network, span: PeriodSpan, snapshot: Snapshot, income: int, before: Payroll | None, reference_fee: int = 0
 ) -> Payroll:
     """Calculate a period's payroll. `before` is the previous one, or None for the first period with payouts.
 
     A `reference_fee` in µUSDT selects version 2.
     """
     books = Books() if before is None else before.close().books
-    workers = set(found.workers)
-    chosen = dict(found.fee_shares) if reference_fee else {}
+    workers = set(snapshot.workers)
+    chosen = dict(snapshot.fee_shares) if reference_fee else {}
     if reference_fee and before is not None:
         chosen = {**before.fee_rule().fee_shares, **chosen}
         # Otherwise a worker could let earnings roll over, stop working, and collect them without KYC.
         workers |= {row.account for row in before.rows() if row.is_worker and row.account in books.rolled}
     rule = FeeRule(reference_fee, {account: share for account, share in chosen.items() if 1 <= share <= 100})
-    made = close_period(books, income, found.balances, rule)
+    made = close_period(books, income, snapshot.balances, rule)
     due = {**made.entitlements, **made.books.rolled}
-    accounts = sorted({*due, *(account for account, lucid in found.balances.items() if lucid)})
+    accounts = sorted({*due, *(account for account, lucid in snapshot.balances.items() if lucid)})
     holdings = [
         _HOLDING.pack(
-            account, found.balances.get(account, 0).to_bytes(16, "big"), due.get(account, 0), account in workers
+            account, snapshot.balances.get(account, 0).to_bytes(16, "big"), due.get(account, 0), account in workers
         )
         for account in accounts
     ]
     return Payroll(
         network,
         *span,
-        found.block,
-        found.payload,
+        snapshot.block,
+        snapshot.payload,
         NOTHING_BEFORE if before is None else payroll_hash(before),
         income,
         made.stimulus,

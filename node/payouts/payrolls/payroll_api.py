@@ -66,8 +66,8 @@ class PayrollApi:
     async def _check(self, request: Request[NoFields]) -> PayrollCheck:
         """Recompute the payroll sent as a file descriptor, and report the first difference."""
         listed = await trio.to_thread.run_sync(_read, request.take_fd())
-        found = await self._closing.check(listed, progress_reporter(request))
-        return {"month": listed.month, "difference": found.difference, "not_proven": list(found.not_proven)}
+        result = await self._closing.check(listed, progress_reporter(request))
+        return {"month": listed.month, "difference": result.difference, "not_proven": list(result.not_proven)}
 
     async def _recompute(self, request: Request[RecomputeArguments]) -> RecomputeResult:
         """Return what recomputing a period changes, and make the changes if the caller has confirmed them."""

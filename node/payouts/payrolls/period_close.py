@@ -90,10 +90,10 @@ class PayrollCalculator:
     @property
     def payouts(self) -> Payouts:
         """The payout configuration in the network file. Raises UnavailableError if there is none."""
-        found = payouts_of(self._terms)
-        if found is None:
+        payouts = payouts_of(self._terms)
+        if payouts is None:
             raise UnavailableError("this network has no payouts: its network file names no treasury")
-        return found
+        return payouts
 
     @property
     def tron(self) -> TronHistory:
@@ -272,11 +272,11 @@ class PayrollCalculator:
     ) -> tuple[Payroll, tuple[str, ...]]:
         """Return the payroll that follows `before`, and the inputs that had to be taken from `listed`."""
         span = self.span(period)
-        found, unseen = await self._snapshot(span, before, progress, listed)
+        snapshot, unseen = await self._snapshot(span, before, progress, listed)
         await progress(f"payout period {period}: income")
         came = (await self.cashbook(progress).complete(period)).income
         await progress(f"payout period {period}: shares")
-        inputs = self._terms.network, span, found, came, before, self.reference_fee(period)
+        inputs = self._terms.network, span, snapshot, came, before, self.reference_fee(period)
         return await trio.to_thread.run_sync(calculate_payroll, *inputs), unseen
 
     # ------------------------------------------------------------------ the chain
@@ -328,8 +328,8 @@ class PayrollCalculator:
         spender = fee_share_spender(self._terms.network)
         shares = dict[Address, int]()
         for page in _pages(begin, begin, last):
-            found = await self._chain.executor.ask("approvals_in", page.start, page.stop - 1, spender)
-            shares |= {account: number_of(word) for account, word in found if account in accounts}
+            approvals = await self._chain.executor.ask("approvals_in", page.start, page.stop - 1, spender)
+            shares |= {account: number_of(word) for account, word in approvals if account in accounts}
         return shares
 
     async def _balances(
@@ -339,21 +339,21 @@ class PayrollCalculator:
 
         Raises UnavailableError if the balances of `accounts` do not add up to the total supply.
         """
-        found = dict[Address, int]()
+        amounts = dict[Address, int]()
         for at in range(0, len(accounts), PAGE_ACCOUNTS):
             await progress(f"payout period {span.period}: balances, {at} of {len(accounts)}")
             page = accounts[at : at + PAGE_ACCOUNTS]
             had = await self._chain.executor.ask("balances", self._chain.head, block, page)
-            found |= {account: amount for account, word in zip(page, had, strict=True) if (amount := number_of(word))}
+            amounts |= {account: amount for account, word in zip(page, had, strict=True) if (amount := number_of(word))}
         asked = [calldata("LucidToken", "totalSupplyAt", block)]
         (supply,) = await self._chain.executor.calls(self._chain.head, ADDRESSES["LucidToken"], asked)
-        if (missing := number_of(supply or b"") - sum(found.values())) != 0:
+        if (missing := number_of(supply or b"") - sum(amounts.values())) != 0:
             raise UnavailableError(
                 f"the holders of {format_coins(missing)} LUCID are unknown, because this node's chain starts after "
                 "they received it: check the payroll of a node that has the whole chain with `lucid-node payroll "
                 "check FILE`"
             )
-        return largest_holders(found)
+        return largest_holders(amounts)
 
     # ------------------------------------------------------------------ storage
 

@@ -152,7 +152,7 @@ class PayrollRecomputer:
     def _outdated_batches(self, changes: Sequence[PayrollChange], solid: int) -> list[Path]:
         """Return the batches for the old payrolls. Refuse if a signed one could still be sent by any node."""
         hashes = {change.new.month: payroll_hash(change.new) for change in changes}
-        found = []
+        batches = []
         for path in sorted([*self._payrolls.folder.glob("*.batch"), *self._payrolls.folder.glob("inbox/*.batch")]):
             with suppress(FileNotFoundError, MalformedError):  # just finished, or damaged and never sent
                 file = read_batch(path.read_bytes())
@@ -165,5 +165,5 @@ class PayrollRecomputer:
                         f"{format_time(batch.expires)}: ask the signers not to send it, and repeat the command "
                         "after that time"
                     )
-                found.append(path)
-        return found
+                batches.append(path)
+        return batches

@@ -245,13 +245,13 @@ class StagePlanner:
     # ------------------------------------------------------------------ the review
 
     def _understood(self, asked: StageArguments, settings: routers.RouterSettings | None) -> StageArguments:
-        found = StageArguments(change=asked["change"], period=self._stage.period, sequence=self._terms.sequence)
+        stage = StageArguments(change=asked["change"], period=self._stage.period, sequence=self._terms.sequence)
         if settings is not None:
-            found["compliance"] = format_address(settings.compliance)
-            found["pauser"] = format_address(settings.pauser)
-            found["payment_cap"] = settings.caps.payment
-            found["daily_cap"] = settings.caps.day
-        return found
+            stage["compliance"] = format_address(settings.compliance)
+            stage["pauser"] = format_address(settings.pauser)
+            stage["payment_cap"] = settings.caps.payment
+            stage["daily_cap"] = settings.caps.day
+        return stage
 
     def _review(self, understood: StageArguments, cost: _Cost | None = None) -> StageReview:
         payouts = self._stage.payouts

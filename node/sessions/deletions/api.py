@@ -72,14 +72,14 @@ class DeletionApi:
         `confirmed` is the report that the user agreed to. Nothing is deleted if the files have changed since.
         """
         library = self._deletions.library
-        _, found = await reclaim(library)
+        _, orphans = await reclaim(library)
         spared = await held_sessions(library.store)
-        for session in {orphan.session for orphan in found if orphan.session is not None}:
+        for session in {orphan.session for orphan in orphans if orphan.session is not None}:
             # These files get their records when the interrupted session is closed or its queued records are stored.
             is_open = library.store.peek("sessions", (session,)) and not library.store.peek("manifests", (session,))
             if is_open or has_spool(library.journals.of(session)):
                 spared.add(session)
-        free = [orphan for orphan in found if orphan.session not in spared]
+        free = [orphan for orphan in orphans if orphan.session not in spared]
         summary = orphans_json(free)
         if not request.args.get("look"):
             if request.args.get("confirmed", summary) != summary:
@@ -89,7 +89,7 @@ class DeletionApi:
             for orphan in free:
                 library.chunks.delete(orphan.file)
             await reclaim(library)
-        return {**summary, "kept": len(found) - len(free)}
+        return {**summary, "kept": len(orphans) - len(free)}
 
 
 def _format_plan(plan: DeletionPlan) -> PlannedDeletion:

@@ -109,15 +109,15 @@ class SessionDeleter:
         size = sum(chunk.size for chunk in kept.chunks)
         by = NodeId(secrets.identity.public)
         name = identity(manifest, opening.network)
-        found = Deletion(session, name, by, self.now(), cause, reason, len(kept.chunks), size)
+        deletion = Deletion(session, name, by, self.now(), cause, reason, len(kept.chunks), size)
         try:
-            await self._commit_deletion(kept, sign_deletion(found, secrets.identity, opening))
+            await self._commit_deletion(kept, sign_deletion(deletion, secrets.identity, opening))
         except CommitConflictError:  # a concurrent legal hold or deletion was committed first
             return await self.delete(session, cause, reason)
         if cause is Cause.RETENTION:  # any other deletion is logged by the command or request that asked for it
             await self._log_automatic(session, f"retention: {reason}")
         await self.finish()
-        return found
+        return deletion
 
     async def _log_automatic(self, session: SessionId, reason: str) -> None:
         event = AdminEvent(NODE, NODE, "delete", SUCCEEDED, {"session": session.hex(), "reason": reason})

@@ -30,9 +30,9 @@ def deletion_of(reader: RowSource, session: SessionId) -> Deletion | None:
     return None if signed is None else read_deletion(signed)
 
 
-def adjust_for_deletion(row: SessionRow, found: Deletion | None) -> SessionRow:
+def adjust_for_deletion(row: SessionRow, deletion: Deletion | None) -> SessionRow:
     """Adjust a session's replication status for a deletion: a deleted session has no pending or missing chunks."""
-    if found is None:
+    if deletion is None:
         return row
     return {**row, "state": "deleted", "here": 0, "missing": 0, "replicated": 0, "copies": 0, "owed": 0, "filed": False}
 

@@ -50,7 +50,7 @@ class Retention:
         """
         store = self._deletions.library.store
         age = round(self._setting() * 1000)
-        found = RetentionResult([], [])
+        result = RetentionResult([], [])
         due = set[SessionId]()
         if age:
             async for key, _ in store.scan(summaries.TABLE):
@@ -63,25 +63,25 @@ class Retention:
                     continue
                 if max(ended, await self._last_write_time(session) - NOTICE_MS) + age <= self._now():
                     due.add(session)
-                    await self._process_due(session, age, found)
-        over = [Delete(DUE, key) async for key, _ in store.scan(DUE) if key[0] not in due or key[0] in found.deleted]
+                    await self._process_due(session, age, result)
+        over = [Delete(DUE, key) async for key, _ in store.scan(DUE) if key[0] not in due or key[0] in result.deleted]
         if over:
             await store.commit(over)
-        return found
+        return result
 
-    async def _process_due(self, session: SessionId, age: int, found: RetentionResult) -> None:
+    async def _process_due(self, session: SessionId, age: int, result: RetentionResult) -> None:
         store = self._deletions.library.store
         now = self._now()
         noted = _read(await store.get(DUE, (session,)))
         if noted is None or noted[0] > now or noted[1] != age:
             await store.commit([Put(DUE, (session,), now.to_bytes(8, "big") + age.to_bytes(8, "big"))])
-            found.coming.append(session)
+            result.coming.append(session)
         elif noted[0] + NOTICE_MS > now:
-            found.coming.append(session)
+            result.coming.append(session)
         else:
             with suppress(CheckFailedError):  # a legal hold was set concurrently
                 await self._deletions.delete(session, Cause.RETENTION, f"older than {age / 86_400_000:g} days")
-                found.deleted.append(session)
+                result.deleted.append(session)
 
     async def _last_write_time(self, session: SessionId) -> int:
         """Return the time in ms when the session's last chunk was written.

@@ -28,7 +28,7 @@ class PlaybackKeyApi:
             session = SessionId(bytes.fromhex(request.args["session"]))
         except ValueError as error:
             raise UsageError("a session ID must be 64 hex digits") from error
-        if (found := await self._store.get("sessions", (session,))) is None:
+        if (row := await self._store.get("sessions", (session,))) is None:
             raise NotFoundError("this data directory has no such session")
-        opening = unpack(Opening, unpack(Signed, found).body)
+        opening = unpack(Opening, unpack(Signed, row).body)
         return {"secret": self._secrets.session_secret(opening.key_generation, session).hex()}

@@ -32,9 +32,9 @@ def check_records(local: LocalSessions, kept: SessionRecords, anchors: bytes | N
     faults = [fault for fault in verdict.faults if fault.part != "incident"]
     if not faults and anchors is not None:
         first = first_voters(anchors)
-        found = anchored_level(verdict, terms_in(local.network_file), trusted=None if first is None else {first})
-        level = found.level
-        faults += [] if found.fault is None else [found.fault]
+        anchored = anchored_level(verdict, terms_in(local.network_file), trusted=None if first is None else {first})
+        level = anchored.level
+        faults += [] if anchored.fault is None else [anchored.fault]
     if faults:
         raise CheckFailedError(
             f"the records of session {kept.opening.session.hex()[:12]} are damaged ({faults[0].reason}), "

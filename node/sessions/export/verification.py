@@ -149,9 +149,9 @@ def verify_session_or_bundle(
         verdict, missing, warnings = _verify_session(of, local, progress)
     if network is None and verdict.valid and verdict.anchors is not None:
         network = terms_in(local.network_file)
-    found = anchored_level(verdict, network, checkpoint, missing, trusted_voters)
-    if found.fault is not None:
-        verdict = replace(verdict, faults=(*verdict.faults, found.fault))
+    level = anchored_level(verdict, network, checkpoint, missing, trusted_voters)
+    if level.fault is not None:
+        verdict = replace(verdict, faults=(*verdict.faults, level.fault))
     timestamps = TimestampVerdict()
     if verdict.valid and verdict.timestamps is not None:
         opening, manifest = verdict.signed
@@ -160,7 +160,7 @@ def verify_session_or_bundle(
         except MalformedError as error:
             verdict = replace(verdict, faults=(Fault("timestamps", f"a timestamp was changed or is damaged: {error}"),))
     is_trusted = signer is not None and verdict.opening is not None and verdict.opening.identity.hex() == signer.lower()
-    return VerificationResult(verdict, found, is_trusted, require, timestamps, tuple(warnings))
+    return VerificationResult(verdict, level, is_trusted, require, timestamps, tuple(warnings))
 
 
 def check_in_parallel(check: Callable[[Chunk], Fault | None], chunks: Iterable[Chunk]) -> Iterable[Fault | None]:

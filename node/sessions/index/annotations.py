@@ -119,8 +119,8 @@ class Annotations:
         """Return the index entries of all sessions; the cost grows with their number."""
         async with self._lock:
             await self._ensure_view()
-            found = [self._view.open(_session(key[1]), row) async for key, row in self._store.scan(VIEW, ("entry",))]
-        return {entry.session: entry for entry in found if entry is not None}
+            rows = [self._view.open(_session(key[1]), row) async for key, row in self._store.scan(VIEW, ("entry",))]
+        return {entry.session: entry for entry in rows if entry is not None}
 
     async def find_by_prefix(self, digits: str) -> list[SessionId]:
         """Return the sessions, on this disk or in the index, whose ids start with the hex digits."""

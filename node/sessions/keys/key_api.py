@@ -101,7 +101,7 @@ class KeyApi:
                 if (records := trio.from_thread.run(load_one, opened.store, session)) is not None:
                     yield records
 
-        def found() -> KeyTestReport:
+        def check() -> KeyTestReport:
             with os.fdopen(fd, "rb") as file:
                 data = file.read(EXPORT_BYTES_MAX + 1)
             if len(data) > EXPORT_BYTES_MAX:
@@ -118,7 +118,7 @@ class KeyApi:
                 "faults": list(drill.faults),
             }
 
-        return {"drill": await trio.to_thread.run_sync(found, limiter=VAULT_LIMITER)}
+        return {"drill": await trio.to_thread.run_sync(check, limiter=VAULT_LIMITER)}
 
     async def _rotate(self, request: Request[RotateKeysArguments]) -> RotateKeysResult:
         """Add a master key to the vault, or with `account` a new account. The node then restarts with the new keys."""

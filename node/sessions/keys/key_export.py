@@ -141,13 +141,13 @@ def check_export(
             ) from error
 
     now = wall_ms()
-    found = check_exported_keys(now, name, exported, held, kept, read, lambda chunk: files.has(chunk.file))
+    drill = check_exported_keys(now, name, exported, held, kept, read, lambda chunk: files.has(chunk.file))
     if home.eras.exists() and not era_keys(home, held.identity).is_restorable_from(exported.eras):
-        found = add_voting_key_fault(found)
+        drill = add_voting_key_fault(drill)
     if is_key_missing:
-        found = replace(found, faults=(KEYS_MISSING, *found.faults)[:FAULTS_MAX])
+        drill = replace(drill, faults=(KEYS_MISSING, *drill.faults)[:FAULTS_MAX])
     try:
-        save_key_test(home.drill, found)
+        save_key_test(home.drill, drill)
     except OSError as error:
         raise UnavailableError(f"{home.drill} cannot be written: {reason(error)}") from error
-    return found
+    return drill

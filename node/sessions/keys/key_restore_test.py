@@ -90,31 +90,31 @@ def _keys(secrets: Secrets, kept: SessionRecords) -> SessionKeys:
 
 
 def _differences(exported: Secrets, held: Secrets) -> list[str]:
-    found = []
+    differences = []
     if exported.identity_seed != held.identity_seed:
-        found.append("it holds another node's identity")
+        differences.append("it holds another node's identity")
     theirs = (*exported.former, exported.account_key)
     ours = (*held.former, held.account_key)
     if theirs != ours[: len(theirs)]:
-        found.append("it holds another account's key")
+        differences.append("it holds another account's key")
     elif len(theirs) < len(ours):
-        found.append("it predates the newest account: export the keys again")
+        differences.append("it predates the newest account: export the keys again")
     if exported.masters != held.masters[: len(exported.masters)]:
-        found.append("it holds other master keys")
+        differences.append("it holds other master keys")
     elif len(exported.masters) < len(held.masters):
-        found.append("it predates the newest master key: export the keys again")
-    return found
+        differences.append("it predates the newest master key: export the keys again")
+    return differences
 
 
-def add_voting_key_fault(found: Drill) -> Drill:
+def add_voting_key_fault(drill: Drill) -> Drill:
     """Add to a result the fault that the export cannot restore the node's consensus voting keys."""
     fault = "it cannot restore this node's consensus voting keys: export the keys again"
-    return replace(found, faults=(fault, *found.faults)[:FAULTS_MAX])
+    return replace(drill, faults=(fault, *drill.faults)[:FAULTS_MAX])
 
 
-def save_key_test(file: Path, found: Drill) -> None:
+def save_key_test(file: Path, drill: Drill) -> None:
     """Store the result of a test. Raises OSError."""
-    durable.replace(file, pack(found))
+    durable.replace(file, pack(drill))
 
 
 def load_key_test(file: Path) -> Drill | None:
@@ -125,21 +125,21 @@ def load_key_test(file: Path) -> Drill | None:
         return None
 
 
-def key_test_advice(found: Drill | None, generations: Iterable[int], now: Millis) -> str | None:
+def key_test_advice(drill: Drill | None, generations: Iterable[int], now: Millis) -> str | None:
     """Return advice if a new key restore test is needed, or else None.
 
     `generations` lists the master key generations under which sessions were recorded.
     """
     used = max(generations, default=None)
     again = "run `lucid-node keys export --out FILE`, then `lucid-node keys check --from FILE`"
-    if used is None and not (found and found.faults):
+    if used is None and not (drill and drill.faults):
         return None
-    if found is None:
+    if drill is None:
         return f"no key export has been tested, and without one a disk failure loses every recording: {again}"
-    if found.faults:
-        return f"the last test of a key export failed ({found.faults[0]}): {again}"
-    if used is not None and used >= found.generations:
+    if drill.faults:
+        return f"the last test of a key export failed ({drill.faults[0]}): {again}"
+    if used is not None and used >= drill.generations:
         return f"sessions were recorded under a newer key than the tested export holds: {again}"
-    if now - found.at > AGE_MS_MAX:
+    if now - drill.at > AGE_MS_MAX:
         return "the last test of a key export is over a year old: run `lucid-node keys check --from FILE`"
     return None

@@ -63,7 +63,7 @@ class NotFinalError(NotAnchoredError):
         self.cause = cause
 
 
-class _Found(NamedTuple):
+class _Included(NamedTuple):
     what: str
     number: int
     """The number of the payload, which equals its block's height."""
@@ -118,14 +118,14 @@ def gather_without_hand_overs(session: SessionId, rows: RowSource, chain: Get, t
     """Return the part of `gather`'s evidence that is not shared with other sessions."""
     if kept := b"".join(_read_parts(session, rows)):
         return unpack(AnchorEvidence, kept)
-    found = sorted(_find_transactions(session, rows, chain), key=lambda transaction: transaction.number)
-    if not any(transaction.what == "open" for transaction in found):
+    transactions = sorted(_find_transactions(session, rows, chain), key=lambda transaction: transaction.number)
+    if not any(transaction.what == "open" for transaction in transactions):
         raise NotAnchoredError("the session's opening is not in a block yet: the node submits it while it is running")
     newest = _newest(rows)
     height = _height(rows, newest)
-    final = [transaction for transaction in found if transaction.number <= height]
+    final = [transaction for transaction in transactions if transaction.number <= height]
     if not any(transaction.what == "open" for transaction in final):
-        cause = f"its opening is in block {found[0].number}, but finality is proven only up to block {height}"
+        cause = f"its opening is in block {transactions[0].number}, but finality is proven only up to block {height}"
         if rows.get("chain", (key_of(height + LATER),)) is None:
             raise NotFinalError(cause)
         raise NotAnchoredError(f"{cause}: {_HISTORY_LOST}")
@@ -171,15 +171,15 @@ def _prove_old_block(rows: RowSource, last: int, height: int, trust: TrustPoint)
     for span in (LATER, NEAR):
         chain = (_load_block(rows, at) for at in range(last, min(last + span, height + 1)))
         try:
-            found = prove_old(trust, chain, _block(rows, last), log)
+            proven = prove_old(trust, chain, _block(rows, last), log)
         except MalformedError as error:
             raise NotAnchoredError(f"a stored block or change of voters is damaged ({error})") from error
-        if found is not None:
-            return found
+        if proven is not None:
+            return proven
     return None
 
 
-def _find_transactions(session: SessionId, rows: RowSource, chain: Get) -> Iterable[_Found]:
+def _find_transactions(session: SessionId, rows: RowSource, chain: Get) -> Iterable[_Included]:
     """Yield the positions of the session's successful transactions on the head's branch."""
     for key, row in rows.scan(OUTBOX, (session,)):
         call = read_wanted(row)
@@ -188,7 +188,7 @@ def _find_transactions(session: SessionId, rows: RowSource, chain: Get) -> Itera
             continue
         for position, number in (position for name in call.hashes for position in on_branch(name, chain)):
             if read_receipts(chain(receipts_key(position.name)) or b"")[position.at].ok:
-                yield _Found(what, number, position.name, position.at)
+                yield _Included(what, number, position.name, position.at)
 
 
 def _newest(rows: RowSource) -> ChainProof:
@@ -229,7 +229,7 @@ def _load_block(rows: RowSource, height: int) -> Block:
     return read_block(data)
 
 
-def _anchor(transaction: _Found, rows: RowSource, chain: Get) -> Anchor:
+def _anchor(transaction: _Included, rows: RowSource, chain: Get) -> Anchor:
     block = chain(payload_key(transaction.name)) or b""
     receipts = encode_receipts(read_receipts(chain(receipts_key(transaction.name)) or b""), kinds_of(block))
     return Anchor(

@@ -212,8 +212,8 @@ class SessionAnchorer:
         if sessions is None:
             subjects = [subject for outbox in self.outboxes.values() for subject in outbox.all_subjects()]
             sessions = [subject for subject in subjects if isinstance(subject, bytes)]
-        found = {session.hex(): self.status(session) for session in sessions}
-        return {session: status for session, status in found.items() if status is not None}
+        statuses = {session.hex(): self.status(session) for session in sessions}
+        return {session: status for session, status in statuses.items() if status is not None}
 
     def status(self, session: bytes) -> SessionAnchors | None:
         """Return a session's anchoring status, or None if it is not being anchored."""

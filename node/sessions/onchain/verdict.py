@@ -152,13 +152,13 @@ def anchored_level(
             return AnchorLevel("unchecked", why, is_untrusted=True)
         evidence, trust = started
         session = (opening, verdict.heads, verdict.manifest)
-        found = judge(evidence, session, trust, chain_law_of(terms), verify_as_is)
+        anchored = judge(evidence, session, trust, chain_law_of(terms), verify_as_is)
     except (MalformedError, InvalidProofError) as error:
         return AnchorLevel("none", fault=Fault("anchors", f"the anchors are invalid: {error}"))
     name = terms.genesis.name
-    if found.closed is None:
-        return AnchorLevel("witnessed", "its close is not in a final block yet", found, network=name)
-    return AnchorLevel("final", "", found, network=name)
+    if anchored.closed is None:
+        return AnchorLevel("witnessed", "its close is not in a final block yet", anchored, network=name)
+    return AnchorLevel("final", "", anchored, network=name)
 
 
 def _start(

@@ -311,15 +311,15 @@ class Recorder:
         figures.chunks += 1
         figures.taken = max(figures.taken, figures.sealed)  # reads from a file are not counted
 
-    def _clock_set(self, found: ClockSet) -> None:
-        self._append_audit_line(line("clock", found.at, was=found.was, shows=found.shows))
+    def _clock_set(self, change: ClockSet) -> None:
+        self._append_audit_line(line("clock", change.at, was=change.was, shows=change.shows))
         if len(self.notes) < NOTES_MAX:
-            seconds = (found.shows - found.was) / 1000
+            seconds = (change.shows - change.was) / 1000
             message = f"the wall clock was set {'forward' if seconds > 0 else 'back'} by {abs(seconds):.1f} s"
-            self.notes.append(Incident(found.at, False, f"{message}; the session's times go on from its opening"))
+            self.notes.append(Incident(change.at, False, f"{message}; the session's times go on from its opening"))
         elif len(self.notes) == NOTES_MAX:
             message = "the wall clock was set again; only the audit trail lists this change and later ones"
-            self.notes.append(Incident(found.at, False, message))
+            self.notes.append(Incident(change.at, False, message))
 
     # Sources
 

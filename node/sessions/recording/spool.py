@@ -73,13 +73,13 @@ def _read(kind: type[Record], record: bytes) -> Record:
 
 def read_spool(folder: Path) -> list[SpooledRecord]:
     """Return the records that a recorder queued in its journal directory because it could not store them."""
-    found = list[SpooledRecord]()
+    records = list[SpooledRecord]()
     with suppress(FileNotFoundError):
         for line in (folder / NAME).read_bytes().splitlines():
             with suppress(ValueError, KeyError):
                 fields = json.loads(line)
-                found.append(SpooledRecord(fields["call"], bytes.fromhex(fields["record"])))
-    return found
+                records.append(SpooledRecord(fields["call"], bytes.fromhex(fields["record"])))
+    return records
 
 
 def append_to_spool(folder: Path, spooled: SpooledRecord) -> None:

@@ -97,7 +97,7 @@ class Custodian:
 
     async def _download(self, order: Fetch) -> None:
         """Download a replica before its deadline, and report the result to the state machine."""
-        found: tuple[Digest, int] | None = None
+        fetched: tuple[Digest, int] | None = None
         what = Replica(order.chunk, order.root, order.size)
         within = max(0, order.until - self._host.clock.now()) / 1000
         with trio.move_on_after(within), trio.move_on_after(IDLE_TIMEOUT_S) as patience:
@@ -113,13 +113,13 @@ class Custodian:
                     patience.deadline = min(earned, trio.current_time() + IDLE_TIMEOUT_S)
 
                 await fetch(self._swarm, order.peer, what, have, put)
-                found = await trio.to_thread.run_sync(self._files.finish, order.root)
+                fetched = await trio.to_thread.run_sync(self._files.finish, order.root)
             except NoSpaceError:
                 # the partial file would use space that others need
                 await self._discard(Discard(order.chunk, order.root))
             except (PeerRejectedError, OSError):
                 pass  # the fetch failed, so the next candidate is tried
-        root, size = found if found is not None else (None, 0)
+        root, size = fetched if fetched is not None else (None, 0)
         self._host.submit(Fetched(order.ref, root, size))
 
     # Serving
@@ -163,13 +163,13 @@ class Custodian:
         def look() -> tuple[tuple[Segment, ...] | None, ...]:
             return tuple(self._files.segments(want.root, want.indexes) for want in order.wants)
 
-        found = await trio.to_thread.run_sync(look, limiter=self._reading)
-        if None in found:  # the state machine deletes a replica that is reported as damaged, so retry a failed read
+        stored = await trio.to_thread.run_sync(look, limiter=self._reading)
+        if None in stored:  # the state machine deletes a replica that is reported as damaged, so retry a failed read
             await trio.sleep(REREAD_S)
             if not await trio.to_thread.run_sync(self._files.is_reachable):
                 return
-            found = await trio.to_thread.run_sync(look, limiter=self._reading)
-        self._host.submit(SegmentsRead(order.ref, found))
+            stored = await trio.to_thread.run_sync(look, limiter=self._reading)
+        self._host.submit(SegmentsRead(order.ref, stored))
 
     async def _discard(self, order: Discard) -> None:
         if self._inventory.get_evidence(order.root) is not None:

@@ -218,10 +218,10 @@ class Replication:
             return len(sealed), roots(sealed, secret, file)
 
         try:
-            size, found = await trio.to_thread.run_sync(read)
+            size, replica = await trio.to_thread.run_sync(read)
         except (KeyError, ChunksUnavailableError):
             return
-        placement = Placement(session, generation, file, size, self._slot(), NO_SEED, found)
+        placement = Placement(session, generation, file, size, self._slot(), NO_SEED, replica)
         await self._store.commit([Put(PLACEMENTS, (file,), pack(placement), ABSENT)])
         self._undrawn[file] = patience
         self.on_rooted(session)

@@ -221,13 +221,13 @@ class Restoration:
                 data = [await self._file(pointer, hints)]
                 parts = metadata_archive_parts.open_index(data[0], session, secret)
                 data += [await self._file(part, hints) for part in parts]
-                found = metadata_archive.unseal(
+                archive = metadata_archive.unseal(
                     metadata_archive_parts.join(data[1:]) if parts else data[0], session, secret
                 )
             except (ReplicaNotFoundError, MalformedError) as problem:
                 self._log.debug("session.missing", session=session, reason=problem)
                 continue
-            rows = [*metadata_archive.rows(found, session), *metadata_archive_parts.parts_rows(pointer.chunk, parts)]
+            rows = [*metadata_archive.rows(archive, session), *metadata_archive_parts.parts_rows(pointer.chunk, parts)]
             for file, sealed in zip((pointer, *parts), data, strict=True):
                 await self._restore.save(file.chunk, sealed)
                 rows += [Put("files", (file.chunk,), b""), Put(PLACEMENTS, (file.chunk,), pack(file))]

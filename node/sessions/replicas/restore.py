@@ -88,22 +88,22 @@ class ReplicaFetcher:
         """Fetch and verify a file from its storage nodes, or with `search` any. Raises ReplicaNotFoundError."""
         order = sought.order
         asked = list(dict.fromkeys([*self._inventory.recorded_holders(order.chunk), *sought.hints]))
-        found = await self._gather(sought, asked)
-        if found is None and search:
+        holders = await self._gather(sought, asked)
+        if holders is None and search:
             listed = self._survey.has_listed_recently
             others = [
                 candidate
                 for candidate in self._inventory.candidates(order)
                 if candidate not in asked and not listed(candidate[0])
             ]
-            found = await self._gather(sought, sorted(others, key=lambda candidate: candidate[0] not in self._served))
+            holders = await self._gather(sought, sorted(others, key=lambda candidate: candidate[0] not in self._served))
             asked += others
-        if found is None:
+        if holders is None:
             nodes = len({node for node, _ in asked} - {self.me})
             raise ReplicaNotFoundError(
                 f"none of {nodes} possible storage nodes sent {order.chunk.hex()[:12]}: try again later"
             )
-        return found
+        return holders
 
     async def _gather(self, sought: FetchTarget, holders: Holders) -> bytes | None:
         up = set(self._connected())

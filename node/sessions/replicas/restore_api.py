@@ -100,12 +100,12 @@ class RestoreApi:
             raise UsageError(
                 f"{digits} is not a session ID or ID prefix: run `lucid-node sessions` to list the sessions"
             )
-        found = await self._annotations.find_by_prefix(digits)
-        if not found or not all(map(self._is_here, found)):
+        matches = await self._annotations.find_by_prefix(digits)
+        if not matches or not all(map(self._is_here, matches)):
             await self._records(progress)
-            found = await self._annotations.find_by_prefix(digits)
+            matches = await self._annotations.find_by_prefix(digits)
         absent = f"no session in this data directory or in the session index has an ID that starts with {digits}"
-        session = resolve_prefix(digits, found, absent)
+        session = resolve_prefix(digits, matches, absent)
         if self._is_here(session):
             await self._restoration.restore_chunks(session, progress, read_moved=bool(request.args.get("verify")))
         elif (entry := await self._annotations.entry(session)) is not None and entry.deletion is not None:

@@ -75,14 +75,14 @@ async def serve_holdings(inventory: Inventory, stream: PeerStream) -> None:
 
 
 async def _list(inventory: Inventory, stream: PeerStream, after: bytes) -> None:
-    found: list[SignedCustody] = []
+    custodies: list[SignedCustody] = []
     due = trio.current_time() + SEARCHING_S
     while True:
         listed, after = inventory.held_for(stream.peer, after, BATCH)
-        found += listed
-        if len(found) >= BATCH or trio.current_time() >= due or not after:
-            await _send(stream, [[replica.deposit, replica.signature, *replica.receipt] for replica in found])
-            found = []
+        custodies += listed
+        if len(custodies) >= BATCH or trio.current_time() >= due or not after:
+            await _send(stream, [[replica.deposit, replica.signature, *replica.receipt] for replica in custodies])
+            custodies = []
             due = trio.current_time() + SEARCHING_S
         if not after:
             return await _send(stream, None)

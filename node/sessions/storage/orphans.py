@@ -69,29 +69,29 @@ async def find_orphans(store: Store, files: ChunkFiles) -> list[OrphanFile]:
     unknown = list[Digest]()
     while batch := await trio.to_thread.run_sync(lambda: list(islice(digests, 4096))):
         unknown += [digest for digest in batch if store.peek("files", (digest,)) is None]
-    found = await trio.to_thread.run_sync(lambda: [describe(files, digest) for digest in unknown])
-    return [orphan for orphan in found if orphan is not None]
+    orphans = await trio.to_thread.run_sync(lambda: [describe(files, digest) for digest in unknown])
+    return [orphan for orphan in orphans if orphan is not None]
 
 
-def sealed_of(session: SessionId, found: Iterable[OrphanFile]) -> SealedFiles:
+def sealed_of(session: SessionId, orphans: Iterable[OrphanFile]) -> SealedFiles:
     """Return a session's chunk files that have no database record, in the form that crash recovery uses."""
     sealed: dict[tuple[Stream, int], list[Digest]] = {}
-    for orphan in found:
+    for orphan in orphans:
         if orphan.session == session and orphan.position is not None:
             sealed.setdefault(orphan.position, []).append(orphan.file)
     return sealed
 
 
 async def import_metadata_archives(
-    store: Store, files: ChunkFiles, secrets: Secrets, found: Sequence[OrphanFile]
+    store: Store, files: ChunkFiles, secrets: Secrets, orphans: Sequence[OrphanFile]
 ) -> list[SessionId]:
     """Restore the records of sessions whose metadata archives are among the orphans, and return those sessions."""
     lost: dict[SessionId, float] = {}
-    for orphan in found:
+    for orphan in orphans:
         if orphan.session is not None and await store.get("sessions", (orphan.session,)) is None:
             lost[orphan.session] = max(orphan.written, lost.get(orphan.session, 0.0))
     back = []
-    for orphan in sorted((orphan for orphan in found if orphan.session is None), key=lambda orphan: -orphan.written):
+    for orphan in sorted((orphan for orphan in orphans if orphan.session is None), key=lambda orphan: -orphan.written):
         near = sorted(lost, key=lambda session, at=orphan.written: abs(lost[session] - at))[:TRIED_MAX]  # type: ignore[misc]
         opened = await trio.to_thread.run_sync(_decrypt_archive, files, orphan, secrets, near) if near else None
         if opened is None:
@@ -125,14 +125,14 @@ def _decrypt_archive(
     return None
 
 
-async def save_orphan_totals(store: Store, found: Sequence[OrphanFile]) -> None:
+async def save_orphan_totals(store: Store, orphans: Sequence[OrphanFile]) -> None:
     """Store the number and size of the orphans, so that they can be reported without a scan."""
-    now = encode([len(found), sum(orphan.size for orphan in found)]) if found else None
+    now = encode([len(orphans), sum(orphan.size for orphan in orphans)]) if orphans else None
     if await store.get(UNKNOWN, ()) != now:
         await store.commit([Delete(UNKNOWN, ()) if now is None else Put(UNKNOWN, (), now)])
 
 
-def orphans_json(found: Sequence[OrphanFile]) -> OrphanSummary:
+def orphans_json(orphans: Sequence[OrphanFile]) -> OrphanSummary:
     """Return the summary of the orphans for --json."""
-    sessions = sorted({orphan.session.hex() for orphan in found if orphan.session is not None})
-    return {"files": len(found), "bytes": sum(orphan.size for orphan in found), "sessions": sessions}
+    sessions = sorted({orphan.session.hex() for orphan in orphans if orphan.session is not None})
+    return {"files": len(orphans), "bytes": sum(orphan.size for orphan in orphans), "sessions": sessions}

@@ -156,7 +156,7 @@ class TierRegistration:
     def copies(self, marker: TierMarker) -> list[TierMarker]:
         """Return the markers of the other data directories that may need some of this data directory's objects."""
         store = self._chunks.elsewhere()
-        found = list[TierMarker]()
+        markers = list[TierMarker]()
         names = {name for name in store.names(MARKERS) if _ID.fullmatch(name.removeprefix(MARKERS))}
         if marker.name not in names:
             raise ChunksUnavailableError(
@@ -170,8 +170,8 @@ class TierRegistration:
             if other is None or other.name != name:  # unreadable, so it may need anything
                 other = TierMarker((name.removeprefix(MARKERS), *marker.uses))
             if set(other.uses) & set(marker.uses):
-                found.append(other)
-        return found
+                markers.append(other)
+        return markers
 
     def may_remove(self, marker: TierMarker, copies: list[TierMarker], digest: Digest, name: str) -> bool:
         """Return whether an object is certain to hold this chunk, and no other data directory may need it."""

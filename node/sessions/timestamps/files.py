@@ -69,11 +69,11 @@ class TimestampFiles:
 
     def pending(self) -> list[SessionId]:
         """Return the sessions that need timestamps, newest first."""
-        found = list[tuple[int, SessionId]]()
+        sessions = list[tuple[int, SessionId]]()
         for marker in (self.path / "pending").glob("[0-9a-f]" * 64):
             with suppress(FileNotFoundError):
-                found.append((marker.stat().st_mtime_ns, SessionId(bytes.fromhex(marker.name))))
-        return [session for _, session in sorted(found, reverse=True)]
+                sessions.append((marker.stat().st_mtime_ns, SessionId(bytes.fromhex(marker.name))))
+        return [session for _, session in sorted(sessions, reverse=True)]
 
     def remove(self, session: SessionId) -> None:
         """Remove all that is stored for a session. Raises OSError."""

@@ -77,9 +77,9 @@ class _Selection(WaylandSession):
         reading, writing = os.pipe()
         self._send(copied, 0, pack_string(kind), writing)
         os.close(writing)
-        found = _read(reading, size_limit(kind))
+        data = _read(reading, size_limit(kind))
         os.close(reading)
-        return [(kind, found)]
+        return [(kind, data)]
 
     def _event(self, thing: int, opcode: int, body: bytes) -> None:
         match thing, opcode:
@@ -138,10 +138,10 @@ class WaylandClipboard(BlockingClipboard):
 
 def _read(fd: int, most: int) -> bytes | None:
     """Read a program's clipboard data. Return None if it is too large or takes too long."""
-    found = bytearray()
+    data = bytearray()
     until = time.monotonic() + PROGRAM_S
-    while len(found) <= most and select.select([fd], [], [], max(0.0, until - time.monotonic()))[0]:
+    while len(data) <= most and select.select([fd], [], [], max(0.0, until - time.monotonic()))[0]:
         if not (more := os.read(fd, READ_BYTES)):
-            return bytes(found)
-        found += more
+            return bytes(data)
+        data += more
     return None

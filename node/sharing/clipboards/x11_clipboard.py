@@ -65,7 +65,7 @@ class X11Clipboard(BlockingClipboard):
         self._display.sync()  # the paste keystroke comes over another connection and must not overtake this
 
     def _poll(self, *, is_wanted: bool) -> list[Copy]:
-        found = list[Copy]()
+        copies = list[Copy]()
         is_new = False
         while self._has_events() or is_new:
             if not self._display.pending_events():
@@ -78,14 +78,14 @@ class X11Clipboard(BlockingClipboard):
             if happened.type == X.SelectionRequest:
                 self._answer(happened)
             elif happened.type == X.SelectionNotify:
-                found += self._handle_reply(happened)
+                copies += self._handle_reply(happened)
             elif happened.type == X.PropertyNotify:
-                found += self._continue_transfer(happened)
+                copies += self._continue_transfer(happened)
             elif happened.type == self._display.extension_event.SetSelectionOwnerNotify[0]:
                 owner = getattr(happened.owner, "id", happened.owner)
                 self.copies += owner not in {X.NONE, self._window.id}
                 is_new = is_wanted and owner != self._window.id
-        return found
+        return copies
 
     def _has_events(self) -> bool:
         self._display.flush()  # flush first: it also reads, and those events would no longer show on the socket

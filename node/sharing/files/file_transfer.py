@@ -108,12 +108,12 @@ class SendWindow:
 def parse_fields(message: SharingMessage, **kinds: type) -> dict[str, Any]:
     """Parse a JSON message that must have at least these fields with these types. Raises BadMessageError."""
     try:
-        found = json.loads(message.content)
+        fields = json.loads(message.content)
     except (ValueError, RecursionError):
-        found = None
-    if not isinstance(found, dict) or any(type(found.get(name)) is not kind for name, kind in kinds.items()):
+        fields = None
+    if not isinstance(fields, dict) or any(type(fields.get(name)) is not kind for name, kind in kinds.items()):
         raise BadMessageError(f"the {message.kind.name.lower()} message must contain {', '.join(kinds)}")
-    return found
+    return fields
 
 
 class TransferStream:

@@ -143,7 +143,7 @@ class FolderArchive:
 
     def _list(self, path: tuple[str, ...]) -> list[tuple[str, os.stat_result]]:
         """Return the visible entries of a directory, sorted by name."""
-        found = dict[str, os.stat_result]()
+        stats = dict[str, os.stat_result]()
         with closing(open_directory(self._root, path)) as directory, os.scandir(directory.descriptor) as entries:
             for entry in entries:
                 self._examined += 1
@@ -152,8 +152,8 @@ class FolderArchive:
                         f"a folder is limited to {ENTRIES_MAX:,} entries: ask the owner to pack it into a file"
                     )
                 if not entry.name.startswith("."):
-                    found[entry.name] = entry.stat(follow_symlinks=False)
-        return sorted(found.items())
+                    stats[entry.name] = entry.stat(follow_symlinks=False)
+        return sorted(stats.items())
 
     def _write(self) -> Generator[None, None, None]:
         """Write the archive to the output, and yield after each part."""

@@ -176,24 +176,24 @@ class SharedFiles:
 
     def listing(self) -> list[ListedFile]:
         """List the downloadable files and folders, newest first."""
-        found = list[tuple[float, ListedFile]]()
+        files = list[tuple[float, ListedFile]]()
         for name, (entry, about) in self._entries().items():
             if not stat.S_ISDIR(about.st_mode):
-                found.append((-about.st_mtime, ListedFile(name, about.st_size)))
+                files.append((-about.st_mtime, ListedFile(name, about.st_size)))
             elif (size := self._archive_size(entry)) is not None:
-                found.append((-about.st_mtime, ListedFile(name, size, is_folder=True)))
-        return [listed for _, listed in sorted(found)]
+                files.append((-about.st_mtime, ListedFile(name, size, is_folder=True)))
+        return [listed for _, listed in sorted(files)]
 
     def _entries(self) -> dict[str, tuple[str, os.stat_result]]:
         """Return the name on disk and the status of each entry that guests may see, by the name that they see."""
         with _translate_os_errors("read"), os.scandir(self.folder) as entries:
             visible = {entry.name: entry.stat(follow_symlinks=False) for entry in entries if entry.name[0] != "."}
-        found = {_display_name(name): (name, about) for name, about in visible.items() if stat.S_ISREG(about.st_mode)}
+        by_name = {_display_name(name): (name, about) for name, about in visible.items() if stat.S_ISREG(about.st_mode)}
         for name, about in sorted(visible.items()):
             if self._offers_folders and stat.S_ISDIR(about.st_mode):
                 candidates = free_names(f"{_display_name(name)}.zip")
-                found[next(candidate for candidate in candidates if candidate not in found)] = name, about
-        return found
+                by_name[next(candidate for candidate in candidates if candidate not in by_name)] = name, about
+        return by_name
 
     def _archive_size(self, name: str) -> int | None:
         """Return the size of a subdirectory's archive, or None if it would be empty."""
@@ -231,9 +231,9 @@ class SharedFiles:
 
     def _open(self, name: str, fields: dict[str, object]) -> _OpenDownload:
         """Open a listed file or folder, never a symbolic link or a device. Raises FileRefusedError."""
-        if (found := self._entries().get(name)) is None:
+        if (listed := self._entries().get(name)) is None:
             raise FileRefusedError(_GONE)
-        entry, about = found
+        entry, about = listed
         with _translate_os_errors("read"):
             if stat.S_ISDIR(about.st_mode):
                 return self._open_folder(entry, fields)

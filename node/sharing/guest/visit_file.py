@@ -62,8 +62,8 @@ class VisitFile:
         headers = {header for header, _ in block if header}
         header = next(iter(headers), b"")
         digest = blake3(b"".join(blake3(item).digest() for _, item in block)).digest()
-        found = len(block), digest, blake3(header).digest() if header else bytes(32)
-        if len(headers) > 1 or found != (delivery.items, delivery.digest, delivery.header):
+        actual = len(block), digest, blake3(header).digest() if header else bytes(32)
+        if len(headers) > 1 or actual != (delivery.items, delivery.digest, delivery.header):
             raise CheckFailedError(FALSE_STATEMENT)
         for _ in block:
             self._unsigned_bytes -= len(self._unsigned.popleft()[1])

@@ -212,12 +212,12 @@ class HostCommandHandler:
             raise CheckFailedError(refusals[-1])
 
     def _find_guest(self, node: str) -> Guest:
-        found = [guest for guest in self.desktop.guests if node and guest.node.hex().startswith(node.lower())]
-        if len(found) == 1:
-            return found[0]
+        matches = [guest for guest in self.desktop.guests if node and guest.node.hex().startswith(node.lower())]
+        if len(matches) == 1:
+            return matches[0]
         raise UsageError(
-            f"the IDs of {len(found)} guests start with {node}: type more of the ID"
-            if found
+            f"the IDs of {len(matches)} guests start with {node}: type more of the ID"
+            if matches
             else f"no connected guest has an ID that starts with {node[:64] or 'nothing'}: the guest may have just left"
         )
 

@@ -129,8 +129,8 @@ class KeyReaders:
     def _process(self, window: Any) -> int:
         if not self._display.has_extension(res.extname):
             return 0
-        found = self._display.res_query_client_ids([{"client": window.id, "mask": res.LocalClientPIDMask}]).ids
-        return next((int(client.value[0]) for client in found if client.value), 0)
+        reply = self._display.res_query_client_ids([{"client": window.id, "mask": res.LocalClientPIDMask}]).ids
+        return next((int(client.value[0]) for client in reply if client.value), 0)
 
 
 def _is_idle(process: int) -> bool | None:

@@ -266,10 +266,10 @@ class PortalInputInjector(InputInjector):
 
 def _nearest(rects: list[tuple[PortalStream, Rect]], x: int, y: int) -> _StreamPixel:
     """Return the stream's pixel that is nearest to a pixel of the picture, which may lie between the monitors."""
-    found = list[tuple[int, _StreamPixel]]()
+    candidates = list[tuple[int, _StreamPixel]]()
     for stream, rect in rects:
         inside_x = max(rect.left, min(x, rect.right - 1))
         inside_y = max(rect.top, min(y, rect.bottom - 1))
         position = _StreamPixel(stream, inside_x - rect.left, inside_y - rect.top)
-        found.append((abs(x - inside_x) + abs(y - inside_y), position))
-    return min(found, key=lambda entry: entry[0])[1]
+        candidates.append((abs(x - inside_x) + abs(y - inside_y), position))
+    return min(candidates, key=lambda entry: entry[0])[1]

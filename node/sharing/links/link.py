@@ -46,11 +46,11 @@ def is_link(text: str) -> bool:
 
 def read_link(text: str) -> Link:
     """Parse a link, even if an email wrapped or quoted it. Raises UsageError."""
-    if (found := _LINK.search(compact(text))) is None:
+    if (match := _LINK.search(compact(text))) is None:
         raise UsageError("this is not a complete link: copy all of it, including the 52 characters after #")
     try:
-        onion = parse_onion(found[1])
+        onion = parse_onion(match[1])
     except BadOnionError:
         raise UsageError("the link's onion address contains a typo: copy the link again") from None
-    fragment = b32decode(found[2].upper() + "====")
+    fragment = b32decode(match[2].upper() + "====")
     return Link(f"{onion}.onion", fragment[:SECRET_BYTES], fragment[SECRET_BYTES:])

@@ -35,8 +35,8 @@ class WebSocketStream(trio.abc.Stream):
 
     async def expect(self, kind: SharingMessageKind) -> bytes:
         """Return the content of the next message. Raises BadMessageError if it has another type."""
-        found, content = await self.receive()
-        if found != kind:
+        actual, content = await self.receive()
+        if actual != kind:
             raise BadMessageError(f"expected a {kind.name.lower()} message")
         return content
 

@@ -113,7 +113,7 @@ def _sentences(policy: Policy) -> Iterator[str]:
 
 def quote_pattern(pattern: str) -> str:
     """Quote a pattern so that nothing in it can be mistaken for the boundary between two entries."""
-    return _MISLEADING.sub(lambda found: f"\\u{ord(found[0]):04x}", json.dumps(pattern, ensure_ascii=False))
+    return _MISLEADING.sub(lambda match: f"\\u{ord(match[0]):04x}", json.dumps(pattern, ensure_ascii=False))
 
 
 def _quote_all(patterns: tuple[str, ...]) -> str:

@@ -54,7 +54,7 @@ def parse_policy(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
         table = settings(text)
     except (ValueError, InvalidValueError) as error:
         raise UsageError(f"{name}: {error}") from error
-    found = dict[str, Any]()
+    values = dict[str, Any]()
     wrong = list[str]()
     for heading, of in table.items():
         section = _plain(heading)
@@ -72,12 +72,12 @@ def parse_policy(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
                 wrong.append(
                     f"{where}{word} is not a setting of [{section}], which has {', '.join(_SECTIONS[section])}"
                 )
-            elif setting[0] in found:
+            elif setting[0] in values:
                 wrong.append(f"{where}{word} is set twice: remove one of the two")
             else:
                 warnings = list[str]()
                 try:
-                    found[setting[0]] = _validate(
+                    values[setting[0]] = _validate(
                         setting[0], value, setting[1](_strip_brackets(value, row), warnings.append)
                     )
                 except (InvalidValueError, PolicyValueError) as error:
@@ -86,10 +86,10 @@ def parse_policy(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
                     warnings.append("everything after # is a comment: put the value in quotes if # is part of a name")
                 for warning in warnings:
                     warn(f"{where}{word}: {warning}")
-    policy = replace(UNRESTRICTED, **found)
-    if wrong := wrong or [*_contradictions(policy, found, text)]:
+    policy = replace(UNRESTRICTED, **values)
+    if wrong := wrong or [*_contradictions(policy, values, text)]:
         raise UsageError(f"{name}: " + "; ".join(wrong))
-    if "clock" in found and "hours" not in found:
+    if "clock" in values and "hours" not in values:
         warn(f"{_line(text, 'clock', 'visits')[0]}clock: without `hours` guests may connect at all times")
     if len(pack(policy)) > BYTES_MAX:
         raise UsageError(f"{name}: the policy is too large for a session: shorten its lists")
@@ -117,7 +117,7 @@ def narrow_policy(policy: Policy, name: str, nodes: Iterable[NodeId], visit_last
 
 def parsed_entries(policy: Policy) -> dict[str, list[str]]:
     """Return the entries of each setting that has any, by `section.setting`."""
-    found = {
+    values = {
         "rights.may": [*policy.rights],
         "rights.begin": [*policy.begin],
         "files.allow": [*policy.files],
@@ -132,7 +132,7 @@ def parsed_entries(policy: Policy) -> dict[str, list[str]]:
         "screen.applications": [*policy.applications],
         "screen.others": ["end" if policy.ends else "cover"] if policy.applications else [],
     }
-    return {setting: values for setting, values in found.items() if values}
+    return {setting: values for setting, values in values.items() if values}
 
 
 def _contradictions(policy: Policy, given: Container[str], text: str) -> Iterator[str]:
@@ -211,11 +211,11 @@ def _guests(value: object, _warn: Warn) -> tuple[NodeId, ...]:
 
 
 def _hours(value: object, warn: Warn) -> tuple[Hours, ...]:
-    found = read_hours(value)
-    for hours in found:
+    windows = read_hours(value)
+    for hours in windows:
         if 0 < hours.end < hours.first < 17 * 60:
             warn(f"{hours_text(hours)} lasts through the night: for an afternoon, write the end as 17:00 or 5pm")
-    return found
+    return windows
 
 
 def _longest(value: object, warn: Warn) -> int:
@@ -239,15 +239,15 @@ def _clock(value: object, warn: Warn) -> str:
 
 
 def _zones(value: object, warn: Warn) -> tuple[Zone, ...]:
-    found = set[tuple[int, int, int, int]]()
+    boxes = set[tuple[int, int, int, int]]()
     for entry in entries(value):
         zones = [tuple(map(int, numbers)) for numbers in _ZONE.findall(entry.lower())]
         if _ZONE.sub("", entry.lower()) or not all(width * height for width, height, _, _ in zones):
             raise PolicyValueError(f"{entry!r} is not a screen area: write WIDTHxHEIGHT+X+Y, such as 300x40+0+0")
         if any(max(x, y) >= SCREEN_MAX for _, _, x, y in zones):
             warn(f"{quote_pattern(entry)} starts outside most screens, where it covers nothing: check X and Y")
-        found |= {(x, y, width, height) for width, height, x, y in zones}
-    return tuple(Zone(*numbers) for numbers in sorted(found))
+        boxes |= {(x, y, width, height) for width, height, x, y in zones}
+    return tuple(Zone(*numbers) for numbers in sorted(boxes))
 
 
 def _others(value: object, _warn: Warn) -> bool:

@@ -36,13 +36,13 @@ class _Span(NamedTuple):
 def read_hours(value: object) -> tuple[Hours, ...]:
     """Read a list of hours. Times without days take the days before them on the same line."""
     rows = [row for text in texts(value) for row in text.strip().strip("[]").splitlines()]
-    found = {pair for row in rows for pair in _row(row)}
-    if any(days for days, _ in found) and (loose := sorted(span for days, span in found if not days)):
+    windows = {pair for row in rows for pair in _row(row)}
+    if any(days for days, _ in windows) and (loose := sorted(span for days, span in windows if not days)):
         times = "-".join(f"{minute // 60:02}:{minute % 60:02}" for minute in loose[0])
         raise PolicyValueError(
             f"{times} names no days, but other entries do: write Mon-Fri {times}, or daily {times} for every day"
         )
-    return tuple(Hours(*entry) for entry in sorted((days or EVERY_DAY, *span) for days, span in found))
+    return tuple(Hours(*entry) for entry in sorted((days or EVERY_DAY, *span) for days, span in windows))
 
 
 def _row(row: str) -> Iterator[tuple[int, _Span]]:
@@ -81,14 +81,14 @@ def _tokens(entry: str) -> list[int | _Span]:
     for pattern, replacement in _SYNONYMS:
         text = re.sub(pattern, replacement, text)
     text = text.strip()
-    found = list[int | _Span]()
-    while text or not found:
+    parts = list[int | _Span]()
+    while text or not parts:
         token = _TOKEN.match(text)
         if token is None:
             raise PolicyValueError(f"{entry!r} is not a valid time range: write it like Mon-Fri 08:00-18:00")
-        found.append(_days(token[7], token[8]) if token[7] else _span(token, entry))
+        parts.append(_days(token[7], token[8]) if token[7] else _span(token, entry))
         text = text[token.end() :]
-    return found
+    return parts
 
 
 def _days(first: str, last: str | None) -> int:

@@ -51,7 +51,7 @@ def entries(value: object) -> list[str]:
 
 def file_patterns(value: object, warn: Warn) -> tuple[str, ...]:
     """Read patterns for file names; `.exe` means `*.exe`."""
-    found = list[str]()
+    items = list[str]()
     for text in texts(value):
         parts = split(_ALTERNATIVES.sub(_expand_braces, text).replace("|", ","))
         if isinstance(value, list) and len(parts) > 1 and not all(re.search(r"[.*]", part) for part in parts):
@@ -59,10 +59,10 @@ def file_patterns(value: object, warn: Warn) -> tuple[str, ...]:
                 f"{quote_pattern(text)} could be one name or several: give each its own quotes, "
                 "and write ? for a comma or semicolon in a name"
             )
-        found += [_file_pattern(part, warn) for part in parts]
-    if "*" in found and len(set(found)) > 1:
+        items += [_file_pattern(part, warn) for part in parts]
+    if "*" in items and len(set(items)) > 1:
         warn('"*" matches every file, so the other patterns have no effect')
-    return tuple(sorted(set(found)))
+    return tuple(sorted(set(items)))
 
 
 def _expand_braces(match: re.Match[str]) -> str:
@@ -104,29 +104,29 @@ def _file_pattern(entry: str, warn: Warn) -> str:
 
 def window_patterns(value: object, warn: Warn) -> tuple[str, ...]:
     """Read patterns for the windows to cover, by class or title."""
-    found = list[str]()
+    items = list[str]()
     for text in texts(value):
         parts = split(text)
-        found += [_window_pattern(part, warn, "class or whole title") for part in parts]
+        items += [_window_pattern(part, warn, "class or whole title") for part in parts]
         for row in text.splitlines():
             whole = line(row).strip(_QUOTES)
             is_title = isinstance(value, list) or re.fullmatch(r"\*[^*]+\*", whole)
             if is_title and len(split(row)) > 1:
                 # Titles can contain commas. Covering both readings hides what was meant in either case.
-                found.append(_within_length(whole))
+                items.append(_within_length(whole))
                 warn(
                     f"{quote_pattern(whole)} could be one title or a list, so both are covered: "
                     "write ? for a comma in a title"
                 )
-    return tuple(sorted(set(found)))
+    return tuple(sorted(set(items)))
 
 
 def class_patterns(value: object, warn: Warn) -> tuple[str, ...]:
     """Read patterns for the only applications that are shown, by window class."""
-    found = {_window_pattern(part, warn, "class") for text in texts(value) for part in split(text)}
-    if any(not pattern.strip("*") for pattern in found):
+    patterns = {_window_pattern(part, warn, "class") for text in texts(value) for part in split(text)}
+    if any(not pattern.strip("*") for pattern in patterns):
         warn('"*" matches every application, so this setting hides none')
-    return tuple(sorted(found))
+    return tuple(sorted(patterns))
 
 
 def _window_pattern(entry: str, warn: Warn, compared: str) -> str:

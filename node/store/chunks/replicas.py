@@ -145,10 +145,10 @@ class ReplicaFiles:
                 for at in range(0, len(block), SEGMENT):
                     leaves += blake3(block[at : at + SEGMENT]).digest()
             os.fsync(file.fileno())
-        found = root([bytes(leaves[at : at + 32]) for at in range(0, len(leaves), 32)])
-        if found != name or len(leaves) != 32 * segment_count(size):
+        actual = root([bytes(leaves[at : at + 32]) for at in range(0, len(leaves), 32)])
+        if actual != name or len(leaves) != 32 * segment_count(size):
             part.unlink()
-            return found, size
+            return actual, size
         listed = self._path(name, "leaves")
         with listed.open("wb") as out:
             out.write(leaves)
@@ -156,7 +156,7 @@ class ReplicaFiles:
             os.fsync(out.fileno())
         part.rename(self._path(name, "replica"))
         sync(part.parent)
-        return found, size
+        return actual, size
 
     def discard(self, name: Digest) -> None:
         """Delete all files of a replica, if there are any."""

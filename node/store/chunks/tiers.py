@@ -134,19 +134,19 @@ class TieredChunks(ChunkFiles):
                 data = self.elsewhere().get(name)
             except KeyError:
                 data = None
-            found = None if data is None else blake3(data).digest()
-            if data is not None and found == digest:
+            actual = None if data is None else blake3(data).digest()
+            if data is not None and actual == digest:
                 with self._fetching:
                     self._recent[digest] = data
                     while len(self._recent) > RECENT:
                         self._recent.popitem(last=False)
                 return data
-            if found in answers:
+            if actual in answers:
                 self._identify(self)
                 if data is None:
                     raise KeyError(digest)
                 return data
-            answers.append(found)
+            answers.append(actual)
         raise ChunksUnavailableError(
             f"store.chunks_to returns different bytes for {name} each time: check its disk or connection"
         )
@@ -215,7 +215,7 @@ class TieredChunks(ChunkFiles):
             if self.is_local(digest):
                 continue
             try:
-                found = blake3(self.read(digest))
+                hasher = blake3(self.read(digest))
             except KeyError:
                 if self.has(digest):  # otherwise it was deleted meanwhile
                     yield Damage(self._note(digest), digest, "its object is gone")
@@ -224,11 +224,11 @@ class TieredChunks(ChunkFiles):
             except ChunksUnavailableError:
                 self.unreached += 1
             else:
-                if found.digest() != digest:
+                if hasher.digest() != digest:
                     yield Damage(
                         self._note(digest),
                         digest,
-                        f"its content hashes to {found.hexdigest()}, which does not match its name",
+                        f"its content hashes to {hasher.hexdigest()}, which does not match its name",
                     )
 
     def move(self, digest: Digest, name: str, confirm: Callable[[], None] = lambda: None) -> int:

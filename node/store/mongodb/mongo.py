@@ -138,8 +138,8 @@ class MongoStore(LmdbStore):
         if missing := await trio.to_thread.run_sync(self._rows.missing, abandon_on_cancel=True):
             raise incomplete(self._rows.title, missing, f"restore the database, or {FROM_COPY}")
 
-        async def take(found: Differences) -> None:
-            await self.write_raw({key: theirs for key, (_, theirs) in found.items()})
+        async def take(differences: Differences) -> None:
+            await self.write_raw({key: theirs for key, (_, theirs) in differences.items()})
 
         await compare(self, self._rows, take, progress)
 
@@ -147,14 +147,14 @@ class MongoStore(LmdbStore):
         """Compare two sides with the same commits. A row missing on one side was lost there, and is copied back."""
         has_downloaded = False
 
-        async def restore(found: Differences) -> None:
+        async def restore(differences: Differences) -> None:
             nonlocal has_downloaded
-            if any(None not in values for values in found.values()):
+            if any(None not in values for values in differences.values()):
                 raise ClusterMismatchError(
                     0, f"{self._rows.title} and this machine's copy have different records: {ADOPT}, or {FROM_COPY}"
                 )
-            await upload(self._rows, {key: values for key, values in found.items() if values[1] is None})
-            if lost := {key: theirs for key, (ours, theirs) in found.items() if ours is None}:
+            await upload(self._rows, {key: values for key, values in differences.items() if values[1] is None})
+            if lost := {key: theirs for key, (ours, theirs) in differences.items() if ours is None}:
                 has_downloaded = True
                 await self.write_raw(lost)
 

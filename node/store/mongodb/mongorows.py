@@ -187,8 +187,8 @@ class MongoRows:
     def head(self) -> MongoHead | None:
         """Return the head document, with the store's ID and last commit, or None if there has never been a store."""
         with self.translating_errors():
-            found = self._heads.find_one(_HEAD)
-        return None if found is None else _read(found)
+            head = self._heads.find_one(_HEAD)
+        return None if head is None else _read(head)
 
     def take(self, store: bytes) -> MongoHead | None:
         """Become a store's only writer, ending the previous one's session. Return None if the head names another."""
@@ -207,10 +207,10 @@ class MongoRows:
         return OtherWriterError(0, f"{self.title} was changed by another machine meanwhile: run the command again")
 
     def _acquire(self, which: Mapping[str, object], new: Mapping[str, object]) -> MongoHead | None:
-        found = self._heads.find_one(which)
-        if found is None:
+        head = self._heads.find_one(which)
+        if head is None:
             return None
-        if (left := found.get("session")) is not None:
+        if (left := head.get("session")) is not None:
             self._client.admin.command("killSessions", [left])
         self.release()
         self._session = self._client.start_session()
@@ -245,8 +245,8 @@ class MongoRows:
         }
 
         def write(own: ClientSession) -> bool:
-            found = self._heads.update_one({**_HEAD, "store": store, "commits": last}, {"$set": head}, session=own)
-            if found.matched_count:
+            result = self._heads.update_one({**_HEAD, "store": store, "commits": last}, {"$set": head}, session=own)
+            if result.matched_count:
                 if rows:
                     self._rows.bulk_write(_changes(rows), ordered=False, session=own)
                 return True
@@ -261,15 +261,15 @@ class MongoRows:
 
     def values(self, keys: Sequence[bytes]) -> dict[bytes, bytes | None]:
         """Return the values of rows, with None for those that do not exist."""
-        found: dict[bytes, bytes | None] = dict.fromkeys(keys)
+        values: dict[bytes, bytes | None] = dict.fromkeys(keys)
         with self.translating_errors(is_bulk=True):
             for document in self._rows.find({"_id": {"$in": list(keys)}}):
-                found[bytes(document["_id"])] = bytes(document["value"])
-        return found
+                values[bytes(document["_id"])] = bytes(document["value"])
+        return values
 
     def page(self, after: bytes) -> tuple[dict[bytes, bytes], bytes]:
         """Return the rows after a key in MongoDB's order (shorter keys first), and the key to resume after or END."""
-        found = dict[bytes, bytes]()
+        rows = dict[bytes, bytes]()
         room = PAGE_BYTES
         query = self._rows.find({"_id": {"$gt": after}}, sort=[("_id", 1)], limit=PAGE_ROWS)
         with self.translating_errors(is_bulk=True), query as cursor:
@@ -279,11 +279,11 @@ class MongoRows:
                     raise OSError(
                         0, f"{self.title} has a document in `rows` that is not a record of Lucid: {key!r:.80}"
                     )
-                found[key] = document["value"]
+                rows[key] = document["value"]
                 room -= len(document["value"])
-                if len(found) >= PAGE_ROWS or room <= 0:
-                    return found, key
-        return found, END
+                if len(rows) >= PAGE_ROWS or room <= 0:
+                    return rows, key
+        return rows, END
 
     def count(self) -> int:
         """Return the exact number of documents among the rows."""
@@ -295,8 +295,8 @@ class MongoRows:
         head = self.head()
         if head is None or head.rows is None:
             return 0
-        found = self.count()
-        return max(0, head.rows - found) if self.head() == head else 0
+        counted = self.count()
+        return max(0, head.rows - counted) if self.head() == head else 0
 
     # Migration
 
@@ -389,11 +389,11 @@ def _new_head(store: bytes, commits: int, total: int | None) -> dict[str, object
     return {"store": store, "commits": commits, "before": commits, "keys": [], "sum": b"", "released": None, **counted}
 
 
-def _read(found: Mapping[str, Any]) -> MongoHead:
+def _read(document: Mapping[str, Any]) -> MongoHead:
     """Parse a head. Earlier releases do not update `rows` and `released`, so both count only for their own commit."""
-    keys = None if found["keys"] is None else tuple(map(bytes, found["keys"]))
-    store = bytes(found["store"])
-    commits = int(found["commits"])
-    rows = found.get("rows") if found.get("rows_at") == commits else None
-    is_released = found["released"] == _version(store, commits) if "released" in found else None
-    return MongoHead(store, commits, int(found["before"]), keys, rows, is_released)
+    keys = None if document["keys"] is None else tuple(map(bytes, document["keys"]))
+    store = bytes(document["store"])
+    commits = int(document["commits"])
+    rows = document.get("rows") if document.get("rows_at") == commits else None
+    is_released = document["released"] == _version(store, commits) if "released" in document else None
+    return MongoHead(store, commits, int(document["before"]), keys, rows, is_released)

@@ -72,10 +72,10 @@ def _options(query: str) -> list[tuple[str, str]]:
 
 def is_local_host(host: str) -> bool:
     """Return whether a host is this machine. The resolver would look up a bad address like 127.0.0.256 as a name."""
-    if (found := _HERE.fullmatch(host)) is None:
+    if (match := _HERE.fullmatch(host)) is None:
         return False
     try:
-        return found[1] is None or ipaddress.IPv4Address(found[1]).is_loopback
+        return match[1] is None or ipaddress.IPv4Address(match[1]).is_loopback
     except ValueError:
         return False
 

@@ -238,21 +238,21 @@ class MemorySwarm:
             "no usable address is known for the peer"
         )
         for address in list(self._locate(peer))[: self.limits.addresses]:
-            found = self._meeting.at(address)
-            if found is None:
+            swarm = self._meeting.at(address)
+            if swarm is None:
                 failure = PeerUnreachableError("nothing is listening at that address")
-            elif found.me != peer:
+            elif swarm.me != peer:
                 failure = PeerRejectedError("a different node answered at the peer's address")
-            elif len(found.links) >= found.limits.connections:
+            elif len(swarm.links) >= swarm.limits.connections:
                 failure = PeerUnreachableError("the connection was closed during the handshake")
             else:
-                return found
+                return swarm
         raise failure
 
-    def _join(self, found: "MemorySwarm", peer: NodeId) -> None:
+    def _join(self, remote: "MemorySwarm", peer: NodeId) -> None:
         now = trio.current_time()
         ours = _End(self, peer, True, now)
-        theirs = _End(found, self.me, False, now)
+        theirs = _End(remote, self.me, False, now)
         ours.other, theirs.other = theirs, ours
         for end in (ours, theirs):
             if (before := end.swarm.links.get(end.peer)) is not None:  # a stale link
@@ -260,7 +260,7 @@ class MemorySwarm:
             end.swarm.links[end.peer] = end
             end.swarm._backoff.succeeded(end.peer)
             end.swarm.notice(end)
-        found._decide(self.me)
+        remote._decide(self.me)
 
     def _decide(self, peer: NodeId) -> None:
         dial = self._dials.pop(peer, None)
@@ -327,10 +327,10 @@ class MemorySwarm:
                 self._host_events.deliver(Failed(end.peer, *of_channel[0]))
             end.asking[channel, exchange] = trio.current_time()
         elif exchange < 0:
-            found = end.asked[channel].pop(exchange, None)
-            if found is None:
+            pending = end.asked[channel].pop(exchange, None)
+            if pending is None:
                 return
-            exchange = -found[0]
+            exchange = -pending[0]
         end.send(channel, frame, exchange)
 
     def notice(self, end: _End) -> None:

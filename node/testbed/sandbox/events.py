@@ -80,11 +80,11 @@ class EventApi:
             case "eth_getLogs":
                 return self._logs(params[0])
             case "eth_getTransactionReceipt":
-                found = self._front.receipt(_bytes(params[0]))
-                return None if found is None else _receipt(*found)
+                receipt = self._front.receipt(_bytes(params[0]))
+                return None if receipt is None else _receipt(*receipt)
             case "eth_getTransactionByHash":
-                found = self._front.transaction(_bytes(params[0]))
-                return None if found is None else self._transaction(*found)
+                receipt = self._front.transaction(_bytes(params[0]))
+                return None if receipt is None else self._transaction(*receipt)
             case "eth_call":
                 return self._call(*params)
             case _:
@@ -116,15 +116,15 @@ class EventApi:
             if len(_bytes(address)) != 20:
                 raise _RpcRefusalError(INVALID_PARAMS, f"invalid address: {address}")
         topics = [_options(topic) for topic in asked.get("topics") or ()]
-        found = [
+        logs = [
             log
             for block in self._front.indexed(begin, end)
             for log in _logs_of(block)
             if (not addresses or log["address"] in addresses) and _fits(topics, log["topics"])
         ]
-        if len(found) > settings.log_results:
+        if len(logs) > settings.log_results:
             raise _RpcRefusalError(TOO_MANY_RESULTS, f"query returned more than {settings.log_results} results")
-        return found
+        return logs
 
     def _transaction(self, block: SandboxBlock, at: int) -> dict[str, object]:
         """Format a transaction, without its value and signature. A node without receipts still has it."""
@@ -163,8 +163,8 @@ class EventApi:
     def of_transaction(self, name: str) -> dict[str, object]:
         """Return the decoded contract events of the transaction with the hexadecimal ID `name`."""
         number, _ = self._sandbox.locations.get(bytes.fromhex(name), (0, 0))
-        found = [event for event in self._decoded(self._sandbox.block(number)) if event["transaction_id"] == name]
-        return {"data": found, "success": True, "meta": {"at": self._sandbox.ms, "page_size": len(found)}}
+        events = [event for event in self._decoded(self._sandbox.block(number)) if event["transaction_id"] == name]
+        return {"data": events, "success": True, "meta": {"at": self._sandbox.ms, "page_size": len(events)}}
 
     def _decoded(self, block: SandboxBlock) -> Iterator[dict[str, object]]:
         """Yield the decoded events of contracts that were deployed with their ABI."""
@@ -188,8 +188,8 @@ class EventApi:
 
 def _options(asked: Any) -> set[str]:
     """Normalise a filter of one or several values to a set; an empty set matches everything."""
-    found = [asked] if isinstance(asked, str) else asked or []
-    return {f"0x{value.lower().removeprefix('0x')}" for value in found}
+    options = [asked] if isinstance(asked, str) else asked or []
+    return {f"0x{value.lower().removeprefix('0x')}" for value in options}
 
 
 def _fits(asked: list[set[str]], topics: list[str]) -> bool:
@@ -262,7 +262,7 @@ def _receipt(block: SandboxBlock, at: int) -> dict[str, object]:
 def _values(entry: Any, log: _RpcLog) -> dict[str, str]:
     """Decode an event's arguments to strings, by name."""
     plain = [parameter for parameter in entry.inputs if not parameter.indexed]
-    found = dict(
+    values = dict(
         zip(
             [parameter.name for parameter in plain],
             decode([parameter.type for parameter in plain], _bytes(log["data"])),
@@ -273,8 +273,8 @@ def _values(entry: Any, log: _RpcLog) -> dict[str, str]:
         [parameter for parameter in entry.inputs if parameter.indexed], log["topics"][1:], strict=True
     ):
         is_whole = one.type in {"address", "bool"} or one.type.startswith(("uint", "int", "bytes32"))
-        found[one.name] = decode([one.type], _bytes(topic))[0] if is_whole else _bytes(topic)
-    return {name: value.hex() if isinstance(value, bytes) else str(value) for name, value in found.items()}
+        values[one.name] = decode([one.type], _bytes(topic))[0] if is_whole else _bytes(topic)
+    return {name: value.hex() if isinstance(value, bytes) else str(value) for name, value in values.items()}
 
 
 def _bytes(text: str) -> bytes:

@@ -42,10 +42,10 @@ class RunningSandbox(NamedTuple):
 
     async def ask(self, path: str, /, **fields: Any) -> Any:
         """Send a request and return the response. Raises UnavailableError if the sandbox reports an error."""
-        found = await trio.to_thread.run_sync(self._post, path, fields)
-        if isinstance(found, dict) and "Error" in found:
-            raise UnavailableError(f"the sandbox rejected {path}: {found['Error']}")
-        return found
+        reply = await trio.to_thread.run_sync(self._post, path, fields)
+        if isinstance(reply, dict) and "Error" in reply:
+            raise UnavailableError(f"the sandbox rejected {path}: {reply['Error']}")
+        return reply
 
     def _post(self, path: str, fields: dict[str, object]) -> Any:
         endpoint = f"{self.url}/{path}"
@@ -92,8 +92,8 @@ class RunningSandbox(NamedTuple):
 
     async def front(self, kind: str, **settings: Any) -> "RunningFront":
         """Serve the chain also as a "lite", "provider" or "full" node. The keywords are `fronts.FrontSettings`."""
-        found = await self.ask("sandbox/front", kind=kind, settings=settings)
-        return RunningFront(found["url"], found["solidity_url"], found["jsonrpc_url"], found["front"], self)
+        reply = await self.ask("sandbox/front", kind=kind, settings=settings)
+        return RunningFront(reply["url"], reply["solidity_url"], reply["jsonrpc_url"], reply["front"], self)
 
 
 class RunningFront(NamedTuple):

@@ -114,21 +114,21 @@ class WalletApi:
         return self._front.block(number) if number <= self._head.number else None
 
     def getblockbynum(self, asked: RequestFields) -> dict[str, object]:
-        found = self._find_block(_integer(asked, "num"))
-        return {} if found is None else self._block(asked, found)
+        block = self._find_block(_integer(asked, "num"))
+        return {} if block is None else self._block(asked, block)
 
     def getblockbyid(self, asked: RequestFields) -> dict[str, object]:
         name = bytes.fromhex(str(asked["value"]))
-        found = self._find_block(int.from_bytes(name[:8], "big"))
-        return self._block(asked, found) if found is not None and found.id == name else {}
+        block = self._find_block(int.from_bytes(name[:8], "big"))
+        return self._block(asked, block) if block is not None and block.id == name else {}
 
     def getblock(self, asked: RequestFields) -> dict[str, object]:
         which = str(asked.get("id_or_num", "")) or str(self._head.number)
         is_id = len(which) == 64
-        found = self._find_block(int(which[:16], 16) if is_id else int(which))
-        if found is None or (is_id and found.id != bytes.fromhex(which)):
+        block = self._find_block(int(which[:16], 16) if is_id else int(which))
+        if block is None or (is_id and block.id != bytes.fromhex(which)):
             return {}
-        return self._block(asked, found if asked.get("detail") else found._replace(transactions=()))
+        return self._block(asked, block if asked.get("detail") else block._replace(transactions=()))
 
     def getnodeinfo(self, _asked: RequestFields) -> dict[str, object]:
         head, solid = (f"Num:{block.number},ID:{block.id.hex()}" for block in (self._sandbox.head, self._sandbox.solid))
@@ -211,8 +211,8 @@ class WalletApi:
     # ------------------------------------------------------------------ contracts
 
     def getcontract(self, asked: RequestFields) -> dict[str, object]:
-        found = self._world.contracts.get(parse(str(asked["value"])))
-        return {} if found is None else to_json(found, visible=bool(asked.get("visible")))
+        contract = self._world.contracts.get(parse(str(asked["value"])))
+        return {} if contract is None else to_json(contract, visible=bool(asked.get("visible")))
 
     def getcontractinfo(self, asked: RequestFields) -> dict[str, object]:
         if not (contract := self.getcontract(asked)):
@@ -270,8 +270,8 @@ class WalletApi:
     # ------------------------------------------------------------------ transactions
 
     def gettransactionbyid(self, asked: RequestFields) -> dict[str, object]:
-        found = self._front.transaction(bytes.fromhex(str(asked["value"])))
-        return {} if found is None or found[0].number > self._head.number else self._transaction(asked, *found)
+        entry = self._front.transaction(bytes.fromhex(str(asked["value"])))
+        return {} if entry is None or entry[0].number > self._head.number else self._transaction(asked, *entry)
 
     def _info(self, asked: RequestFields, receipt: TransactionInfo) -> dict[str, object]:
         response = dict(receipt)

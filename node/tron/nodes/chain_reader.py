@@ -16,7 +16,7 @@ from node.tron.nodes.connection import TronConnection
 from node.tron.responses import BadTronResponseError, BlockAt, BlockTransaction, as_object
 
 BLOCK_MS: Final = 3_000
-FOUND_MAX: Final = 64
+CACHED_MAX: Final = 64
 """How many results of `first_since` are cached."""
 
 
@@ -37,16 +37,16 @@ class ChainReader:
 
     def __init__(self, connection: TronConnection) -> None:
         self._connection = connection
-        self._found: dict[Millis, int] = {}
+        self._by_time: dict[Millis, int] = {}
         self._searching = trio.Lock()
         self.solid_number = -1
         """The number of the solid block that the node last reported."""
 
     async def solid(self) -> BlockAt:
         """Return the newest solid (final) block."""
-        found = await self._connection.ask("walletsolidity/getblock", {"detail": False}, responses.block_in)
-        self.solid_number = found.ref.number
-        return found
+        response = await self._connection.ask("walletsolidity/getblock", {"detail": False}, responses.block_in)
+        self.solid_number = response.ref.number
+        return response
 
     async def block(self, number: int) -> BlockAt:
         """Return the block at a height."""
@@ -57,9 +57,9 @@ class ChainReader:
         return (await self._require(number, detail=True))[1]
 
     async def _require(self, number: int, *, detail: bool) -> tuple[BlockAt, list[BlockTransaction]]:
-        found = await self._fetch(number, detail=detail)
-        if found is not None:
-            return found
+        block = await self._fetch(number, detail=detail)
+        if block is not None:
+            return block
         if number > (await self.solid()).ref.number:
             raise UnavailableError(
                 f"the TRON node {self._connection.name} does not have block {number} yet: wait until it has caught up"
@@ -70,10 +70,10 @@ class ChainReader:
         def read(response: Any) -> tuple[BlockAt, list[BlockTransaction]] | None:
             if not as_object(response):
                 return None
-            found = responses.block_in(response)
-            if found.ref.number != number:
-                raise BadTronResponseError(f"got block {found.ref.number} instead of {number}")
-            return found, responses.transactions_in(response) if detail else []
+            block = responses.block_in(response)
+            if block.ref.number != number:
+                raise BadTronResponseError(f"got block {block.ref.number} instead of {number}")
+            return block, responses.transactions_in(response) if detail else []
 
         return await self._connection.ask("wallet/getblock", {"id_or_num": str(number), "detail": detail}, read)
 
@@ -90,11 +90,11 @@ class ChainReader:
         if time > solid.time:
             return solid.ref.number + 1
         async with self._searching:  # concurrent scans ask for the same times
-            if time not in self._found:
-                if len(self._found) >= FOUND_MAX:
-                    self._found.clear()
-                self._found[time] = await self._search(time, solid)
-            return self._found[time]
+            if time not in self._by_time:
+                if len(self._by_time) >= CACHED_MAX:
+                    self._by_time.clear()
+                self._by_time[time] = await self._search(time, solid)
+            return self._by_time[time]
 
     async def oldest_since(self, time: Millis, solid: BlockAt) -> tuple[int, bool]:
         """Return the node's first block since a time, and whether no block since then is pruned."""
@@ -121,13 +121,13 @@ class ChainReader:
                 back = between * (high.time - time) // max(1, high.time - low.time)
             steps += 1
             number = high.ref.number - min(max(back, 1), between - 1)
-            found = await self._fetch(number)
-            if found is None or found[0].time < time:
-                below, low = number, found[0] if found else None
-            elif found[0].time == time:
+            block = await self._fetch(number)
+            if block is None or block[0].time < time:
+                below, low = number, block[0] if block else None
+            elif block[0].time == time:
                 return number
             else:
-                high = found[0]
+                high = block[0]
         if below and low is None and high.time > time:
             raise BlocksPrunedError(self._connection.name, f"the blocks since {_date(time)}", high)
         return max(1, high.ref.number)

@@ -62,12 +62,12 @@ class TronNode:
     async def account(self, address: Address) -> TronAccount:
         """Return a TRON account's balance, resources and permissions."""
         body = {"address": _hex(address), "visible": False}
-        found = await run_concurrently(
+        replies = await run_concurrently(
             partial(self.connection.ask, "wallet/getaccount", body, as_object),
             partial(self.connection.ask, "wallet/getaccountresource", body, as_object),
         )
         try:
-            return responses.account_in(*found)
+            return responses.account_in(*replies)
         except BadTronResponseError as error:
             why = self.connection.quote(str(error))
             raise UnavailableError(
@@ -83,12 +83,12 @@ class TronNode:
         """Simulate a contract call on the final state, and return its output with the solid blocks before and after."""
         first = await self.chain.solid()
         body = _call(contract, data, caller, 0)
-        found = await self.connection.ask("walletsolidity/triggerconstantcontract", body, responses.view_in)
-        if found.refusal is not None:
+        response = await self.connection.ask("walletsolidity/triggerconstantcontract", body, responses.view_in)
+        if response.refusal is not None:
             raise UnavailableError(
-                f"a contract call failed on the TRON node {self.name} ({found.refusal}): try again later"
+                f"a contract call failed on the TRON node {self.name} ({response.refusal}): try again later"
             )
-        return SolidView(found.output, first, await self.chain.solid())
+        return SolidView(response.output, first, await self.chain.solid())
 
     async def prices(self) -> Prices:
         """Return TRON's current fee rates, such as the prices of energy and bandwidth."""

@@ -55,7 +55,7 @@ _PORT_ADVICE: Final = {
     JSONRPC: "set node.jsonrpc.httpFullNodeEnable = true in java-tron, and add ,jsonrpc=8545 to the node's entry in "
     "tron.nodes",
 }
-Found = TypeVar("Found")
+Result = TypeVar("Result")
 
 
 class ApiClosedError(UnavailableError):
@@ -93,11 +93,11 @@ class TronConnection:
         self,
         path: str,
         body: Any,
-        read: Callable[[Any], Found],
+        read: Callable[[Any], Result],
         *,
         is_urgent: bool = False,
         can_split: bool = False,
-    ) -> Found:
+    ) -> Result:
         """Send a request and parse the response, with retries. Raises UnavailableError.
 
         With `can_split`, a timeout, an oversized response or a JSON-RPC error raises QueryTooLargeError at once.
@@ -143,11 +143,11 @@ class TronConnection:
             await trio.sleep(pauses_s.pop(0))
 
     async def call(
-        self, method: str, params: Sequence[Any], read: Callable[[Any], Found], *, can_split: bool = False
-    ) -> Found:
+        self, method: str, params: Sequence[Any], read: Callable[[Any], Result], *, can_split: bool = False
+    ) -> Result:
         """Call a JSON-RPC method and parse its result. Raises like `ask`."""
 
-        def unwrap(response: Any) -> Found:
+        def unwrap(response: Any) -> Result:
             if error := as_object(response).get("error"):
                 code, said = (error.get("code"), error.get("message")) if isinstance(error, dict) else (None, error)
                 said = self.quote(str(said or f"error {code}"))

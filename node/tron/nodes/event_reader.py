@@ -93,12 +93,12 @@ class EventReader:
             raise UnavailableError(
                 f"block {last} is not final yet on the TRON node {self._connection.name}: wait until it has caught up"
             )
-        found: list[TronLog] = []
+        logs: list[TronLog] = []
         timeouts = 0
         while first <= last:
             end = min(last, first + self._range.size - 1)
             try:
-                found += await self._query(contract, topics, first, end, can_split=True)
+                logs += await self._query(contract, topics, first, end, can_split=True)
             except QueryTooLargeError as error:
                 timeouts += error.is_slow
                 if first == end or timeouts >= TIMEOUTS_MAX:
@@ -112,7 +112,7 @@ class EventReader:
             self._range.note_success()
             timeouts = 0
             first = end + 1
-        return found
+        return logs
 
     async def _query(
         self, contract: Address, topics: Sequence[bytes | None], first: int, last: int, *, can_split: bool = False

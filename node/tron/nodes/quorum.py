@@ -39,7 +39,7 @@ SPREAD_S: Final = 5.0
 SHOWN_MAX: Final = 120
 STEP_BLOCKS: Final = 5000
 """A scan compares the nodes, samples their log indexes and records its progress once per this many blocks."""
-Found = TypeVar("Found")
+Result = TypeVar("Result")
 
 
 class BroadcastRefusedError(LucidError):
@@ -65,9 +65,9 @@ class TronNodes:
         if self._chains[node] != self._expected:
             raise UnavailableError(f"{node.name} belongs to another TRON network: remove it from tron.nodes")
 
-    async def _collect(self, ask: "Callable[[TronNode], Awaitable[Found]]") -> "list[tuple[TronNode, Found]]":
+    async def _collect(self, ask: "Callable[[TronNode], Awaitable[Result]]") -> "list[tuple[TronNode, Result]]":
         """Return the first responses, as many as are compared. Raises UnavailableError with the other nodes' errors."""
-        found: list[tuple[TronNode, Found]] = []
+        replies: list[tuple[TronNode, Result]] = []
         failed: list[str] = []
         wanted = min(COMPARED, len(self._nodes))
         async with trio.open_nursery() as nursery:
@@ -75,25 +75,25 @@ class TronNodes:
             async def one(node: "TronNode") -> None:
                 try:
                     await self._check_chain(node)
-                    found.append((node, await ask(node)))
+                    replies.append((node, await ask(node)))
                 except UnavailableError as error:
                     failed.append(str(error))
-                if len(found) == wanted or len(failed) > len(self._nodes) - wanted:
+                if len(replies) == wanted or len(failed) > len(self._nodes) - wanted:
                     nursery.cancel_scope.cancel()
 
             for node in self._nodes:
                 nursery.start_soon(one, node)
-        if len(found) < wanted:
+        if len(replies) < wanted:
             raise UnavailableError("; ".join(failed))
-        return found[:wanted]
+        return replies[:wanted]
 
     async def _require_agreement(
         self,
         what: str,
-        ask: "Callable[[TronNode], Awaitable[Found]]",
-        compared: Callable[[Found], Any] = lambda found: found,
+        ask: "Callable[[TronNode], Awaitable[Result]]",
+        compared: Callable[[Result], Any] = lambda reply: reply,
         tries: int = TRIES,
-    ) -> Found:
+    ) -> Result:
         """Return the result on which two nodes agree. Raises UnavailableError, naming both, if they never do."""
         while True:
             (first, one), *others = await self._collect(ask)
@@ -108,12 +108,12 @@ class TronNodes:
 
     async def check(self, genesis: Digest | None, token: Address | None) -> list[TronProblem]:
         """Check every node on its own against the requirements."""
-        found = await run_concurrently(*[NodeCheck(node, genesis, token).run for node in self._nodes])
-        return [problem for problems in found for problem in problems]
+        checks = await run_concurrently(*[NodeCheck(node, genesis, token).run for node in self._nodes])
+        return [problem for problems in checks for problem in problems]
 
     async def head(self) -> BlockAt:
         """Return the newest block that both TRON nodes consider solid (final)."""
-        solid = [found for _, found in await self._collect(lambda node: node.chain.solid())]
+        solid = [block for _, block in await self._collect(lambda node: node.chain.solid())]
         if len(solid) == 1:
             return solid[0]
         number = min(block.ref.number for block in solid)
@@ -152,7 +152,7 @@ class TronNodes:
 
     async def solid_views(self, contract: Address, data: bytes, caller: Address) -> list[SolidView]:
         """Simulate a call on the final state of two nodes. They may be at different blocks, so both are returned."""
-        return [found for _, found in await self._collect(lambda node: node.solid_view(contract, data, caller))]
+        return [block for _, block in await self._collect(lambda node: node.solid_view(contract, data, caller))]
 
     async def prices(self) -> Prices:
         """Return TRON's current fee rates, such as the prices of energy and bandwidth."""
@@ -178,10 +178,10 @@ class TronNodes:
                 await node.events.check_edge(blocks)
             else:
                 await node.events.check_inside(blocks.start)
-            found = await node.events.logs(contract, topics, blocks.start, blocks[-1])
+            logs = await node.events.logs(contract, topics, blocks.start, blocks[-1])
             if blocks.stop == end:
                 await node.events.check_edge(blocks[::-1])
-            return found
+            return logs
 
         name = name_scan([[list(node.settings.urls) for node in self._nodes], contract, list(topics), since, first])
         saved = await trio.to_thread.run_sync(self._progress.load, name)
@@ -226,10 +226,10 @@ class TronNodes:
 
         Raises UnavailableError if the outcome cannot be proven.
         """
-        (found,) = await self.outcomes([(name, expires_ms)])
-        if found.state is OutcomeState.WAITING and found.reason:
-            raise UnavailableError(found.reason)
-        return found
+        (outcome,) = await self.outcomes([(name, expires_ms)])
+        if outcome.state is OutcomeState.WAITING and outcome.reason:
+            raise UnavailableError(outcome.reason)
+        return outcome
 
     async def outcomes(self, asked: Sequence[tuple[Digest, int]]) -> list[Outcome]:
         """Return the outcomes of transactions, given by ID and expiry.
@@ -238,20 +238,20 @@ class TronNodes:
         """
         answers = await self._collect(lambda node: node.receipts.outcomes(asked))
         (first, ones), (second, others) = answers[0], answers[-1]
-        found = []
+        outcomes = []
         for (name, _), one, other in zip(asked, ones, others, strict=True):
             if waiting := [outcome for outcome in (one, other) if outcome.state is OutcomeState.WAITING]:
-                found.append(max(waiting, key=lambda outcome: outcome.reason))
+                outcomes.append(max(waiting, key=lambda outcome: outcome.reason))
                 continue
             for node in self._nodes:
                 node.receipts.forget(name)
             if _is_same_outcome(one, other):
-                found.append(min(one, other, key=lambda outcome: (outcome.is_partial, not outcome.block)))
+                outcomes.append(min(one, other, key=lambda outcome: (outcome.is_partial, not outcome.block)))
             else:
-                found.append(
+                outcomes.append(
                     Outcome(OutcomeState.WAITING, reason=_disagreement("a transaction", first, one, second, other))
                 )
-        return found
+        return outcomes
 
 
 def _is_same_outcome(one: Outcome, other: Outcome) -> bool:

@@ -48,13 +48,13 @@ class ReceiptReader:
 
         An outcome that the node cannot prove is WAITING and has a reason.
         """
-        found = await run_concurrently(*[partial(self._lookup, name) for name, _ in asked])
-        if all(found):
-            return found
+        lookups = await run_concurrently(*[partial(self._lookup, name) for name, _ in asked])
+        if all(lookups):
+            return lookups
         solid = await self._chain.solid()  # before the searches: what has expired by now and is absent stays absent
         return [
             outcome or await self._explain_absence(name, expires_ms, solid)
-            for outcome, (name, expires_ms) in zip(found, asked, strict=True)
+            for outcome, (name, expires_ms) in zip(lookups, asked, strict=True)
         ]
 
     def forget(self, name: Digest) -> None:
@@ -62,11 +62,11 @@ class ReceiptReader:
         self._final.pop(name, None)
 
     async def _lookup(self, name: Digest) -> Outcome | None:
-        found = self._final.get(name) or await self.receipt(name)
-        if found is not None and found.state is not OutcomeState.WAITING:
-            self._final[name] = found
+        receipt = self._final.get(name) or await self.receipt(name)
+        if receipt is not None and receipt.state is not OutcomeState.WAITING:
+            self._final[name] = receipt
             self._keeps_receipts = self._keeps_receipts is not False
-        return found
+        return receipt
 
     async def receipt(self, name: Digest) -> Outcome | None:
         """Return the outcome that a transaction's receipt states, WAITING if it is not final yet, or None."""
@@ -92,14 +92,14 @@ class ReceiptReader:
         """JSON-RPC also reports blocks that a fork can undo, so a receipt counts only if its block was solid before."""
         while True:
             solid = self._chain.solid_number
-            found = await self._connection.call(
+            response = await self._connection.call(
                 "eth_getTransactionReceipt",
                 ["0x" + name.hex()],
                 lambda result: None if result is None else responses.receipt_in(result, name),
             )
-            if found is None or found.block <= solid:
-                return found
-            if found.block > self._chain.solid_number and found.block > (await self._chain.solid()).ref.number:
+            if response is None or response.block <= solid:
+                return response
+            if response.block > self._chain.solid_number and response.block > (await self._chain.solid()).ref.number:
                 return PENDING
 
     async def _explain_absence(self, name: Digest, expires_ms: int, solid: BlockAt) -> Outcome:
@@ -109,15 +109,15 @@ class ReceiptReader:
         is_doubted = self._keeps_receipts is False or (not self._keeps_receipts and self._misses % DOUBT_AFTER == 0)
         if not is_overdue and not is_doubted:
             return PENDING
-        found = await self._find_transaction(name, solid)
-        if found is PENDING:
+        transaction = await self._find_transaction(name, solid)
+        if transaction is PENDING:
             return PENDING
-        if (found is not None or is_overdue) and (late := await self._lookup(name)) is not None:
+        if (transaction is not None or is_overdue) and (late := await self._lookup(name)) is not None:
             return late  # it became final after the first request
-        if found is not None:
+        if transaction is not None:
             self._keeps_receipts = False
-            self._final[name] = found
-            return found
+            self._final[name] = transaction
+            return transaction
         if not is_overdue:
             return PENDING
         try:

@@ -80,11 +80,11 @@ class NodeCheck:
 
     async def _network(self) -> None:
         node = self._node
-        found = (await node.chain.block(0)).ref.id
-        if self._genesis not in {None, found}:
+        actual = (await node.chain.block(0)).ref.id
+        if self._genesis not in {None, actual}:
             raise UnavailableError(
                 f"the TRON node {node.name} belongs to another TRON network, whose genesis block is "
-                f"{found.hex()}: replace it in tron.nodes"
+                f"{actual.hex()}: replace it in tron.nodes"
             )
         if await node.chain.block(self._solid.ref.number) != self._solid:
             raise UnavailableError(

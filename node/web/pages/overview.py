@@ -55,10 +55,10 @@ def overview(home: Home, diagnoses: Diagnoses, period: str, is_reloaded: bool) -
         of_daemon = [*status_findings(reported, is_isolated=reaches_no_member(home, reported))]
         annotations = annotations_of(home.path, [row["session"] for row in reported["newest"]])
     # The page itself says that the node has no network, which is a choice and not a problem.
-    found = [(name, finding) for name, finding in diagnosis.findings if finding.code != "network.none"]
-    found += [("daemon", finding) for finding in of_daemon]
-    seen = {finding.code for _, finding in found}
-    found += [("daemon", alert) for codes, alert in diagnosis.alerts if not seen & codes]
+    findings = [(name, finding) for name, finding in diagnosis.findings if finding.code != "network.none"]
+    findings += [("daemon", finding) for finding in of_daemon]
+    seen = {finding.code for _, finding in findings}
+    findings += [("daemon", alert) for codes, alert in diagnosis.alerts if not seen & codes]
     newest = [
         {**row, "recorder": recorder_of(home.journals, row["session"]) if row["state"] == "open" else None}
         for row in status["newest"]
@@ -66,7 +66,7 @@ def overview(home: Home, diagnoses: Diagnoses, period: str, is_reloaded: bool) -
     return {
         "facts": {**UNKNOWN, **status, "newest": newest},
         "has_accounts": bool(Accounts(home.web).all()),
-        "findings": sorted(found, key=lambda item: not item[1].stops),
+        "findings": sorted(findings, key=lambda item: not item[1].stops),
         "labels": {session: entry["label"] for session, entry in annotations.items()},
         "history": charts_of(home, period),
     }

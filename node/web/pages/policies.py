@@ -94,18 +94,18 @@ def _describe_file(path: Path, network: Network, held: Mapping[str, _PolicyUse])
 
 def _sessions_by_policy(home: Home) -> dict[str, _PolicyUse]:
     """Group the recent sessions by policy digest, with a description of each policy in case its file is gone."""
-    found = dict[str, _PolicyUse]()
+    policies = dict[str, _PolicyUse]()
     if not has_store(home.store):
-        return found
+        return policies
     with open_for_reading(home.records) as reader:
         for _, summary in zip(range(SESSIONS_LISTED), newest(reader), strict=False):
             packed = reader.get("sessions", (summary.session,))
             if packed is None or not any(named := open_opening(unpack(Signed, packed)).policy):
                 continue
-            group = found.setdefault(named.hex(), {"sessions": [], "words": []})
+            group = policies.setdefault(named.hex(), {"sessions": [], "words": []})
             group["sessions"].append({"session": summary.session.hex(), "started": summary.started})
             group["words"] = group["words"] or _describe_recorded_policy(reader, summary.session)
-    return found
+    return policies
 
 
 def _describe_recorded_policy(reader: Reader, session: Any) -> list[str]:

@@ -11,7 +11,7 @@ from node.amounts import format_amount
 from node.control.client import NoDaemonError, ask
 from node.exits import CommandError, UsageError
 from node.home.data_directory import Home
-from node.joining.enrolment import FoundNetwork
+from node.joining.enrolment import FetchedNetwork
 from node.joining.revisions import install_revision
 from node.network_spec.calls import EXPLAIN, RELOAD_NETWORK
 from node.network_spec.description import text_of
@@ -102,7 +102,7 @@ def _read_revision(home: Home, text: str) -> tuple[NetworkTerms, Signed, Network
 
 def _install(home: Home, text: str) -> None:
     _, signed, terms = _read_revision(home, text)
-    install_revision(home, FoundNetwork(signed, terms), "this file")
+    install_revision(home, FetchedNetwork(signed, terms), "this file")
     with suppress(NoDaemonError):  # it reads the file when it starts
         ask(home.path, RELOAD_NETWORK)
 

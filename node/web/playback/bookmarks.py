@@ -21,10 +21,10 @@ _POSITION: Final = re.compile(r"(?:(?:(\d{1,5}):)?(\d{1,5}):)?(\d{1,8}(?:\.\d{1,
 
 def parse_position(text: str) -> int:
     """Convert a position such as 1:02:03.5, 2:03 or 123 to ms. Raises UsageError."""
-    found = _POSITION.fullmatch(text.strip())
-    if found is None:
+    match = _POSITION.fullmatch(text.strip())
+    if match is None:
         raise UsageError("the position of a bookmark is not a time: write it as 2:03 or 1:02:03")
-    hours, minutes, seconds = (float(part or 0) for part in found.groups())
+    hours, minutes, seconds = (float(part or 0) for part in match.groups())
     return round(1000 * (3600 * hours + 60 * minutes + seconds))
 
 

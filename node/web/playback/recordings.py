@@ -218,11 +218,11 @@ class Recordings:
                 return self._held[session, part]
             kept = records_of(reader, session)
             part = part or ("" if kept.manifest_bytes else _current_part(kept))
-            found = self._held.get((session, part)) or self._load(kept, part)
-            self._held[session, found.part] = found
+            loaded = self._held.get((session, part)) or self._load(kept, part)
+            self._held[session, loaded.part] = loaded
             if len(self._held) > WATCHED:
                 del self._held[next(iter(self._held))]
-            return found
+            return loaded
 
     def _load(self, kept: SessionRecords, part: str) -> PlayableRecording:
         opening = kept.opening

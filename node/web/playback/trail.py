@@ -265,12 +265,12 @@ class AuditTrail:
     def _matching(self, localizer: Localizer, wanted: TrailFilter) -> Sequence[int]:
         numbers: Sequence[int] = self._by_time
         if search := _normalise(wanted.search):
-            found = {number for number, text in enumerate(self._texts(localizer)) if search in text}
+            matches = {number for number, text in enumerate(self._texts(localizer)) if search in text}
             if wanted.details:
-                found |= {number for number, line in enumerate(self._records) if search in _normalise(line.decode())}
+                matches |= {number for number, line in enumerate(self._records) if search in _normalise(line.decode())}
             for node in wanted.guests:
-                found |= {number for number, line in enumerate(self._records) if node.encode() in line}
-            numbers = [number for number in numbers if number in found]
+                matches |= {number for number, line in enumerate(self._records) if node.encode() in line}
+            numbers = [number for number in numbers if number in matches]
         if wanted.topic:
             return [number for number in numbers if self._topics[number] == wanted.topic]
         if search or wanted.details:

@@ -23,8 +23,8 @@ class OtherStepError(CheckFailedError):
 
 
 def _steps(request: Request) -> SetupSteps:
-    found: SetupSteps = request.app.state.steps
-    return found
+    steps: SetupSteps = request.app.state.steps
+    return steps
 
 
 def _at(*allowed: SetupStep) -> Any:

@@ -183,17 +183,17 @@ class _AuditSender:
 
 async def _reconnect(display: str, stop: trio.Event, wait: float) -> _Connections | None:
     """Wait for the display's next server and connect to it. Return None if `stop` is set first."""
-    found: _Connections | None = None
+    connections: _Connections | None = None
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_cancel_when, stop, nursery.cancel_scope)
         await trio.sleep(wait)
-        while found is None:
+        while connections is None:
             with contextlib.suppress(NoDisplayError):
-                found = await _connect(display)
+                connections = await _connect(display)
                 break
             await trio.sleep(RETRY_S[0])
         nursery.cancel_scope.cancel()
-    return found
+    return connections
 
 
 async def _connect(display: str) -> _Connections:
@@ -411,7 +411,7 @@ def _title(view: Any, number: int, tracker: WindowTracker | None, only: str) -> 
 def _number(window: Any, atom: int) -> int | None:
     """Return the first number in a window property."""
     with contextlib.suppress(error.XError):
-        found = window.get_full_property(atom, X.AnyPropertyType)
-        if found is not None and len(found.value) and not isinstance(found.value, bytes | str):
-            return int(found.value[0])
+        reply = window.get_full_property(atom, X.AnyPropertyType)
+        if reply is not None and len(reply.value) and not isinstance(reply.value, bytes | str):
+            return int(reply.value[0])
     return None

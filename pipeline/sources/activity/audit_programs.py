@@ -66,7 +66,7 @@ class ProgramScanner:
         running = _pids()
         self._earlier &= running
         self._reported = {pid: known for pid, known in self._reported.items() if pid in running}
-        found = []
+        events = []
         for pid in sorted(running - self._earlier):
             process = _read_process(pid)
             if process is None or not process.has_own_program or process.parent == os.getpid():
@@ -74,8 +74,8 @@ class ProgramScanner:
             if self._reported.get(pid) != (process.name, process.started):
                 self._reported[pid] = process.name, process.started
                 if self._is_on_display(pid):
-                    found.append((process.name, pid))
-        return found
+                    events.append((process.name, pid))
+        return events
 
     def _is_on_display(self, pid: int) -> bool:
         """Return whether the nearest process that names a display names ours. `sudo` and `env -i` hide their own."""

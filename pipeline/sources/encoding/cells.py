@@ -38,8 +38,8 @@ def differing(new: Pixels, old: Pixels) -> Cells:
     np.not_equal(new.view(np.uint32)[..., 0], old.view(np.uint32)[..., 0], out=flags[:height, :width])
     # Eight flags at a time: reducing booleans along a short axis is ten times slower.
     halves = np.bitwise_or.reduce(flags.view(np.uint64).reshape(rows, CELL, 2 * columns), axis=1)
-    found: Cells = (halves[:, ::2] | halves[:, 1::2]) != 0
-    return found
+    cells: Cells = (halves[:, ::2] | halves[:, 1::2]) != 0
+    return cells
 
 
 def bands(cells: Cells) -> Iterator[Rect]:

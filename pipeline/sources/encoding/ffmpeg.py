@@ -92,7 +92,7 @@ class FfmpegEncoder:
 
     def _take_frames(self) -> list[bytes]:
         """Return the complete frames received, with start codes instead of length prefixes."""
-        found = list[bytes]()
+        units = list[bytes]()
         while len(self._pending) >= self._skip + _TAG:
             tag = self._pending[self._skip :]
             end = _TAG + int.from_bytes(tag[1:4], "big")
@@ -105,10 +105,10 @@ class FfmpegEncoder:
                     length = int.from_bytes(tag[at : at + 4], "big")
                     stream += b"\0\0\0\1" + tag[at + 4 : at + 4 + length]
                     at += 4 + length
-                found.append(bytes(stream))
+                units.append(bytes(stream))
             del self._pending[: self._skip + end + _TRAILER]
             self._skip = 0
-        return found
+        return units
 
     def _last_error(self) -> str:
         self._process.wait()

@@ -55,9 +55,9 @@ class Difference:
             top, strip = row * _ROW_STEP, slice(left, left + columns)
             piece = self._new[top : top + rows, strip]
             if (piece != piece[0, 0]).any():  # a blank piece would match anywhere
-                found, offset = divmod(self._old[:, strip].tobytes().find(piece.tobytes()), piece[0].size)
-                if found >= 0 and not offset:
-                    return int(found - top)
+                old_row, offset = divmod(self._old[:, strip].tobytes().find(piece.tobytes()), piece[0].size)
+                if old_row >= 0 and not offset:
+                    return int(old_row - top)
         return 0
 
 
@@ -101,7 +101,7 @@ class FrameBuffer:
             self._convert(everything := cells.enclosing(self._whole))
             return [everything]
         rects = [self._whole] if picture.damage is None else picture.damage
-        found = list[Rect]()
+        changed = list[Rect]()
         for block in (cells.enclosing(part) for rect in rects if not (part := rect.within(self._whole)).is_empty):
             index = cells.in_pixels(block).within(self._whole).slices
             if picture.damage is None and _is_identical(picture.pixels, self.pixels[index]):
@@ -109,9 +109,9 @@ class FrameBuffer:
             differing = cells.differing(picture.pixels[index], self.pixels[index])
             self._changed[block.slices] |= differing
             for band in cells.bands(differing):
-                found.append(band.moved(block.left, block.top))
-                self._replace(found[-1], picture.pixels)
-        return found
+                changed.append(band.moved(block.left, block.top))
+                self._replace(changed[-1], picture.pixels)
+        return changed
 
     def take_changes(self) -> Changes:
         """Return what has changed since the last call."""

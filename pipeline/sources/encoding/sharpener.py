@@ -131,8 +131,8 @@ class Sharpener:
         for row, column in positions[:: len(positions) // _SAMPLES + 1]:
             left, top = CELL * column, CELL * row
             strip = self._snapshot[:, left : left + CELL].tobytes()
-            if (found := strip.find(self._pixels[top : top + CELL, left : left + CELL].tobytes())) >= 0:
-                votes[found // (4 * CELL) - top] += 1
+            if (offset := strip.find(self._pixels[top : top + CELL, left : left + CELL].tobytes())) >= 0:
+                votes[offset // (4 * CELL) - top] += 1
         yield from (shift for shift, _ in votes.most_common(_SHIFTS))
 
     def _matching(self, missing: Cells, shift: int) -> Cells:
@@ -197,7 +197,7 @@ def _with_colour_detail(pixels: Pixels, among: Cells) -> Cells:
     """Return those of some cells whose colour changes sharply between pixels, also across their borders."""
     height, width, _ = pixels.shape
     words = pixels.view(np.uint32).ravel()
-    found = np.zeros_like(among)
+    mask = np.zeros_like(among)
     numbers = np.flatnonzero(among)
     for start in range(0, numbers.size, _BATCH):
         batch = numbers[start : start + _BATCH]
@@ -209,5 +209,5 @@ def _with_colour_detail(pixels: Pixels, among: Cells) -> Cells:
             colour = np.subtract(blocks[..., channel], blocks[..., 1], dtype=np.float32)
             for steps in (colour[:, 1:] - colour[:, :-1], colour[:, :, 1:] - colour[:, :, :-1]):
                 energy += np.einsum("nij,nij->n", steps, steps)
-        found.flat[batch] = energy > DETAIL_MIN * CELL * CELL
-    return found
+        mask.flat[batch] = energy > DETAIL_MIN * CELL * CELL
+    return mask

@@ -185,8 +185,8 @@ def _has_picture(buffer: Buffer) -> bool:
 
 
 def _metadata(buffer: Buffer, kind: int) -> memoryview:
-    found = (_memory(meta.data, meta.size) for meta in buffer.metas[: buffer.n_metas] if meta.type == kind)
-    return next(found, memoryview(b""))
+    views = (_memory(meta.data, meta.size) for meta in buffer.metas[: buffer.n_metas] if meta.type == kind)
+    return next(views, memoryview(b""))
 
 
 def _memory(address: int, size: int) -> memoryview:

@@ -113,8 +113,8 @@ def _load_entries() -> list[AuthEntry]:
 
 
 def _get_auth(_socket: object, _name: object, _protocol: object, _host: object, number: int) -> tuple[bytes, bytes]:
-    found = cookie(_load_entries(), socket.gethostname().encode(), str(number).encode())
-    return (b"", b"") if found is None else (COOKIE, found)
+    entry = cookie(_load_entries(), socket.gethostname().encode(), str(number).encode())
+    return (b"", b"") if entry is None else (COOKIE, entry)
 
 
 connect.get_auth = _get_auth

@@ -49,13 +49,13 @@ def select_monitor(known: Sequence[Monitor], wanted: str, display: str) -> Monit
     named = [monitor for monitor in known if monitor.name == wanted] or [
         monitor for monitor in known if monitor.name.lower() == wanted.lower()
     ]
-    found = named or [monitor for number, monitor in enumerate(known, 1) if wanted == str(number)]
-    if len(found) == 1:
-        return found[0]
-    if found:
-        names = ", ".join(monitor.name for monitor in found)
+    matches = named or [monitor for number, monitor in enumerate(known, 1) if wanted == str(number)]
+    if len(matches) == 1:
+        return matches[0]
+    if matches:
+        names = ", ".join(monitor.name for monitor in matches)
         raise NoDisplayError(
-            f"{len(found)} monitors match “{wanted}” on {display}: {names}; give --monitor the exact name"
+            f"{len(matches)} monitors match “{wanted}” on {display}: {names}; give --monitor the exact name"
         )
     there = ", ".join(
         f"{number} {monitor.name} ({monitor.width}×{monitor.height})" for number, monitor in enumerate(known, 1)

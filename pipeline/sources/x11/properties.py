@@ -18,23 +18,23 @@ _TYPE: Final = "_NET_WM_WINDOW_TYPE_"
 
 def numbers(connection: Any, window: Any, name: str) -> list[int]:
     """Read a property that holds numbers; empty if it is missing or holds text."""
-    found = window.get_full_property(connection.get_atom(name), X.AnyPropertyType)
-    return [] if found is None or found.format != 32 else [*map(int, found.value)]
+    reply = window.get_full_property(connection.get_atom(name), X.AnyPropertyType)
+    return [] if reply is None or reply.format != 32 else [*map(int, reply.value)]
 
 
 def title(connection: Any, window: Any) -> str:
     """Read a window's title; empty if it has none."""
     for name in _TITLES:
-        found = window.get_full_property(connection.get_atom(name), X.AnyPropertyType)
-        if found is not None and found.value:
-            return _decode(found.value)
+        reply = window.get_full_property(connection.get_atom(name), X.AnyPropertyType)
+        if reply is not None and reply.value:
+            return _decode(reply.value)
     return ""
 
 
 def window_class(connection: Any, window: Any) -> str:
     """Read a window's class; empty if it has none."""
-    found = window.get_full_property(connection.get_atom("WM_CLASS"), X.AnyPropertyType)
-    return "" if found is None else [*_decode(found.value).split("\0"), ""][1]
+    reply = window.get_full_property(connection.get_atom("WM_CLASS"), X.AnyPropertyType)
+    return "" if reply is None else [*_decode(reply.value).split("\0"), ""][1]
 
 
 def _decode(value: object) -> str:

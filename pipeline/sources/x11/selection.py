@@ -28,17 +28,17 @@ def find_window(connection: Any, wanted: str, display: str) -> Any:
             window.get_attributes()
             return window
     folded = wanted.lower()
-    found = [number for number, (name, _) in known.items() if name == wanted] or [
+    matches = [number for number, (name, _) in known.items() if name == wanted] or [
         number for number, (name, kind) in known.items() if folded in name.lower() or folded == kind.lower()
     ]
-    if len(found) == 1:
-        return connection.create_resource_object("window", found[0])
-    names = [f"{number:#x} “{name}”" for number in found or known if (name := known[number][0] or known[number][1])]
+    if len(matches) == 1:
+        return connection.create_resource_object("window", matches[0])
+    names = [f"{number:#x} “{name}”" for number in matches or known if (name := known[number][0] or known[number][1])]
     more = f" and {len(names) - _LISTED} more" if len(names) > _LISTED else ""
     listed = ", ".join(names[:_LISTED]) + more
-    if found:
+    if matches:
         raise NoDisplayError(
-            f"{len(found)} windows match “{wanted}” on {display}: {listed}; give --window one of these IDs"
+            f"{len(matches)} windows match “{wanted}” on {display}: {listed}; give --window one of these IDs"
         )
     raise NoDisplayError(f"no window is called “{wanted}” on {display}; available: {listed or 'none'}")
 
@@ -66,8 +66,8 @@ def has_identity(connection: Any, window: Any, identity: str) -> bool:
 
 
 def _mark_of(connection: Any, window: Any) -> str:
-    found = window.get_full_property(connection.get_atom(_MARK), Xatom.INTEGER)
-    return "" if found is None else bytes(found.value)[:_MARK_BYTES].hex()
+    reply = window.get_full_property(connection.get_atom(_MARK), Xatom.INTEGER)
+    return "" if reply is None else bytes(reply.value)[:_MARK_BYTES].hex()
 
 
 def _windows(connection: Any) -> list[Any]:

@@ -275,8 +275,8 @@ class WindowTracker:
                 return []
         if program.get_geometry().depth != _WITH_ALPHA:
             return None
-        found = program.get_full_property(self._connection.get_atom("_NET_WM_OPAQUE_REGION"), Xatom.CARDINAL)
-        four = [] if found is None else [found.value[at : at + 4] for at in range(0, len(found.value) - 3, 4)]
+        reply = program.get_full_property(self._connection.get_atom("_NET_WM_OPAQUE_REGION"), Xatom.CARDINAL)
+        four = [] if reply is None else [reply.value[at : at + 4] for at in range(0, len(reply.value) - 3, 4)]
         at = window.translate_coords(program, 0, 0)
         left = int(at.x) + border
         top = int(at.y) + border

@@ -195,9 +195,9 @@ class Viewport:
 
     def _outputs(self) -> Iterator[str]:
         if self._connection.query_extension("RANDR"):
-            found = self._root.xrandr_get_screen_resources_current()
-            for output in found.outputs:
-                yield self._connection.xrandr_get_output_info(output, found.config_timestamp).name
+            resources = self._root.xrandr_get_screen_resources_current()
+            for output in resources.outputs:
+                yield self._connection.xrandr_get_output_info(output, resources.config_timestamp).name
 
     def _subscribe(self) -> None:
         """Subscribe to changes of size, monitors and content."""

@@ -80,11 +80,11 @@ class Keyboard:
         return character if character in "\n\t" or (character >= " " and character != "\x7f") else ""
 
     def _positions(self, keysym: int) -> Iterator[tuple[int, int]]:
-        found = POINTER(c_uint32)()
+        keysyms = POINTER(c_uint32)()
         for code in range(8, 256):
             for level in range(_xkb.xkb_keymap_num_levels_for_key(self._keymap, code, self._group)):
                 count = _xkb.xkb_keymap_key_get_syms_by_level(
-                    self._keymap, code, self._group, level, ctypes.byref(found)
+                    self._keymap, code, self._group, level, ctypes.byref(keysyms)
                 )
-                if count and keysym in found[:count]:
+                if count and keysym in keysyms[:count]:
                     yield code, level

@@ -147,5 +147,5 @@ class Producer(pw.Stream):
 
 
 def _write(buffer: pw.Buffer, kind: int, data: bytes) -> None:
-    if found := buffer.find(kind):
-        ctypes.memmove(found.data, data, min(len(data), found.size))
+    if meta := buffer.find(kind):
+        ctypes.memmove(meta.data, data, min(len(data), meta.size))

@@ -36,12 +36,12 @@ def test_many_aborted_sessions_in_a_day_alert_unless_that_is_usual() -> None:
 
 def test_refused_guests_alert_only_when_many_and_once_a_day() -> None:
     def alert_indexes(every_ms: int, count: int) -> list[int]:
-        now, found = DAY_MS, list[int]()
-        refused = RefusedGuests(lambda: Millis(now), lambda _alert: found.append((now - DAY_MS) // every_ms))
+        now, counts = DAY_MS, list[int]()
+        refused = RefusedGuests(lambda: Millis(now), lambda _alert: counts.append((now - DAY_MS) // every_ms))
         for _ in range(count):
             refused.note()
             now += every_ms
-        return found
+        return counts
 
     assert alert_indexes(HOUR_MS // 8, 100) == []
     assert alert_indexes(60_000, 24 * 60 + REFUSED) == [REFUSED - 1, REFUSED - 1 + 24 * 60]

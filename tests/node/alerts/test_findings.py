@@ -167,8 +167,8 @@ def test_hanging_tor_and_missing_bridge_transport_are_reported(
     assert codes(check_network.tor, joined) == {"tor.frozen": True}
     on_path(tor="Tor version 0.4.9.11.")
     (joined / "config.toml").write_text('[tor]\nbridges = "obfs4 192.0.2.7:443 cert=a"\n')
-    (found,) = check_network.tor(Home(joined))
-    assert (found.code, found.mend.endswith("apt-get install obfs4proxy")) == ("tor.bridges", True)
+    (finding,) = check_network.tor(Home(joined))
+    assert (finding.code, finding.mend.endswith("apt-get install obfs4proxy")) == ("tor.bridges", True)
 
 
 def test_system_tor_findings(
@@ -208,8 +208,8 @@ def test_degraded_tor_is_reported_with_the_daemons_reason(home: Path, listening:
     tor = {"state": "degraded", "reason": "this machine's clock is 9000 s off"}
     status = {"result": {"tor": tor, "peers": ["ab" * 32]}}
     listening(home / "control", json.dumps(status).encode() + b"\n")
-    (found,) = examination.check_daemon(Home(home))
-    assert (found.code, "9000 s off" in found.mend) == ("tor.degraded", True)
+    (finding,) = examination.check_daemon(Home(home))
+    assert (finding.code, "9000 s off" in finding.mend) == ("tor.degraded", True)
 
 
 LEAKING = """
@@ -252,8 +252,8 @@ def test_full_disk_is_reported(tmp_path: Path) -> None:
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if not done.stdout:
         pytest.skip(f"no mount namespace is to be had: {done.stderr.strip()}")
-    found = {one["code"]: one["stops"] for one in json.loads(done.stdout.splitlines()[-1])["findings"]}
-    assert found["disk.full"] is True
+    stops = {one["code"]: one["stops"] for one in json.loads(done.stdout.splitlines()[-1])["findings"]}
+    assert stops["disk.full"] is True
 
 
 def test_exhausted_and_overcommitted_quotas_are_reported(home: Path) -> None:
@@ -262,19 +262,19 @@ def test_exhausted_and_overcommitted_quotas_are_reported(home: Path) -> None:
     with (home / "chunks" / "ab" / digest).open("wb") as file:
         file.truncate(1_000_000_000)  # a sparse file
     (home / "config.toml").write_text("[store]\nquota_gb = 1\nreplicas_gb = 1000000\n")
-    found = codes(check_system.disk, home)
-    assert found.keys() - {"disk.low", "disk.full"} == {"quota.full", "quota.promised"}
+    findings = codes(check_system.disk, home)
+    assert findings.keys() - {"disk.low", "disk.full"} == {"quota.full", "quota.promised"}
 
 
 def test_clock_behind_the_tor_consensus_is_reported(home: Path) -> None:
     folder = home / "tor" / "data"
     folder.mkdir(parents=True)
-    for ahead, found in ((-7200, {}), (7200, {"clock.behind": True})):
+    for ahead, expected in ((-7200, {}), (7200, {"clock.behind": True})):
         since = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(time.time() + ahead))
         (folder / "cached-microdesc-consensus").write_text(f"network-status-version 3\nvalid-after {since}\n")
         assert {
             code: stops for code, stops in codes(check_system.clock, home).items() if code == "clock.behind"
-        } == found
+        } == expected
 
 
 def test_systemd_clock_and_service_findings(

@@ -77,8 +77,8 @@ def test_damaged_store_alerts_even_when_other_checks_cannot_run(recorded: str, h
     assert stored_alerts(ours, "StoreDamaged") == []
     for file in (home / "store").glob("*.mdb"):
         file.write_bytes(b"nonsense" * 4096)
-    found = check_once(ours, Millis(now + 2 * MINUTE_MS)).found
-    assert "store.damaged" in found
+    findings = check_once(ours, Millis(now + 2 * MINUTE_MS)).found
+    assert "store.damaged" in findings
     assert stored_alerts(ours, "StoreDamaged") == [("StoreDamaged", AlertState.FIRING)]
 
 
@@ -112,8 +112,8 @@ def test_alerts_test_command_reports_each_channels_result(home: Path, tmp_path: 
 
 @pytest.mark.parametrize(("held", "expected"), [(8192, []), (8193, ["ReplicasUncredited"])])
 def test_storage_node_is_alerted_when_replicas_exceed_the_claim_limit(held, expected):
-    found = {one.code: one.mend for one in check_uncredited(held)}
-    assert [one.alert for one in evaluate_rules({}, found, Millis(0), Millis(1))[1]] == expected
+    fixes = {one.code: one.mend for one in check_uncredited(held)}
+    assert [one.alert for one in evaluate_rules({}, fixes, Millis(0), Millis(1))[1]] == expected
 
 
 def test_file_system_error_count_is_reported(tmp_path: Path) -> None:
@@ -126,9 +126,9 @@ def test_file_system_error_count_is_reported(tmp_path: Path) -> None:
     count.write_text("0\n")
     assert list(check_disk_errors(Home(tmp_path), tmp_path)) == []
     count.write_text("3\n")
-    (found,) = check_disk_errors(Home(tmp_path), tmp_path)
-    assert found.code == "disk.failing"
-    assert "(mmcblk0p2) has had errors, 3 so far" in found.mend
+    (finding,) = check_disk_errors(Home(tmp_path), tmp_path)
+    assert finding.code == "disk.failing"
+    assert "(mmcblk0p2) has had errors, 3 so far" in finding.mend
 
 
 def test_traffic_alert_resolves_at_once_only_if_the_limit_changed(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -49,9 +49,9 @@ def own_alert_checks(rule: AlertRule, ends: int) -> tuple[int, int]:
     """Return the checks at which the node's own alert fires and resolves, for a finding in checks 1 to `ends` - 1."""
     held, told = dict[str, HeldAlert](), dict[AlertState, int]()
     for look in range(ends + 6):
-        found = {rule.codes[-1]: "so it is"} if 0 < look < ends else {}
+        findings = {rule.codes[-1]: "so it is"} if 0 < look < ends else {}
         now = 1_790_000_000_000 + look * STEP * MINUTE_MS
-        held, alerts = evaluate_rules(held, found, Millis(now - STEP * MINUTE_MS), Millis(now))
+        held, alerts = evaluate_rules(held, findings, Millis(now - STEP * MINUTE_MS), Millis(now))
         told |= {one.state: look for one in alerts}
     return told[AlertState.FIRING], told[AlertState.RESOLVED]
 

@@ -22,9 +22,9 @@ class Node:
 
     def check(self, *codes: str, after: int = LOOK) -> list[Alert]:
         self.now += after
-        found = {code: f"{code} it is" for code in codes}
+        findings = {code: f"{code} it is" for code in codes}
         self.held, alerts = evaluate_rules(
-            self.held, found, Millis(self.looked), Millis(self.now), has_daemon="node.absent" not in codes
+            self.held, findings, Millis(self.looked), Millis(self.now), has_daemon="node.absent" not in codes
         )
         self.looked = self.now
         return alerts

@@ -73,16 +73,16 @@ def test_user_input_reaches_the_seed_normalised(required_options: dict[str, str]
     }
     code, result, _ = typed("image", "seed", tmp_path / "card", *(word for pair in options.items() for word in pair))
     assert (code, result["files"]) == (0, ["user-data", "meta-data", "network-config", "lucid-node_arm64.deb"])
-    found = {name: (tmp_path / "card" / name).read_text() for name in result["files"][:3]}
-    assert "geheim" not in "".join(found.values())
+    texts = {name: (tmp_path / "card" / name).read_text() for name in result["files"][:3]}
+    assert "geheim" not in "".join(texts.values())
     name = 'Müllers "Café": 5 GHz'
-    assert read(found["network-config"])["wifis"]["wlan0"] == {
+    assert read(texts["network-config"])["wifis"]["wlan0"] == {
         "dhcp4": True,
         "optional": True,
         "access-points": {name: {"password": derive_wifi_key(name, "Mein WLAN geheim")}},
         "regulatory-domain": "DE",
     }
-    user = read(found["user-data"])
+    user = read(texts["user-data"])
     assert (user["timezone"], user["hostname"]) == ("America/Argentina/Buenos_Aires", "kueche")
     assert user["ssh_authorized_keys"] == [SSH]
     files = {one["path"]: b64decode(one["content"]) for one in user["write_files"]}

@@ -42,9 +42,9 @@ def test_image_is_reproducible_and_blobs_match_their_digests(monkeypatch: pytest
     assert all(name == f"blobs/sha256/{sha256(part).hexdigest()}" for name, part in parts.items())
 
     def part(descriptor: dict[str, str]) -> bytes:
-        found = parts[f"blobs/{descriptor['digest'].replace(':', '/')}"]
-        assert len(found) == descriptor["size"]
-        return found
+        blob = parts[f"blobs/{descriptor['digest'].replace(':', '/')}"]
+        assert len(blob) == descriptor["size"]
+        return blob
 
     manifests = json.loads(part(both))["manifests"]
     assert [one["platform"]["architecture"] for one in manifests] == ["amd64", "arm64"]

@@ -81,8 +81,8 @@ def test_update_units_pass_systemd_verify(socks: Endpoint | None, folder: Path) 
 def test_exposure_is_within_the_documented_score(reach: Reach, folder: Path) -> None:
     (folder / NAME).write_text(unit(make_service(reach)))
     threshold = f"--threshold={EXPOSURE[reach]}"
-    found = systemd_analyze("security", "--offline=true", "--json=short", threshold, folder / NAME)
-    exposed = {row["name"] for row in json.loads(found) if row["set"] is False and float(row["exposure"] or 0) >= 0.3}
+    report = systemd_analyze("security", "--offline=true", "--json=short", threshold, folder / NAME)
+    exposed = {row["name"] for row in json.loads(report) if row["set"] is False and float(row["exposure"] or 0) >= 0.3}
     assert (
         exposed
         == {
@@ -119,17 +119,17 @@ def dump_unit(folder: Path) -> dict[str, list[str]]:
     dump = done.stdout.replace("\t→ ", "\t-> ")  # systemd 257 prints an arrow character
     _, _, rest = dump.partition(f"-> Unit {NAME}:\n")
     lines = rest.partition("\n\t-> Unit ")[0].splitlines()
-    found: dict[str, list[str]] = {}
+    dumped: dict[str, list[str]] = {}
     for line in lines:
         name, _, value = line.lstrip("\t").partition(": ")
-        found.setdefault(name, []).append(value)
-    return found
+        dumped.setdefault(name, []).append(value)
+    return dumped
 
 
 def split_command_line(line: str) -> list[str]:
     """Split a command line as systemd prints it, with double quotes and backslashes where needed."""
-    found = re.findall(r'"((?:\\.|[^"\\])*)"|(\S+)', line)
-    return [re.sub(r"\\(.)", r"\1", quoted_one) if quoted_one else plain for quoted_one, plain in found]
+    words = re.findall(r'"((?:\\.|[^"\\])*)"|(\S+)', line)
+    return [re.sub(r"\\(.)", r"\1", quoted_one) if quoted_one else plain for quoted_one, plain in words]
 
 
 @settings(max_examples=examples(6))
@@ -143,11 +143,11 @@ def test_systemd_reads_the_paths_that_were_written(names: list[str]) -> None:
     with tempfile.TemporaryDirectory() as directory:
         Path(directory).chmod(0o755)
         (Path(directory) / NAME).write_text(unit(service))
-        found = dump_unit(Path(directory))
-    assert found["ReadWritePaths"] == [paths[0]]
-    assert paths[0] in [line.rpartition(" (origin")[0] for line in found["RequiresMountsFor"]]
-    assert found["BindReadOnlyPaths"] == [f"/home/{name}:/home/{name}:rbind" for name in names]
-    assert split_command_line(found["Command Line"][0])[:-1] == [
+        dumped = dump_unit(Path(directory))
+    assert dumped["ReadWritePaths"] == [paths[0]]
+    assert paths[0] in [line.rpartition(" (origin")[0] for line in dumped["RequiresMountsFor"]]
+    assert dumped["BindReadOnlyPaths"] == [f"/home/{name}:/home/{name}:rbind" for name in names]
+    assert split_command_line(dumped["Command Line"][0])[:-1] == [
         *("/bin/true", *paths, "run", "--home", paths[0], "--passphrase-file")
     ]
 
@@ -163,10 +163,10 @@ def test_unit_requires_data_disks_and_waits_for_other_disks_and_clock(folder: Pa
         make_service(Reach.NONE), parts=(Path("/mnt/large/chunks"),), writes=(Path(disks["backups"], "lucid"),)
     )
     (folder / NAME).write_text(unit(service))
-    found = {kind: {line.split()[0] for line in dump_unit(folder)[kind]} for kind in ("Requires", "Wants", "After")}
-    assert {names["home"], names["recordings"]} <= found["Requires"]
-    assert {names["backups"], CLOCK} <= found["Wants"] - found["Requires"]
-    assert {*names.values(), CLOCK} <= found["After"]
+    dumped = {kind: {line.split()[0] for line in dump_unit(folder)[kind]} for kind in ("Requires", "Wants", "After")}
+    assert {names["home"], names["recordings"]} <= dumped["Requires"]
+    assert {names["backups"], CLOCK} <= dumped["Wants"] - dumped["Requires"]
+    assert {*names.values(), CLOCK} <= dumped["After"]
 
 
 def test_symlinked_chunks_disk_counts_as_part_of_the_data_directory(tmp_path: Path) -> None:

@@ -91,9 +91,9 @@ class FakeS3:
         return self.intercept(request) or self._authenticate(request) or self._serve(request)
 
     def _authenticate(self, request: Request) -> Reply | None:
-        found = _AUTHORIZATION.fullmatch(request.headers["authorization"])
-        assert found
-        access, region, names, signature = found.groups()
+        match = _AUTHORIZATION.fullmatch(request.headers["authorization"])
+        assert match
+        access, region, names, signature = match.groups()
         if access != self.keys.access:
             return error(403, "InvalidAccessKeyId")
         if request.headers.get("x-amz-security-token", "") != self.keys.token:

@@ -117,12 +117,14 @@ def test_deleted_sessions_are_pruned_and_key_rotation_starts_a_new_series(
         series
     )
     secrets = open_vault((home / "vault").read_bytes(), None)
-    found, there = (
+    opened, there = (
         OpenedSeries(SnapshotSeries.of(secrets), secrets, seal_vault(secrets, None)),
         DirectoryObjectStore(destination),
     )
     new = Home(tmp_path / "new")
-    assert restore(new, found, there, found.series.list_snapshots(there)[-1], lambda _done, _total: None).chunks == left
+    assert (
+        restore(new, opened, there, opened.series.list_snapshots(there)[-1], lambda _done, _total: None).chunks == left
+    )
     assert main(["--home", str(new.path), "play", second, "--out", str(tmp_path / "out")]) == 0
 
 
@@ -163,7 +165,7 @@ def test_killed_backup_leaves_complete_snapshots_and_next_run_resumes(
     secrets = open_vault((home / "vault").read_bytes(), None)
     assert not (home / "eras").exists(), "the node may get its voting keys, and sign, after the snapshot"
     series, there = SnapshotSeries.of(secrets), DirectoryObjectStore(destination)
-    found, kills = OpenedSeries(series, secrets, seal_vault(secrets, None)), 0
+    opened, kills = OpenedSeries(series, secrets, seal_vault(secrets, None)), 0
     while True:
         deadly = KillingStore(destination)
         deadly.left = kills % 4 + kills // 8  # must grow past the number of parallel uploads, or none may ever complete
@@ -190,7 +192,7 @@ def test_killed_backup_leaves_complete_snapshots_and_next_run_resumes(
         deadly = KillingOnReadStore(destination)
         deadly.left = kills
         if (child := os.fork()) == 0:
-            restore(new, found, deadly, copy, lambda *_: None)
+            restore(new, opened, deadly, copy, lambda *_: None)
             os._exit(0)
         os.waitpid(child, 0)
         assert new.vault.exists() or new.restoring.read_text() == copy, "what is half there is no home"

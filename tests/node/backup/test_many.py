@@ -35,9 +35,9 @@ class RecordingStore(DirectoryObjectStore):
         return super().get(name)
 
     def names(self, prefix: str) -> dict[str, int]:
-        found = super().names(prefix)
-        self.listed.append(sum("/chunks/" in name for name in found))
-        return found
+        names = super().names(prefix)
+        self.listed.append(sum("/chunks/" in name for name in names))
+        return names
 
 
 def test_backup_reads_only_changed_inventory_pieces_and_restores_fully(machine: Machine, disk: Path) -> None:

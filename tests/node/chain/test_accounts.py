@@ -53,9 +53,9 @@ def header_of(evm: Evm, name: Digest) -> bytes:
 def test_node_started_from_snapshot_reaches_same_state(
     snapshot: tuple[MemoryRows, Evm, Digest, list[bytes]],
 ) -> None:
-    _, evm, name, found = snapshot
+    _, evm, name, accounts = snapshot
     rows = MemoryRows()
-    assert adopt(rows, header_of(evm, name), name, found) == len(found) > 90
+    assert adopt(rows, header_of(evm, name), name, accounts) == len(accounts) > 90
     other = Evm(rows, SPEC)
     assert (other.head, other.canonical_hash(4)) == (name, name)
     for address in (*map(address_of, SECRETS), *ADDRESSES.values()):
@@ -76,23 +76,23 @@ def test_node_started_from_snapshot_reaches_same_state(
 def test_tampered_snapshot_is_rejected(
     snapshot: tuple[MemoryRows, Evm, Digest, list[bytes]], data: st.DataObject
 ) -> None:
-    _, evm, name, found = snapshot
-    given_ = [*found]
-    at = data.draw(st.integers(0, len(found) - 1))
+    _, evm, name, accounts = snapshot
+    given_ = [*accounts]
+    at = data.draw(st.integers(0, len(accounts) - 1))
     match data.draw(st.sampled_from(["bit", "missing", "twice", "more", "order", "junk"])):
         case "bit":
-            changed = bytearray(found[at])
+            changed = bytearray(accounts[at])
             bit = data.draw(st.integers(0, 8 * len(changed) - 1))
             changed[bit // 8] ^= 1 << bit % 8
             given_[at] = bytes(changed)
         case "missing":
             del given_[at]
         case "twice":
-            given_.insert(at, found[at])
+            given_.insert(at, accounts[at])
         case "more":
             given_.insert(at, b"more than there is")
         case "order":
-            other = (at + 1) % len(found)
+            other = (at + 1) % len(accounts)
             given_[at], given_[other] = given_[other], given_[at]
         case _:
             given_[at] = data.draw(st.binary(max_size=50))
@@ -103,6 +103,6 @@ def test_tampered_snapshot_is_rejected(
 
 
 def test_header_with_wrong_hash_is_rejected(snapshot: tuple[MemoryRows, Evm, Digest, list[bytes]]) -> None:
-    _, evm, name, found = snapshot
+    _, evm, name, accounts = snapshot
     with pytest.raises(MalformedError, match="does not match its hash"):
-        adopt(MemoryRows(), header_of(evm, evm.genesis), name, found)
+        adopt(MemoryRows(), header_of(evm, evm.genesis), name, accounts)

@@ -184,14 +184,14 @@ def anchored() -> AnchoredSession:
 
 
 def test_evidence_proves_times_of_opening_heads_and_close(anchored: AnchoredSession) -> None:
-    found = anchored.judged(read_evidence(pack(anchored.evidence)))
-    assert (found.trust, found.trust_hour) == ("server", 0)
-    assert (found.opened.slot, found.opened.time_s) == (3, SPEC.began_s + 15)
-    assert {number: at.slot for number, at in found.heads.items()} == {0: 5, 2: 8}
-    assert (found.closed.slot, found.stretch_s) == (9, 15)
-    assert "that the owner opened the session in slot 3, and its key existed by then" in found.proven
-    assert "that the session was closed with this manifest in slot 9 and has not changed since" in found.proven
-    assert "anything before the session's opening was anchored" in found.not_proven
+    verdict = anchored.judged(read_evidence(pack(anchored.evidence)))
+    assert (verdict.trust, verdict.trust_hour) == ("server", 0)
+    assert (verdict.opened.slot, verdict.opened.time_s) == (3, SPEC.began_s + 15)
+    assert {number: at.slot for number, at in verdict.heads.items()} == {0: 5, 2: 8}
+    assert (verdict.closed.slot, verdict.stretch_s) == (9, 15)
+    assert "that the owner opened the session in slot 3, and its key existed by then" in verdict.proven
+    assert "that the session was closed with this manifest in slot 9 and has not changed since" in verdict.proven
+    assert "anything before the session's opening was anchored" in verdict.not_proven
 
 
 @pytest.mark.parametrize(("most", "headers"), [(4_096, 17), (16, 9)])
@@ -200,12 +200,12 @@ def test_evidence_is_gathered_for_old_sessions_and_survives_pruning(
 ) -> None:
     monkeypatch.setattr(anchor_evidence, "HEADERS_MAX", most)
     monkeypatch.setattr(anchor_evidence, "LATER", 6)
-    found = anchor_evidence.gather(SESSION, CopiedRows(anchored.rows), anchored.executed.get, anchored.trust)
-    assert len(found.chain.headers) == headers
-    assert anchored.judged(found).closed == anchored.judged().closed
-    assert anchored.judged(found).heads == anchored.judged().heads
-    left = {(anchor_evidence.EVIDENCE, (SESSION,)): anchor_evidence.encode_evidence(found)}
-    assert anchor_evidence.gather(SESSION, CopiedRows(left), MemoryRows().get, anchored.trust) == found
+    evidence = anchor_evidence.gather(SESSION, CopiedRows(anchored.rows), anchored.executed.get, anchored.trust)
+    assert len(evidence.chain.headers) == headers
+    assert anchored.judged(evidence).closed == anchored.judged().closed
+    assert anchored.judged(evidence).heads == anchored.judged().heads
+    left = {(anchor_evidence.EVIDENCE, (SESSION,)): anchor_evidence.encode_evidence(evidence)}
+    assert anchor_evidence.gather(SESSION, CopiedRows(left), MemoryRows().get, anchored.trust) == evidence
 
 
 def test_stored_evidence_without_its_handovers_is_reported_with_fix(anchored: AnchoredSession) -> None:
@@ -291,10 +291,10 @@ def test_bit_flip_is_detected_or_has_no_effect(anchored: AnchoredSession, data: 
     whole[bit // 8] ^= 1 << bit % 8
     usual = anchored.judged()
     try:
-        found = anchored.judged(read_evidence(bytes(whole)))
+        verdict = anchored.judged(read_evidence(bytes(whole)))
     except (MalformedError, InvalidProofError):
         return
-    assert found == usual
+    assert verdict == usual
 
 
 def test_evidence_of_weeks_long_session_round_trips(anchored: AnchoredSession, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -311,10 +311,10 @@ def test_evidence_of_weeks_long_session_round_trips(anchored: AnchoredSession, m
         "_find_transactions",
         lambda *given: [one._replace(number=one.number + longer * (one.number > 3)) for one in find(*given)],
     )
-    found = anchor_evidence.gather(SESSION, CopiedRows(rows), anchored.executed.get, anchored.trust)
-    assert len(found.chain.headers) == longer + 17
-    assert found.anchors == anchored.evidence.anchors
-    many = replace(found, anchors=(replace(found.anchors[0], nodes=(bytes(7_000),)),) * longer)
+    evidence = anchor_evidence.gather(SESSION, CopiedRows(rows), anchored.executed.get, anchored.trust)
+    assert len(evidence.chain.headers) == longer + 17
+    assert evidence.anchors == anchored.evidence.anchors
+    many = replace(evidence, anchors=(replace(evidence.anchors[0], nodes=(bytes(7_000),)),) * longer)
     assert len(packed := pack(many)) > 32 << 20
     assert read_evidence(packed) == many
 
@@ -341,5 +341,5 @@ async def test_evidence_is_stored_in_parts_before_pruning(
     assert await history._store_evidence(5)
     left = {(anchor_evidence.EVIDENCE, key): row async for key, row in store.scan(anchor_evidence.EVIDENCE)}
     assert (len(left) > 3, {key[0] for _, key in left}) == (True, {SESSION})
-    found = anchor_evidence.gather(SESSION, CopiedRows(left), MemoryRows().get, anchored.trust)
-    assert anchored.judged(found).closed == anchored.judged().closed
+    evidence = anchor_evidence.gather(SESSION, CopiedRows(left), MemoryRows().get, anchored.trust)
+    assert anchored.judged(evidence).closed == anchored.judged().closed

@@ -82,9 +82,9 @@ def test_genesis_contains_contracts_and_founder_balances(evm: Evm) -> None:
     view = evm.at(evm.genesis)
     assert len(CONTRACTS) == 9
     for name in CONTRACTS:
-        found = artefact(name)
-        assert found is not None
-        assert view.code(ADDRESSES[name]).hex() == found["code"] != ""
+        artifact = artefact(name)
+        assert artifact is not None
+        assert view.code(ADDRESSES[name]).hex() == artifact["code"] != ""
     assert view.balance(Address(OWNER.address)) == 10**18
 
 

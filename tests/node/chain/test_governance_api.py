@@ -143,10 +143,10 @@ async def served(
     hall: Hall, outboxes: Sequence[Outbox], call: Callable[[], Awaitable[Mapping[str, Any]]]
 ) -> Mapping[str, Any]:
     """Return the result of `call`, running the outboxes and producing a block whenever all tasks are blocked."""
-    found: list[Mapping[str, Any]] = []
+    replies: list[Mapping[str, Any]] = []
 
     async def ask() -> None:
-        found.append(await call())
+        replies.append(await call())
         nursery.cancel_scope.cancel()
 
     async def follow() -> None:
@@ -165,7 +165,7 @@ async def served(
                 nursery.start_soon(ask)
         except BaseExceptionGroup as group:
             raise group.exceptions[0] from None
-    return found[0]
+    return replies[0]
 
 
 async def test_ineligible_account_gets_reason_and_sends_nothing() -> None:

@@ -30,8 +30,8 @@ class InProcessExecutor:
         self._cluster, self.spec = cluster, SPEC
 
     async def calls(self, name: Digest, to: Address, datas: Sequence[bytes]) -> list[bytes | None]:
-        found: list[bytes | None] = self._cluster.engine.verbs["calls"](name, to, list(datas))
-        return found
+        outputs: list[bytes | None] = self._cluster.engine.verbs["calls"](name, to, list(datas))
+        return outputs
 
 
 class OracleChain(RewardChain):
@@ -68,10 +68,10 @@ class OracleChain(RewardChain):
         return orders
 
     def asked(self, contract: str, function: str, argument: Any) -> int:
-        (found,) = self.engine.verbs["calls"](
+        (output,) = self.engine.verbs["calls"](
             self.state.payload, ADDRESSES[contract], [calldata(contract, function, argument)]
         )
-        return number_of(found)
+        return number_of(output)
 
 
 def encode_attributes(terms: PayloadAttributes) -> list[Any]:

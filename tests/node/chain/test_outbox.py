@@ -102,12 +102,12 @@ class Branches:
         return [*map(self._locate, transactions)]
 
     def _locate(self, transaction: bytes) -> TransactionAt | None:
-        found = self.evm.locate(transaction)
-        if found is None:
+        location = self.evm.locate(transaction)
+        if location is None:
             return None
-        header = self.evm.header(found.name)
-        ok = self.evm.receipts(found.name)[found.at].ok
-        return TransactionAt(found.name, header.block_number, header.timestamp, ok)
+        header = self.evm.header(location.name)
+        ok = self.evm.receipts(location.name)[location.at].ok
+        return TransactionAt(location.name, header.block_number, header.timestamp, ok)
 
     def waits(self, transaction: bytes) -> bool:
         return transaction in self.mempool
@@ -136,11 +136,11 @@ class Branches:
 
     def events(self) -> list[SessionOpenedLog | HeadAnchoredLog | SessionClosedLog]:
         """Return the anchor events on the head's branch, in order."""
-        found, number = [], 0
+        logs, number = [], 0
         while (name := self.evm.canonical_hash(number)) is not None:
-            found += [told for one in self.evm.receipts(name) for log in one.logs if (told := decode_anchor_event(log))]
+            logs += [told for one in self.evm.receipts(name) for log in one.logs if (told := decode_anchor_event(log))]
             number += 1
-        return found
+        return logs
 
 
 def outbox(store: MemoryStore, chain: Branches) -> Outbox:
@@ -327,12 +327,12 @@ async def test_reverted_lucid_transfer_is_not_signed_again() -> None:
 async def test_call_is_not_final_if_other_branch_finalises_during_lookup() -> None:
     class Overtaken(Branches):
         async def locations_of(self, transactions):
-            found = await super().locations_of(transactions)
-            if any(found) and not self.final_number:
+            locations = await super().locations_of(transactions)
+            if any(locations) and not self.final_number:
                 self.move(fork)
                 self.block(empty=True)
                 self.finalise()
-            return found
+            return locations
 
     chain = Overtaken()
     box, fork = outbox(MemoryStore(), chain), chain.head

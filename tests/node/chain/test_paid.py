@@ -107,8 +107,8 @@ class RewardChain:
         asked = calldata("LucidToken", "balanceOf", account)
         ok, output, _ = self.engine.verbs["call"](self.state.payload, ACCOUNTS[0], ADDRESSES["LucidToken"], asked)
         assert ok
-        found: int = decode(["uint256"], output)[0]
-        return found
+        amount: int = decode(["uint256"], output)[0]
+        return amount
 
 
 def opened(who: int) -> tuple[int, Order]:

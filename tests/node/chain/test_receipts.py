@@ -62,9 +62,9 @@ def test_root_matches_header_and_every_receipt_verifies(chain: tuple[Evm, Digest
     assert root(receipts) == fields[RECEIPTS_ROOT]
     assert (int.from_bytes(fields[NUMBER], "big"), int.from_bytes(fields[TIMESTAMP], "big")) == (2, SPEC.began_s + 10)
     for at, one in enumerate(evm.receipts(name)):
-        found = verify_receipt_proof(fields[RECEIPTS_ROOT], at, proof(receipts, at))
-        assert (found.ok, found.logs) == (one.ok, one.logs)
-        assert found.ok is (at % 3 != 2)
+        proven = verify_receipt_proof(fields[RECEIPTS_ROOT], at, proof(receipts, at))
+        assert (proven.ok, proven.logs) == (one.ok, one.logs)
+        assert proven.ok is (at % 3 != 2)
 
 
 @given(st.data())

@@ -85,8 +85,8 @@ def test_a_wrong_argument_is_named(call: str, arguments: dict[str, Any], message
 
 def test_an_exact_check_reports_undeclared_fields_and_the_values_of_maps() -> None:
     result = {"month": 1, "orders": 2, "waiting": [], "signers": [], "sent": {"solid": "2"}, "extra": 0}
-    found = list(mismatches(CALLS["review_batch"].result, result, "it", exact=True))
-    assert found == ["it.sent.solid must be an integer", "it.extra is not declared"]
+    faults = list(mismatches(CALLS["review_batch"].result, result, "it", exact=True))
+    assert faults == ["it.sent.solid must be an integer", "it.extra is not declared"]
 
 
 async def test_a_registered_call_is_validated_and_answers_by_declaration_or_name(tmp_path: Path) -> None:

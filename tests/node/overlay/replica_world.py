@@ -205,11 +205,11 @@ class World:
             case ReadSegments(ref, wants):
                 if site.mute:
                     return
-                found = []
+                replies = []
                 for want in wants:
                     data = site.disk.get(want.root)
-                    found.append(None if data is None else prove_segments(site.spoil(data), want.indexes))
-                self.later(5, lambda: self.step(site, "on_command", 0, SegmentsRead(ref, tuple(found))))
+                    replies.append(None if data is None else prove_segments(site.spoil(data), want.indexes))
+                self.later(5, lambda: self.step(site, "on_command", 0, SegmentsRead(ref, tuple(replies))))
             case Discard(_, root):
                 site.disk.pop(root, None)
             case _:
@@ -224,9 +224,9 @@ class World:
             self.step(site, "on_command", 0, Fetched(ref, None, 0))
             return
         data = source.spoil(data)
-        found = segment_root(data)
-        site.disk[found] = data
-        self.step(site, "on_command", 0, Fetched(ref, found, len(data)))
+        actual = segment_root(data)
+        site.disk[actual] = data
+        self.step(site, "on_command", 0, Fetched(ref, actual, len(data)))
 
     def place(self, owner: NodeId, data: bytes, call: int = 7) -> Digest:
         site = self.sites[owner]

@@ -558,9 +558,9 @@ def test_nodes_joining_through_one_seed_find_each_other() -> None:
     world = joined_network(1, 30)
     assert [len(part.table) for part in world.parts.values()] == [29] * 30
     for node in world.nodes[::5]:
-        found = world.command(node, FindNode(world.nodes[7]))
-        assert isinstance(found, NodesFound)
-        assert found.found or node == world.nodes[7]
+        reply = world.command(node, FindNode(world.nodes[7]))
+        assert isinstance(reply, NodesFound)
+        assert reply.found or node == world.nodes[7]
 
 
 def test_value_is_retrievable_and_updated_network_wide() -> None:
@@ -588,9 +588,9 @@ def test_all_providers_are_found() -> None:
     for node in world.nodes[:2]:
         assert isinstance(world.command(node, Provide(b"cid")), ProvisionTold)
     world.run(5_000)
-    found = world.command(world.nodes[9], FindProviders(b"cid"))
-    assert isinstance(found, ProvidersFound)
-    assert {node for node, _ in found.providers} == set(world.nodes[:2])
+    reply = world.command(world.nodes[9], FindProviders(b"cid"))
+    assert isinstance(reply, ProvidersFound)
+    assert {node for node, _ in reply.providers} == set(world.nodes[:2])
 
 
 def test_departed_nodes_are_evicted_within_hours_and_values_survive() -> None:
@@ -628,12 +628,12 @@ def test_lookups_find_95_percent_with_20_percent_colluders() -> None:
     right = total = 0
     for node in honest[:30]:
         key = world.rng.randbytes(20)
-        found = world.command(node, FindNode(key, is_key=True))
-        assert isinstance(found, NodesFound)
-        assert found.effort.ms <= LIMITS.lookup.whole_ms
+        reply = world.command(node, FindNode(key, is_key=True))
+        assert isinstance(reply, NodesFound)
+        assert reply.effort.ms <= LIMITS.lookup.whole_ms
         nearest = true_nearest([other for other in world.nodes if other != node], point(key), 20)
         wanted = [other for other in nearest if other not in liars]
-        right += len(set(wanted) & set(found.nodes))
+        right += len(set(wanted) & set(reply.nodes))
         total += len(wanted)
     assert right / total >= 0.95
 

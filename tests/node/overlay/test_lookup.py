@@ -129,10 +129,10 @@ def test_lookup_ends_within_bounds_with_lying_or_silent_peers(lies: list[str], s
     assert lookup.queries == len(asked) <= 50
     assert len(set(asked)) == len(asked)
     assert me not in asked
-    found = lookup.nearest()
-    assert len(found) <= 6
-    assert all(node in asked and kinds.get(node) not in {None, "silent", "fails"} for node in found)
-    assert found == true_nearest(found, target, 6)
+    nearest = lookup.nearest()
+    assert len(nearest) <= 6
+    assert all(node in asked and kinds.get(node) not in {None, "silent", "fails"} for node in nearest)
+    assert nearest == true_nearest(nearest, target, 6)
     assert len(lookup._candidates) <= 50 * 6 + 6
     assert all(len(path) <= limits.candidates for path in lookup._paths)
 

@@ -523,8 +523,8 @@ def answer(one: Site, peer: NodeId, asked: SampleRequest) -> bytes:
     site = one.world.sites[peer]
     sent = site.machine.on_frame(one.world.now, one.node, frames.encode_sample_request(asked))
     (order,) = [a.fact for a in sent if isinstance(a, Noted) and isinstance(a.fact, ReadSegments)]
-    found = tuple(prove_segments(site.disk[want.root], want.indexes) for want in order.wants)
-    (send,) = site.machine.on_command(one.world.now, 0, SegmentsRead(order.ref, found))
+    segments = tuple(prove_segments(site.disk[want.root], want.indexes) for want in order.wants)
+    (send,) = site.machine.on_command(one.world.now, 0, SegmentsRead(order.ref, segments))
     assert isinstance(send, Send)
     assert (send.peer, send.channel, send.exchange) == (one.node, Channel.REPLICAS, 0)
     return send.frame

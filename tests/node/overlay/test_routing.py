@@ -22,14 +22,14 @@ LATER = Millis(START + LIMITS.fresh_ms)
 def far_nodes(count: int) -> list[NodeId]:
     """Return nodes that all fall into ME's farthest bucket."""
     side = key_position(ME) >> 255
-    found: list[NodeId] = []
+    nodes: list[NodeId] = []
     number = 0
-    while len(found) < count:
+    while len(nodes) < count:
         number += 1
         node = NodeId(number.to_bytes(32, "big"))
         if key_position(node) >> 255 != side:
-            found.append(node)
-    return found
+            nodes.append(node)
+    return nodes
 
 
 FAR = far_nodes(140)
@@ -245,10 +245,10 @@ def test_contact_with_ground_nearby_id_does_not_inflate_refreshes() -> None:
 
 @pytest.mark.parametrize("index", [256, 255, 250, 247])
 def test_random_refresh_target_falls_into_its_bucket(index: int) -> None:
-    found = Table(ME, LIMITS).random_node_in(index, random.Random(3))
-    assert found is not None
-    assert (key_position(found) ^ key_position(ME)).bit_length() == index
-    assert found == Table(ME, LIMITS).random_node_in(index, random.Random(3))
+    node = Table(ME, LIMITS).random_node_in(index, random.Random(3))
+    assert node is not None
+    assert (key_position(node) ^ key_position(ME)).bit_length() == index
+    assert node == Table(ME, LIMITS).random_node_in(index, random.Random(3))
 
 
 def test_unknown_peer_pings_are_bounded_and_skip_silent_peers() -> None:

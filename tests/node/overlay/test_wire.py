@@ -292,9 +292,9 @@ def test_message_violating_strict_sign_is_malformed(changed: dict[str, bytes | N
 
 def refusal(read: Callable[..., object], *said: object) -> str:
     """Return the message of the MalformedError that the call raises."""
-    with pytest.raises(MalformedError) as found:
+    with pytest.raises(MalformedError) as caught:
         read(*said)
-    return str(found.value)
+    return str(caught.value)
 
 
 CONTROL: Final = Rpc(

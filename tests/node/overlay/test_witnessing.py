@@ -155,20 +155,20 @@ class Observer(ConsensusOnlyNode):
             if isinstance(one, Noted) and isinstance(one.fact, ReadSegments):
                 order = one.fact
                 done += self.to_actions(
-                    self.witnessing.on_read(SegmentsRead(order.ref, tuple(map(self._found, order.wants))))
+                    self.witnessing.on_read(SegmentsRead(order.ref, tuple(map(self._segments, order.wants))))
                 )
             else:
                 done += self.to_actions([one])
         return done
 
-    def _found(self, want: Any) -> Any:
+    def _segments(self, want: Any) -> Any:
         turn = next(turn for turn in range(HELD + 1) if segment_root(replica_of(self.number, turn)) == want.root)
-        found = prove_segments(replica_of(self.number, turn), want.indexes)
+        segments = prove_segments(replica_of(self.number, turn), want.indexes)
         if self.lie == "shows other bytes":
-            found = (found[0]._replace(data=bytes(len(found[0].data))), *found[1:])
+            segments = (segments[0]._replace(data=bytes(len(segments[0].data))), *segments[1:])
         if self.lie == "has lost them":
             return None
-        return found
+        return segments
 
 
 class Outcome(NamedTuple):
@@ -208,8 +208,8 @@ def settled_work(seen: Outcome, node: int, epoch: int) -> Work | None:
     state = machine.participant.head()
     known = {**state.checkpoint.reports.get(epoch, {})}
     known |= {name: one for (at, name), one in state.happened.reports.items() if at == epoch}
-    found = known.get(seen.society.ids[node])
-    return None if found is None else found.work
+    entry = known.get(seen.society.ids[node])
+    return None if entry is None else entry.work
 
 
 def test_damaged_row_is_treated_as_absent() -> None:
@@ -269,9 +269,9 @@ def test_restarted_node_reports_and_proves_previously_attested_claim() -> None:
     after.shelf.rows.append(after.shelf._row(seen.society, NODES - 1, HELD, 0))
     world.run(world.now + int(1.3 * EPOCH_MS))
     for epoch in (2, 3):
-        found = settled_work(seen, NODES - 1, epoch)
-        assert found is not None
-        assert found.storage == HELD * SIZE // 1_000_000
+        work = settled_work(seen, NODES - 1, epoch)
+        assert work is not None
+        assert work.storage == HELD * SIZE // 1_000_000
     assert {key[0] for table, key in node.records if table == "statements"} <= {4}
     assert {key[0] for table, key in node.records if table == "claims"} <= {4, 5}
 

@@ -61,9 +61,9 @@ class FixedPayroll:
         workers: Collection[Address] = (),
         period: int = 0,
     ) -> None:
-        found = Snapshot(9, Digest(b"\x09" * 32), dict.fromkeys(people, 10**18), workers)
+        snapshot = Snapshot(9, Digest(b"\x09" * 32), dict.fromkeys(people, 10**18), workers)
         self.period = period
-        self.made = calculate_payroll(NETWORK, PeriodSpan(period, Millis(0), Millis(1)), found, income, None)
+        self.made = calculate_payroll(NETWORK, PeriodSpan(period, Millis(0), Millis(1)), snapshot, income, None)
 
     async def closed(self, period: int) -> Payroll:
         assert period == self.period
@@ -163,8 +163,8 @@ async def paying(
 async def _main(folder: str, url: str, payouts: str, batch: str) -> None:
     async with tron([url], None, may_be_plain=True) as asked, LmdbStore.open(Path(folder) / "store") as store:
         async with sending(asked, store, unpack(Payouts, Path(payouts).read_bytes()), Path(folder)) as post:
-            found = await post.send(read_batch(Path(batch).read_bytes()))
-    sys.stdout.write(f"{sum(one.sent.state is OutcomeState.SOLID for one in found)}\n")
+            results = await post.send(read_batch(Path(batch).read_bytes()))
+    sys.stdout.write(f"{sum(one.sent.state is OutcomeState.SOLID for one in results)}\n")
 
 
 if __name__ == "__main__":

@@ -106,9 +106,9 @@ def test_each_transaction_carries_two_of_three_signatures() -> None:
     orders = transactions(NETWORK, PAYOUTS, BATCH)
     for one in file.approvals:
         check_approval(orders, one)
-    found = [*attach_signatures(orders, file.approvals)]
-    assert [one.raw for one in found] == [one.raw for one in orders]
-    assert {len(one.signatures) for one in found} == {2}
+    signed = [*attach_signatures(orders, file.approvals)]
+    assert [one.raw for one in signed] == [one.raw for one in orders]
+    assert {len(one.signatures) for one in signed} == {2}
 
 
 CHANGES = {
@@ -153,7 +153,7 @@ def test_payout_address_override_requires_the_accounts_signature() -> None:
                 read_batch(data)
 
 
-@given(st.permutations(PAYMENTS).filter(lambda found: tuple(found) != PAYMENTS), st.booleans())
+@given(st.permutations(PAYMENTS).filter(lambda items: tuple(items) != PAYMENTS), st.booleans())
 def test_payments_must_be_sorted_and_unique(payments: list[PayrollPayment], twice: bool) -> None:
     made = (*PAYMENTS, PAYMENTS[0]) if twice else tuple(payments)
     with pytest.raises(MalformedError, match="unsorted or contain a duplicate"):

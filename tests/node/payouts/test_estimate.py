@@ -49,9 +49,9 @@ async def check_estimate(stage: PayingNetwork, folder: Path, period: int, people
             has = (await stage.tron.account(stage.payouts.treasury)).sun
             await stage.faucet.execute(TrxTransfer(stage.faucet.address, stage.payouts.treasury, asked - has))
     async with sending(stage.tron, stage.store, stage.payouts, folder, look_s=0.02) as post:
-        found = await post.send(stage.signed(stage.attested(made.batch), *SIGNERS[:2]))
-    assert {one.sent.state for one in found} == {OutcomeState.SOLID}
-    burned = sum(one.sent.fee for one in found)
+        results = await post.send(stage.signed(stage.attested(made.batch), *SIGNERS[:2]))
+    assert {one.sent.state for one in results} == {OutcomeState.SOLID}
+    burned = sum(one.sent.fee for one in results)
     print(f"period {period}: {made.sun} sun estimated, {burned} burned, {made.sun / burned - 1:+.1%}")
     assert burned <= made.sun <= burned * 115 // 100
 

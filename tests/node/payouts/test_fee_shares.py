@@ -40,8 +40,8 @@ def ann_gets(
 ) -> Payroll:
     """Calculate a period in which Ann is the only holder and earns `amount`."""
     shares = {} if share is None else {ANN: share}
-    found = Snapshot(1, Digest(bytes(32)), {ANN: 1}, {ANN} if works else (), shares)
-    return calculate_payroll(NETWORK, PeriodSpan(0, Millis(0), Millis(1)), found, amount * 5 // 2, before, fee)
+    snapshot = Snapshot(1, Digest(bytes(32)), {ANN: 1}, {ANN} if works else (), shares)
+    return calculate_payroll(NETWORK, PeriodSpan(0, Millis(0), Millis(1)), snapshot, amount * 5 // 2, before, fee)
 
 
 def test_small_payment_rolls_over_by_default_until_the_fee_is_five_percent() -> None:
@@ -77,9 +77,9 @@ def test_no_money_is_lost_or_paid_twice_across_versions(
     earned, paid = dict.fromkeys(ACCOUNTS, 0), dict.fromkeys(ACCOUNTS, 0)
     for period, (income, balances, workers, shares, fee) in enumerate(history):
         span = PeriodSpan(period, Millis(period), Millis(period + 1))
-        found = Snapshot(period, Digest(bytes(32)), balances, workers, shares)
-        made = calculate_payroll(NETWORK, span, found, income, before, fee)
-        other = found._replace(balances=dict(reversed(balances.items())), fee_shares=dict(reversed(shares.items())))
+        snapshot = Snapshot(period, Digest(bytes(32)), balances, workers, shares)
+        made = calculate_payroll(NETWORK, span, snapshot, income, before, fee)
+        other = snapshot._replace(balances=dict(reversed(balances.items())), fee_shares=dict(reversed(shares.items())))
         assert pack(calculate_payroll(NETWORK, span, other, income, before, fee)) == pack(made)
         before = read_payroll(pack(made))
         for account, balance in balances.items():

@@ -121,10 +121,10 @@ class TwoPayrolls:
         self._fee = fee * USDT
         self.made = list[Payroll]()
         self.paid = list[CashbookTransfer]()
-        found = Snapshot(9, Digest(b"\x09" * 32), {PEOPLE[0]: 10**18}, ())
+        snapshot = Snapshot(9, Digest(b"\x09" * 32), {PEOPLE[0]: 10**18}, ())
         for period in range(2):
             span, before = PeriodSpan(period, Millis(0), Millis(1)), self.made[-1] if period else None
-            self.made.append(calculate_payroll(NETWORK, span, found, 175 * USDT, before, self._fee))
+            self.made.append(calculate_payroll(NETWORK, span, snapshot, 175 * USDT, before, self._fee))
 
     async def closed(self, period: int) -> Payroll:
         return self.made[period]

@@ -45,9 +45,9 @@ def test_line_without_a_valid_account_is_reported_by_number(text: str, number: i
     ],
 )
 def test_row_without_positive_evidence_is_not_approved(rest: str) -> None:
-    found = read_kyc_list(f"{ANN},Passport No. 7\n{BOB}{rest}", "list")
-    assert found.approved == {parse(ANN): "Passport No. 7"}
-    assert found.withheld[parse(BOB)].startswith(("line 2 ", "line 3 "))
+    kyc = read_kyc_list(f"{ANN},Passport No. 7\n{BOB}{rest}", "list")
+    assert kyc.approved == {parse(ANN): "Passport No. 7"}
+    assert kyc.withheld[parse(BOB)].startswith(("line 2 ", "line 3 "))
 
 
 @pytest.mark.parametrize(
@@ -68,8 +68,8 @@ def test_row_without_positive_evidence_is_not_approved(rest: str) -> None:
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_columns_are_read_by_their_headings(heading: str, ann: str, bob: str, encoding: str) -> None:
     data = f"{heading}\r\n{ANN};{ann}\r\n{BOB};{bob}\r\n".encode(encoding)
-    found = read_kyc_list(decode_list(data, "list"), "list")
-    assert ([*found.approved], [*found.withheld]) == ([parse(ANN)], [parse(BOB)])
+    kyc = read_kyc_list(decode_list(data, "list"), "list")
+    assert ([*kyc.approved], [*kyc.withheld]) == ([parse(ANN)], [parse(BOB)])
 
 
 def test_windows_encoding_is_read_and_a_workbook_is_refused() -> None:

@@ -264,8 +264,8 @@ async def test_wrong_payroll_is_reported_with_the_difference(tmp_path: Path) -> 
         calculator_of(hall, tmp_path / "own"),
         calculator_of(node_from_checkpoint(hall, 5), tmp_path / "young"),
     ):
-        found = await node.check(replace(first, income=first.income + 1))
-        assert found.difference == "the income is 1500.000000 USDT on this node, but 1500.000001 USDT in the file"
+        result = await node.check(replace(first, income=first.income + 1))
+        assert result.difference == "the income is 1500.000000 USDT on this node, but 1500.000001 USDT in the file"
     assert (await calculator_of(hall, tmp_path / "own").check(without(LATE))).difference == (
         f"0x{LATE.hex()} has LUCID: 20.000000 on this node, but 0.000000 in the file"
     )
@@ -285,12 +285,12 @@ async def test_payments_are_queried_once_and_only_those_on_tron_are_reported(tmp
         (period_end(1) + 6, PAYOUTS.router, strange, 7),
         (period_end(3) + 1, PAYOUTS.router, second, 7),
     ]
-    found = await one.received([ME])
-    assert found == PaymentsSeen(
+    received = await one.received([ME])
+    assert received == PaymentsSeen(
         Millis(period_end(3)), (SeenPayment(first, 59 * USDT, first, Millis(period_end(1) + 5)),)
     )
     assert {*tron.asked} == {(period_end(1), period_end(3))}
-    assert await one.received([ME]) == found
+    assert await one.received([ME]) == received
     assert len(tron.asked) == 2, "nothing was asked again"
 
 

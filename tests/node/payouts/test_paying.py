@@ -66,11 +66,11 @@ async def test_payments_are_made_exactly_once_despite_sender_failures(tmp_path: 
         async with sending(stage.tron, MemoryStore(), stage.payouts, tmp_path / "same") as same:
             with pytest.raises(CheckFailedError, match="20 of these payments were already made by another batch"):
                 await same.send(again)
-            found = await same.send(stage.signed(batch, *SIGNERS[:2]))
-            assert {one.sent.state for one in found} == {OutcomeState.SOLID}
+            results = await same.send(stage.signed(batch, *SIGNERS[:2]))
+            assert {one.sent.state for one in results} == {OutcomeState.SOLID}
         async with sending(stage.tron, stage.store, stage.payouts, tmp_path / "other", checks=False) as other:
-            found = await other.send(again)
-        assert {one.sent.state for one in found} == {OutcomeState.FAILED}
+            results = await other.send(again)
+        assert {one.sent.state for one in results} == {OutcomeState.FAILED}
         assert await paid(stage) == {each: 20}
 
 
@@ -122,18 +122,18 @@ async def test_blocked_payments_succeed_later(tmp_path: Path) -> None:
         async with sending(stage.tron, stage.store, stage.payouts, tmp_path, checks=False) as post:
             # The first batch allows too little energy: every payment fails and costs only its fee.
             poor = stage.signed(replace(batch, fee_limit=batch.fee_limit // 20, to_router=0), *SIGNERS[:2])
-            found = await post.send(poor)
-            assert {one.sent.state for one in found} == {OutcomeState.FAILED}
+            results = await post.send(poor)
+            assert {one.sent.state for one in results} == {OutcomeState.FAILED}
             assert await paid(stage) == {0: 20}
             assert len(await stage.pause(AUTHOR, pause=True)) == 2
-            found = await post.send(stage.signed(await stage.prepare(), *SIGNERS[1:]))
-            assert {one.sent.state for one in found[1:]} == {OutcomeState.FAILED}
-            why = await BatchChecker(stage.payouts, stage.tron, lambda: Millis(1)).simulate(batch, [found[1].order])
-            assert "is paused" in why[found[1].sent.txid]
+            results = await post.send(stage.signed(await stage.prepare(), *SIGNERS[1:]))
+            assert {one.sent.state for one in results[1:]} == {OutcomeState.FAILED}
+            why = await BatchChecker(stage.payouts, stage.tron, lambda: Millis(1)).simulate(batch, [results[1].order])
+            assert "is paused" in why[results[1].sent.txid]
             assert len(await stage.pause(AUTHOR, pause=False)) == 2
             assert await stage.pause(AUTHOR, pause=False) == []
-            found = await post.send(stage.signed(await stage.prepare(), *SIGNERS[1:]))
-            assert {one.sent.state for one in found} == {OutcomeState.SOLID}
+            results = await post.send(stage.signed(await stage.prepare(), *SIGNERS[1:]))
+            assert {one.sent.state for one in results} == {OutcomeState.SOLID}
             assert await paid(stage) == {net(batch, batch.payments[0]): 20}
 
 

@@ -40,8 +40,8 @@ def test_status_lists_periods_whose_newest_batch_needs_signatures(home: Path, ty
         path = Home(home).inbox / f"{name}.batch"
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(pack(BatchFile(NETWORK, batch, tuple(sorted(approvals, key=lambda one: one.signer)))))
-    found = typed("status")[1]
-    assert (found["payouts_unsigned"], found["payouts_unattested"]) == ([4], [6])
+    status = typed("status")[1]
+    assert (status["payouts_unsigned"], status["payouts_unattested"]) == ([4], [6])
 
 
 def test_status_shows_why_a_period_is_not_being_paid_for_a_day(home: Path, typed: Typed) -> None:

@@ -76,9 +76,9 @@ def random_inputs(seed: int, before: Payroll | None) -> tuple[Snapshot, int, Pay
 def test_amounts_add_up_and_input_order_does_not_change_the_encoding() -> None:
     before = None
     for seed in range(40):
-        found, income, before = random_inputs(seed, before)
-        made = calculate_payroll(NETWORK, SPAN, found, income, before)
-        again = found._replace(balances=dict(reversed(found.balances.items())), workers=sorted(found.workers))
+        snapshot, income, before = random_inputs(seed, before)
+        made = calculate_payroll(NETWORK, SPAN, snapshot, income, before)
+        again = snapshot._replace(balances=dict(reversed(snapshot.balances.items())), workers=sorted(snapshot.workers))
         assert pack(calculate_payroll(NETWORK, SPAN, again, income, before)) == pack(made)
         assert read_payroll(pack(made)) == made
         rolled = 0 if before is None else sum(before.close().books.rolled.values())

@@ -101,9 +101,9 @@ async def test_frozen_recipient_is_left_out_and_costs_no_fee(tmp_path: Path) -> 
                 await administer(stage, "addBlackList(address)", PEOPLE[2])
             told.append(problem)
 
-        found = await post.send(stage.signed(stage.attested(made.batch), *SIGNERS[:2]), freeze_another)
-        assert [(one.sent.state, one.sent.fee) for one in found[2:4]] == [(OutcomeState.FAILED, 0)] * 2
-        assert found[4].sent.state is OutcomeState.SOLID
+        results = await post.send(stage.signed(stage.attested(made.batch), *SIGNERS[:2]), freeze_another)
+        assert [(one.sent.state, one.sent.fee) for one in results[2:4]] == [(OutcomeState.FAILED, 0)] * 2
+        assert results[4].sent.state is OutcomeState.SOLID
         assert told[-1].startswith("2 not paid: USDT has frozen")
         assert read_problems(tmp_path) == {0: told[-1]}
 

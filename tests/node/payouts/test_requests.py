@@ -83,9 +83,9 @@ class Recipient:
         await self.outbox.settle()
 
     async def request(self, to: Address | None) -> PayoutAddress:
-        found = await self.call("set_payout_address", to=to and format_address(to), wait=False)
+        result = await self.call("set_payout_address", to=to and format_address(to), wait=False)
         await self.mine()
-        return unpack(PayoutAddress, bytes.fromhex(found["request"]))
+        return unpack(PayoutAddress, bytes.fromhex(result["request"]))
 
     async def choose(self, percent: int | None) -> None:
         await self.call("set_fee_share", percent=percent, wait=False)
@@ -108,13 +108,13 @@ async def test_request_reaches_a_node_that_starts_from_a_later_checkpoint(tmp_pa
             hall.block()
 
         nursery.start_soon(mine_when_sent)
-        found = await me.call("set_payout_address", to=format_address(EXCHANGE))
-    assert (found["to"], found["pending"]) == (format_address(EXCHANGE), False)
+        result = await me.call("set_payout_address", to=format_address(EXCHANGE))
+    assert (result["to"], result["pending"]) == (format_address(EXCHANGE), False)
     await me.choose(12)
     hall.block()
     young = follow(node_from_checkpoint(hall, hall.evm.header(hall.head).block_number), hall)
     book = book_of(young, tmp_path / "young")
-    assert pack((await book.addresses([ME, FRIEND]))[ME]).hex() == found["request"]
+    assert pack((await book.addresses([ME, FRIEND]))[ME]).hex() == result["request"]
     assert await book.fee_shares([ME, FRIEND]) == {ME: 12}
     assert await book_of(young, tmp_path / "young", replace(TERMS.payouts, books=1)).addresses([ME]) == {}
     with pytest.raises(UnavailableError, match="over an hour old"):
@@ -169,8 +169,8 @@ async def test_bad_input_is_refused_and_missing_coins_are_reported(tmp_path: Pat
         with pytest.raises(UsageError, match="from 1 to 100"):
             await me.call("set_fee_share", percent=percent)
     assert not (await me.call("payout_requests"))["pending"]
-    found = await me.call("set_payout_address", to=format_address(WALLET))
-    assert (found["pending"], found["lacks_coins"]) == (True, True)
+    result = await me.call("set_payout_address", to=format_address(WALLET))
+    assert (result["pending"], result["lacks_coins"]) == (True, True)
 
 
 async def test_nodes_agree_on_the_shares_recorded_before_the_end_of_a_period(tmp_path: Path) -> None:
@@ -208,9 +208,9 @@ class Signer:
 
     def __init__(self, stage: PayingNetwork, hall: Hall, folder: Path, reference_fee: int) -> None:
         lists = FixedPayroll()
-        found = Snapshot(9, Digest(bytes(32)), {ME: 1, FRIEND: 100}, (), {ME: 100})
+        snapshot = Snapshot(9, Digest(bytes(32)), {ME: 1, FRIEND: 100}, (), {ME: 100})
         lists.made = calculate_payroll(
-            NETWORK, PeriodSpan(0, Millis(0), Millis(1)), found, 4_545 * USDT, None, reference_fee
+            NETWORK, PeriodSpan(0, Millis(0), Millis(1)), snapshot, 4_545 * USDT, None, reference_fee
         )
         rules = RequestRules(book_of(hall, folder, stage.payouts), stage.payouts, stage.tron, lambda: NOW)
         self.builder = BatchBuilder(NETWORK, stage.payouts, lists, stage.tron, wall_clock, rules)

@@ -38,8 +38,8 @@ def test_statement_reconciles_in_every_format(tmp_path: Path, monkeypatch: pytes
         "payouts, after fees -58.000000",
         "closing balance 1558.000001",
     ]
-    found = json.loads(shell.run("treasury", "statement", as_json=True)[1])
-    assert found["closing"] == {
+    statement = json.loads(shell.run("treasury", "statement", as_json=True)[1])
+    assert statement["closing"] == {
         "taxes": 288 * USDT,
         "management": 32 * USDT,
         "vault": 640 * USDT,
@@ -51,7 +51,7 @@ def test_statement_reconciles_in_every_format(tmp_path: Path, monkeypatch: pytes
         "undivided": 1,
         "unexplained": 0,
     }
-    assert sum(found["closing"].values()) == shell.tron.balance(TREASURY, shell.tron.now)
+    assert sum(statement["closing"].values()) == shell.tron.balance(TREASURY, shell.tron.now)
     rows = list(csv.DictReader(StringIO(sheet.read_text())))
     end = [row["kind"] for row in rows].index("closing")
     for column in ("usdt", *Fund):
@@ -69,9 +69,9 @@ def test_unexplained_transfer_fails_and_never_costs_the_holders(
     shell = Shell(tmp_path, monkeypatch)
     shell.tron.others = [(period_end(2), TREASURY, OTHER, 900 * USDT)]
     code, said = shell.run("treasury", "statement", as_json=True)
-    found = json.loads(said)
-    assert (code, found["closing"]["unexplained"], len(found["problems"])) == (1, -900 * USDT, 1)
-    assert (found["available"]["taxes"], found["available"]["management"]) == (76 * USDT, 0)
+    statement = json.loads(said)
+    assert (code, statement["closing"]["unexplained"], len(statement["problems"])) == (1, -900 * USDT, 1)
+    assert (statement["available"]["taxes"], statement["available"]["management"]) == (76 * USDT, 0)
     assert shell.run("treasury", "statement", "1")[0] == 0
 
 

@@ -299,9 +299,9 @@ async def test_keys_are_replaced_while_paused_and_nodes_follow(
         await stage.box.warp(routers.CHANGE_DELAY_S * 1000)
         await stage.faucet.execute(TrxTransfer(stage.faucet.address, address_of(new_key), 50 * TRX))
         await nodes.execute("apply")
-        found = await nodes.run(1, "routers")
+        listed = await nodes.run(1, "routers")
         wanted = {"compliance": new, "pauser": new, "payment_cap": 250_000 * USDT, "daily_cap": 10_000 * USDT}
-        assert (found["settings"], found["pending"]) == (wanted, None)
+        assert (listed["settings"], listed["pending"]) == (wanted, None)
         for home, has_keys in zip(nodes.homes[:2], (False, True), strict=True):
             duties = await trio.to_thread.run_sync(ask, home.path, PAYOUT_DUTIES)
             assert (duties["attests"], duties["pauses"]) == (has_keys, has_keys)

@@ -132,8 +132,12 @@ def test_node_without_transaction_history_has_no_receipts_or_events(stage: Stage
     assert node.rpc("eth_getTransactionReceipt", f"0x{info['id']}") is None
     assert node.rpc("eth_getLogs", {"fromBlock": hex(info["blockNumber"])}) == []
     assert node.ask("wallet/gettransactionbyid", value=info["id"])["txID"] == info["id"]
-    found = node.rpc("eth_getTransactionByHash", f"0x{info['id']}")
-    assert (found["hash"], found["blockNumber"], found["gas"]) == (f"0x{info['id']}", hex(info["blockNumber"]), "0x0")
+    transaction = node.rpc("eth_getTransactionByHash", f"0x{info['id']}")
+    assert (transaction["hash"], transaction["blockNumber"], transaction["gas"]) == (
+        f"0x{info['id']}",
+        hex(info["blockNumber"]),
+        "0x0",
+    )
 
 
 def test_simulation_can_be_off_and_never_reads_old_state(stage: Stage) -> None:

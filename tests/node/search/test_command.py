@@ -51,8 +51,8 @@ def add(home: Path, name: str, *args: Any, **options: Any) -> str:
 def hits(typed: Typed, *words: str) -> list[tuple[str, int | None, str]]:
     code, results, error = typed("search", *words)
     assert code == 0, error
-    found = [hit for session in results["sessions"] for hit in session["hits"]]
-    return [(hit["kind"], hit["second"] and int(hit["second"]), hit["snippet"]) for hit in found]
+    hits = [hit for session in results["sessions"] for hit in session["hits"]]
+    return [(hit["kind"], hit["second"] and int(hit["second"]), hit["snippet"]) for hit in hits]
 
 
 def index(typed: Typed) -> int:
@@ -106,10 +106,10 @@ def test_pages_list_every_session_and_every_hit_once(home: Path, typed: Typed) -
     assert index(typed) == 3
 
     def pages(*words: str) -> list[list[dict[str, Any]]]:
-        found = [typed("search", "job", "--limit", "2", *words)[1]]
-        while after := found[-1]["next"]:
-            found.append(typed("search", "job", "--limit", "2", "--after", after, *words)[1])
-        return [page["sessions"] for page in found]
+        pages = [typed("search", "job", "--limit", "2", *words)[1]]
+        while after := pages[-1]["next"]:
+            pages.append(typed("search", "job", "--limit", "2", "--after", after, *words)[1])
+        return [page["sessions"] for page in pages]
 
     first, second = pages()
     assert [each["session"] for each in first + second] == sorted(sessions, reverse=True)

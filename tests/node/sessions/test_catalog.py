@@ -231,10 +231,10 @@ async def test_storage_node_passing_challenges_but_serving_bad_data_is_replaced(
 
         def corrupt(root):
             async def read(offset, most):
-                return bytes(len(await found.read(offset, most)))
+                return bytes(len(await entry.read(offset, most)))
 
-            found = honest(root)
-            return found and found._replace(read=read)
+            entry = honest(root)
+            return entry and entry._replace(read=read)
 
         custodian._open_stored = corrupt
         await until(lambda: liar.me not in inventory.holders(files[0]) and len(inventory.holders(files[0])) == 3)

@@ -26,9 +26,9 @@ PLACED = Placement(
 async def stored_records() -> tuple[SessionRecords, SessionId]:
     store, made = MemoryStore(), small()
     await store_session(store, made)
-    found = await load_one(store, made.opening.session)
-    assert found is not None
-    return found, made.opening.session
+    records = await load_one(store, made.opening.session)
+    assert records is not None
+    return records, made.opening.session
 
 
 async def test_archive_restores_all_session_records_into_another_store() -> None:

@@ -185,12 +185,12 @@ async def test_spooled_records_are_sent_once_and_in_order(tmp_path: Path, monkey
 
         Each additional recorder closes the session again.
         """
-        found = list[str]()
+        names = list[str]()
 
         def fake_send(_home: Path, _call: str, args: dict[str, str], _patience_s: float | None) -> None:
             if not next(answers):
                 raise DaemonUnresponsiveError("it answers nobody")
-            found.append(args["record"])
+            names.append(args["record"])
 
         monkeypatch.setattr(remote, "_send", fake_send)
         (tmp_path / name).mkdir()
@@ -198,7 +198,7 @@ async def test_spooled_records_are_sent_once_and_in_order(tmp_path: Path, monkey
         for _ in range(recorders - 1):
             await HomeLedger(Home(tmp_path / name), made.opening.session).closed(manifest)
         assert not has_spool(Home(tmp_path / name).journals.ensure(made.opening.session))
-        return found
+        return names
 
     manifest = unpack(Signed, made.signed_manifest())
     records = await received_records("awake", repeat(True))

@@ -62,9 +62,9 @@ def gaps(made: Made, stream: Stream, index: int) -> list[GapNote]:
 
 
 async def load_session(store: MemoryStore, made: Made) -> SessionRecords:
-    found = load(await snapshot_of(store), made.opening.session)
-    assert found is not None
-    return found
+    records = load(await snapshot_of(store), made.opening.session)
+    assert records is not None
+    return records
 
 
 async def test_stored_session_loads_as_the_same_evidence() -> None:
@@ -72,11 +72,11 @@ async def test_stored_session_loads_as_the_same_evidence() -> None:
     await store_session(store, one)
     await store_session(store, two)
     for made in (one, two):
-        found = await load_session(store, made)
-        assert found.evidence(made.read) == made.evidence(read=made.read)
-        assert verify(found.evidence(made.read)).valid
-        assert (found.opening, found.manifest, found.chunks) == (made.opening, made.manifest, made.chunks)
-        assert proofs(found.chunks) == made.parts()["proofs.cbor"]
+        records = await load_session(store, made)
+        assert records.evidence(made.read) == made.evidence(read=made.read)
+        assert verify(records.evidence(made.read)).valid
+        assert (records.opening, records.manifest, records.chunks) == (made.opening, made.manifest, made.chunks)
+        assert proofs(records.chunks) == made.parts()["proofs.cbor"]
     assert load(await snapshot_of(store), SessionId(bytes(32))) is None
     files = [key async for key, _ in store.scan("files")]
     assert sorted(files) == sorted((chunk.file,) for made in (one, two) for chunk in made.chunks)
@@ -110,15 +110,15 @@ async def test_load_open_returns_sessions_without_manifest_for_recovery() -> Non
     store, done, left = MemoryStore(), small(), small("two")
     await store_session(store, done)
     await store_session(store, left, close=False)
-    (found,) = await load_open(store)
-    interrupted = found.interrupted()
+    (records,) = await load_open(store)
+    interrupted = records.interrupted()
     assert interrupted.opening == left.opening
     assert interrupted.chunks == left.chunks
     assert sorted(interrupted.gaps, key=lambda gap: (gap.stream, gap.offset)) == list(left.manifest.gaps)
     assert [head.body for head in interrupted.heads] == list(map(pack, left.heads))
-    assert found.manifest is None
+    assert records.manifest is None
     with pytest.raises(ValueError, match="an open session has no manifest"):
-        found.evidence(None)
+        records.evidence(None)
 
 
 async def test_sessions_are_listed_by_start_time() -> None:
@@ -158,9 +158,9 @@ async def test_every_flipped_byte_of_a_stored_record_is_malformed_or_a_fault(tab
         changed = value[:at] + bytes([value[at] ^ 4]) + value[at + 1 :]
         with_it = Rows(rows.rows | {table: [*rows.rows[table][:-1], (key, changed)]})
         try:
-            found = load(with_it, made.opening.session)
-            assert found is not None
-            valid = verify(found.evidence(made.read)).valid
+            records = load(with_it, made.opening.session)
+            assert records is not None
+            valid = verify(records.evidence(made.read)).valid
         except MalformedError:
             continue
         assert valid == (at in unread), at
@@ -186,15 +186,15 @@ async def test_missing_moved_or_foreign_row_is_a_fault(table: str) -> None:
             swapped,
             [*mine[:at], (mine[at][0], theirs[at][1]), *mine[at + 1 :]],
         ):
-            found = load(Rows(rows.rows | {table: changed}), made.opening.session)
-            assert found is not None
-            assert not verify(found.evidence(made.read)).valid
+            records = load(Rows(rows.rows | {table: changed}), made.opening.session)
+            assert records is not None
+            assert not verify(records.evidence(made.read)).valid
 
 
 async def test_a_manifest_of_another_session_is_a_fault() -> None:
     store, made, other = MemoryStore(), small(), small("two")
     await store_session(store, made, close=False)
     await store.commit([Put("manifests", (made.opening.session,), other.signed_manifest())])
-    found = await load_session(store, made)
-    assert isinstance(found.manifest, Manifest)
-    assert not verify(found.evidence(made.read)).valid
+    records = await load_session(store, made)
+    assert isinstance(records.manifest, Manifest)
+    assert not verify(records.evidence(made.read)).valid

@@ -88,9 +88,9 @@ class Scene:
 
     @property
     def placement(self) -> Placement:
-        found = self.replication.placement(CHUNK)
-        assert found is not None
-        return found
+        placement = self.replication.placement(CHUNK)
+        assert placement is not None
+        return placement
 
 
 @pytest.fixture

@@ -26,9 +26,9 @@ async def wait_until_replicated(owner: Daemon, copies: int) -> None:
         while True:
             totals, (row,) = await owner.storage.review.totals(), await owner.sessions.progress()
             index = owner.storage.catalog.status(totals["copies_wanted"])
-            found = totals["copies_wanted"], totals["sessions_replicated"], row["copies"], row["state"]
+            actual = totals["copies_wanted"], totals["sessions_replicated"], row["copies"], row["state"]
             if (
-                found == (copies, 1, copies, "replicated")
+                actual == (copies, 1, copies, "replicated")
                 and index["copies"] >= copies
                 and owner.storage.catalog.is_safe()
             ):
@@ -91,5 +91,5 @@ def test_alert_names_its_cause_and_can_be_resolved(others: int, backs_up: bool, 
         "holders_current": others,
         "holders_outdated": 0,
     }
-    found = [*check_replicas_owed(status, Millis(1 + age_ms), backs_up_chunks=backs_up)]
-    assert [text in str(finding) for finding in found] == ([] if text is None else [True])
+    findings = [*check_replicas_owed(status, Millis(1 + age_ms), backs_up_chunks=backs_up)]
+    assert [text in str(finding) for finding in findings] == ([] if text is None else [True])

@@ -20,15 +20,15 @@ NOBODY = LocalSessions.of(Home(Path("/nonexistent")))
 @pytest.fixture(scope="module")
 def released() -> tuple[bytes, NetworkTerms]:
     """An anchored bundle and the network whose chain holds its anchors."""
-    found = dict[str, bytes]()
+    files = dict[str, bytes]()
     with RELEASED.open("rb") as packed, zstandard.ZstdDecompressor().stream_reader(packed) as plain:
         with tarfile.open(fileobj=plain, mode="r|") as whole:
             for entry in whole:
                 if entry.name.endswith(("owner/anchored.tar", "devnet.network")):
                     file = whole.extractfile(entry)
                     assert file is not None
-                    found[entry.name.rpartition("/")[2]] = file.read()
-    return found["anchored.tar"], open_terms(read_file(found["devnet.network"].decode()))
+                    files[entry.name.rpartition("/")[2]] = file.read()
+    return files["anchored.tar"], open_terms(read_file(files["devnet.network"].decode()))
 
 
 def test_required_level_and_signer_are_enforced(released: tuple[bytes, NetworkTerms]) -> None:
@@ -40,9 +40,9 @@ def test_required_level_and_signer_are_enforced(released: tuple[bytes, NetworkTe
         (None, signer.upper(), {None, "signer", "chunks"}),
     ):
         for required in (None, "signer", "chunks", "witnessed", "final"):
-            found = verify_session_or_bundle(memoryview(bundle), NOBODY, network=known, signer=named, require=required)
-            assert found.anchored.level == ("final" if known else "unchecked")
-            assert found.is_good is (required in good), (named, required)
+            result = verify_session_or_bundle(memoryview(bundle), NOBODY, network=known, signer=named, require=required)
+            assert result.anchored.level == ("final" if known else "unchecked")
+            assert result.is_good is (required in good), (named, required)
 
 
 def test_modified_anchors_are_a_fault_when_the_network_is_known(released: tuple[bytes, NetworkTerms]) -> None:
@@ -50,7 +50,7 @@ def test_modified_anchors_are_a_fault_when_the_network_is_known(released: tuple[
     (anchors,) = (bytes(entry.data) for entry in entries(memoryview(bundle)) if entry.name == ANCHORS)
     changed = bytearray(bundle)
     changed[bundle.index(anchors) + len(anchors) // 2] ^= 1
-    found = verify_session_or_bundle(memoryview(changed), NOBODY, network=network)
-    assert [fault.part for fault in found.verdict.faults] == ["anchors"]
-    assert (found.anchored.level, found.is_good) == ("none", False)
+    result = verify_session_or_bundle(memoryview(changed), NOBODY, network=network)
+    assert [fault.part for fault in result.verdict.faults] == ["anchors"]
+    assert (result.anchored.level, result.is_good) == ("none", False)
     assert verify_session_or_bundle(memoryview(changed), NOBODY).verdict.valid

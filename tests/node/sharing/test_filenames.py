@@ -12,12 +12,12 @@ from node.sharing.files.filenames import NAME_BYTES_MAX, NAMELESS, clean, free_n
 @given(st.text(alphabet=st.characters(), max_size=300) | st.text(alphabet="a./\\ \0\u202econ-ü€😀", max_size=300))
 @example("😀" * 100 + ". .a")
 def test_clean_name_is_one_bounded_component_and_idempotent(name: str) -> None:
-    found = clean(name)
-    assert 0 < len(found.encode()) <= NAME_BYTES_MAX
-    assert not {*found} & {*'/\\\0\n\r\t<>:"|?*\u202e'}
-    assert not found.startswith((".", " ", "-"))
-    assert not found.endswith((".", " "))
-    assert clean(found) == found
+    cleaned = clean(name)
+    assert 0 < len(cleaned.encode()) <= NAME_BYTES_MAX
+    assert not {*cleaned} & {*'/\\\0\n\r\t<>:"|?*\u202e'}
+    assert not cleaned.startswith((".", " ", "-"))
+    assert not cleaned.endswith((".", " "))
+    assert clean(cleaned) == cleaned
 
 
 @pytest.mark.parametrize(

@@ -118,10 +118,10 @@ def test_encoding_and_syntax_variants_parse_to_same_policy(data: bytes | str, tm
     ],
 )
 def test_errors_are_reported_with_line_numbers(text: str, parts: list[str], tmp_path: Path) -> None:
-    with pytest.raises(UsageError) as found:
+    with pytest.raises(UsageError) as caught:
         read(tmp_path, text)
     for part in parts:
-        assert part in str(found.value)
+        assert part in str(caught.value)
 
 
 def test_corrupted_policy_parses_or_raises_usage_error(tmp_path: Path) -> None:

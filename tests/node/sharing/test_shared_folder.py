@@ -206,7 +206,7 @@ async def test_download_excludes_links_special_and_hidden_files(tmp_path: Path) 
     (folder / "für dich.txt").write_bytes(CONTENT)
     (folder / os.fsdecode(b"\xff")).write_bytes(b"no text")
     async with transfer_harness(folder, Right.DOWNLOAD) as one:
-        assert {found.name for found in one.files.listing()} == {"für dich.txt", "\ufffd"}
+        assert {listed.name for listed in one.files.listing()} == {"für dich.txt", "\ufffd"}
         assert await one.request(f"GET files/{quote('für dich.txt')}") == CONTENT
         assert await one.request("GET files/%EF%BF%BD") == b"no text"
         for name in ("link", ".hidden", "sub", "pipe", "../secret", "..", "none"):

@@ -45,12 +45,12 @@ def test_shown_frames_are_signed_in_contiguous_runs(count: int, data: st.DataObj
         if number in shown:
             made.append(run.record_shown(number))
     made.append(run.end())
-    found = [one for one in made if one is not None]
-    assert sum(one.frames for one in found) == len(shown)
-    assert all(b.first > a.last for a, b in pairwise(found))
+    issued = [one for one in made if one is not None]
+    assert sum(one.frames for one in issued) == len(shown)
+    assert all(b.first > a.last for a, b in pairwise(issued))
     recorded = [*frames([segment_header([SPS, PPS], 64, 48), *taken])]
     expected = {NODE: ViewCount(len(shown), len(shown))} if shown else {}
-    assert compare_receipts(map(signed, found), recorded, NETWORK) == expected
+    assert compare_receipts(map(signed, issued), recorded, NETWORK) == expected
 
 
 def test_changed_or_missing_frame_or_bad_signature_fails_comparison() -> None:

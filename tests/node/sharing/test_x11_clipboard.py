@@ -47,9 +47,9 @@ async def test_copied_content_is_received_intact_or_rejected(kind: str, tmp_path
             command = ["xclip", "-display", display, "-selection", "clipboard", "-t", kind, "-quiet", "-i", str(file)]
             async with child(command):
                 with trio.fail_after(PATIENCE_S):
-                    found = await heard.receive()
+                    copy = await heard.receive()
             expected = content.decode(errors="replace") if kind == TEXT else content
-            assert found == (most if len(content) > most else expected)
+            assert copy == (most if len(content) > most else expected)
 
 
 async def test_copies_are_counted_without_sending_their_content(tmp_path: Path) -> None:

@@ -71,8 +71,8 @@ every_engine = pytest.mark.parametrize("engine", [lmdb, memory, logged, in_clust
 every_reader = pytest.mark.parametrize("engine", [lmdb, memory, logged])  # the MongoDB store reads through LMDB
 
 
-async def rows(found: AsyncIterator[tuple[Key, bytes]]) -> list[tuple[Key, bytes]]:
-    return [row async for row in found]
+async def rows(scan: AsyncIterator[tuple[Key, bytes]]) -> list[tuple[Key, bytes]]:
+    return [row async for row in scan]
 
 
 PARTS = st.sampled_from([0, 1, b"", "a", "a\0"])
@@ -89,10 +89,10 @@ def expected_scan(
     model: dict[tuple[str, Key], bytes], table: str, prefix: Key, start: Key | None, reverse: bool, limit: int | None
 ) -> list[tuple[Key, bytes]]:
     """Return the rows that Store.scan must yield for this model."""
-    found = sorted((row for row in model.items() if row[0][0] == table), key=lambda row: encode(row[0][1]))
+    rows = sorted((row for row in model.items() if row[0][0] == table), key=lambda row: encode(row[0][1]))
     if reverse:
-        found.reverse()
-    within = [(key, value) for (_, key), value in found if key[: len(prefix)] == prefix]
+        rows.reverse()
+    within = [(key, value) for (_, key), value in rows if key[: len(prefix)] == prefix]
     if start is not None:
         edge = encode(start)
         within = [row for row in within if (encode(row[0]) <= edge if reverse else encode(row[0]) >= edge)]
@@ -162,12 +162,12 @@ async def test_a_scan_longer_than_a_page_misses_nothing_in_either_direction(engi
 def many_rows(count: int) -> dict[tuple[str, Key], bytes]:
     """Return rows in several tables, with keys of all types and of 15 to over 400 bytes, so that key orders differ."""
     random = Random(31)
-    found = dict[tuple[str, Key], bytes]()
+    rows = dict[tuple[str, Key], bytes]()
     for number in range(count):
         length = random.choice([0, 1, 2, 7, 32, 33, 64]) if number % 100 else 200
         part = random.choice([random.randbytes(length), random.randbytes(length).hex(), length])
-        found[random.choice(["t", "t\0", "a-much-longer-name", "zz"]), (part, number)] = random.randbytes(number % 40)
-    return found
+        rows[random.choice(["t", "t\0", "a-much-longer-name", "zz"]), (part, number)] = random.randbytes(number % 40)
+    return rows
 
 
 @pytest.mark.component

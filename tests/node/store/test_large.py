@@ -78,10 +78,10 @@ async def test_reading_a_store_does_not_keep_it_resident(tmp_path: Path, monkeyp
     limit = rows * len(value) // 3
     async with LmdbStore.open(tmp_path) as store:
         await store.commit([Put("t", (number,), value) for number in range(rows)])
-        assert sum([found == value async for _, found in store.scan("t")]) == rows
+        assert sum([row == value async for _, row in store.scan("t")]) == rows
         assert mapped_bytes(file) < limit
         assert all(store.peek("t", (number,)) == value for number in range(rows))
         assert mapped_bytes(file) < limit
     with read_only(tmp_path) as reader:
-        assert sum(found == value for _, found in reader.scan("t")) == rows
+        assert sum(row == value for _, row in reader.scan("t")) == rows
         assert mapped_bytes(file) < limit

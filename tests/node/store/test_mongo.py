@@ -226,8 +226,8 @@ def test_writer_killed_in_a_transaction_is_atomic_and_leaves_no_lock(url: str, h
             os._exit(0)
         assert os.WTERMSIG(os.waitpid(child, 0)[1]) == signal.SIGKILL
         with closing(MongoRows.at(url)) as rows:
-            found = {value for key, value in rows.page(BEGIN)[0].items() if value in {b"undone", b"done"}}
-        assert found == ({value} if is_kept else set())
+            values = {value for key, value in rows.page(BEGIN)[0].items() if value in {b"undone", b"done"}}
+        assert values == ({value} if is_kept else set())
         home.redo.unlink()  # the redo log has the write in either case
         after = trio.run(stored_rows, home)
         assert (after[0,], after[1,]) == ((value, value) if is_kept else (ROWS[0,], ROWS[1,]))
@@ -256,8 +256,8 @@ async def test_commits_continue_after_primary_failure_and_none_is_lost(tmp_path:
             made.kill(int(primary.rpartition(":")[2]))
         assert len(kept_now) == 400
         with closing(MongoRows.at(url.format("lucid"))) as rows:
-            found = [decode(key) for key in rows.page(BEGIN)[0]]
-        assert {key[1] for key in found if key[0] == "t"} == {key[1] for key in found if key[0] == "twins"} == kept_now
+            keys = [decode(key) for key in rows.page(BEGIN)[0]]
+        assert {key[1] for key in keys if key[0] == "t"} == {key[1] for key in keys if key[0] == "twins"} == kept_now
 
 
 @pytest.mark.component

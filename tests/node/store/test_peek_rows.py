@@ -15,8 +15,8 @@ async def test_pages_cover_a_prefix_exactly_once_in_every_engine(tmp_path):
         for store in (lmdb, MemoryStore()):
             await store.commit([*neighbours, *(Put("t", key, key[1]) for key in keys)])
             for limit in (7, 5000):
-                found = []
-                while page := store.peek_rows("t", ("at",), found[-1][0] if found else None, limit):
+                rows = []
+                while page := store.peek_rows("t", ("at",), rows[-1][0] if rows else None, limit):
                     assert len(page) <= limit
-                    found += page
-                assert found == [(key, key[1]) for key in keys]
+                    rows += page
+                assert rows == [(key, key[1]) for key in keys]

@@ -88,9 +88,9 @@ async def bridge(net: PrivateTor, folder: Path) -> AsyncIterator[tuple[str, dict
             while not made.exists() or "cert=" not in made.read_text():
                 await trio.sleep(0.1)
         fingerprint = (folder / "data" / "fingerprint").read_text().split()[1]
-        found = re.search(r"cert=\S+ iat-mode=\d", made.read_text())
-        assert found is not None
-        plain, obfs4 = f"127.0.0.1:{port} {fingerprint}", f"obfs4 127.0.0.1:{hidden} {fingerprint} {found[0]}"
+        match = re.search(r"cert=\S+ iat-mode=\d", made.read_text())
+        assert match is not None
+        plain, obfs4 = f"127.0.0.1:{port} {fingerprint}", f"obfs4 127.0.0.1:{hidden} {fingerprint} {match[0]}"
         yield fingerprint, {"": plain, "obfs4": obfs4}
 
 

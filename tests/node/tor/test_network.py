@@ -110,15 +110,15 @@ async def test_non_onion_address_is_rejected_by_tor(private_tor: PrivateTor) -> 
 
 def tors_of(folder: Path) -> list[int]:
     """Return the PIDs of the tors whose torrc is in `folder`."""
-    found = []
+    pids = []
     for entry in Path("/proc").glob("[0-9]*"):
         try:
             words = (entry / "cmdline").read_bytes().split(b"\0")
         except OSError:
             continue
         if words[0] == b"tor" and any(word.startswith(bytes(folder) + b"/") for word in words):
-            found.append(int(entry.name))
-    return found
+            pids.append(int(entry.name))
+    return pids
 
 
 async def test_tors_exit_with_parent_and_network_restarts_unchanged() -> None:
@@ -180,10 +180,10 @@ async def test_network_with_unusable_consensus_is_rebuilt_from_its_keys(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """This applies to networks that were created when clients ran in tor's test mode."""
-    found: list[set[str]] = []
+    seen: list[set[str]] = []
 
     async def begin(net: TorNetwork) -> None:
-        found.append({path.name for path in net.authority.folder.iterdir()})
+        seen.append({path.name for path in net.authority.folder.iterdir()})
 
     monkeypatch.setattr(TorNetwork, "begin", begin)
     with tempfile.TemporaryDirectory(prefix="tn") as folder:
@@ -194,7 +194,7 @@ async def test_network_with_unusable_consensus_is_rebuilt_from_its_keys(
             (authority / "torrc").write_text(f"ConsensusParams hsdir_interval={interval}\n")
             async with tor_network(Path(folder)):
                 pass
-    assert found == [{"keys"}, {"keys", "cached-consensus", "torrc"}]
+    assert seen == [{"keys"}, {"keys", "cached-consensus", "torrc"}]
 
 
 async def test_overlong_path_and_missing_tor_fail_immediately(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -115,8 +115,8 @@ def configure(home: Home, *entries: str) -> None:
 
 
 async def findings(home: Home, *, is_offline: bool = False) -> dict[str, str]:
-    found = await trio.to_thread.run_sync(lambda: list(tron_nodes(home, is_offline=is_offline)))
-    return {finding.code: finding.mend for finding in found}
+    nodes = await trio.to_thread.run_sync(lambda: list(tron_nodes(home, is_offline=is_offline)))
+    return {finding.code: finding.mend for finding in nodes}
 
 
 async def test_doctor_without_a_daemon_checks_only_nodes_on_this_machine(tmp_path: Path) -> None:
@@ -126,9 +126,9 @@ async def test_doctor_without_a_daemon_checks_only_nodes_on_this_machine(tmp_pat
         configure(home, entry_of(lite))
         assert (await findings(home, is_offline=True)).keys() == {"tron.alone"}
         assert (await lite.counts())["requests"] == 0
-        found = await findings(home)
-        assert found.keys() == {"tron.alone", "tron.calls", "tron.history"}
-        assert "vm.supportConstant" in found["tron.calls"]
+        reported = await findings(home)
+        assert reported.keys() == {"tron.alone", "tron.calls", "tron.history"}
+        assert "vm.supportConstant" in reported["tron.calls"]
         configure(home, lite.url, box.url)
         assert "solidity=8091" in (await findings(home))["tron.reach"]
     configure(home, "https://a.example,key-file=missing", "https://b.example")

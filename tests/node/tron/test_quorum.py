@@ -71,8 +71,8 @@ class FakeTron:
             case "jsonrpc":
                 (asked,) = body["params"]
                 first, last = int(asked["fromBlock"], 16), int(asked["toBlock"], 16)
-                found = [log for log in self.logs if first <= int(log["blockNumber"], 16) <= last]
-                return {"error": {"code": -32005}} if len(found) > 3 or last - first > 5000 else {"result": found}
+                matches = [log for log in self.logs if first <= int(log["blockNumber"], 16) <= last]
+                return {"error": {"code": -32005}} if len(matches) > 3 or last - first > 5000 else {"result": matches}
             case "wallet/broadcasthex":
                 return {"result": True}
             case _:
@@ -143,8 +143,8 @@ async def test_events_are_complete_despite_result_limits(autojump_clock: Any) ->
     fake = FakeTron()
     fake.logs = [log(block, index) for block in (99, 100, 101, 6_000, 13_999, 14_000) for index in range(3)]
     async with quorum_of(fake) as nodes:
-        found = await nodes.logs(TOKEN, [b"\xab" * 32], fake.time(100), fake.time(14_000))
-        assert [(one.block, one.position) for one in found] == [
+        logs = await nodes.logs(TOKEN, [b"\xab" * 32], fake.time(100), fake.time(14_000))
+        assert [(one.block, one.position) for one in logs] == [
             (block, index) for block in (100, 101, 6_000, 13_999) for index in range(3)
         ]
         assert fake.asked.count("wallet/getblock") < 40

@@ -128,8 +128,13 @@ async def test_lite_node_reports_outcomes_once_they_are_final(autojump_clock: Mo
     async with quorum_of(lite) as nodes:
         assert (await nodes.outcome(name, PAST)).state is OutcomeState.WAITING
         lite.solid += 5
-        found = await nodes.outcome(name, FUTURE)
-        assert (found.state, found.block, found.energy, found.is_partial) == (OutcomeState.SOLID, SOLID + 5, 7, True)
+        outcome = await nodes.outcome(name, FUTURE)
+        assert (outcome.state, outcome.block, outcome.energy, outcome.is_partial) == (
+            OutcomeState.SOLID,
+            SOLID + 5,
+            7,
+            True,
+        )
         assert (await nodes.outcome(UNKNOWN, FUTURE)).state is OutcomeState.WAITING
         assert (await nodes.outcome(UNKNOWN, PAST)).state is OutcomeState.EXPIRED
         lite.result = "REVERT"

@@ -81,10 +81,10 @@ def test_encoding_id_and_signature_match_tronweb(row, said) -> None:
     theirs = bytes.fromhex(row["signature"])
     assert signature == theirs[:64] + bytes([theirs[64] - 27])
     assert signer_of(raw, signature) == OWNER
-    found = read(raw)
-    assert found.operation == operation
-    assert (found.now_ms, found.expires_ms, found.ref) == (NOW, LATER, bytes.fromhex("3dce20895da42177db00"))
-    assert {name: getattr(found, name) for name in options} == options
+    parsed = read(raw)
+    assert parsed.operation == operation
+    assert (parsed.now_ms, parsed.expires_ms, parsed.ref) == (NOW, LATER, bytes.fromhex("3dce20895da42177db00"))
+    assert {name: getattr(parsed, name) for name in options} == options
 
 
 def test_contract_address_matches_tronweb() -> None:
@@ -94,10 +94,10 @@ def test_contract_address_matches_tronweb() -> None:
 
 def test_ledger_signed_transaction_parses_and_recovers_its_signer() -> None:
     raw, signature = (bytes.fromhex(GOLDEN["ledger"][name]) for name in ("raw", "signature"))
-    found = read(raw)
-    assert found.memo == b"CryptoChain-TronSR Ledger Transactions Tests"
-    assert isinstance(found.operation, TrxTransfer)
-    assert found.operation.sun == 100_000_000
+    parsed = read(raw)
+    assert parsed.memo == b"CryptoChain-TronSR Ledger Transactions Tests"
+    assert isinstance(parsed.operation, TrxTransfer)
+    assert parsed.operation.sun == 100_000_000
     assert format_address(signer_of(raw, signature)) == GOLDEN["ledger"]["signer"]
 
 
@@ -156,13 +156,13 @@ def test_modified_bytes_are_rejected_or_reencode_identically(raw, at, put, taken
     """Anything that parses must encode to the same bytes, so nothing can be signed that was not shown."""
     changed = raw[:at] + put + raw[at + taken :]
     try:
-        found = read(changed)
+        parsed = read(changed)
     except MalformedError:
         return
-    block = BlockRef(int.from_bytes(found.ref[:2], "big"), Digest(bytes(8) + found.ref[2:] + bytes(16)))
-    again = draft(found.operation, block, *found[2:])
+    block = BlockRef(int.from_bytes(parsed.ref[:2], "big"), Digest(bytes(8) + parsed.ref[2:] + bytes(16)))
+    again = draft(parsed.operation, block, *parsed[2:])
     assert again == changed
-    assert found == read(raw) or changed != raw
+    assert parsed == read(raw) or changed != raw
 
 
 @pytest.mark.parametrize(

@@ -79,12 +79,12 @@ class TronApp:
     def _parse(self, part: bytes) -> bytes | None:
         """Return the status with which `processTx` refuses one part, if it does."""
         try:
-            found = RAW.FromString(part)
+            parsed = RAW.FromString(part)
         except DecodeError:
             return b"\x6a\x80"
-        if found.memo and not self.memos:
+        if parsed.memo and not self.memos:
             return b"\x6a\x8b"
-        for contract in found.contracts:
+        for contract in parsed.contracts:
             if contract.type not in PARSED:
                 return b"\x6a\x80"
             if contract.type == CALL:

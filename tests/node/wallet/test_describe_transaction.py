@@ -59,19 +59,19 @@ def test_every_account_and_amount_is_described(raw: bytes) -> None:
 def test_payout_description_names_payer_recipient_amount_and_contract() -> None:
     payment = (b"\xab" * 32, "0x" + PERSON.hex(), 12_345_678, 1)
     treasury, router, person = map(format_address, (TREASURY, ROUTER, PERSON))
-    found = describe_transaction(call(ROUTER, "disburse(bytes32,address,uint256,uint16)", *payment), NAMES)
-    assert found.does == (
+    described = describe_transaction(call(ROUTER, "disburse(bytes32,address,uint256,uint16)", *payment), NAMES)
+    assert described.does == (
         f"the treasury ({treasury}) instructs the payout router ({router}) to pay 12.345678 USDT to "
         f"{person} (payment abababababab)"
     )
-    assert found.terms == (
+    assert described.terms == (
         "is valid until 2027-01-15 08:01:00 UTC",
         "requires the signatures of the account's permission 2",
         "costs at most 30 TRX for energy",
     )
-    assert len(found.dangers) == 2
-    found = describe_transaction(call(TOKEN, "transfer(address,uint256)", "0x" + ROUTER.hex(), 5 * 10**9), NAMES)
-    assert found.does == f"the treasury ({treasury}) pays 5000 USDT to the payout router ({router})"
+    assert len(described.dangers) == 2
+    described = describe_transaction(call(TOKEN, "transfer(address,uint256)", "0x" + ROUTER.hex(), 5 * 10**9), NAMES)
+    assert described.does == f"the treasury ({treasury}) pays 5000 USDT to the payout router ({router})"
 
 
 def test_account_permissions_are_described() -> None:
@@ -91,9 +91,9 @@ def test_account_permissions_are_described() -> None:
 
 
 def test_lookalike_contract_is_flagged() -> None:
-    found = describe_transaction(call(PERSON, "transfer(address,uint256)", "0x" + ROUTER.hex(), 5 * 10**9), NAMES)
-    assert "5,000,000,000 units of the token" in found.does
-    assert any(f"the contract {format_address(PERSON)} is unknown" in danger for danger in found.dangers)
+    described = describe_transaction(call(PERSON, "transfer(address,uint256)", "0x" + ROUTER.hex(), 5 * 10**9), NAMES)
+    assert "5,000,000,000 units of the token" in described.does
+    assert any(f"the contract {format_address(PERSON)} is unknown" in danger for danger in described.dangers)
 
 
 @pytest.mark.parametrize(
@@ -104,9 +104,9 @@ def test_lookalike_contract_is_flagged() -> None:
     ],
 )
 def test_unknown_function_or_extra_data_is_flagged(function: str, said: tuple, more: bytes) -> None:
-    found = describe_transaction(call(TOKEN, function, *said, more=more), NAMES)
-    assert "calls an unknown function" in found.does
-    assert "do not sign it" in found.dangers[0]
+    described = describe_transaction(call(TOKEN, function, *said, more=more), NAMES)
+    assert "calls an unknown function" in described.does
+    assert "do not sign it" in described.dangers[0]
 
 
 def test_read_command_accepts_every_format_and_rejects_invalid_input(

@@ -66,8 +66,8 @@ def test_retired_keys_are_erased_and_registered_keys_are_kept(tmp_path: Path) ->
     assert files.secrets.era == 4, "a chain that names none of them is not the one on which they signed"
     files.retire({keys[10].signing.public})
     assert files.secrets.era == 10 - ERAS_KEPT + 1
-    found = EraKeyFiles(tmp_path, ME, NETWORK, era=9)
-    assert [era for era in keys if found.keys_of(keys[era].signing.public)] == [8, 9, 10]
+    reopened = EraKeyFiles(tmp_path, ME, NETWORK, era=9)
+    assert [era for era in keys if reopened.keys_of(keys[era].signing.public)] == [8, 9, 10]
 
 
 def test_registered_key_is_kept_even_if_unused_since_start(tmp_path: Path) -> None:

@@ -52,10 +52,10 @@ def test_modified_offer_does_not_open(at: int, change: int) -> None:
     data = bytearray(BODY)
     data[at] ^= change
     with pytest.raises((CheckFailedError, UsageError)):
-        found = read(PREFIX + b32encode(data).decode().rstrip("="))
-        if (found.ops, found.memory) != CHEAP:
+        parsed = read(PREFIX + b32encode(data).decode().rstrip("="))
+        if (parsed.ops, parsed.memory) != CHEAP:
             raise UsageError("another cost is another key, and may take longer than a test has")
-        unseal(found, CODE, NOW)
+        unseal(parsed, CODE, NOW)
 
 
 @given(st.text(max_size=60))
@@ -93,6 +93,13 @@ def test_offer_of_first_release_opens_with_our_code_and_independently() -> None:
     head = ["lucid/pair/v1", *(fields[name] for name in ("offer", "expires", "ops", "memory", "salt", "nonce"))]
     plain = crypto_aead_xchacha20poly1305_ietf_decrypt(fields["sealed"], cbor2.dumps(head), fields["nonce"], key)
     assert [master.hex() for master in cbor2.loads(plain)["masters"]] == stored["masters"]
-    found = unseal(read(stored["text"]), stored["code"], Millis(stored["expires"] - 1))
-    assert (found.origin.hex(), found.name, found.made) == (stored["offered_by"], stored["name"], stored["made"])
-    assert ([master.hex() for master in found.masters], found.network.hex()) == (stored["masters"], stored["network"])
+    unsealed = unseal(read(stored["text"]), stored["code"], Millis(stored["expires"] - 1))
+    assert (unsealed.origin.hex(), unsealed.name, unsealed.made) == (
+        stored["offered_by"],
+        stored["name"],
+        stored["made"],
+    )
+    assert ([master.hex() for master in unsealed.masters], unsealed.network.hex()) == (
+        stored["masters"],
+        stored["network"],
+    )

@@ -133,9 +133,9 @@ async def signed_in(client: httpx.AsyncClient, accounts: Accounts, role: str = "
 
 
 def csrf_of(page: httpx.Response) -> str:
-    found = re.search(r'name="csrf" value="(\w+)"', page.text)
-    assert found is not None
-    return found[1]
+    match = re.search(r'name="csrf" value="(\w+)"', page.text)
+    assert match is not None
+    return match[1]
 
 
 async def test_a_browser_signs_in_reads_and_signs_out(tmp_path: Path) -> None:
@@ -207,13 +207,13 @@ async def test_token_grants_only_its_scopes(tmp_path: Path) -> None:
             ({"authorization": "Bearer x"}, (401, 401, 401)),
             ({}, (401, 401, 401)),
         ):
-            found = (
+            responses = (
                 await client.get("/api/v1/status", headers=headers),
                 await client.post("/api/v1/label", headers=headers, json=label),
                 await client.post("/api/v1/send_coins", headers=headers, json=coins),
             )
-            assert tuple(one.status_code for one in found) == statuses
-            assert all(one.status_code == 200 or one.json()["error"] for one in found)
+            assert tuple(one.status_code for one in responses) == statuses
+            assert all(one.status_code == 200 or one.json()["error"] for one in responses)
         assert node.asked == [label, coins]
         for page in ("/", "/sessions", "/remote", "/keys"):
             assert (await client.get(page, headers=pays)).status_code == 403, "a page shows no more than the API"
@@ -354,14 +354,14 @@ async def test_openapi_lists_each_call_with_its_arguments(tmp_path: Path) -> Non
 
 async def events(changes: ChangeFeed, last: str, count: int) -> list[tuple[str, str, Any]]:
     """Return the next `count` events after ID `last`, as (ID, kind, data)."""
-    found = list[tuple[str, str, Any]]()
+    received = list[tuple[str, str, Any]]()
     told = changes.stream(last, lambda: True)
     with trio.fail_after(PATIENCE_S):
-        while len(found) < count:
+        while len(received) < count:
             if (event := re.fullmatch(r"id: (.+)\nevent: (.+)\ndata: (.+)\n\n", await anext(told))) is not None:
-                found.append((event[1], event[2], json.loads(event[3])))
+                received.append((event[1], event[2], json.loads(event[3])))
     await told.aclose()  # type: ignore[attr-defined]
-    return found
+    return received
 
 
 async def test_events_resume_after_a_lost_connection(tmp_path: Path) -> None:

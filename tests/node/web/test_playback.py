@@ -143,6 +143,6 @@ async def test_long_audit_trail_is_paginated_and_searched_in_full(tmp_path: Path
         assert re.findall(r"Window(\d+)", "".join(pages)) == [str(at) for at in range(603)]
         assert ["Search all 603 events" in pages[0], "Rows 1 to 100 of 603." in pages[0]] == [True, True]
         assert "Rows 601 to 603 of 603." in pages[-1]
-        found = (await client.get(player, params={"search": "window602."})).text
-        assert re.findall(r"Window(\d+)", found) == ["602"]
+        html = (await client.get(player, params={"search": "window602."})).text
+        assert re.findall(r"Window(\d+)", html) == ["602"]
         assert "No events found." in (await client.get(player, params={"search": "<b>"})).text

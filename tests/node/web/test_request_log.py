@@ -38,10 +38,10 @@ def logged(path: Path) -> list[tuple[str, str, str, dict[str, str]]]:
 
 def changing_routes(client: httpx.AsyncClient) -> list[tuple[str, str]]:
     routes = iter_route_contexts(client.app.routes)
-    found = [(method, route.path) for route in routes for method in (route.methods or set()) - {"GET", "HEAD"}]
-    assert len(found) > 30
+    endpoints = [(method, route.path) for route in routes for method in (route.methods or set()) - {"GET", "HEAD"}]
+    assert len(endpoints) > 30
     client.app.state.pace = RequestRateLimiter(10_000, 10_000)
-    return found
+    return endpoints
 
 
 async def test_every_changing_route_refuses_a_reviewer_and_logs_it(

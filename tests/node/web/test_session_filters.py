@@ -65,13 +65,13 @@ async def node_with_sessions(path: Path) -> AsyncIterator[httpx.AsyncClient]:
 
 async def numbers(client: httpx.AsyncClient, **query: Any) -> list[int]:
     """Follow the API's pages, and return the position of each listed session in the store."""
-    found, before = list[int](), ""
+    numbers, before = list[int](), ""
     while before is not None:
         page = (await client.get("/api/v1/sessions", params={**query, "limit": 7, "before": before})).json()
         assert all(row.keys() == SessionRow.__annotations__.keys() for row in page["sessions"])
-        found += [(row["started"] - BEGAN_MS) // EVERY_MS for row in page["sessions"]]
+        numbers += [(row["started"] - BEGAN_MS) // EVERY_MS for row in page["sessions"]]
         before = page["next"]
-    return found
+    return numbers
 
 
 @pytest.mark.usefixtures("half_hour_zone")

@@ -44,9 +44,9 @@ def decode(batch):
 def test_batches_continue_each_other_to_the_end():
     feed, after, frames = feed_of(), 0, []
     while after < FRAMES:
-        (first, end, _, until), found = decode(feed.batch(0, after))
+        (first, end, _, until), tiles = decode(feed.batch(0, after))
         assert (first, end, until) == (after, after + BATCH_FRAMES, NEVER if end == FRAMES else STEP_MS * end)
-        after, frames = end, frames + found
+        after, frames = end, frames + tiles
     assert frames == [(n, STEP_MS * n, 640 if n < RESIZED else 320, n % KEY_EVERY == 0) for n in range(0, FRAMES, 10)]
     assert decode(feed.batch(0, 10**30)) == ((FRAMES, FRAMES, NEVER, NEVER), [])
 
