@@ -208,9 +208,7 @@ def save_onion_keys(home: Home, keys: OnionKeys) -> None:
 
 
 def onion_seed(file: Path) -> bytes:
-    """Load the seed of a non-rotating onion service, creating it on first use. Raises UsageError or
-    UnavailableError.
-    """
+    """Load a non-rotating onion service's seed, creating it on first use. Raises UsageError or UnavailableError."""
     seed = _read_or_create_key(file)
     if len(seed) != SEED_BYTES:
         raise UsageError(

@@ -46,9 +46,7 @@ def decode_base32(prefix: str, text: str, most: int) -> bytes:
 
 
 def decode_text(data: bytes) -> str:
-    """Decode a text file in UTF-8 or UTF-16, with or without a byte order mark. Raise ValueError for other
-    encodings.
-    """
+    """Decode a text file in UTF-8 or UTF-16, with or without a byte order mark, or else raise ValueError."""
     if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)):
         return data.decode("utf-16")
     try:
@@ -77,9 +75,7 @@ def _decode_utf16(data: bytes) -> str | None:
 
 
 def line(text: str) -> str:
-    """Normalise a line: compose letters (NFC), use plain spaces, and remove invisible marks and surrounding
-    whitespace.
-    """
+    """Normalise a line: compose letters (NFC), use plain spaces, and remove invisible marks and outer whitespace."""
     plain = "".join([" " if unicodedata.category(letter) == "Zs" else letter for letter in _MARKS.sub("", text)])
     return unicodedata.normalize("NFC", plain).strip()
 

@@ -21,15 +21,7 @@ from consensus.members.tally import Work
 from consensus.params import RULES_2
 from netsim.catalogue import MINUTE, Options, UnknownScenarioError
 from netsim.consensus import clubs
-from netsim.consensus.checks import (
-    FILLED,
-    LAG_EPOCHS,
-    CrookedCaught,
-    Filled,
-    Finalises,
-    NobodyFaulted,
-    NoConflict,
-)
+from netsim.consensus.checks import FILLED, LAG_EPOCHS, CrookedCaught, Filled, Finalises, NobodyFaulted, NoConflict
 from netsim.consensus.equivocators import Equivocator, PartitionSpan, TwoFacedVoter
 from netsim.consensus.network import ClockJumped, ConsensusOnlyNode, SharedConsensusSetup
 from netsim.consensus.observer import ConsensusObserver

@@ -38,9 +38,7 @@ class Views(Protocol):
 
 
 async def orders(executor: Views, terms: PayloadAttributes, state: State) -> list[Order]:
-    """Return the calls needed to bring the contracts' work credits and voter list up to date with the consensus
-    `state`, as of the slot's start.
-    """
+    """Return the calls that update the contracts' work credits and voters to `state` as of the slot's start."""
     summary = facts_of(state)
     time_s = executor.spec.time_of(terms.slot)
     made = []

@@ -53,12 +53,7 @@ _METRICS: Final[tuple[tuple[str, str, str, Callable[[DaemonStatus], float | None
     ("lucid_contacts", "gauge", "Contacts in the DHT routing table.", lambda status: status["contacts"]),
     ("lucid_directory_nodes", "gauge", "Nodes in the peer directory.", lambda status: status["directory"]),
     ("lucid_holder_nodes", "gauge", "Storage nodes in the peer directory.", lambda status: status["holders"]),
-    (
-        "lucid_received_bytes",
-        "gauge",
-        "Bytes received on open connections.",
-        lambda status: status["bytes_in"],
-    ),
+    ("lucid_received_bytes", "gauge", "Bytes received on open connections.", lambda status: status["bytes_in"]),
     ("lucid_sent_bytes", "gauge", "Bytes sent on open connections.", lambda status: status["bytes_out"]),
     (
         "lucid_month_traffic_bytes",

@@ -77,9 +77,7 @@ class MongoStore(LmdbStore):
     _rows: MongoRows
     _id = b""
     _sent = 0
-    """The last commit number sent to MongoDB, whose last transaction may have failed. If the copy has a lower one, a
-    write was interrupted.
-    """
+    """The last commit number sent to MongoDB, which may have failed. A lower one in the copy means a cut-off write."""
     repaired = 0
     """Rows that only one side had, and that were copied to the other."""
 

@@ -90,13 +90,7 @@ class TronConnection:
         self._has_answered = False
 
     async def ask(
-        self,
-        path: str,
-        body: Any,
-        read: Callable[[Any], Result],
-        *,
-        is_urgent: bool = False,
-        can_split: bool = False,
+        self, path: str, body: Any, read: Callable[[Any], Result], *, is_urgent: bool = False, can_split: bool = False
     ) -> Result:
         """Send a request and parse the response, with retries. Raises UnavailableError.
 
