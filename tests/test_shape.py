@@ -9,6 +9,7 @@ import os
 import re
 import shutil
 import subprocess
+import symtable
 import sys
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -180,6 +181,25 @@ STATEFUL: Final = {
     "SessionKeys": "keeps derived keys in its dict",
     "VisitVerdict": "what a visit file has proven so far",
 }
+MISLEADING: Final = {
+    "hour": "epoch",
+    "month": "period",
+    "law": "spec",
+    **dict.fromkeys(("facts", "found", "place", "places"), "a name that says what it holds"),
+}
+"""Names that a local variable or a parameter must not have, and what to use instead."""
+LITERAL: Final = {
+    "consensus/history/proof.py": {"law", "place"},  # parameters of the documented Python API
+    "node/accounts/monthly_earnings.py": {"month"},  # a calendar month
+    "node/chain/evidence.py": {"law"},  # parameters of the documented Python API
+    "node/commands/money/earnings.py": {"month"},  # a calendar month
+    "node/net/traffic.py": {"month"},  # a calendar month
+    "node/sharing/policies/policy.py": {"hour"},  # a time of day
+    "node/sharing/policies/policy_hours.py": {"hour"},  # a time of day
+    "node/value_parsers.py": {"month"},  # a calendar month
+    "pipeline/proofs/rfc3161.py": {"hour", "month"},  # parts of a date
+}
+"""The modules in which such a name stays, with the reason."""
 
 TOP_LEVEL: Final = {
     *PACKAGES,
@@ -217,6 +237,10 @@ def complaints(sources: Mapping[str, str]) -> list[str]:
     for path, text in sources.items():
         tree = ast.parse(text)
         wrong += [f"{path}: {sentence}" for sentence in of_module(PurePosixPath(path), tree)]
+        wrong += [
+            f"{path}: `{name}` as a variable or parameter: use {MISLEADING[name]}"
+            for name in sorted(misleading_names(path, text) - LITERAL.get(path, set()))
+        ]
         for item in ast.walk(tree):
             if isinstance(item, PLAIN):
                 continue
@@ -226,6 +250,17 @@ def complaints(sources: Mapping[str, str]) -> list[str]:
     directories = Counter(str(PurePosixPath(path).parent) for path in sources if not path.endswith("/__init__.py"))
     wrong += [f"{name}: {n} modules: split it by subject" for name, n in directories.items() if n > MODULES_MAX]
     return wrong + [f"class {name} is defined {n} times" for name, n in classes.items() if n > 1]
+
+
+def misleading_names(path: str, text: str) -> set[str]:
+    """Return the names from MISLEADING that a module's functions bind. Fields are exempt: many are stored or public."""
+    names = set[str]()
+    scopes = [symtable.symtable(text, path, "exec")] if any(name in text for name in MISLEADING) else []
+    for scope in scopes:
+        scopes += scope.get_children()
+        if isinstance(scope, symtable.Function):
+            names |= {name for name in MISLEADING.keys() & scope.get_identifiers() if scope.lookup(name).is_local()}
+    return names
 
 
 def of_module(path: PurePosixPath, tree: ast.Module) -> Iterator[str]:
@@ -370,6 +405,10 @@ def test_every_stateful_dataclass_of_the_table_exists() -> None:
     assert STATEFUL.keys() <= defined
 
 
+def test_every_literal_name_of_the_table_is_used() -> None:
+    assert {path: misleading_names(path, (ROOT / path).read_text()) for path in LITERAL} == LITERAL
+
+
 def test_committed_files_follow_the_rules() -> None:
     files = our_files()
     if not files:
@@ -402,6 +441,8 @@ GOOD: Final = '"""It does one thing."""\n\nimport os\n\nX = os.sep\n'
             GOOD + "@dataclass(frozen=True, slots=False)\nclass A:\n    'It.'\n",
             "without frozen=True, slots=True",
         ),
+        ("node/a.py", GOOD + "def _f(hour):\n    return hour\n", "`hour` as a variable or parameter: use epoch"),
+        ("node/a.py", GOOD + "def _f():\n    found = 1\n    return lambda: found\n", "`found` as a variable"),
         ("node/a.py", GOOD + "import dataclasses\n", "imports dataclasses whole"),
         ("node/a.py", GOOD + "import sys\nsys.path.append('')\n", "touches sys.path"),
         ("node/a.py", GOOD + "from sys import path\n", "from sys"),
@@ -456,7 +497,7 @@ class Journal:
 
 @dataclass
 class _State:
-    x: int
+    hour: int
 
 try:
     f()
