@@ -33,7 +33,7 @@ LINT_CHECKS: Final = (
 )
 BENCH_NEEDS: Final = {
     **dict.fromkeys(("netsim", "disk", "engines", "lookup", "economy", "consensus", "evm", "chain"), ("dev",)),
-    **dict.fromkeys(("payroll", "tier", "decade", "idle", "transfer", "agree", "largebackup"), ("dev",)),
+    **dict.fromkeys(("payroll", "tier", "decade", "idle", "transfer", "agree", "largebackup", "startup"), ("dev",)),
     **dict.fromkeys(("net", "gossip", "dht"), ("dev", "js=tests/interop")),
     "tests": ("extended",),
     "tron": ("dev", "js=tests/rpc"),
