@@ -6,13 +6,12 @@ They keep no state of their own, and read the daemon through the `DaemonView` pr
 import os
 from collections.abc import Iterable
 from functools import partial
-from typing import Protocol, cast
+from typing import TYPE_CHECKING, Protocol, cast
 
 from consensus.calendar import Timeline
 from consensus.ids import Network, NodeId, SessionId
 from node.alerts.state import load_health_state
 from node.chain.follower import Chain
-from node.chain.jsonrpc.server import RpcServer
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.daemon.chain_status import chain_status, credit_breakdown, session_storage
@@ -65,6 +64,9 @@ from node.sessions.services import StorageServices
 from node.store.chunks.replicas import ReplicaFiles
 from node.tor.interface import Tor
 
+if TYPE_CHECKING:
+    from node.chain.jsonrpc.server import RpcServer
+
 
 class ServiceEndpoint(Protocol):
     """The local address and onion address of a service."""
@@ -94,7 +96,7 @@ class DaemonView(Protocol):
     tor: Tor | None
     chain: Chain | None
     anchoring: SessionAnchorer | None
-    rpc: RpcServer | None
+    rpc: "RpcServer | None"
     control: ControlServer
     parts: TaskSupervisor
 

@@ -13,11 +13,10 @@ The daemon stops within seconds with all data durable. Work interrupted by a cra
 Source: docs/architecture.md.
 """
 
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 import trio
 
-from node.chain.jsonrpc.server import RpcServer
 from node.daemon import host_events
 from node.daemon.context import DaemonContext, Rows, SupervisedTasks
 from node.daemon.features.chain_features import AnchoringFeature, ChainFeature, RpcFeature
@@ -40,6 +39,9 @@ from node.tor.interface import Tor
 from node.tor.rotation import RotatingOnion
 from node.web.process import WebProcess
 from pipeline.clock import wall_ms
+
+if TYPE_CHECKING:
+    from node.chain.jsonrpc.server import RpcServer
 
 
 class DaemonFeature(Protocol):

@@ -152,10 +152,10 @@ def _types(spelled: str) -> list[str]:
     return [argument for argument in spelled.partition("(")[2].rstrip(")").split(",") if argument]
 
 
-PAUSE: Final = call("pause()")
+PAUSE: Final = selector("pause()")
 """The call data that pauses a router. Only its pauser may send it."""
-UNPAUSE: Final = call("unpause()")
-CANCEL_CHANGE: Final = call("cancelChange()")
+UNPAUSE: Final = selector("unpause()")
+CANCEL_CHANGE: Final = selector("cancelChange()")
 PROPOSE_CHANGE: Final = f"proposeChange({','.join(SETTINGS_TYPES)})"
 APPLY_CHANGE: Final = f"applyChange({','.join(SETTINGS_TYPES)})"
 """The signatures of the calls that take `RouterSettings.words`. The treasury sends them to the plain router."""

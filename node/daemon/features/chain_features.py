@@ -1,14 +1,13 @@
 """The wiring of the features that need a chain: execution and accounts, JSON-RPC, and anchoring."""
 
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import trio
 
 from node.accounts.sweep_api import SweepApi
 from node.accounts.transfer_api import TransferApi
 from node.chain.follower import Chain
-from node.chain.jsonrpc.server import RpcServer
 from node.chain.pool_api import PoolApi
 from node.chain.registration_pow import RegistrationProver
 from node.chain.voting.governance_api import GovernanceApi
@@ -24,6 +23,9 @@ from node.sessions.onchain.storage_claims import StorageClaimer
 from node.tor.interface import OnionService
 from node.tor.onion import SUFFIX
 from node.transport_setup import onion_seed
+
+if TYPE_CHECKING:
+    from node.chain.jsonrpc.server import RpcServer
 
 RPC_PORT: Final = 8545
 """The port of the JSON-RPC onion service."""
@@ -60,6 +62,8 @@ class RpcFeature:
     """The Ethereum JSON-RPC server."""
 
     def __init__(self, context: DaemonContext, chain: Chain) -> None:
+        from node.chain.jsonrpc.server import RpcServer  # most nodes leave it off
+
         config = context.opened.config
         port = int(config.rpc.rpartition(":")[2])
         self._context = context
@@ -72,7 +76,7 @@ class RpcFeature:
         tasks.keep("rpc onion", partial(publish_rpc, self._context, self.server))
 
 
-async def publish_rpc(context: DaemonContext, rpc: RpcServer) -> None:
+async def publish_rpc(context: DaemonContext, rpc: "RpcServer") -> None:
     """Publish the JSON-RPC server as a separate onion service that only the authorised client can reach."""
     reader = context.opened.config.rpc_reader
     home = context.opened.home
