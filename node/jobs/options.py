@@ -8,7 +8,7 @@ from dataclasses import KW_ONLY, dataclass
 from typing import Final
 
 from node import value_parsers
-from node.sessions.recording.request import PICK_WINDOW
+from node.sessions.recording.request import PICK_WINDOW, SOUNDS
 
 RECORD: Final = "record"
 SHARE: Final = "share"
@@ -101,7 +101,7 @@ JOB_OPTIONS: Final = (
         description="The value of `--sound`.",
         label=_("Sound"),
         menu=(("off", _("No sound")), ("desktop", _("The computer's sound")), ("mic", _("Microphone"))),
-        choices=("desktop", "mic", "off"),
+        choices=SOUNDS,
         parse=str,
         bare="desktop",
     ),

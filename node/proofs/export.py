@@ -12,6 +12,7 @@ from node.files.output_files import output
 from node.home.data_directory import Home
 from node.proofs.bundles import BundleWarnings, prepare_bundle
 from node.proofs.progress import StageProgress, no_progress
+from node.request_fields import check_choices
 from node.sessions.export.proof_page import fits_in_page, page_beside, page_with
 from node.sessions.onchain.verdict import first_voters
 from pipeline.proofs.manifest import Opening
@@ -80,6 +81,7 @@ def export(
 
     Only a playable bundle needs the node's `secrets`. Without them, the vault is unlocked as the commands do it.
     """
+    check_choices("page", [request.page], ("beside", "embedded"))
     name = str(request.out)
     if request.page == "embedded" and not is_page_name(name):
         raise UsageError(f"browsers recognise a web page by its extension: use --out {name}.html")

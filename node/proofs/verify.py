@@ -6,9 +6,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Literal, get_args
 
 from consensus.ids import NodeId, SessionId
+from node import value_parsers
 from node.exits import UnavailableError, UsageError
 from node.files.input_files import open_input
 from node.home import data_directory
@@ -16,6 +17,7 @@ from node.home.data_directory import Home
 from node.network_spec.membership import load
 from node.proofs.inputs import OWN_LOG, check_bundle_exists, open_bundle_file, starts_as_bundle
 from node.proofs.progress import StageProgress, no_progress
+from node.request_fields import check_choices, check_field
 from node.sessions.export.verification import VerificationResult, verify_session_or_bundle
 from node.sessions.local import LocalSessions
 from node.sessions.onchain.voter_list import load_trusted_voters
@@ -143,6 +145,8 @@ def verify(request: VerifyRequest, home: Home | None = None, *, progress: StageP
 
     Damage is reported in the result. Raises CommandError if an input cannot be read or trusted.
     """
+    check_field("signer", request.signer, str, value_parsers.signer)
+    check_choices("require", request.require, get_args(Requirement))
     home = home or data_directory.home(None)
     # Report a bad network or checkpoint file even if there are no anchors to check with it.
     network = load(Path(request.network))[1] if request.network else None

@@ -3,26 +3,33 @@
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
+from node import value_parsers
 from node.admin_log.unlocked import offer_identity
 from node.files.output_files import output
 from node.home.data_directory import Home
 from node.home.settings import INITIAL_SETTINGS
-from node.wallet.passphrases import vault_bytes
+from node.wallet.passphrases import long_enough, vault_bytes
 from node.wallet.vault import Secrets, open_vault, seal_vault
 
 
-def create_home(home: Home, passphrase: bytes | None) -> Secrets:
+def create_home(home: Home, passphrase: bytes | str | None) -> Secrets:
     """Create a data directory with new keys, and return them. None leaves them unencrypted. Raises CommandError."""
-    with creating_home(home, secrets := Secrets.generate(), passphrase, {}):
+    phrase = None if passphrase is None else long_enough(_as_bytes(passphrase))
+    with creating_home(home, secrets := Secrets.generate(), phrase, {}):
         return secrets
 
 
-def unlock_home(home: Home, passphrase: bytes | None) -> Secrets:
+def unlock_home(home: Home, passphrase: bytes | str | None) -> Secrets:
     """Return the keys of a data directory, without ever prompting. Raises CommandError."""
     home.check()
-    secrets = open_vault(vault_bytes(home), passphrase)
+    secrets = open_vault(vault_bytes(home), None if passphrase is None else _as_bytes(passphrase))
     offer_identity(home.admin_log, secrets.identity)
     return secrets
+
+
+def _as_bytes(passphrase: bytes | str) -> bytes:
+    """Encode a text as a typed passphrase is encoded, so that the commands accept it too."""
+    return value_parsers.line(passphrase).encode() if isinstance(passphrase, str) else passphrase
 
 
 @contextmanager

@@ -99,14 +99,14 @@ def new_passphrase(option: str | None, purpose: str, *, for_others: bool = False
             f"{purpose} needs a passphrase: put one in a file and name it with --passphrase-file or "
             "LUCID_PASSPHRASE_FILE"
         )
-    return _long_enough(phrase)
+    return long_enough(phrase)
 
 
 def validate_new_passphrase(typed: str, again: str) -> bytes:
     """Validate a new passphrase and its confirmation that were entered elsewhere. Raises UsageError."""
     if (phrase := value_parsers.line(typed).encode()) != value_parsers.line(again).encode():
         raise UsageError("the two passphrases differ; nothing was written")
-    return _long_enough(phrase)
+    return long_enough(phrase)
 
 
 def refuse_vault_passphrase(home: Home, phrase: bytes) -> None:
@@ -119,7 +119,8 @@ def refuse_vault_passphrase(home: Home, phrase: bytes) -> None:
             )
 
 
-def _long_enough(phrase: bytes) -> bytes:
+def long_enough(phrase: bytes) -> bytes:
+    """Return a new passphrase, or raise UsageError if it is too short."""
     if len(phrase) < PASSPHRASE_BYTES_MIN:
         raise UsageError(f"the passphrase is too short: use {PASSPHRASE_BYTES_MIN} characters or more")
     return phrase

@@ -3,10 +3,13 @@
 from dataclasses import dataclass
 from typing import Final
 
+from node import value_parsers
 from node.exits import UsageError
+from node.request_fields import check_choices, check_field
 
 PICK_WINDOW: Final = "\0"
 """The value of `window` that lets the owner pick a window in the desktop's dialog. No title can contain it."""
+SOUNDS: Final = ("desktop", "mic", "off")
 NEEDS_AUDIT: Final = (
     "programs and files are recorded in the audit trail, which is off: set audit = true under [record] in config.toml, "
     "and leave --no-audit out"
@@ -38,7 +41,11 @@ class RecordRequest:
     """The minimum and maximum size of a chunk."""
 
     def check(self, *, has_indicator: bool = False) -> None:
-        """Raise UsageError if options conflict. An on-screen indicator counts as an option for a screen."""
+        """Raise UsageError for an invalid value or a conflict. An indicator counts as an option for a screen."""
+        check_field("duration", self.duration, float, value_parsers.duration)
+        check_field("fps", self.fps, int, value_parsers.fps)
+        check_field("chunk_bytes", self.chunk_bytes, tuple, value_parsers.chunk_bytes, ":")
+        check_choices("sound", [self.sound], SOUNDS)
         if self.monitor and self.window:
             raise UsageError("either a monitor or a window can be recorded: remove --monitor or --window")
         for_screen = {

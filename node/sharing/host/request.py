@@ -4,10 +4,12 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, Self
 
+from node import value_parsers
 from node.control.client import answers, start_hint
 from node.exits import UnavailableError, UsageError
 from node.home.data_directory import Home, display
-from node.sessions.recording.request import NEEDS_AUDIT
+from node.request_fields import check_choices, check_field
+from node.sessions.recording.request import NEEDS_AUDIT, RecordRequest
 from node.sharing.policies.policy import UNRESTRICTED
 from pipeline.proofs.policy import Policy
 from pipeline.proofs.rights import CONTROL, Right
@@ -64,6 +66,7 @@ class ShareRequest:
         This needs no keys, so a command can call it before it asks for the passphrase.
         """
         config, policy = home.config(), self.policy or UNRESTRICTED
+        self._check_values()
         self._check_source(policy)
         self._check_rights(policy)
         self._check_audit(policy, has_audit=config.audit)
@@ -78,6 +81,12 @@ class ShareRequest:
         if name is None and not self.is_virtual:
             raise UsageError("there is no display to share: name one with --display :N, or start one with --fresh")
         return replace(self, display=name, link=link, fps=self.fps or (FPS if home.is_unset("fps") else config.fps))
+
+    def _check_values(self) -> None:
+        RecordRequest(duration=self.duration, fps=self.fps, sound=self.sound).check()
+        check_field("invitation_lasts", self.invitation_lasts, float, value_parsers.duration)
+        check_field("fresh", None if isinstance(self.fresh, bool) else self.fresh, tuple, value_parsers.screen, "x")
+        check_choices("allow", self.allow, [*Right])
 
     def _check_source(self, policy: Policy) -> None:
         if self.display and self.is_virtual:

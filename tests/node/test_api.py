@@ -1,0 +1,65 @@
+"""The Python API refuses the values that the commands refuse, before it starts or stores anything."""
+
+import pytest
+import trio
+
+from node import api
+from node.exits import UsageError
+
+pytestmark = pytest.mark.component
+
+
+@pytest.fixture
+def home(tmp_path):
+    return api.Home(tmp_path / "home")
+
+
+@pytest.mark.parametrize(
+    ("action", "given", "message"),
+    [
+        (api.record, api.RecordRequest(duration=-1), "duration: '-1'"),
+        (api.record, api.RecordRequest(duration=0), "duration: '0' is out of range"),
+        (api.record, api.RecordRequest(duration="2s"), "duration must be of type float, not str"),
+        (api.record, api.RecordRequest(fps=7.5), "fps must be of type int"),
+        (api.record, api.RecordRequest(fps=500), "from 1 to 60"),
+        (api.record, api.RecordRequest(chunk_bytes=(10, 1)), "chunk size range"),
+        (api.record, api.RecordRequest(sound="dekstop"), "not one of desktop, mic, off"),
+        (api.share, api.ShareRequest(fresh=True, duration=-1), "duration: '-1'"),
+        (api.share, api.ShareRequest(fresh=True, invitation_lasts=-5), "invitation_lasts"),
+        (api.share, api.ShareRequest(fresh=(0, 0)), "not a valid screen size"),
+        (api.share, api.ShareRequest(fresh=True, allow=("mose",)), "'mose' is not one of"),
+        (api.share, api.ShareRequest(fresh=True, allow=api.Right.MOUSE), r"write \('mouse',\)"),
+    ],
+)
+def test_invalid_recording_request_is_refused(home, action, given, message):
+    secrets = api.create_home(home, None)
+    before = sorted(home.path.rglob("*"))
+    with pytest.raises(UsageError, match=message):
+        trio.run(action, home, secrets, given)
+    assert sorted(home.path.rglob("*")) == before
+
+
+@pytest.mark.parametrize(
+    ("fields", "message"),
+    [
+        ({"signer": bytes(32)}, "signer must be of type str"),
+        ({"signer": "xyz"}, "not a key"),
+        ({"require": ("singer",)}, "'singer' is not one of"),
+        ({"require": "chunks"}, "must be a tuple"),
+    ],
+)
+def test_invalid_verification_request_is_an_error_and_not_a_verdict(home, fields, message):
+    with pytest.raises(UsageError, match=message):
+        api.verify(api.VerifyRequest("proof.tar", **fields), home)
+
+
+def test_misspelt_kind_of_page_is_refused(home):
+    with pytest.raises(UsageError, match="not one of beside, embedded"):
+        api.export(home, api.ExportRequest("abcd", "proof.tar", page="embeded"))
+
+
+def test_passphrase_is_text_or_bytes_and_long_enough(home):
+    with pytest.raises(UsageError, match="too short"):
+        api.create_home(home, b"")
+    assert not home.path.exists()
+    assert api.create_home(home, "gültig genug") == api.unlock_home(home, "gültig genug".encode())
