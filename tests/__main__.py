@@ -1,7 +1,7 @@
 """The test runner: `python -m tests [unit|component|system|extended|all|long] [pytest arguments]`.
 
-Without any argument it runs the unit and component tiers and one system test for each feature; `extended` runs the
-other system tests.
+Without any argument it runs the unit tier, most of the component tier and one system test for each feature; `extended`
+runs the rest of these tiers.
 
 Without pytest arguments, the tiers run concurrently and share the CPU through tests/scheduling.py. With arguments,
 each tier runs in turn in a single process, so that --pdb and -s work. The long tier always runs one test at a time.
@@ -21,9 +21,10 @@ from pathlib import Path
 from typing import Final
 from xml.etree import ElementTree as ET
 
-from tests.features import FEATURE_TESTS
+from tests.features import COSTLY_FILES, FEATURE_TESTS
 from tests.selection import (
     COMPONENT,
+    COSTLY,
     COVERED,
     COVERED_EXAMPLES,
     DEFAULT,
@@ -32,6 +33,7 @@ from tests.selection import (
     FEATURE,
     FILES,
     LONG,
+    QUICK,
     SYSTEM,
     TIERS,
     TIMES,
@@ -132,14 +134,17 @@ def plan(tiers: Sequence[Tier], directory: Path) -> list[Job]:
     if FEATURE in tiers:
         files = dict.fromkeys(test.partition("::")[0] for test in FEATURE_TESTS)
         jobs.append(Job("system", FEATURE, FEATURE.marks, [*gate, f"-n{cores + 1}", "--no-loadscope-reorder", *files]))
-    if COMPONENT in tiers:
+    if COSTLY in tiers:
+        jobs.append(Job("costly", COSTLY, COSTLY.marks, [*gate, f"-n{cores}", "--no-loadscope-reorder", *COSTLY_FILES]))
+    components = {COMPONENT, QUICK}.intersection(tiers)
+    for tier in components:
         workers = [f"-n{2 * cores}", "--no-loadscope-reorder"]
-        jobs.append(Job("component", COMPONENT, f"{COMPONENT.marks} and not traced", [*gate, *workers]))
+        jobs.append(Job("component", tier, f"{tier.marks} and not traced", [*gate, *workers]))
         command = [*COVERAGE, "run", f"--data-file={directory / 'branches'}", "-m", "pytest"]
         examples = {"LUCID_EXAMPLES": COVERED_EXAMPLES}
-        jobs.append(Job("coverage", COMPONENT, "traced and not long", [*gate, *COVERED], command, examples))
+        jobs.append(Job("coverage", tier, "traced and not long", [*gate, *COVERED], command, examples))
     if UNIT in tiers:
-        untraced = " and (not traced or hypothesis or scaled)" if COMPONENT in tiers else ""
+        untraced = " and (not traced or hypothesis or scaled)" if components else ""
         jobs.append(Job("unit", UNIT, UNIT.marks + untraced, [*gate, f"-n{cores}"]))
     return jobs
 
@@ -244,7 +249,7 @@ def say(line: str) -> None:
 
 def main(arguments: Sequence[str]) -> int:
     """Run the requested tests. Return 0 if they pass, 1 if not, and 130 if interrupted."""
-    choices = {tier.name: (tier,) for tier in (*TIERS, EXTENDED, LONG)} | {"all": TIERS}
+    choices = {tier.name: (tier,) for tier in (*TIERS, LONG)} | {"all": TIERS, "extended": (EXTENDED, COSTLY)}
     rest = list(arguments)
     tiers = choices[rest.pop(0) if rest[0] in choices else "all"] if rest else DEFAULT
     try:

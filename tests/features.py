@@ -1,7 +1,4 @@
-"""The system tests that `./lucid test` runs: at least one for each feature. All others are in the `extended` tier.
-
-An entry is a file or a test below tests/. Add one for a new feature only, because this run has a CPU budget.
-"""
+"""The division of the tests between `./lucid test`, which has a CPU budget, and `./lucid test extended`."""
 
 from typing import Final
 
@@ -17,18 +14,18 @@ FEATURES: Final = {
     "timestamps": ("system/test_timestamps.py::test_tokens_are_exported_backed_up_and_deleted_with_their_session",),
     "sharing by link": ("system/test_link.py::test_two_new_installations_share_a_desktop_and_both_keep_evidence",),
     "sharing by invitation": ("system/test_desk.py",),
-    "standing access": ("system/test_again.py::test_revoking_grant_ends_running_connect",),
+    "standing access": ("system/test_again.py::test_revoking_grant_ends_running_connect[guest]",),
     "policies": ("system/test_shield.py::test_application_allowlist_redacts_everything_else",),
     "indicator": ("system/test_indicator.py::test_grant_requires_deliberate_click",),
     "RDP": ("system/test_rdp_keyboard.py",),
-    "auditor's page": ("page/test_playback.py::test_page_plays_a_recording_with_its_audit_trail",),
+    "auditor's page": ("page/test_playback.py::test_page_plays_a_recording_with_its_audit_trail[chromium]",),
     "web UI and API": ("system/test_page.py",),
     "search": ("system/test_manual.py::test_manual_commands_run_and_print_documented_output[docs/search.md]",),
     "administrative log": ("node/admin_log/test_commands.py::test_commands_are_logged_with_their_outcome",),
     "alerts": ("system/test_manual.py::test_manual_commands_run_and_print_documented_output[docs/alerts.md]",),
     "keys and pairing": ("system/test_pairing.py",),
     "backups": ("released/test_stored.py::test_released_backup_is_continued_and_survives_key_rotation[c0da4dcd]",),
-    "released data": ("released/test_stored.py::test_released_sessions_bundles_and_keys_open",),
+    "released data": ("released/test_stored.py::test_released_sessions_bundles_and_keys_open[c0da4dcd]",),
     "joining": ("system/test_invitations.py::test_members_invite_and_find_each_other_without_the_founder",),
     "replication and deletion": ("system/test_deleting.py",),
     "consensus and anchors": ("system/test_anchors.py",),
@@ -37,7 +34,75 @@ FEATURES: Final = {
     "service": ("system/test_service.py::test_node_with_own_tor_runs_in_sandboxed_unit",),
     "Python API and simulator": ("system/test_python.py",),
 }
+"""The system tests of the default run: at least one for each feature. An entry is a file or a test below tests/."""
 FEATURE_TESTS: Final = tuple(f"tests/{entry}" for entries in FEATURES.values() for entry in entries)
+
+COSTLY_FILES: Final = (
+    "tests/contracts/test_artefacts.py",
+    "tests/contracts/test_governance.py",
+    "tests/contracts/test_routers.py",
+    "tests/netsim/test_adversaries.py",
+    "tests/netsim/test_batch.py",
+    "tests/netsim/test_clubs.py",
+    "tests/netsim/test_copies.py",
+    "tests/netsim/test_durability.py",
+    "tests/netsim/test_economy.py",
+    "tests/netsim/test_fuzz.py",
+    "tests/netsim/test_gossip_attacks.py",
+    "tests/netsim/test_live.py",
+    "tests/netsim/test_network_rules.py",
+    "tests/netsim/test_page.py",
+    "tests/netsim/test_rehearsal.py",
+    "tests/netsim/test_report.py",
+    "tests/netsim/test_scenarios.py",
+    "tests/netsim/test_trials.py",
+    "tests/netsim/test_two_worlds.py",
+    "tests/netsim/test_whatif.py",
+    "tests/node/backup/test_backups.py",
+    "tests/node/backup/test_destination.py",
+    "tests/node/backup/test_prune.py",
+    "tests/node/chain/test_executor.py",
+    "tests/node/chain/test_governance_api.py",
+    "tests/node/chain/test_outbox.py",
+    "tests/node/overlay/test_sweep.py",
+    "tests/node/overlay/test_witnessing.py",
+    "tests/node/payouts/test_estimate.py",
+    "tests/node/payouts/test_month_close.py",
+    "tests/node/payouts/test_on_tron.py",
+    "tests/node/payouts/test_payday_load.py",
+    "tests/node/payouts/test_paying.py",
+    "tests/node/payouts/test_preflight.py",
+    "tests/node/payouts/test_recompute.py",
+    "tests/node/payouts/test_requests.py",
+    "tests/node/payouts/test_treasury_orders.py",
+    "tests/node/sandbox/test_process.py",
+    "tests/node/search/test_command.py",
+    "tests/node/sessions/test_catalog.py",
+    "tests/node/sessions/test_network.py",
+    "tests/node/sessions/test_small_networks.py",
+    "tests/node/sharing/test_typing.py",
+    "tests/node/sharing/test_x11_input.py",
+    "tests/node/store/test_contract.py",
+    "tests/node/store/test_mongo.py",
+    "tests/node/test_entrypoint.py",
+    "tests/node/test_keys.py",
+    "tests/node/test_portability.py",
+    "tests/node/test_restoring.py",
+    "tests/node/updates/test_updater.py",
+    "tests/node/wallet/test_restored.py",
+    "tests/node/web/test_payouts_page.py",
+    "tests/node/web/test_process.py",
+    "tests/oracle/test_oracle.py",
+    "tests/page/test_browser.py",
+    "tests/page/test_page.py",
+    "tests/page/test_visit.py",
+    "tests/pipeline/test_clips.py",
+    "tests/pipeline/test_sharp.py",
+    "tests/system/test_share_portal.py",
+    "tests/test_tiers.py",
+    "tests/viewer/test_visit_file.py",
+)
+"""Files whose component tests are left to the extended run. Each needs over seven CPU-seconds."""
 
 
 def is_feature_test(test_id: str) -> bool:

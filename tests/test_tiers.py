@@ -1,5 +1,6 @@
 """The test runner: how it counts results, and when a run fails."""
 
+import itertools
 import os
 import re
 import subprocess
@@ -9,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.__main__ import ROOT, Outcome, counts, progress, total, verdict
-from tests.features import FEATURE_TESTS, is_feature_test
-from tests.selection import FILES, TIERS, TIMES
+from tests.features import COSTLY_FILES, FEATURE_TESTS, is_feature_test
+from tests.selection import COSTLY, COVERED, DEFAULT, EXTENDED, FILES, TIERS, TIMES
 
 FINE, BAD, SKIPPED, IDLE = Outcome(passed=3), Outcome(passed=3, failed=1), Outcome(skipped=2), Outcome()
 
@@ -61,6 +62,14 @@ def test_each_feature_names_an_existing_system_test(entry: str) -> None:
         assert re.search(rf"(?<!mark\.long\n)^(async )?def {test.partition('[')[0]}\(", text, re.MULTILINE)
     assert is_feature_test(entry if test else f"{file}::test_any[1]")
     assert is_feature_test(f"{entry}_and_more") is False
+
+
+def test_default_and_extended_runs_divide_each_tier_without_loss() -> None:
+    for values in itertools.product((False, True), repeat=5):
+        marks = dict(zip(("component", "system", "long", "feature", "costly"), values, strict=True))
+        divided = sum(eval(tier.marks, dict(marks)) for tier in (*DEFAULT, EXTENDED, COSTLY))
+        assert divided == sum(eval(tier.marks, dict(marks)) for tier in TIERS) == (not marks["long"]), marks
+    assert [file for file in COSTLY_FILES if not (ROOT / file).is_file() or file.startswith(COVERED)] == []
 
 
 def test_progress_counts_each_file_of_a_job_once(tmp_path: Path) -> None:
