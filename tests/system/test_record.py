@@ -1,5 +1,6 @@
 """Recording a real desktop from the command line, including the failures that occur on real machines."""
 
+import itertools
 import json
 import os
 import re
@@ -216,12 +217,19 @@ async def test_pause_stops_capture_and_marks_gap_in_each_stream(home: Path, disp
         recorder.send_signal(signal.SIGTSTP)
         await awaited("pause by ctrl-Z", lambda: _is_stopped(recorder))
         assert _children(recorder) == ""
+        stopped = time.time_ns() // 1_000_000
         recorder.send_signal(signal.SIGCONT)
         await awaited("picture after the pause", lambda: _children(recorder))
         assert lucid(home, "pause").returncode == 0
+        last = time.time_ns() // 1_000_000
         recorder.send_signal(signal.SIGTERM)
         code, result, _ = await _wait_for_exit(recorder)
-    assert (code, result["complete"], len(_real_gaps(result["gap_notes"]))) == (0, True, 6)
+    assert (code, result["complete"]) == (0, True)
+    assert all(note["reason"].startswith("paused") for note in _real_gaps(result["gap_notes"]))
+    # On a busy machine a pause can come before the first frame after the previous one, and the two share a gap.
+    for stream, at in itertools.product(("video", "audit"), (left, stopped, last)):
+        notes = [note for note in result["gap_notes"] if note["stream"] == stream and "paused" in note["reason"]]
+        assert any(note["first"] <= at <= note["last"] for note in notes), (stream, at, result["gap_notes"])
     assert not (home / "journals" / session).exists()
     assert answer(lucid(home, "verify", session))["valid"]
     trail = home / "audit.jsonl"
