@@ -30,6 +30,8 @@ QUIET_S: Final = 60.0
 """A stream that is idle for this long counts as broken, because Tor does not report dead connections."""
 GOODBYE_S: Final = 2.0
 """Time allowed for the peer to receive the reason why a transfer ends."""
+CANCELLED: Final = "cancelled by the guest"
+LOST: Final = "the connection was lost"
 
 
 class FileRefusedError(LucidError):
@@ -131,7 +133,7 @@ class TransferStream:
                 async with self._sending:
                     await self._stream.send_all(SharingMessage(kind, content).pack())
         except (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError) as error:
-            raise ConnectionLostError("the connection was lost") from error
+            raise ConnectionLostError(LOST) from error
 
     async def send_json(self, kind: SharingMessageKind, fields: Any) -> None:
         """Send a JSON message. Raises ConnectionLostError."""
@@ -143,11 +145,11 @@ class TransferStream:
             with trio.fail_after(QUIET_S):
                 message = await self._reader.next()
         except (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError) as error:
-            raise ConnectionLostError("the connection was lost") from error
+            raise ConnectionLostError(LOST) from error
         if message.kind is not SharingMessageKind.NO:
             return message
         if not message.content:
-            raise ConnectionLostError("the connection was lost")
+            raise ConnectionLostError(LOST)
         try:
             raise FileRefusedError(str(json.loads(message.content)))
         except ValueError as error:

@@ -117,6 +117,8 @@ class _ResumableTransfer:
         self._next = trio.Event()
         self.over = trio.Event()
         self.scope = trio.CancelScope()
+        self.waiting: trio.CancelScope | None = None
+        """The wait for a new connection, if the last one is lost."""
 
     def resume(self, line: TransferStream) -> None:
         """Switch to a new connection. The previous one is abandoned, even if it has not failed yet."""
@@ -126,8 +128,9 @@ class _ResumableTransfer:
 
     async def wait_for_resume(self) -> None:
         """Wait for a new connection. Raises FileRefusedError on timeout."""
-        with trio.move_on_after(RESUME_S):
+        with trio.move_on_after(RESUME_S) as self.waiting:
             await self._next.wait()
+        self.waiting = None
         if not self._next.is_set():
             raise FileRefusedError("the connection was lost and not restored")
         self._next = trio.Event()
@@ -420,6 +423,10 @@ class SharedFiles:
         Return the audit fields, or an empty dict if the transfer failed.
         """
         fields: dict[str, object] = {"name": name, "size": size, "passed": 0}
+        if not self._room[node].available_tokens:  # an upload that may never resume must not hold up a new transfer
+            waits = [other.waiting for key, other in self._coming.items() if key[0] == node and other.waiting]
+            for wait in waits[:1]:
+                wait.cancel()
         async with self._room[node]:
             try:
                 await self._while_allowed(node, right, coming, partial(run, fields))

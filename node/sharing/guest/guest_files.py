@@ -1,14 +1,28 @@
-"""The guest's side of file transfers: bridges the browser's local HTTP requests to the remote desktop.
+"""The guest's side of file transfers: bridges the browser's HTTP requests to the desktop.
 
-    browser ── PUT, GET files/… ──→ GuestFiles ── one stream per file ──→ desktop
+    browser ── PUT, GET, DELETE files/… ──→ GuestFiles ── one stream per file ──→ desktop
 
-Neither side buffers more than the data in flight. A broken connection is re-established here, unnoticed by the browser.
+Neither side buffers more than the data in flight. A broken stream to the desktop is re-established here, unnoticed by
+the browser. A broken HTTP connection is a lost connection, never a cancellation, and the page may resume. Through a
+link, it resumes under the token of any WebSocket of the same guest, as long as the guest has one open.
+
+    PUT files/ID/NAME?…        Upload the body. ID is random, and each query value is JSON. The answer is 200 with
+                               {id, name} or 409 with {id, error}; both are final.
+    PUT files/ID/NAME?…&at=N   Resume: the body is the file from offset N. N is the last `at` that STATE reported for
+                               this ID, or any lower number. This replaces an earlier request that still seems open.
+    GET files/NAME             Download. The answer is 200 with an ETag, or 409 with the reason as text, which is final.
+                               If the body ends early, STATE says whether that is final.
+    GET files/NAME             Resume, with `Range: bytes=N-` and `If-Range: ETAG`. The answer is 206, or 200 if N is 0.
+                               This replaces an earlier request that still seems open.
+    DELETE files/ID or NAME    Cancel an upload or a download. Abort its request only after the answer, which is 200.
 """
 
 import json
+import re
 from collections import deque
-from collections.abc import Awaitable, Callable, Mapping
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, suppress
+from dataclasses import dataclass, field
 from typing import Final, TypeVar
 from urllib.parse import parse_qsl, quote, unquote
 
@@ -19,6 +33,9 @@ from node.exits import CommandError, UnavailableError
 from node.net.http import HttpConnection, HttpRequest, NoHttp
 from node.net.nursery import bare_nursery
 from node.sharing.files.file_transfer import (
+    CANCELLED,
+    LOST,
+    QUIET_S,
     ConnectionLostError,
     FileRefusedError,
     TransferStream,
@@ -32,50 +49,73 @@ FILES: Final = "files/"
 STATE: Final = b"b"
 """The message type for a transfer's status on the viewer page.
 
-An upload reports {id, at} and a download {id, at, size}. Both end with {id, name} or {id, error}.
+An upload reports {id, at} and a download {id, at, size}. Both end with {id, name} or {id, error}. A download that can
+be resumed ends with {id, error, lost: true}.
 """
 TRANSFERS_MAX: Final = 2
 TIMEOUT_S: Final = 240.0
 """A transfer is abandoned after this long without progress."""
 RETRY_S: Final = 1.0
 REPORT_S: Final = 0.25
-CANCELLED: Final = "cancelled by the guest"
-
+_REMEMBERED: Final = 4
+"""The number of uploads whose state is kept for a resumption."""
+_TOO_LATE: Final = "the connection was down for too long: send the file again"
+_CLOSE: Final = ((b"connection", b"close"),)
 
 _Result = TypeVar("_Result")
 
 
-class _BrowserUpload:
-    """An upload from the browser. Data is buffered until it is acknowledged, so that it can be resent."""
+class _BrowserLostError(Exception):
+    """The browser's connection broke or fell silent."""
 
-    def __init__(self, connection: HttpConnection) -> None:
-        self._connection = connection
+
+@contextmanager
+def _browser_io() -> Iterator[None]:
+    try:
+        with trio.fail_after(QUIET_S):
+            yield
+    except (NoHttp, trio.BrokenResourceError, trio.TooSlowError) as error:
+        raise _BrowserLostError from error
+
+
+class _BrowserUpload:
+    """An upload from the browser, across requests. Data is buffered until it is acknowledged, so it can be resent."""
+
+    def __init__(self, offer: dict[str, object], size: int) -> None:
+        self.offer = offer | {"size": size}
+        self.size = size
+        self.outcome = dict[str, object]()
+        """The final status, once the upload is complete or cancelled."""
+        self._connection: HttpConnection | None = None
+        self._position = 0
+        """The offset of the next byte of the current request's body."""
         self._kept = deque[tuple[int, bytes]]()
         self._end = 0
         self._digest = blake3()
-        self.has_ended = False
         self.at = 0
         self.moved = trio.current_time()
 
+    def attach(self, connection: HttpConnection | None, position: int) -> None:
+        """Continue with the body of another request. Without one, the upload is cancelled."""
+        self._connection, self._position, self.moved = connection, position, trio.current_time()
+
     async def read(self, at: int) -> bytes:
-        """Return some bytes from offset `at`. Raises FileRefusedError if the guest cancels the upload."""
-        if at < self.at:
-            raise FileRefusedError("the connection was down for too long: send the file again")
-        for start, piece in self._kept:
-            if start <= at < start + len(piece):
-                return piece[at - start :]
-        if not self.has_ended:
-            try:
-                piece = await self._connection.part()
-            except (NoHttp, trio.BrokenResourceError):
-                raise FileRefusedError(CANCELLED) from None
-            self.has_ended = not piece
-            if piece:
-                self._kept.append((self._end, piece))
-                self._digest.update(piece)
-                self._end += len(piece)
-            return piece
-        return b""
+        """Return some bytes from offset `at`. Raises FileRefusedError or _BrowserLostError."""
+        if at == self._end == self.size:
+            return b""
+        if self._connection is None:
+            raise FileRefusedError(CANCELLED)
+        if not self.at <= at <= self._end or self._position > self._end:
+            raise FileRefusedError(_TOO_LATE)
+        while at == self._end:
+            with _browser_io():
+                part = await self._connection.part()
+            piece = part[self._end - self._position :]  # a resumed request may repeat bytes
+            self._position += len(part)
+            self._kept.append((self._end, piece))
+            self._digest.update(piece)
+            self._end += len(piece)
+        return next(piece[at - start :] for start, piece in self._kept if at < start + len(piece))
 
     def taken(self, end: int) -> None:
         self.at, self.moved = end, trio.current_time()
@@ -89,56 +129,68 @@ class _BrowserUpload:
 class _BrowserDownload:
     """A download to the browser. The last block is withheld until the whole file has been verified."""
 
-    def __init__(self, connection: HttpConnection, name: str) -> None:
+    def __init__(self, connection: HttpConnection, name: str, headers: Mapping[bytes, bytes]) -> None:
         self._connection = connection
-        self._name = name
+        self.name = name
         self._last = b""
         self._digest = blake3()
-        self.version = ""
-        self.size = 0
-        self.at = 0
+        wanted = re.fullmatch(rb"bytes=(\d{1,18})-", headers.get(b"range", b""))
+        self.resumes = wanted is not None
+        self.at = self._start = int(wanted[1]) if wanted else 0
+        tag = headers.get(b"if-range") or headers.get(b"if-match", b"")  # Firefox's own downloads send If-Match
+        self.version = unquote(tag.strip(b'"')) if self.at else ""
+        self.size: int | None = None
+        """None until the response has begun."""
         self.moved = trio.current_time()
 
     async def begin(self, size: int, version: str) -> None:
-        """Send the response headers, only once even if the transfer is resumed."""
-        if not self.version:
-            self.version = version
-            self.size = size
-            headers = [
-                (b"content-type", b"application/octet-stream"),
-                (b"content-length", b"%d" % size),
-                (b"content-disposition", f"attachment; filename*=UTF-8''{quote(clean(self._name), safe='')}".encode()),
-                (b"x-content-type-options", b"nosniff"),
-                (b"cache-control", b"no-store"),
-            ]
-            await self._connection.begin(200, headers)
+        """Send the response headers, only once even if the stream to the desktop is replaced."""
+        if self.size is not None:
+            return
+        self.version, self.size = version, size
+        headers = [
+            (b"content-type", b"application/octet-stream"),
+            (b"content-length", b"%d" % (size - self.at)),
+            (b"content-disposition", f"attachment; filename*=UTF-8''{quote(clean(self.name), safe='')}".encode()),
+            (b"x-content-type-options", b"nosniff"),
+            (b"cache-control", b"no-store"),
+            (b"accept-ranges", b"bytes"),
+            (b"etag", f'"{quote(version)}"'.encode()),
+        ]
+        if self.at:
+            headers.append((b"content-range", b"bytes %d-%d/%d" % (self.at, size - 1, size)))
+        with _browser_io():
+            await self._connection.begin(206 if self.at else 200, headers)
 
     async def put(self, piece: bytes) -> None:
-        """Add a block of the file from the desktop. Raises FileRefusedError if the guest cancels the download."""
-        await self._pass_on(piece)
+        """Add a block of the file from the desktop. Raises _BrowserLostError."""
+        last, self._last = self._last, piece
+        with _browser_io():
+            await self._connection.send(last)
         self._digest.update(piece)
         self.at, self.moved = self.at + len(piece), trio.current_time()
 
-    async def end(self) -> bool:
-        """Send the file's last block to the browser, and return whether the HTTP connection can be reused."""
-        await self._pass_on(b"")
-        return await self._connection.end()
+    async def finish(self, digest: str) -> None:
+        """Verify the file and send its last block. Raises FileRefusedError or _BrowserLostError."""
+        # Only the browser has the start of a resumed file. The version shows that the rest belongs to it.
+        if self.at != self.size or (not self._start and digest != self._digest.hexdigest()):
+            raise FileRefusedError("the file was corrupted in transit: download it again")
+        await self.put(b"")
 
-    async def _pass_on(self, piece: bytes) -> None:
-        last = self._last
-        self._last = piece
-        try:
-            await self._connection.send(last)
-        except trio.BrokenResourceError:
-            raise FileRefusedError(CANCELLED) from None
 
-    def digest(self) -> str:
-        """Return the hex BLAKE3 of the data received."""
-        return self._digest.hexdigest()
+@dataclass(eq=False)
+class _OpenRequest:
+    """A request that is being served, under its upload's ID or its download's name."""
+
+    key: str
+    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+    is_cancelled: bool = False
+    """Whether the guest has cancelled it, as opposed to having replaced it."""
+    over: trio.Event = field(default_factory=trio.Event)
 
 
 class GuestFiles:
-    """Serves the viewer page's upload and download requests."""
+    """Serves the upload and download requests of one guest's viewer page."""
 
     def __init__(
         self,
@@ -149,83 +201,143 @@ class GuestFiles:
         self._way = way
         self._report = report
         self._room = trio.CapacityLimiter(TRANSFERS_MAX)
+        self._requests = list[_OpenRequest]()
+        self._uploads = dict[str, _BrowserUpload]()
 
     async def serve(self, connection: HttpConnection, asked: HttpRequest, name: str) -> bool:
         """Serve one request, and return whether the connection can be reused."""
         path, _, query = name.partition("?")
-        ident, _, rest = path.partition("/")
+        key, _, rest = map(unquote, path.partition("/"))
+        headers = dict(asked.headers)
         try:
-            more = {key: json.loads(value) for key, value in parse_qsl(query)}
+            more = {parameter: json.loads(value) for parameter, value in parse_qsl(query)}
         except (ValueError, RecursionError):
-            return await connection.answer(400, b"a query parameter is not valid JSON\n", [(b"connection", b"close")])
-        async with self._room:
-            if asked.method == b"PUT" and rest:
-                size = int(dict(asked.headers).get(b"content-length", b"0"))
-                return await self._send(connection, more | {"id": ident, "name": unquote(rest), "size": size})
-            while await connection.part():
-                pass
-            if asked.method == b"GET" and not rest:
-                return await self._fetch(connection, unquote(ident), more)
+            return await connection.answer(400, b"a query parameter is not valid JSON\n", _CLOSE)
+        if asked.method == b"PUT" and rest:
+            if type(at := more.pop("at", 0)) is not int or at < 0 or b"transfer-encoding" in headers:
+                return await connection.answer(400, b"an upload needs a length, and `at` must be an offset\n", _CLOSE)
+            upload = _BrowserUpload(more | {"id": key, "name": rest}, at + int(headers.get(b"content-length", b"0")))
+            return await self._put(connection, key, upload, at)
+        while await connection.part():
+            pass
+        if asked.method == b"GET" and not rest:
+            return await self._get(connection, _BrowserDownload(connection, key, headers), more)
+        if asked.method == b"DELETE" and not rest:
+            await self._cancel(key)
+            return await connection.answer(200, b"")
         return await connection.answer(404, b"there is no such page\n")
 
-    async def _send(self, connection: HttpConnection, offer: dict[str, object]) -> bool:
-        body = _BrowserUpload(connection)
+    @contextmanager
+    def _track(self, key: str) -> Iterator[_OpenRequest]:
+        self._requests.append(request := _OpenRequest(key))
+        try:
+            with request.scope:
+                yield request
+        finally:
+            self._requests.remove(request)
+            request.over.set()
+
+    async def _stop(self, key: str, *, is_cancelled: bool = False) -> None:
+        while request := next((request for request in self._requests if request.key == key), None):
+            request.is_cancelled = is_cancelled
+            request.scope.cancel()
+            await request.over.wait()
+
+    async def _cancel(self, key: str) -> None:
+        await self._stop(key, is_cancelled=True)
+        # The upload's stream may have stopped within a message, so the desktop is told on a new one.
+        if (upload := self._uploads.get(key)) and not upload.outcome:
+            upload.attach(None, 0)
+            with self._track(key):
+                upload.outcome = await self._upload(upload)
+
+    async def _put(self, connection: HttpConnection, key: str, upload: _BrowserUpload, at: int) -> bool:
+        await self._stop(key)
+        earlier = self._uploads.pop(key, upload)
+        if (earlier.offer["name"], earlier.size) == (upload.offer["name"], upload.size):
+            upload = earlier
+        self._uploads[key] = upload
+        if len(self._uploads) > _REMEMBERED:
+            del self._uploads[next(iter(self._uploads))]
+        upload.attach(connection, at)
+        with self._track(key), suppress(_BrowserLostError):
+            async with self._room:
+                outcome = upload.outcome or await self._upload(upload)
+            if "name" in outcome:
+                upload.outcome = outcome
+                while await connection.part():  # a browser reads the answer only after it has sent the body
+                    pass
+                return await connection.answer(200, json.dumps(outcome).encode())
+            if not upload.outcome:
+                self._uploads.pop(key, None)
+            # Without a response, the browser would send the whole file again.
+            return await connection.answer(409, json.dumps(outcome).encode(), _CLOSE)
+        return False
+
+    async def _upload(self, upload: _BrowserUpload) -> dict[str, object]:
+        """Send an upload to the desktop, and report and return its final status. Raises _BrowserLostError."""
 
         async def attempt(line: TransferStream) -> Mapping[str, object]:
-            await line.send_json(SharingMessageKind.OFFER, offer)
-            return await send_file(line, body, (await line.receive_json(SharingMessageKind.GO, at=int))["at"])
+            await line.send_json(SharingMessageKind.OFFER, upload.offer)
+            return await send_file(line, upload, (await line.receive_json(SharingMessageKind.GO, at=int))["at"])
 
-        async def report() -> None:
-            while True:
-                await self._report(STATE, {"id": offer["id"], "at": body.at})
-                await trio.sleep(REPORT_S)
+        outcome = {"id": upload.offer["id"]}
+        try:
+            async with self._reporting(lambda: outcome | {"at": upload.at}):
+                outcome["name"] = (await self._persist(attempt, lambda: upload.moved)).get("name")
+        except FileRefusedError as error:
+            outcome["error"] = str(error)
+        await self._report(STATE, outcome)
+        return outcome
 
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(report)
-            try:
-                became = {"id": offer["id"], "name": (await self._persist(attempt, lambda: body.moved)).get("name")}
-            except FileRefusedError as error:
-                became = {"id": offer["id"], "error": str(error)}
-            nursery.cancel_scope.cancel()
-        await self._report(STATE, became)
-        # Without a response, the browser would send the whole file again.
-        more = () if body.has_ended else ((b"connection", b"close"),)
-        return await connection.answer(409 if "error" in became else 200, json.dumps(became).encode(), more)
-
-    async def _fetch(self, connection: HttpConnection, name: str, more: dict[str, object]) -> bool:
-        page = _BrowserDownload(connection, name)
+    async def _get(self, connection: HttpConnection, page: _BrowserDownload, more: dict[str, object]) -> bool:
+        name = page.name
+        is_file = "as" not in more  # the page does not list a clipboard image as a transfer
 
         async def attempt(line: TransferStream) -> None:
-            await line.send_json(
-                SharingMessageKind.FETCH, more | {"name": name, "at": page.at, "version": page.version}
-            )
-            given = await line.receive_json(SharingMessageKind.GO, size=int, version=str)
-            await page.begin(given["size"], given["version"])
-            digest = await receive_file(line, page.put, page.at)
-            if digest != page.digest():
-                raise FileRefusedError("the file was corrupted in transit: download it again")
-            await line.send_json(SharingMessageKind.WHOLE, {"digest": digest})
+            try:
+                await _download(line, page, more)
+            finally:
+                if request.is_cancelled:
+                    await line.refuse(CANCELLED)
+
+        def progress() -> dict[str, object]:
+            return {"id": name, "at": page.at, "size": page.size} if is_file and page.size is not None else {}
+
+        if page.resumes:
+            await self._stop(name)
+        try:
+            with self._track(name) as request:
+                async with self._room, self._reporting(progress):
+                    await self._persist(attempt, lambda: page.moved)
+            if request.is_cancelled:
+                raise FileRefusedError(CANCELLED)  # noqa: TRY301
+        except _BrowserLostError:
+            await self._report(STATE, {"id": name, "error": LOST, "lost": True})
+            return False
+        except FileRefusedError as error:
+            await self._report(STATE, {"id": name, "error": str(error)})
+            return page.size is None and await connection.answer(409, f"{error}\n".encode())
+        if request.scope.cancelled_caught:
+            return False
+        if is_file:
+            await self._report(STATE, {"id": name, "name": name})
+        return await connection.end()
+
+    @asynccontextmanager
+    async def _reporting(self, progress: Callable[[], Mapping[str, object]]) -> AsyncIterator[None]:
+        """Report a transfer's progress to the page while the block runs."""
 
         async def report() -> None:
             while True:
-                if page.version:
-                    await self._report(STATE, {"id": name, "at": page.at, "size": page.size})
+                if state := progress():
+                    await self._report(STATE, state)
                 await trio.sleep(REPORT_S)
 
-        is_file = "as" not in more  # the page does not list a clipboard image as a transfer
-        try:
-            async with bare_nursery() as nursery:
-                if is_file:
-                    nursery.start_soon(report)
-                await self._persist(attempt, lambda: page.moved)
-                nursery.cancel_scope.cancel()
-            is_reusable = await page.end()
-        except FileRefusedError as error:
-            await self._report(STATE, {"id": name, "error": str(error)})
-            return not page.version and await connection.answer(409, f"{error}\n".encode())
-        if is_file:
-            await self._report(STATE, {"id": name, "name": name})
-        return is_reusable
+        async with bare_nursery() as nursery:
+            nursery.start_soon(report)
+            yield
+            nursery.cancel_scope.cancel()
 
     async def _persist(
         self, attempt: Callable[[TransferStream], Awaitable[_Result]], moved: Callable[[], float]
@@ -246,3 +358,12 @@ class GuestFiles:
             except (CommandError, BadMessageError) as error:
                 raise FileRefusedError(str(error)) from error
             await trio.sleep(RETRY_S)
+
+
+async def _download(line: TransferStream, page: _BrowserDownload, more: dict[str, object]) -> None:
+    await line.send_json(SharingMessageKind.FETCH, more | {"name": page.name, "at": page.at, "version": page.version})
+    given = await line.receive_json(SharingMessageKind.GO, size=int, version=str)
+    await page.begin(given["size"], given["version"])
+    digest = await receive_file(line, page.put, page.at)
+    await page.finish(digest)
+    await line.send_json(SharingMessageKind.WHOLE, {"digest": digest})

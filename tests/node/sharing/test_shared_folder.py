@@ -184,7 +184,9 @@ async def test_denial_aborts_upload_notifies_both_sides_and_leaves_no_file(tmp_p
 async def test_refused_transfers_are_explained_and_audited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with transfer_harness(tmp_path / "new", Right.UPLOAD) as one:
         assert "limited to 64 GB" in (await one.upload("large", b"", FILE_BYTES_MAX + 1))["error"]
-        assert "cancelled by the guest" in (await one.upload("half", CONTENT[:99], len(CONTENT)))["error"]
+        await one.request("PUT files/id/half", body=CONTENT[:99], size=len(CONTENT))
+        await one.request("DELETE files/id")
+        assert one.events[-1]["error"] == (await one.trail(2))[-1][1]["reason"] == "cancelled by the guest"
         monkeypatch.setattr(hosting_files, "free_bytes", lambda _: hosting_files.LEFT_FREE + 99)
         assert "not enough space" in (await one.upload("full"))["error"]
         one.stage.desk.allow(Right.UPLOAD, yes=False)
