@@ -17,16 +17,18 @@ import re
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import replace
+from datetime import timedelta
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, TypedDict
 
 import trio
 
 from consensus.encoding import MalformedError
 from consensus.ids import Millis
 from consensus.records import pack, unpack
+from node.control.client import ask
 from node.exits import UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.home.settings import Config
@@ -35,7 +37,8 @@ from node.net.endpoints import BadEndpointError, Endpoint, connect, parse_endpoi
 from node.net.loopback import Loopback
 from node.net.multiaddrs import format_multiaddr
 from node.net.swarm import Transport
-from node.network_spec.membership import carrier_of
+from node.network_spec.calls import ONION_ROTATE, OnionRotateArguments
+from node.network_spec.membership import carrier_of, joined_network
 from node.network_spec.network_file import Carrier, NetworkTerms, payouts_of
 from node.tor.blocking import run_tor_in_thread
 from node.tor.control import target
@@ -49,11 +52,12 @@ from node.tor.interface import (
     TorOutdatedError,
     is_private,
 )
-from node.tor.onion import BadOnionError, onion_of, parse_onion
+from node.tor.onion import SUFFIX, BadOnionError, onion_of, parse_onion
 from node.tor.process import NoTorProcessError
 from node.tor.rotation import OnionKeys, RotatingOnion
 from node.tor.supervisor import open_tor
 from node.tor.transport import OnionTransport, multiaddr
+from pipeline.clock import wall_ms
 
 if TYPE_CHECKING:
     from node.tron.worker_client import Tron
@@ -197,6 +201,47 @@ def onion_keys(home: Home) -> OnionKeys:
 def onion_since(home: Home, keys: OnionKeys) -> Millis:
     """Return when the current address came into use, in Unix ms: the last rotation, or the file's creation."""
     return keys.since or Millis(home.onion.stat().st_mtime_ns // 1_000_000)
+
+
+class FormerOnion(TypedDict):
+    """An address that still works after a rotation."""
+
+    onion: str
+    until: int
+
+
+class OnionStatus(TypedDict):
+    """The node's onion address and its age."""
+
+    onion: str
+    since: int
+    days: int
+    old: FormerOnion | None
+
+
+def onion_status(home: Home) -> OnionStatus:
+    """Read the node's onion address from the disk. Raises CommandError unless it manages its own onion service."""
+    home.check()
+    if (terms := joined_network(home)) is not None and carrier_of(home, terms) is Carrier.LOOPBACK:
+        raise UsageError("this node uses the loopback transport for devnets, and has no onion address")
+    if home.config().tor_mode == "external":
+        raise UsageError(
+            'tor.mode is "external": your own tor runs the onion service, and its address is in config.toml'
+        )
+    keys, now = onion_keys(home), wall_ms()
+    since = onion_since(home, keys)
+    old = None
+    if keys.old is not None and now < keys.old_until:
+        old = FormerOnion(onion=onion_of(keys.old) + SUFFIX, until=keys.old_until)
+    days = timedelta(milliseconds=max(0, now - since)).days
+    return OnionStatus(onion=onion_of(keys.current) + SUFFIX, since=since, days=days, old=old)
+
+
+def rotate_onion(home: Home, *, emergency: bool) -> tuple[OnionStatus, bool]:
+    """Move the running node to a new address. Also return whether the network file lists the old one."""
+    onion_status(home)  # refuses a node that has no address of its own
+    rotation = ask(home.path, ONION_ROTATE, OnionRotateArguments(emergency=emergency))
+    return onion_status(home), rotation["named"]
 
 
 def save_onion_keys(home: Home, keys: OnionKeys) -> None:

@@ -14,6 +14,11 @@ def offer_identity(log_folder: Path, identity: "KeyPair") -> None:
     _IDENTITIES[log_folder] = identity
 
 
+def offered_identity(log_folder: Path) -> "KeyPair | None":
+    """Return the identity that signs a log, if this process has unlocked it."""
+    return _IDENTITIES.get(log_folder)
+
+
 def take_identity(log_folder: Path) -> "KeyPair | None":
     """Return and forget the identity that signs a log, if this process has unlocked it."""
     return _IDENTITIES.pop(log_folder, None)

@@ -8,7 +8,7 @@ import shutil
 import subprocess
 import sys
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypedDict
 
 import consensus
 from node.appliance.installed_versions import Versions
@@ -39,6 +39,17 @@ class Account(NamedTuple):
 
     user: str
     group: str
+
+
+class ServiceStatus(TypedDict):
+    """The state of the service."""
+
+    installed: bool
+    enabled: bool
+    active: bool
+    state: str
+    restarts: int
+    result: str
 
 
 def account(home: Home, wanted: str | None) -> Account:
@@ -186,6 +197,19 @@ def uninstall() -> bool:
     if there:
         run("systemctl", "daemon-reload")
     return there
+
+
+def status() -> ServiceStatus:
+    """Return whether the service is installed, enabled and running. Raises UnavailableError without systemd."""
+    properties = state()
+    return ServiceStatus(
+        installed=properties.get("LoadState") == "loaded",
+        enabled=properties.get("UnitFileState") == "enabled",
+        active=properties.get("ActiveState") == "active",
+        state=f"{properties.get('ActiveState', 'unknown')} ({properties.get('SubState', 'unknown')})",
+        restarts=int(properties.get("NRestarts") or 0),
+        result=properties.get("Result", ""),
+    )
 
 
 def state() -> dict[str, str]:

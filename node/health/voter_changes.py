@@ -1,13 +1,45 @@
-"""The risks of admitting or dismissing voters, which a voter should know before endorsing the change."""
+"""Admitting and dismissing voters, and the risks that a voter should know before endorsing the change."""
 
+import time
 from collections.abc import Sequence
+from typing import Final
 
 from consensus.params import RULES_1
 from node.console import format_count, format_time
-from node.exits import CheckFailedError
+from node.control.client import ask
+from node.exits import CheckFailedError, UnavailableError
 from node.health.finality import describe_tolerance, tolerance
+from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS
-from node.network_spec.calls import MemberList, MemberRow
+from node.network_spec.calls import ENDORSE, EndorseArguments, EndorseResult, MemberList, MemberRow
+from node.network_spec.membership import joined_network
+from node.network_spec.timeline import calendar_of
+
+POLL_INTERVAL_S: Final = 0.5
+WAIT_SLOTS: Final = 10
+WAIT_S_MIN: Final = 120
+"""An endorsement that is in no block after WAIT_SLOTS slots, and at least this long, is reported as pending."""
+
+
+def endorse(home: Home, rows: Sequence[MemberRow], *, admit: bool) -> list[EndorseResult]:
+    """Endorse the admission or dismissal of nodes. Repeating it only returns their state. Raises CommandError."""
+    return [ask(home.path, ENDORSE, EndorseArguments(node=row["node"], admit=admit)) for row in rows]
+
+
+def wait_for_endorsements(home: Home, rows: Sequence[MemberRow], *, admit: bool) -> list[EndorseResult]:
+    """Repeat the endorsements until all are in blocks. Raise UnavailableError if that takes too long."""
+    terms = joined_network(home)
+    slot_s = 0 if terms is None else calendar_of(terms).slot_ms / 1000
+    deadline = time.monotonic() + max(WAIT_S_MIN, WAIT_SLOTS * slot_s)
+    while time.monotonic() < deadline:
+        time.sleep(POLL_INTERVAL_S)
+        results = endorse(home, rows, admit=admit)
+        if all(result["state"] != "sent" for result in results):
+            return results
+    raise UnavailableError(
+        "the endorsement was sent, but no block has included it yet: "
+        "check the peers and the clock with `lucid-node status`, then run this command again"
+    )
 
 
 def endorsement_warnings(known: MemberList, rows: Sequence[MemberRow], *, admit: bool) -> tuple[list[str], bool]:

@@ -5,19 +5,15 @@ Membership is permanent, with one exception. `network create` joins provisionall
 for the same file, and for another one as long as the network has not been used.
 """
 
-from contextlib import suppress
 from dataclasses import dataclass
 
-from consensus.ids import NodeId
-from node.exits import CommandError, UnavailableError, UsageError, reason
+from node.exits import UnavailableError, UsageError, reason
 from node.home.data_directory import Home
 from node.net.contacts import MemberContact, read_contacts, with_invited, write_contacts
 from node.network_spec.description import text_of
 from node.network_spec.membership import carrier_of, joined_network, save_network_file
 from node.network_spec.network_file import NetworkTerms, newer
 from node.network_spec.stage_revisions import check_keeps_stages
-from node.wallet.passphrases import vault_bytes
-from node.wallet.vault import needs_passphrase, open_vault
 from pipeline.proofs.manifest import Signed
 
 
@@ -81,16 +77,6 @@ def enrol(home: Home, terms: NetworkTerms, text: str, *, provisional: bool = Fal
         home.provisional.touch()
     else:
         home.provisional.unlink(missing_ok=True)
-
-
-def public_node_id(home: Home) -> NodeId | None:
-    """Return this node's ID if it can be read without a passphrase."""
-    with suppress(OSError, ValueError):
-        return NodeId(bytes.fromhex(home.node_id.read_text()))
-    with suppress(CommandError):
-        if not needs_passphrase(vault := vault_bytes(home)):
-            return NodeId(open_vault(vault, None).identity.public)
-    return None
 
 
 def remember_members(home: Home, members: tuple[MemberContact, ...]) -> None:

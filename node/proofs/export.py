@@ -82,6 +82,10 @@ def export(
     Only a playable bundle needs the node's `secrets`. Without them, the vault is unlocked as the commands do it.
     """
     check_choices("page", [request.page], ("beside", "embedded"))
+    if request.playable_passphrase_file is not None and request.recipients:
+        raise UsageError("a bundle opens with a passphrase or with keys: remove --playable-passphrase-file or --to")
+    if request.playable_passphrase_file is not None and not request.playable:
+        raise UsageError("only a playable bundle has a passphrase: add --playable or remove --playable-passphrase-file")
     name = str(request.out)
     if request.page == "embedded" and not is_page_name(name):
         raise UsageError(f"browsers recognise a web page by its extension: use --out {name}.html")

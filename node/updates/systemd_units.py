@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from node.appliance import service
+from node.appliance import firewall, service
 from node.appliance.installed_versions import Versions
 from node.appliance.unit import Reach, network, quote_value
 from node.exits import UnavailableError, reason
@@ -113,3 +113,13 @@ def uninstall() -> None:
     for kind in ("service", "timer", "path"):
         (UNITS / f"{NAME}.{kind}").unlink(missing_ok=True)
     service.run("systemctl", "daemon-reload")
+
+
+def uninstall_service(home: Home) -> tuple[bool, Path]:
+    """Remove the node's service, its firewall and its updater. Return whether it existed, and its data directory."""
+    service.require_systemd()
+    served = service.served_home() or home.path
+    existed = service.uninstall()
+    firewall.uninstall()
+    uninstall()
+    return existed, served

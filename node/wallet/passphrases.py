@@ -11,9 +11,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from consensus.ids import NodeId
 from node import value_parsers
-from node.admin_log.unlocked import offer_identity
-from node.exits import UnavailableError, UsageError, reason
+from node.admin_log.unlocked import offer_identity, offered_identity
+from node.exits import CommandError, UnavailableError, UsageError, reason
 from node.files.input_files import read_input
 from node.home.data_directory import Home, passphrase_file
 from node.runtime import portability
@@ -268,3 +269,20 @@ def _saved_by_editors(phrase: bytes) -> list[bytes]:
     if not text.isascii():
         variants += [unicodedata.normalize("NFD", text).encode(), text.encode("cp1252", "ignore")]
     return variants
+
+
+def public_node_id(home: Home) -> NodeId | None:
+    """Return this node's ID if it can be read without a passphrase."""
+    with suppress(OSError, ValueError):
+        return NodeId(bytes.fromhex(home.node_id.read_text()))
+    with suppress(CommandError):
+        if not needs_passphrase(vault := vault_bytes(home)):
+            return NodeId(open_vault(vault, None).identity.public)
+    return None
+
+
+def require_own_keys(home: Home, secrets: Secrets) -> None:
+    """Raise UsageError for the keys of another node, whose sessions this data directory could not decrypt."""
+    unlocked = offered_identity(home.admin_log)  # the vault is the authority: a restore writes no node ID file
+    if (unlocked.public if unlocked else public_node_id(home)) not in {None, secrets.identity.public}:
+        raise UsageError(f"these keys belong to another node: use those that `unlock_home` returns for {home.path}")

@@ -4,6 +4,7 @@ import pytest
 import trio
 
 from node import api
+from node.admin_log.unlocked import take_identity
 from node.exits import UsageError
 
 pytestmark = pytest.mark.component
@@ -56,6 +57,35 @@ def test_invalid_verification_request_is_an_error_and_not_a_verdict(home, fields
 def test_misspelt_kind_of_page_is_refused(home):
     with pytest.raises(UsageError, match="not one of beside, embedded"):
         api.export(home, api.ExportRequest("abcd", "proof.tar", page="embeded"))
+
+
+@pytest.mark.parametrize("is_unlocked", [False, True])
+def test_keys_of_another_data_directory_are_refused(home, tmp_path, is_unlocked):
+    api.create_home(home, "long enough")
+    if is_unlocked:
+        home.node_id.unlink()  # as after a restore
+    else:
+        take_identity(home.admin_log)  # as in a new process
+    foreign = api.create_home(api.Home(tmp_path / "other"), None)
+    before = sorted(home.path.rglob("*"))
+    with pytest.raises(UsageError, match="keys belong to another node"):
+        trio.run(api.record, home, foreign, api.RecordRequest(input="/dev/null"))
+    with pytest.raises(UsageError, match="keys belong to another node"):
+        trio.run(api.share, home, foreign, api.ShareRequest(fresh=True, link=False))
+    assert sorted(home.path.rglob("*")) == before
+
+
+@pytest.mark.parametrize(
+    ("fields", "message"),
+    [
+        ({}, "add --playable"),
+        ({"recipients": ("ab" * 32,)}, "or --to"),
+        ({"playable": True, "recipients": ("ab" * 32,)}, "or --to"),
+    ],
+)
+def test_passphrase_that_would_not_open_the_bundle_is_refused(home, fields, message):
+    with pytest.raises(UsageError, match=message):
+        api.export(home, api.ExportRequest("abcd", "proof.tar", playable_passphrase_file="phrase", **fields))
 
 
 def test_passphrase_is_text_or_bytes_and_long_enough(home):

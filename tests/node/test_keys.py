@@ -12,7 +12,6 @@ from node.cli import main
 from node.control.server import ControlServer
 from node.exits import UnavailableError
 from node.home.data_directory import Home
-from node.joining.enrolment import public_node_id
 from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.keys.key_export import import_export
 from node.sessions.records import load
@@ -23,6 +22,7 @@ from node.store.reading import read_only
 from node.tor.onion import reader_key
 from node.wallet.eras import EraKeyFiles
 from node.wallet.new_home import create_home, unlock_home
+from node.wallet.passphrases import public_node_id
 from node.wallet.vault import open_vault, seal_vault
 from tests.node.backup.machines import Machine, disk, machine
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from node.cli import main
-from node.commands.operation import leave
 from node.control.client import NoDaemonError
+from node.joining import leaving
 
 pytestmark = pytest.mark.component
 
@@ -59,7 +59,7 @@ def test_leave_reports_replicas_at_risk_and_when_shutdown_is_safe(
             raise answer
         return answer
 
-    monkeypatch.setattr(leave, "ask", ask)
+    monkeypatch.setattr(leaving, "ask", ask)
     monkeypatch.setattr("node.home.data_directory.Home.check", lambda _: None)
     monkeypatch.setattr("time.sleep", sleep)
     monkeypatch.setattr("time.monotonic", lambda: now[0])

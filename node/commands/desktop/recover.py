@@ -29,11 +29,11 @@ def run_recover(args: argparse.Namespace, home: Home, console: Console) -> int:
 
     home.check()
     secrets = unlock(home, args.passphrase_file)
+    on_closed, on_cleanup = partial(print_closed, console), partial(print_cleanup, console)
     result = trio.run(
-        partial(recover, home, secrets, on_damaged=print_damaged, on_closed=partial(print_closed, console))
+        partial(recover, home, secrets, on_damaged=print_damaged, on_closed=on_closed, on_cleanup=on_cleanup)
     )
     cleanup = result.cleanup
-    print_cleanup(console, cleanup)
     if result.lost:
         console.say(
             f"INCOMPLETE: the records of {format_count(len(result.lost), 'session are', 'sessions are')} missing: "

@@ -14,9 +14,9 @@ from node.exits import DONE, UNAVAILABLE, UsageError
 from node.health.metrics import alerting_rules
 from node.health.status import status_of
 from node.home.data_directory import Home
-from node.joining.enrolment import public_node_id
 from node.net.leaks import forbid_leaks
 from node.transport_setup import onion_socks_endpoint
+from node.wallet.passphrases import public_node_id
 
 SHOWN: Final = 10
 

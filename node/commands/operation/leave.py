@@ -1,28 +1,19 @@
 """The `leave` command: hand over the stored replicas and leave the network permanently."""
 
 import argparse
-import time
 from collections.abc import Iterator
-from typing import Final
 
 from node.commands.options import CommandParser
 from node.console import Console, format_count, format_time, size
-from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, ask
 from node.exits import DONE, NO
 from node.home.data_directory import Home
-from node.network_spec.calls import LEAVE, LeaveArguments, LeaveResult
-
-POLL_INTERVAL_S: Final = 2.0
-ABSENT_S: Final = 180.0
-"""How long to wait for a daemon that has stopped responding."""
-STUCK_S: Final = 60.0
-"""How long to wait after every eligible node has refused the remaining replicas. The daemon retries each epoch."""
+from node.joining.leaving import set_leaving, wait_for_handover
+from node.network_spec.calls import LeaveResult
 
 
 def leave(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Start or cancel this node's departure from the network. Exit with 0 once it can be switched off, else with 1."""
-    home.check()
-    result = ask(home.path, LEAVE, LeaveArguments(for_good=not args.stay))
+    result = set_leaving(home, is_leaving=not args.stay)
     if args.stay:
         console.say("This node stays in the network and offers storage again.")
         console.result(result)
@@ -31,7 +22,7 @@ def leave(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(line)
     if not args.no_wait and not result["done"]:
         console.say("Ctrl-C only stops the wait: the node continues, and `lucid-node leave` shows its progress.")
-        result = _wait_for_handover(result, home, console)
+        result = _wait_with_progress(result, home, console)
     elif not result["done"]:
         console.say("This node is now leaving, and hands over its replicas in the background: keep it running.")
         console.say("`lucid-node leave` shows when it can be switched off, and `lucid-node leave --stay` cancels.")
@@ -41,35 +32,17 @@ def leave(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE if result["done"] else NO
 
 
-def _wait_for_handover(result: LeaveResult, home: Home, console: Console) -> LeaveResult:
-    """Show progress until all replicas are handed over or no node accepts the rest, and return the final state."""
-    moved = heard = time.monotonic()
-    progress = console.progress("handed over", total=result["replica_bytes"])
-    all_of_it = result["replica_bytes"]
+def _wait_with_progress(result: LeaveResult, home: Home, console: Console) -> LeaveResult:
+    total = result["replica_bytes"]
+    progress = console.progress("handed over", total=total)
+
+    def show(now: LeaveResult) -> None:
+        progress.update(max(0, total - now["replica_bytes"]), f"({format_count(now['replicas'], 'replica')} left)")
+
     try:
-        while not result["done"]:
-            progress.update(
-                max(0, all_of_it - result["replica_bytes"]), f"({format_count(result['replicas'], 'replica')} left)"
-            )
-            time.sleep(POLL_INTERVAL_S)
-            try:
-                result = ask(home.path, LEAVE)
-                heard = time.monotonic()
-            except (
-                NoDaemonError,
-                DaemonUnresponsiveError,
-                DaemonStartingError,
-            ):  # the daemon may be restarting, as after an update, and then resumes leaving
-                if time.monotonic() - heard > ABSENT_S:
-                    raise
-                continue
-            if not result["replicas"] or result["untaken"] < result["replicas"]:
-                moved = heard = time.monotonic()
-            if not result["leaving"] or time.monotonic() - moved > STUCK_S:
-                return result
+        return wait_for_handover(home, result, show)
     finally:
         progress.end()
-    return result
 
 
 def _at_stake(result: LeaveResult) -> Iterator[str]:

@@ -21,7 +21,7 @@ from node.files.output_files import output
 from node.health.check_system import default_offer_gb
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS
-from node.joining.enrolment import FetchedNetwork, check_can_join, join_network, public_node_id, remember_members
+from node.joining.enrolment import FetchedNetwork, check_can_join, join_network, remember_members
 from node.joining.revisions import install_revision, next_revision, write_revision
 from node.network_spec.description import describe_network
 from node.network_spec.membership import joined_network, load
@@ -36,7 +36,7 @@ from node.network_spec.network_file import (
     qr_text,
 )
 from node.network_spec.stage_revisions import ledger_spans
-from node.wallet.passphrases import unlock
+from node.wallet.passphrases import public_node_id, unlock
 from pipeline.proofs.manifest import Signed
 
 _BOOTSTRAP_HELP: Final = (

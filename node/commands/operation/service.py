@@ -49,35 +49,21 @@ def _is_closed(home: Home) -> bool:
 
 def status(_args: argparse.Namespace, _home: Home, console: Console) -> int:
     """Print the state of the service. Exit with 1 unless it is running."""
-    properties = service.state()
-    installed = properties.get("LoadState") == "loaded"
-    active = properties.get("ActiveState") == "active"
-    status = {
-        "installed": installed,
-        "enabled": properties.get("UnitFileState") == "enabled",
-        "active": active,
-        "state": f"{properties.get('ActiveState', 'unknown')} ({properties.get('SubState', 'unknown')})",
-        "restarts": int(properties.get("NRestarts") or 0),
-        "result": properties.get("Result", ""),
-    }
-    if not installed:
+    status = service.status()
+    if not status["installed"]:
         console.say("The lucid-node service is not installed: run `lucid-node service install`.")
     else:
         console.say(f"service    {status['state']}, {'starts' if status['enabled'] else 'does not start'} on boot")
         console.say(f"restarts   {status['restarts']}, last result: {status['result'] or 'none'}")
-        if not active:
+        if not status["active"]:
             console.say(f"`journalctl -u {NAME.removesuffix('.service')} -e` shows its log.")
     console.result(status)
-    return DONE if active else NO
+    return DONE if status["active"] else NO
 
 
 def uninstall(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Stop and remove the service, and keep the data directory."""
-    service.require_systemd()
-    kept = service.served_home() or home.path
-    there = service.uninstall()
-    firewall.uninstall()
-    systemd_units.uninstall()
+    there, kept = systemd_units.uninstall_service(home)
     console.say(f"The service was removed; {kept} was not changed." if there else "The service was not installed.")
     if (versions := Versions.ours()).running:
         console.say(

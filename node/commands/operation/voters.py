@@ -1,8 +1,6 @@
 """The `network` commands about voters: members, admit, dismiss and resume-voting."""
 
 import argparse
-import time
-from collections.abc import Sequence
 from typing import Final
 
 from node.commands.confirming import add_yes
@@ -10,27 +8,14 @@ from node.commands.member_ids import PREFIX_DIGITS, find_member, id_prefix
 from node.commands.options import CommandParser
 from node.console import Console, format_count
 from node.control.client import ask
-from node.exits import DONE, NO, UnavailableError
+from node.exits import DONE, NO
 from node.health.finality import describe_finality, describe_wait, is_waiting
 from node.health.isolation import ISOLATED
-from node.health.voter_changes import describe_last_seen, endorsement_warnings
+from node.health.voter_changes import describe_last_seen, endorse, endorsement_warnings, wait_for_endorsements
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS, PeerNames
-from node.network_spec.calls import (
-    ENDORSE,
-    MEMBERS,
-    RESUME_VOTING,
-    EndorseArguments,
-    EndorseResult,
-    MemberRow,
-)
-from node.network_spec.membership import joined_network
-from node.network_spec.timeline import calendar_of
+from node.network_spec.calls import MEMBERS, RESUME_VOTING, EndorseResult, MemberRow
 
-POLL_INTERVAL_S: Final = 0.5
-WAIT_SLOTS: Final = 10
-WAIT_S_MIN: Final = 120
-"""An endorsement that is in no block after WAIT_SLOTS slots, and at least this long, is reported as pending."""
 _DISMISSAL: Final = (
     "A dismissed node loses only its vote: it can still record, invite, and store other members' recordings. "
     "It counts as a storage node until its operator runs `lucid-node leave` or it has been offline for a week."
@@ -104,11 +89,10 @@ def _endorse(args: argparse.Namespace, home: Home, console: Console, *, admit: b
         console.warn(f"warning: {warning}")
     if needs_confirmation and not console.confirm("Continue?", "nothing was endorsed", yes=args.yes):
         return NO
-    requests = [EndorseArguments(node=row["node"], admit=admit) for row in rows]
-    results = [ask(home.path, ENDORSE, request) for request in requests]
+    results = endorse(home, rows, admit=admit)
     if not args.no_wait and any(result["state"] == "sent" for result in results):
         console.say("Waiting for a block to include the endorsement. Ctrl-C only stops the wait.")
-        results = _wait_for_block(home, requests)
+        results = wait_for_endorsements(home, rows, admit=admit)
     for result in results:
         console.say(_describe_result(result, admit=admit))
     if not admit:
@@ -117,22 +101,6 @@ def _endorse(args: argparse.Namespace, home: Home, console: Console, *, admit: b
         console.warn(f"warning: the voters cannot change while {describe_wait(members['finality'])}")
     console.result({"endorsements": results})
     return DONE
-
-
-def _wait_for_block(home: Home, requests: Sequence[EndorseArguments]) -> list[EndorseResult]:
-    """Repeat the requests until all are in blocks. Raise UnavailableError if that takes too long."""
-    terms = joined_network(home)
-    slot_s = 0 if terms is None else calendar_of(terms).slot_ms / 1000
-    deadline = time.monotonic() + max(WAIT_S_MIN, WAIT_SLOTS * slot_s)
-    while time.monotonic() < deadline:
-        time.sleep(POLL_INTERVAL_S)
-        results = [ask(home.path, ENDORSE, request) for request in requests]
-        if all(result["state"] != "sent" for result in results):
-            return results
-    raise UnavailableError(
-        "the endorsement was sent, but no block has included it yet: "
-        "check the peers and the clock with `lucid-node status`, then run this command again"
-    )
 
 
 def _describe_result(result: EndorseResult, *, admit: bool) -> str:

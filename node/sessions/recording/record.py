@@ -29,6 +29,7 @@ from node.sessions.recording.request import NEEDS_AUDIT, PICK_WINDOW, RecordRequ
 from node.sessions.recording.spool import has_spool
 from node.store import StoreBusyError
 from node.store.migrate import ClusterUnavailableError
+from node.wallet.passphrases import require_own_keys
 from node.wallet.vault import Secrets
 from pipeline import durable
 from pipeline.proofs.manifest import Manifest, Opening
@@ -77,13 +78,14 @@ async def record(
     """Record a session until its duration is over, its input ends or `stop` is set. Raises CommandError, OSError."""
     request.check()
     home.check()
+    require_own_keys(home, secrets)
     observer = observer or RecordObserver()
     with explained_failures():
         # A running daemon owns the store and closes interrupted sessions itself. If the cluster is unreachable, this
         # session's records are spooled.
         with suppress(StoreBusyError, ClusterUnavailableError):
             async with open_for_writing(home, home.config(), secrets) as opened:
-                observer.on_cleanup(await clean_up(opened, observer.on_closed))
+                await clean_up(opened, observer.on_closed, observer.on_cleanup)
         async with AsyncExitStack() as stack:
             stamper = await _start_stamper(home, hosting, stack)
             result = await _Recording(home, secrets, request, observer, hosting, stamper, Recorder(stop=stop)).run()

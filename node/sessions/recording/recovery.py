@@ -1,7 +1,7 @@
 """The `recover` action, and the part of it that also precedes a recording."""
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import trio
@@ -65,6 +65,7 @@ async def recover(
     *,
     on_damaged: Callable[[DamagedStore], None] = lambda _store: None,
     on_closed: Callable[[Manifest], None] = lambda _manifest: None,
+    on_cleanup: Callable[[Cleanup], None] = lambda _cleanup: None,
 ) -> RecoverResult:
     """Rebuild a damaged store, and close interrupted sessions. Raises CommandError, OSError."""
     with explained_failures():
@@ -74,18 +75,29 @@ async def recover(
         if damaged is not None:
             on_damaged(damaged)
         async with open_for_writing(home, home.config(), secrets) as opened:
-            cleanup = await clean_up(opened, on_closed)
+            cleanup = await clean_up(opened, on_closed, on_cleanup)
             sessions = sorted({orphan.session for orphan in cleanup.orphans if orphan.session is not None})
             lost = [session for session in sessions if await opened.store.get("sessions", (session,)) is None]
     return RecoverResult(cleanup, lost, damaged)
 
 
-async def clean_up(opened: OpenHome, on_closed: Callable[[Manifest], None]) -> Cleanup:
-    """Close interrupted sessions, reclaim orphaned chunks, and apply the retention period."""
-    closed = [manifest.session for manifest in await close_interrupted(opened.library, wall_ms, on_closed)]
-    reclaimed, orphans = await reclaim(opened.library)
-    deleted, due = await _apply_retention(opened)
-    return Cleanup(closed, opened.restored, reclaimed, orphans, deleted, due, opened.config.retention)
+async def clean_up(
+    opened: OpenHome, on_closed: Callable[[Manifest], None], on_cleanup: Callable[[Cleanup], None]
+) -> Cleanup:
+    """Close interrupted sessions, reclaim orphaned chunks, and apply the retention period.
+
+    If a step fails, `on_cleanup` still receives the changes of the earlier ones, which no later run would report.
+    """
+    done = Cleanup((), opened.restored, (), (), (), (), opened.config.retention)
+    try:
+        closed = await close_interrupted(opened.library, wall_ms, on_closed)
+        reclaimed, orphans = await reclaim(opened.library)
+        done = replace(done, closed=[manifest.session for manifest in closed], reclaimed=reclaimed, orphans=orphans)
+        deleted, due = await _apply_retention(opened)
+        done = replace(done, deleted=deleted, due=due)
+    finally:
+        on_cleanup(done)
+    return done
 
 
 async def _apply_retention(opened: OpenHome) -> tuple[list[SessionId], list[SessionId]]:

@@ -22,6 +22,7 @@ from node.sharing.host.resizing import resizable_display
 from node.sharing.host.session import HostContext, SharedDisplay, SharingHost
 from node.sharing.host.virtual_desktop import fresh_desktop
 from node.sharing.input.devices import open_devices
+from node.wallet.passphrases import require_own_keys
 from node.wallet.vault import Secrets
 from pipeline.proofs.manifest import Opening
 from pipeline.sources.activity.audit_trace import DesktopTrace
@@ -45,6 +46,7 @@ async def share(
     """
     request = await trio.to_thread.run_sync(request.resolve, home)
     home.check()
+    require_own_keys(home, secrets)
     observer = observer or ShareObserver()
     with explained_failures():
         async with AsyncExitStack() as stack:

@@ -11,8 +11,8 @@ from node.alerts import load_alerts
 from node.alerts.channels import channels_of, send_test_alert
 from node.exits import CommandError, UnavailableError, UsageError
 from node.home.data_directory import Home
-from node.joining.enrolment import public_node_id
 from node.transport_setup import onion_socks_endpoint
+from node.wallet.passphrases import public_node_id
 from node.web.auth import Authenticated, Form
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import see_other

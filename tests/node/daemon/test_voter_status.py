@@ -19,6 +19,7 @@ from node.daemon.chain_status import chain_status
 from node.daemon.voter_api import VoterApi
 from node.daemon.voter_status import endorsers, finality_status, last_traces, role_of
 from node.exits import CheckFailedError, UsageError
+from node.health import voter_changes
 from node.health.finality import describe_finality, explain_stall, finality_findings, tolerance
 from node.home.data_directory import Home
 from node.network_spec.calls import MEMBERS, RESUME_VOTING, FinalityStatus
@@ -159,6 +160,7 @@ def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeDaemon:
     made = FakeDaemon(Home(tmp_path))
     monkeypatch.setattr(Home, "check", lambda _home: None)
     monkeypatch.setattr(voters, "ask", made.ask)
+    monkeypatch.setattr(voter_changes, "ask", made.ask)
     return made
 
 

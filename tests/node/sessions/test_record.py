@@ -1,5 +1,6 @@
 """The `record` action, called without the command line."""
 
+import errno
 import os
 import subprocess
 import sys
@@ -8,8 +9,10 @@ from pathlib import Path
 import pytest
 import trio
 
+from node.cli import main
 from node.exits import UnavailableError, UsageError
 from node.home.data_directory import Home
+from node.sessions.recording import recovery
 from node.sessions.recording.observer import RecordObserver
 from node.sessions.recording.record import record
 from node.sessions.recording.request import RecordRequest
@@ -53,6 +56,20 @@ async def test_the_stop_event_seals_an_endless_input(home: Path):
 async def test_failures_are_plain_errors(home, options, error, message):
     with pytest.raises(error, match=message):
         await record(Home(home), unlock(Home(home), None), RecordRequest(**options))
+
+
+@pytest.mark.parametrize("words", [("recover",), ("record", "--input", "/dev/null")])
+def test_recovered_records_are_reported_although_retention_fails(home, words, monkeypatch, capsys):
+    async def reclaim(_library):
+        return [bytes(32)], []
+
+    async def fail(_opened):
+        raise OSError(errno.EIO, "Input/output error")
+
+    monkeypatch.setattr(recovery, "reclaim", reclaim)
+    monkeypatch.setattr(recovery, "_apply_retention", fail)
+    assert main(["--home", str(home), *words]) == 3
+    assert "Sessions recovered from the metadata archives among the chunks: 1." in capsys.readouterr().out
 
 
 def test_the_command_loads_no_code_that_a_plain_recording_does_not_use():
