@@ -298,12 +298,8 @@ async def test_standalone_file_works_with_media_source_and_signs_only_for_receiv
         window, desk = guest.window, guest.stage.desk
         link = guest.stage.link()
         await window.page.show(VIEWER)
-        for text, problem in (
-            (link.text()[:-1], "incomplete"),
-            (link.text().replace("http", "ftp"), "not a Lucid link"),
-        ):
-            await enter_link(window, text)
-            await window.until(f"$('link-problem').textContent.includes({json.dumps(problem)})")
+        await enter_link(window, link.text()[:-1])
+        await window.until("$('link-problem').textContent.includes('not a complete link')")
         await enter_link(window, link.text())
         await guest.agree()
         assert await window.until("lucid.decoder") == "Media Source"

@@ -6,6 +6,7 @@ Other users of this machine can reach the port too. The owner of each connection
 socket table, and only connections of this user or root are forwarded.
 """
 
+import json
 import os
 import shutil
 import sys
@@ -30,6 +31,8 @@ class RdpVisit(Visit):
     """A guest's visit to a desktop with an RDP client."""
 
     way = BY_RDP
+    waiting_advice = "If your RDP client gives up meanwhile, start it again once they have."
+    retry_advice = "Start your RDP client again to retry."
     _is_paused = False
     _state = ""
 
@@ -96,6 +99,7 @@ class _Client:
 
     def __init__(self, stream: trio.SocketStream) -> None:
         self._stream = stream
+        self._is_welcome = False
         self.is_in = trio.Event()
 
     async def get_message(self) -> bytes:
@@ -108,7 +112,11 @@ class _Client:
     async def send_message(self, message: bytes) -> None:
         """Forward RDP data from the desktop to the client, and note the admission. Other messages are ignored."""
         if message[0] == SharingMessageKind.WELCOME:
-            self.is_in.set()
+            self._is_welcome = True
+        elif message[0] == SharingMessageKind.RIGHTS and self._is_welcome:
+            rights: RightsMessage = json.loads(message[1:])
+            if not rights.get("waiting") and not rights.get("expired"):
+                self.is_in.set()
         elif message[0] == SharingMessageKind.RDP:
             await self._stream.send_all(message[1:])
 

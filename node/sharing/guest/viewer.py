@@ -95,6 +95,8 @@ class RightsMessage(TypedDict):
     allowed: list[str]
     paused: NotRequired[bool]
     suspended: NotRequired[str]
+    waiting: NotRequired[bool]
+    expired: NotRequired[bool]
 
 
 class Page(Protocol):
@@ -113,6 +115,8 @@ class Visit:
     way = b""
     """The suffix of the HELLO message, which selects the kind of viewer."""
     advice = UNREACHABLE_ADVICE
+    waiting_advice = "The desktop appears in the viewer once they have."
+    retry_advice = "Press Retry in the viewer."
 
     def __init__(
         self,
@@ -146,6 +150,10 @@ class Visit:
         self._newest = trio.CancelScope()
         self._one_page = trio.Lock()
         self._agreed_policy = ""
+        self._is_waiting = False
+        self._has_expired = False
+        """Whether the desktop is about to end the connection only because a dialog was not answered in time."""
+        self._has_sent_name = False
         self._receipts = ReceiptBudget()
         self.ended = trio.Event()
         self.agreed = trio.Event()
@@ -275,6 +283,7 @@ class Visit:
     async def _relay(self, page: Page) -> None:
         async with self.open_stream() as desktop, bare_nursery() as nursery:
             self._claim = ReceiptClaim.SHOWN
+            self._has_expired = self._has_sent_name = False
             run = ShownFrames(self._invitation.session)
 
             async def up() -> None:
@@ -332,11 +341,14 @@ class Visit:
                     self._agreed_policy = terms["policy"]
                 signature = await self.sign_consent(terms)
                 await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.CONSENT, signature))
+                await self._send_name(desktop)  # the owner is asked about this guest at once
                 return
             case SharingMessageKind.WELCOME:
                 await self._welcomed(json.loads(message.content), page, desktop)
             case SharingMessageKind.RIGHTS:
-                self._rights(json.loads(message.content))
+                self._note_admission(json.loads(message.content))
+            case SharingMessageKind.NO if self._has_expired:
+                self._print(f"The connection has ended: {json.loads(message.content)}. {self.retry_advice}")
             case SharingMessageKind.NO:
                 await self._leave(json.loads(message.content), page)
                 return
@@ -348,14 +360,31 @@ class Visit:
         self._network = welcome["network"]
         self._reports_failure = False
         self._print("Connected. The session is recorded, and your node has signed the notice.")
-        if self.name:
-            await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.HELLO, self.name.encode()))
+        await self._send_name(desktop)
         if self.code:
             await page.send_message(bytes((SharingMessageKind.KEY,)) + json.dumps({"code": self.code}).encode())
         if self.file:
             if "delivery" not in welcome.get("features", ()):
                 raise CheckFailedError(NO_STATEMENTS)
             await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.OPTIONS, b'["delivery"]'))
+
+    async def _send_name(self, desktop: trio.abc.Stream) -> None:
+        if self.name and not self._has_sent_name:
+            await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.HELLO, self.name.encode()))
+        self._has_sent_name = True
+
+    def _note_admission(self, rights: RightsMessage) -> None:
+        """Say when the guest starts and stops waiting. Only an admitted guest has rights."""
+        was_waiting, self._is_waiting = self._is_waiting, rights.get("waiting", False)
+        self._has_expired = rights.get("expired", False)
+        if self._has_expired:
+            self._is_waiting = False
+        elif not self._is_waiting:
+            if was_waiting:
+                self._print("The owner has admitted you.")
+            self._rights(rights)
+        elif not was_waiting:
+            self._print(f"Waiting for the owner to admit you. {self.waiting_advice}")
 
     def _save(self, message: SharingMessage) -> None:
         try:

@@ -13,11 +13,11 @@ from typing import Final
 from node.exits import UsageError
 from node.sharing.connections.admission import SECRET_BYTES
 from node.tor.onion import BadOnionError, Onion, parse_onion
-from node.value_parsers import compact
 
 PORT: Final = 80
 FINGERPRINT_BYTES: Final = 16
-_LINK: Final = re.compile(r"([a-z2-7]{56})\.onion/?(?:#|%23)([a-z2-7]{52})")
+_LINK: Final = re.compile(r"([a-z2-7]{56})\.onion(?::80)?/?(?:\?[^#]*)?#([a-z2-7]{52})")
+"""The viewer has the same grammar, in page/src/link/address.ts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,14 +39,20 @@ class Link:
         return f"http://{self.address}/#{fragment}"
 
 
+def _restore(text: str) -> str:
+    """Undo what messengers do to a link: escaping, even repeatedly, wrapping, quoting and invisible characters."""
+    unescaped = re.sub(r"%(?:25)*([0-9a-fA-F]{2})", lambda escape: chr(int(escape[1], 16)), text)
+    return re.sub(r"[^!-~]|>", "", unescaped).lower()
+
+
 def is_link(text: str) -> bool:
     """Return whether a text is meant to be a link, and not an invitation."""
-    return ".onion" in compact(text) or compact(text).startswith("http")
+    return ".onion" in _restore(text) or _restore(text).startswith("http")
 
 
 def read_link(text: str) -> Link:
-    """Parse a link, even if an email wrapped or quoted it. Raises UsageError."""
-    if (match := _LINK.search(compact(text))) is None:
+    """Find the link in a text. Raises UsageError."""
+    if (match := _LINK.search(_restore(text))) is None:
         raise UsageError("this is not a complete link: copy all of it, including the 52 characters after #")
     try:
         onion = parse_onion(match[1])

@@ -48,6 +48,7 @@ async def test_client_waits_while_daemon_is_down_then_is_forwarded() -> None:
         with socket.socket(fileno=os.dup(fd)) as desk:
             received.append(desk.recv(100))
             desk.sendall(SharingMessage(SharingMessageKind.WELCOME, b'{"network": "00"}').pack())
+            desk.sendall(SharingMessage(SharingMessageKind.RIGHTS, b'{"allowed": []}').pack())
             received.append(desk.recv(100))
             desk.sendall(SharingMessage(SharingMessageKind.RDP, b"an answer").pack())
             desk.recv(100)

@@ -29,6 +29,10 @@ export function setVisible(id: string, isVisible: boolean): void {
   byId(id).hidden = !isVisible
 }
 
+export function setEnabled(id: string, isEnabled: boolean): void {
+  element(id, HTMLButtonElement).disabled = !isEnabled
+}
+
 export function onClick(id: string, listener: (event: MouseEvent) => void): void {
   byId(id).addEventListener("click", listener)
 }

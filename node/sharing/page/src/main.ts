@@ -17,6 +17,7 @@ import { setUpKeyboard } from "./input/keyboard.ts"
 import { setUpModifiers } from "./input/modifiers.ts"
 import { setUpMouse } from "./input/mouse.ts"
 import { setUpPointer } from "./input/pointer.ts"
+import { setUpPointing } from "./input/pointing.ts"
 import { setUpStaleness } from "./input/staleness.ts"
 import { parseLink } from "./link/address.ts"
 import { LinkRoute } from "./link/link-route.ts"
@@ -42,14 +43,15 @@ import { setUpRights } from "./visit/rights.ts"
 const PARTS = [
   ...[setUpNotices, setUpConsent, setUpRights, setUpEvidence, setUpLeaving, setUpDiagnostics],
   ...[setUpStaleness, setUpView, setUpPlayback, setUpResize, setUpSound],
-  ...[setUpActions, setUpModifiers, setUpFocus, setUpKeyboard, setUpMouse, setUpPointer],
+  ...[setUpActions, setUpModifiers, setUpFocus, setUpKeyboard, setUpMouse, setUpPointer, setUpPointing],
   ...[setUpClipboardSource, setUpPaste, setUpCopy, setUpUploads, setUpChoosing, setUpDownloads],
   ...[setUpPanels, setUpSpecialKeys, setUpChat, setUpSession],
 ]
 
 async function chooseRoute(): Promise<Route> {
   if (location.protocol === "file:") return new LinkRoute(await askForLink())
-  return location.pathname === "/" ? new LinkRoute(parseLink(location.href)) : nodeRoute()
+  // A messenger may have escaped the # of a link, which makes the fragment a path.
+  return /^\/($|%)/.test(location.pathname) ? new LinkRoute(parseLink(location.href)) : nodeRoute()
 }
 
 async function main(): Promise<void> {

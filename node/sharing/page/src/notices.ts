@@ -2,11 +2,27 @@
 import { byId, onClick, setText, setVisible } from "./dom.ts"
 
 const NOTE_MS = 20_000
+const HINT_MS = 10_000
 let noteTimer = 0
+let hintTimer = 0
+let status = ""
 
-export function setStatus(message: string): void {
+function showInStatusLine(message: string): void {
+  clearTimeout(hintTimer)
   setText("state", message)
   byId("state").title = message
+}
+
+/** Show the state of the visit, which stays until the next one. */
+export function setStatus(message: string): void {
+  status = message
+  showInStatusLine(message)
+}
+
+/** Show the outcome of an action in place of the status, for a few seconds. */
+export function showHint(message: string): void {
+  showInStatusLine(message)
+  hintTimer = setTimeout(() => showInStatusLine(status), HINT_MS)
 }
 
 /** Show a note. One that stays must be dismissed by the guest. */

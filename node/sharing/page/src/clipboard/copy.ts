@@ -1,7 +1,7 @@
 // Puts what was copied on the desktop on the guest's clipboard.
 import { formatSize } from "../bytes.ts"
 import { byId, element, onClick, setVisible } from "../dom.ts"
-import { setStatus } from "../notices.ts"
+import { showHint } from "../notices.ts"
 import { currentRoute, onJson } from "../visit/connection.ts"
 import { Kind } from "../visit/protocol.ts"
 import { fingerprint, preferDesktop, sinceCopy } from "./source.ts"
@@ -22,7 +22,7 @@ function onText(text: string): void {
 async function onImage({ most }: { most?: number }): Promise<void> {
   preferDesktop(true)
   if (most) {
-    setStatus(`the content copied on the remote desktop is larger than ${formatSize(most)} and was not transferred`)
+    showHint(`the content copied on the remote desktop is larger than ${formatSize(most)} and was not transferred`)
     return
   }
   const response = await fetch(`${currentRoute().filesUrl}picture.png?as=${encodeURIComponent('"image/png"')}`)
@@ -55,11 +55,11 @@ async function writeOrOffer(write: () => Promise<void>): Promise<void> {
 }
 
 function copyFromPanel(): void {
-  if (!copiedText.value) setStatus("there is nothing to copy: no text has arrived from the desktop")
+  if (!copiedText.value) showHint("there is nothing to copy: no text has arrived from the desktop")
   else
     writeText(copiedText.value).then(
-      () => setStatus("copied the text to this computer's clipboard"),
-      () => setStatus("the browser does not allow copying: select the text and copy it yourself"),
+      () => showHint("copied the text to this computer's clipboard"),
+      () => showHint("the browser does not allow copying: select the text and copy it yourself"),
     )
 }
 

@@ -4,7 +4,7 @@ import { element, keyboardField, onClick } from "../dom.ts"
 import { uploadFiles } from "../files/uploads.ts"
 import { act } from "../input/actions.ts"
 import { sendInput } from "../input/staleness.ts"
-import { setStatus } from "../notices.ts"
+import { showHint } from "../notices.ts"
 import { may } from "../visit/state.ts"
 import { askToPaste, fingerprint, followsMiddleClick, pastesDesktop, preferDesktop, sinceCopy } from "./source.ts"
 
@@ -42,7 +42,7 @@ function onPaste(event: ClipboardEvent): void {
   if (!text && !files.length) pressPaste()
   else if (held && pastesDesktop() && (sinceCopy.baseline ?? content) === content) {
     if (sinceCopy.baseline === null && sinceCopy.hasLeft && may("paste"))
-      setStatus("pasted what was copied on the remote desktop; to paste your own clipboard, click “Paste from”")
+      showHint("pasted what was copied on the remote desktop; to paste your own clipboard, click “Paste from”")
     sinceCopy.baseline = content
     pressPaste()
   } else if (may("paste")) {
@@ -59,7 +59,7 @@ function onPaste(event: ClipboardEvent): void {
 function sendText(text: string): boolean {
   const fits = utf8(text).length <= TEXT_BYTES_MAX
   if (fits) sendInput(text)
-  else setStatus("the clipboard accepts up to 200 kB of text: send it as a file")
+  else showHint("the clipboard accepts up to 200 kB of text: send it as a file")
   return fits
 }
 
@@ -81,11 +81,11 @@ function pasteFiles(files: File[], pressPaste: () => void): void {
 
 function sendFromPanel(): void {
   const text = element("clipboard-out", HTMLTextAreaElement).value
-  if (!text) setStatus("there is nothing to send: type or paste text into the box first")
+  if (!text) showHint("there is nothing to send: type or paste text into the box first")
   else if (!may("paste")) askToPaste("the text was not sent")
   else if (sendText(text)) {
     preferDesktop(true)
-    setStatus("sent the text to the desktop's clipboard: paste it there")
+    showHint("sent the text to the desktop's clipboard: paste it there")
   }
 }
 

@@ -3,7 +3,7 @@
 // The guest's clipboard is sent only when it is the one to be pasted and pasting is allowed; if in doubt, it is not
 // sent. A button shows which clipboard is next, and switches to the other.
 import { onClick, setText, setVisible } from "../dom.ts"
-import { setStatus } from "../notices.ts"
+import { showHint } from "../notices.ts"
 import { recall, remember } from "../storage.ts"
 import { send } from "../visit/connection.ts"
 import { Kind } from "../visit/protocol.ts"
@@ -68,8 +68,8 @@ export function fingerprint(text: string, files: File[] = []): string {
 export function askToPaste(outcome = "your clipboard was not sent"): void {
   if (visit.possible.includes("paste")) {
     send(Kind.ask, "paste")
-    setStatus(`${outcome}: the owner has to allow pasting first`)
-  } else setStatus(`${outcome}: ${describeRefusal("paste")}`)
+    showHint(`${outcome}: the owner has to allow pasting first`)
+  } else showHint(`${outcome}: ${describeRefusal("paste")}`)
 }
 
 function showSource(): void {
@@ -81,7 +81,7 @@ function showSource(): void {
 
 function switchSource(): void {
   preferDesktop(!pastesDesktop())
-  setStatus(`press Ctrl+V to paste the clipboard of ${pastesDesktop() ? "the remote desktop" : "this computer"}`)
+  showHint(`press Ctrl+V to paste the clipboard of ${pastesDesktop() ? "the remote desktop" : "this computer"}`)
 }
 
 export function setUpClipboardSource(): void {

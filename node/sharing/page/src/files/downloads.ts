@@ -1,7 +1,7 @@
 // Lists the files and folders that the guest may download, and shows the progress of downloads.
 import { formatSize } from "../bytes.ts"
 import { byId, create, setVisible } from "../dom.ts"
-import { setStatus } from "../notices.ts"
+import { showHint } from "../notices.ts"
 import { currentRoute, onJson } from "../visit/connection.ts"
 import { Kind } from "../visit/protocol.ts"
 import { may, on } from "../visit/state.ts"
@@ -39,7 +39,7 @@ function showList(): void {
 
 function onStatus({ id, at, size, name, error }: TransferStatus): void {
   if (isUpload(id)) return
-  if (error) setStatus(`${id}: ${error}`)
+  if (error) showHint(`${id}: ${error}`)
   if (!running.has(id) && !listed.some((file) => file.name === id)) return // such as an image for the clipboard
   const row = running.get(id) ?? new TransferRow("downloads", id)
   if (error || name) {

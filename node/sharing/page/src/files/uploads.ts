@@ -105,8 +105,8 @@ export const isUpload = (id: string): boolean => ids.has(id)
 
 function enqueue(uploads: Upload[]): void {
   waiting.push(...uploads)
-  openPanel("folder")
   const right = uploads[0]?.right
+  if (right === "upload") openPanel("folder")
   if (right && !may(right)) requestRight(right)
   void runNext()
 }

@@ -27,7 +27,7 @@ export function focusKeyboard(): void {
 
 function focusToolbar(): void {
   isReleased = true
-  const controls = byId("toolbar").querySelectorAll<HTMLElement>("button, select")
+  const controls = byId("toolbar").querySelectorAll<HTMLElement>("button:enabled, select")
   ;[...controls].find((control) => control.offsetParent)?.focus()
 }
 
@@ -81,7 +81,7 @@ export function setUpFocus(): void {
     }, 0),
   )
   onClick("type", focusKeyboard) // opens a phone's on-screen keyboard
-  on("welcome", () => {
+  on("admitted", () => {
     const isFirst = keyboardField.disabled
     keyboardField.disabled = false
     setTouched(isTouched)

@@ -1,10 +1,10 @@
 // Parses a link: http://HOST/#FRAGMENT, where the fragment is the base32 of a secret and the start of the owner's key.
-import type { Bytes } from "../bytes.ts"
+import { sha3_256 } from "@noble/hashes/sha3.js"
+import { type Bytes, join, same, utf8 } from "../bytes.ts"
 
 const BASE32 = "abcdefghijklmnopqrstuvwxyz234567"
-/** Messengers and mail programs often take the punctuation after a link for a part of it. */
-const FRAGMENT = /^#([a-z2-7]{52})[^a-z0-9]*$/
-const HOST = /^([a-z2-7]{56}\.onion|127\.0\.0\.1)$/
+/** The grammar of node/sharing/links/link.py. A gateway without Tor, as in tests, has a loopback address. */
+const LINK = /(?:([a-z2-7]{56})\.onion(?::80)?|(127\.0\.0\.1:\d+))\/?(?:\?[^#]*)?#([a-z2-7]{52})/
 
 export interface Link {
   host: string
@@ -18,18 +18,24 @@ function fromBase32(text: string): Bytes {
   return Uint8Array.from(bits.match(/.{8}/g) ?? [], (byte) => Number.parseInt(byte, 2))
 }
 
-/** Parse a link. Throws an error with a message for the guest. */
+/** Undo what messengers do to a link: escaping, even repeatedly, wrapping, quoting and invisible characters. */
+function restore(text: string): string {
+  const unescaped = text.replace(/%(?:25)*([0-9a-f]{2})/gi, (_, code) => String.fromCharCode(Number.parseInt(code, 16)))
+  return unescaped.replace(/[^!-~]|>/g, "").toLowerCase()
+}
+
+/** Return whether an onion address has the checksum of its key, and version 3. */
+function isOnion(address: Bytes): boolean {
+  const checksum = sha3_256(join(utf8(".onion checksum"), address.subarray(0, 32), [3])).subarray(0, 2)
+  return same(address.slice(32), join(checksum, [3]))
+}
+
+/** Find the link in a text. Throws an error with a message for the guest. */
 export function parseLink(text: string): Link {
-  let url: URL
-  try {
-    url = new URL(decodeURIComponent(text).trim().toLowerCase())
-  } catch {
-    throw new Error("this is not a link: paste the whole link, which starts with http://")
-  }
-  if (url.protocol !== "http:" || !HOST.test(url.hostname))
-    throw new Error("this is not a Lucid link: it must start with http:// and an address that ends in .onion")
-  const fragment = FRAGMENT.exec(decodeURIComponent(url.hash))?.[1]
-  if (!fragment) throw new Error("the link is incomplete: copy all of it, including the 52 characters after the #")
+  const [, onion, loopback = "", fragment] = LINK.exec(restore(text)) ?? []
+  if (!fragment) throw new Error("this is not a complete link: copy all of it, including the 52 characters after #")
+  if (onion && !isOnion(fromBase32(onion)))
+    throw new Error("the link's onion address contains a typo: copy the link again")
   const bytes = fromBase32(fragment)
-  return { host: url.host, secret: bytes.slice(0, 16), ownerPrefix: bytes.slice(16, 32) }
+  return { host: onion ? `${onion}.onion` : loopback, secret: bytes.slice(0, 16), ownerPrefix: bytes.slice(16, 32) }
 }

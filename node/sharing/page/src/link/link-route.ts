@@ -29,8 +29,8 @@ interface Terms {
   signed: string
 }
 
-function stop(reason: string, title: string, canReturn = false): void {
-  endVisit(reason, { title, canReturn })
+function stop(reason: string, title: string, button = ""): void {
+  endVisit(reason, { title, button })
   closeConnection()
 }
 
@@ -52,6 +52,7 @@ export class LinkRoute implements Route {
   private readonly address: Bytes
   /** Set once the owner has proved their key on the current connection. */
   private proven: { of: Session; receipts: Receipts } | null = null
+  private hasSentName = false
   private seemsEnded = false
 
   constructor(private readonly link: Link) {
@@ -61,6 +62,7 @@ export class LinkRoute implements Route {
     on("opened", () => this.greet())
     on("closed", () => {
       this.proven = null
+      this.hasSentName = false
     })
     onChecked<Challenge>(Kind.link, (challenge) => this.answer(challenge))
     onChecked<Terms>(Kind.terms, (terms) => this.askConsent(terms))
@@ -80,7 +82,7 @@ export class LinkRoute implements Route {
 
   setName(name: string): void {
     this.identity.name = name
-    if (visit.isAdmitted) send(Kind.hello, name)
+    if (visit.isAdmitted || visit.isWaiting) send(Kind.hello, name)
   }
 
   retry({ attempts, elapsedMs, hasResponded }: Failure): number {
@@ -138,8 +140,9 @@ export class LinkRoute implements Route {
       onAgree: (name) => {
         this.identity.name = name
         send(Kind.consent, this.identity.sign("consent", of.network, consentMessage(of.session, named, terms.started)))
+        this.sendName() // the owner is asked about this guest at once
       },
-      onDecline: () => stop("you did not agree to the recording, so you were not admitted", "Declined", true),
+      onDecline: () => stop("you did not agree to the recording, so you were not admitted", "Declined", "Retry"),
     })
   }
 
@@ -153,6 +156,11 @@ export class LinkRoute implements Route {
     }
     if (this.seemsEnded) dismissNote()
     this.seemsEnded = false
-    if (this.identity.name) send(Kind.hello, this.identity.name)
+    this.sendName()
+  }
+
+  private sendName(): void {
+    if (this.identity.name && !this.hasSentName) send(Kind.hello, this.identity.name)
+    this.hasSentName = true
   }
 }

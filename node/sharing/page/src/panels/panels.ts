@@ -1,17 +1,19 @@
 // Opens one panel at a time. It takes room from the picture instead of covering it, so frames stay fully visible.
-import { byId, setVisible } from "../dom.ts"
+import { byId, setEnabled, setVisible } from "../dom.ts"
 import { releaseLatched } from "../input/modifiers.ts"
 import { isPossible, may, offers, on, visit } from "../visit/state.ts"
+
+const canTransfer = (): boolean => !visit.isObserver && !visit.isOver && !visit.isWaiting
 
 /** For each panel: its button in the toolbar, and whether it is of use now. */
 const PANELS = {
   "keys-panel": { button: "keys", isAvailable: () => may("keyboard") },
   "clipboard-panel": {
     button: "clipboard-open",
-    isAvailable: () => !visit.isObserver && !visit.isOver && (isPossible("paste") || isPossible("copy")),
+    isAvailable: () => canTransfer() && (isPossible("paste") || isPossible("copy")),
   },
-  folder: { button: "files", isAvailable: () => !visit.isObserver && !visit.isOver },
-  "chat-panel": { button: "chat", isAvailable: () => offers("chat") },
+  folder: { button: "files", isAvailable: canTransfer },
+  "chat-panel": { button: "chat", isAvailable: () => offers("chat") && !visit.isWaiting },
   "session-panel": { button: "session", isAvailable: () => true },
 }
 type Panel = keyof typeof PANELS
@@ -32,8 +34,9 @@ export function openPanel(panel: Panel | null): void {
   }
 }
 
-function showButtons(): void {
-  for (const name of names) setVisible(PANELS[name].button, PANELS[name].isAvailable())
+/** A button is disabled instead of hidden, so that the others stay in place. */
+function enableButtons(): void {
+  for (const name of names) setEnabled(PANELS[name].button, PANELS[name].isAvailable())
 }
 
 export function setUpPanels(): void {
@@ -46,6 +49,6 @@ export function setUpPanels(): void {
     if (current && !event.detail) byId(PANELS[current].button).focus()
     openPanel(null)
   })
-  on("changed", showButtons)
+  on("changed", enableButtons)
   on("ended", () => openPanel(null))
 }

@@ -14,6 +14,7 @@ let roundTripMs = 0
 let sample = { since: performance.now(), frames: 0, bytes: 0 }
 
 function quality(): string {
+  if (visit.isWaiting) return "waiting"
   if (!visit.isAdmitted) return "none"
   if (isStale() && !visit.suspended) return "stalled"
   return roundTripMs < GOOD_MS ? "good" : roundTripMs < FAIR_MS ? "fair" : "poor"
@@ -59,9 +60,11 @@ export function setUpSession(): void {
     sample.bytes += frame.fragment.length
   })
   on("changed", () => {
-    setText("code", visit.code)
+    for (const id of ["code", "card-code"]) setText(id, visit.code)
+    setVisible("card-check", Boolean(visit.code) && visit.isWaiting && !visit.isOver)
     setVisible("code-check", Boolean(visit.code))
-    for (const id of ["line", "rename"]) setVisible(id, visit.isAdmitted && !visit.isOver)
+    setVisible("line", visit.isAdmitted && !visit.isOver)
+    setVisible("rename", (visit.isAdmitted || visit.isWaiting) && !visit.isOver)
     showQuality()
   })
   setInterval(showRates, SAMPLE_MS)

@@ -2,7 +2,7 @@
 import type { Bytes } from "../bytes.ts"
 import { element, setVisible } from "../dom.ts"
 import { parseSound } from "../mp4.ts"
-import { setStatus } from "../notices.ts"
+import { showHint } from "../notices.ts"
 import { onMessage } from "../visit/connection.ts"
 import { Kind } from "../visit/protocol.ts"
 import { may, on, visit } from "../visit/state.ts"
@@ -35,7 +35,7 @@ function play(speaker: AudioContext, samples: Samples): void {
 
 function createDecoder(): SoundDecoder {
   if (typeof AudioContext === "undefined") {
-    setStatus("no sound: this browser has Web Audio turned off")
+    showHint("no sound: this browser has Web Audio turned off")
     return () => {}
   }
   const speaker = new AudioContext({ sampleRate: SAMPLE_RATE, latencyHint: "interactive" })
@@ -44,7 +44,7 @@ function createDecoder(): SoundDecoder {
   const withFiles = fileDecoder(speaker, {
     play: (samples) => play(speaker, samples),
     failed(reason) {
-      if (!hasReported) setStatus(`no sound: ${reason}`)
+      if (!hasReported) showHint(`no sound: ${reason}`)
       hasReported = true
     },
   })

@@ -22,7 +22,7 @@ export function setUpResize(): void {
   toggle.checked = !matchMedia("(pointer: coarse)").matches // a desktop of a phone's size is of little use
   toggle.addEventListener("change", requestSize)
   on("changed", () => setVisible("resizing", isOffered()))
-  on("welcome", requestSize)
+  on("admitted", requestSize)
   addEventListener("resize", () => {
     clearTimeout(timer)
     timer = setTimeout(requestSize, SETTLE_MS)

@@ -1,6 +1,6 @@
 // How the canvas is shown: fitted or at 1:1, zoomed by fingers, one monitor or all, and in full screen.
 import { byId, canvas, element, onClick, setVisible, stage } from "../dom.ts"
-import { setStatus } from "../notices.ts"
+import { showHint } from "../notices.ts"
 import { onJson } from "../visit/connection.ts"
 import { Kind, type Monitor } from "../visit/protocol.ts"
 
@@ -116,7 +116,7 @@ export function setUpView(): void {
   new ResizeObserver(fit).observe(stage)
   addEventListener("resize", fit) // the pixel ratio may have changed
   onClick("scale", toggleActualSize)
-  onClick("fullscreen", () => toggleFullScreen().catch(() => setStatus("the browser does not allow full screen")))
+  onClick("fullscreen", () => toggleFullScreen().catch(() => showHint("the browser does not allow full screen")))
   setVisible("fullscreen", Boolean(document.fullscreenEnabled))
   document.addEventListener("fullscreenchange", () =>
     byId("fullscreen").setAttribute("aria-pressed", String(Boolean(document.fullscreenElement))),

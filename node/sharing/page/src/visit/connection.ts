@@ -1,8 +1,8 @@
 // The WebSocket to the desktop: sends and dispatches messages, and reconnects until the visit ends.
 import { type Bytes, fromUtf8, join, utf8 } from "../bytes.ts"
-import { setVisible } from "../dom.ts"
+import { setText, setVisible } from "../dom.ts"
 import { dismissNote, hideCard, setStatus, showCard } from "../notices.ts"
-import { Kind, type Welcome } from "./protocol.ts"
+import { Kind, type Rights, type Welcome } from "./protocol.ts"
 import { emit, update, visit } from "./state.ts"
 
 /** The close code with which the guest's node says that another tab has taken over. */
@@ -36,6 +36,7 @@ let attempts = 0
 let failingSince = 0
 let hasResponded = false
 let wasAdmitted = false
+let hasExpired = false
 let retryTimer = 0
 
 export const currentRoute = (): Route => route
@@ -63,15 +64,16 @@ export function closeConnection(): void {
   if (socket) onClosed(socket, 1000, "")
 }
 
-/** End the visit. The connection stays open for the owner's last statement. */
-export function endVisit(reason: string, { title = "The visit has ended", canReturn = false } = {}): void {
+/** End the visit. The connection stays open for the owner's last statement. `button` labels a way back, if any. */
+export function endVisit(reason: string, { title = "The visit has ended", button = "" } = {}): void {
   if (visit.isOver) return
   clearTimeout(retryTimer)
   update({ isOver: true, allowed: [] })
   emit("ended")
   setStatus(reason)
   showCard(title, reason)
-  setVisible("here", canReturn)
+  setText("here", button)
+  setVisible("here", Boolean(button))
 }
 
 /** Open a new connection, in place of the current one if there is any. */
@@ -80,6 +82,7 @@ export function connect(): void {
   clearTimeout(retryTimer)
   if (visit.isOver) showCard("Connecting…", "")
   setVisible("here", false)
+  hasExpired = false
   update({ isOver: false })
   const opened = new WebSocket(route.socketUrl)
   socket = opened
@@ -101,11 +104,14 @@ function onClosed(closed: WebSocket, code: number, reason: string): void {
   closed.onopen = closed.onmessage = closed.onclose = null
   closed.close()
   socket = null
-  update({ isAdmitted: false, suspended: "", isGap: false })
+  update({ isAdmitted: false, isWaiting: false, suspended: "", isGap: false })
   emit("closed")
   if (visit.isOver) return
   if (code === REPLACED) {
-    endVisit("this desktop is now shown in another tab", { title: "Moved to another tab", canReturn: true })
+    endVisit("this desktop is now shown in another tab", {
+      title: "Moved to another tab",
+      button: "Reconnect in this tab",
+    })
     return
   }
   if (!attempts) failingSince = performance.now()
@@ -117,23 +123,47 @@ function onClosed(closed: WebSocket, code: number, reason: string): void {
 function onWelcome(welcome: Welcome): void {
   if (visit.isOver) return
   attempts = 0
-  wasAdmitted = true
   if (welcome.features) sendJson(Kind.options, ["delivery", "chat"])
   update({
-    isAdmitted: true,
     isObserver: welcome.watches,
     allowed: [],
     features: welcome.features ?? [],
     guestKey: welcome.guest ?? "",
   })
-  hideCard()
   emit("welcome", welcome)
+  setWaiting(Boolean(welcome.waiting))
+}
+
+function setWaiting(isWaiting: boolean): void {
+  if (visit.isOver || (isWaiting ? visit.isWaiting : visit.isAdmitted)) return
+  update({ isWaiting, isAdmitted: !isWaiting })
+  if (isWaiting) {
+    setStatus("waiting for the owner to admit you")
+    showCard("Waiting for the owner to admit you", "The desktop appears here once they have. Keep this tab open")
+  } else {
+    hideCard()
+    emit("admitted")
+  }
+}
+
+function onRights(rights: Rights): void {
+  hasExpired = Boolean(rights.expired)
+  if (hasExpired) return
+  setWaiting(Boolean(rights.waiting))
+  wasAdmitted ||= visit.isAdmitted
+  if (visit.isAdmitted && !visit.isOver) emit("rights", rights)
+}
+
+function onRefusal(reason: string): void {
+  if (hasExpired) endVisit(reason, { title: "No answer in time", button: "Retry" })
+  else endVisit(reason, wasAdmitted ? {} : { title: "Cannot open the desktop" })
 }
 
 /** Connect by this route, and keep reconnecting. */
 export function startVisit(chosen: Route): void {
   route = chosen
   onJson(Kind.welcome, onWelcome)
-  onJson<string>(Kind.no, (reason) => endVisit(reason, wasAdmitted ? {} : { title: "Cannot open the desktop" }))
+  onJson(Kind.rights, onRights)
+  onJson(Kind.no, onRefusal)
   connect()
 }

@@ -1,6 +1,6 @@
 // Checks the owner's delivery statements against what has arrived, and lets the guest save both as a file.
 import { type Bytes, formatSize, hex, isZero, join, same, unhex } from "../bytes.ts"
-import { byId, create, messageOf, onClick, setText, setVisible } from "../dom.ts"
+import { byId, create, messageOf, onClick, setEnabled, setText, setVisible } from "../dom.ts"
 import { type Frame, taggedBox } from "../mp4.ts"
 import { notify } from "../notices.ts"
 import { type Delivery, hash, openDelivery, type Session } from "../proofs.ts"
@@ -115,7 +115,7 @@ function store(delivery: Delivery, items: Item[], signed: Bytes): void {
 }
 
 function show(): void {
-  setVisible("save", visitFile.hasVideo)
+  setEnabled("save", visitFile.hasVideo)
   setVisible("evidence", visitFile.hasVideo || Boolean(problem))
   setVisible("card-evidence", visitFile.hasVideo && visit.isOver)
   setText("evidence-size", formatSize(visitFile.size))

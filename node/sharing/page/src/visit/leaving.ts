@@ -1,5 +1,5 @@
 // Disconnecting, returning, and the warning before the tab closes.
-import { onClick, setVisible } from "../dom.ts"
+import { onClick, setEnabled } from "../dom.ts"
 import { closeConnection, connect, endVisit } from "./connection.ts"
 import { awaitLastStatement, visitFile } from "./evidence.ts"
 import { on, visit } from "./state.ts"
@@ -11,21 +11,21 @@ let connections = 0
 
 async function disconnect(): Promise<void> {
   const current = connections
-  endVisit("you have disconnected", { title: "Disconnected", canReturn: true })
-  await awaitLastStatement(LAST_STATEMENT_MS)
+  endVisit("you have disconnected", { title: "Disconnected", button: "Reconnect in this tab" })
+  if (visit.isAdmitted) await awaitLastStatement(LAST_STATEMENT_MS)
   if (visit.isOver && connections === current) closeConnection()
 }
 
 export function setUpLeaving(): void {
-  let wasAdmitted = false
+  let wasWelcomed = false
   on("opened", () => connections++)
   on("changed", () => {
-    wasAdmitted ||= visit.isAdmitted
-    setVisible("disconnect", wasAdmitted && !visit.isOver)
+    wasWelcomed ||= visit.isAdmitted || visit.isWaiting
+    setEnabled("disconnect", wasWelcomed && !visit.isOver)
   })
   onClick("disconnect", disconnect)
   onClick("here", connect)
   addEventListener("beforeunload", (event) => {
-    if ((wasAdmitted && !visit.isOver) || (visitFile.hasUnsaved && visitFile.hasVideo)) event.preventDefault()
+    if ((wasWelcomed && !visit.isOver) || (visitFile.hasUnsaved && visitFile.hasVideo)) event.preventDefault()
   })
 }

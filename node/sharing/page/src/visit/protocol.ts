@@ -3,7 +3,7 @@
 import type { Right } from "./right-names.ts"
 
 export type { Right }
-export type Feature = "delivery" | "chat" | "resize" | "folders"
+export type Feature = "delivery" | "chat" | "resize" | "folders" | "point"
 
 export const Kind = {
   again: "G",
@@ -22,6 +22,7 @@ export const Kind = {
   no: "N",
   options: "O",
   paste: "P",
+  point: "p",
   receipt: "V",
   resize: "Z",
   rights: "R",
@@ -49,6 +50,7 @@ export interface Welcome {
   session?: string
   guest?: string
   features?: Feature[]
+  waiting?: boolean
 }
 
 export interface Rights {
@@ -63,6 +65,10 @@ export interface Rights {
   missing?: string
   suspended?: string
   paused?: boolean
+  /** Whether the owner has yet to admit the guest. */
+  waiting?: boolean
+  /** Whether a dialog has stayed unanswered for too long. The desktop then ends the connection. */
+  expired?: boolean
   owner_active?: boolean
   copies?: number
   lost_keys?: { total: number; reason: string }

@@ -1,9 +1,9 @@
 // The guest's rights and the recording indicator in the toolbar.
 import { byId, canvas, onClick, setText, setVisible } from "../dom.ts"
-import { isNoteShown, notify, setStatus } from "../notices.ts"
-import { onJson, send } from "./connection.ts"
+import { isNoteShown, notify, setStatus, showHint } from "../notices.ts"
+import { send } from "./connection.ts"
 import { Kind, type Right, type Rights } from "./protocol.ts"
-import { emit, isPossible, may, on, update, visit } from "./state.ts"
+import { isPossible, may, on, update, visit } from "./state.ts"
 
 /** The buttons that ask for a right, by their ids. */
 const ASK_BUTTONS: Record<string, Right> = {
@@ -38,8 +38,8 @@ export function describeRefusal(right: Right): string {
 export function requestRight(right: Right): void {
   if (visit.possible.includes(right)) {
     send(Kind.ask, right)
-    setStatus(`asked the owner for: ${right}`)
-  } else setStatus(describeRefusal(right))
+    showHint(`asked the owner for: ${right}`)
+  } else showHint(describeRefusal(right))
 }
 
 function reportLostKeys({ total, reason }: NonNullable<Rights["lost_keys"]>): void {
@@ -56,12 +56,11 @@ function reportRefusals(unanswered: Right[]): void {
   // A right that the owner has allowed may still wait for the dialog of their desktop.
   const waiting = [...new Set([...unanswered, ...asked.filter((right) => refusals[right])])]
   const refused = asked.filter((right) => !waiting.includes(right) && !may(right))
-  if (refused.length) setStatus(`the owner declined your request: ${refused.join(", ")}`)
+  if (refused.length) showHint(`the owner declined your request: ${refused.join(", ")}`)
   asked = waiting
 }
 
 function onRights(rights: Rights): void {
-  if (visit.isOver) return
   update({
     allowed: rights.allowed,
     possible: rights.possible ?? [],
@@ -77,7 +76,6 @@ function onRights(rights: Rights): void {
   canvas.style.visibility = rights.paused ? "hidden" : ""
   setText("recorded", rights.missing ? "not recorded" : "recorded")
   byId("recorded").classList.toggle("off", Boolean(rights.missing))
-  emit("rights", rights)
 }
 
 function showButtons(): void {
@@ -87,9 +85,9 @@ function showButtons(): void {
 }
 
 export function setUpRights(): void {
-  onJson(Kind.rights, onRights)
+  on("rights", onRights)
   on("changed", showButtons)
-  on("welcome", () => {
+  on("admitted", () => {
     described = ""
     setStatus(describeRights(false))
     setVisible("recorded", true)

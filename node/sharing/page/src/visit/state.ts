@@ -8,8 +8,10 @@ export const visit = {
   possible: [] as Right[],
   features: [] as Feature[],
   isObserver: false,
-  /** Whether the desktop has welcomed the current connection. */
+  /** Whether the desktop has welcomed the current connection, and the guest does not wait. */
   isAdmitted: false,
+  /** Whether the desktop has welcomed the current connection, but the owner has yet to admit the guest. */
+  isWaiting: false,
   /** Whether the viewer has stopped connecting. */
   isOver: false,
   /** The reason why the desktop drops all input, if it does. */
@@ -32,6 +34,8 @@ interface Events {
   opened: []
   closed: []
   welcome: [Welcome]
+  /** The current connection is no longer waiting, or never had to. */
+  admitted: []
   rights: [Rights]
   /** The visit is ending, and the connection may still be open. */
   ended: []
