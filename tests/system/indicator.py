@@ -10,7 +10,9 @@ from Xlib import X, error
 
 from node.sharing.indicator import OwnerDesktop
 from node.sharing.indicator.canvas import Box
+from node.sharing.indicator.markers import RADIUS
 from node.sharing.indicator.panel import DISABLED
+from node.sharing.indicator.view import SharedArea
 from pipeline.sources.x11.display import open_display
 from tests.system.waiting import awaited, within
 from tests.windowed import xdotool
@@ -65,12 +67,30 @@ async def indicator(display: str, holds: Any = lambda _: True) -> Indicator:
     return panel
 
 
+def find_markers(display: str) -> list[Box]:
+    """Return the places of the markers of guests' pointers."""
+    boxes = []
+    with closing(open_display(display)) as connection:
+        for window in connection.screen().root.query_tree().children:
+            with suppress(error.XError):
+                if "lucid-pointer" in (window.get_wm_class() or ()) and window.get_attributes().map_state:
+                    place = window.get_geometry()
+                    boxes.append(Box(place.x, place.y, place.width, place.height))
+    return boxes
+
+
+async def until_marked(display: str, *points: tuple[int, int]) -> None:
+    """Wait until there are markers at these points and at no others, with their names on the right."""
+    corners = sorted((x - RADIUS, y - RADIUS) for x, y in points)
+    await awaited(f"markers at {points}", lambda: sorted(box[:2] for box in find_markers(display)) == corners)
+
+
 def centre(box: Box) -> tuple[int, int]:
     return box.x + box.width // 2, box.y + box.height // 2
 
 
 async def enabled_button(display: str, name: str) -> tuple[int, int]:
-    """Wait until a button (stop, revoke, move, allow, once, deny) is enabled, and return its centre."""
+    """Wait until the button of an action is enabled, and return its centre."""
     panel = await indicator(display, lambda panel: name in panel.buttons.keys() - panel.disabled)
     return centre(panel.buttons[name])
 
@@ -94,7 +114,7 @@ class Calls:
 
 
 @asynccontextmanager
-async def owner_desktop(display: str) -> AsyncIterator[tuple[OwnerDesktop, Calls]]:
+async def owner_desktop(display: str, area: SharedArea | None = None) -> AsyncIterator[tuple[OwnerDesktop, Calls]]:
     calls = Calls()
     desktop = OwnerDesktop(
         display,
@@ -102,6 +122,7 @@ async def owner_desktop(display: str) -> AsyncIterator[tuple[OwnerDesktop, Calls
         lambda: calls.actions.append("revoke"),
         lambda key, decision: calls.actions.append((key, decision)),
         calls.warnings.append,
+        area=area,
     )
     async with trio.open_nursery() as nursery:
         await nursery.start(desktop.run)

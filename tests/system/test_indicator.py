@@ -13,11 +13,21 @@ from Xlib.protocol import event
 
 from node.sharing.indicator import DesktopView, GuestView, Question, canvas, view
 from node.sharing.indicator.hotkey import KEYS
+from node.sharing.indicator.view import ADMISSION, CONFIRMATION, REQUEST, Choices, Pointer, SharedArea
 from node.sharing.input.wayland_input import WaylandInputInjector
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.x11.display import open_display
-from tests.system.indicator import centre, click_button, enabled_button, find_indicator, indicator, owner_desktop
+from tests.system.indicator import (
+    centre,
+    click_button,
+    enabled_button,
+    find_indicator,
+    find_markers,
+    indicator,
+    owner_desktop,
+    until_marked,
+)
 from tests.system.test_screen import MODE, resizable, xrandr
 from tests.system.test_wayland import session
 from tests.system.waiting import awaited, within
@@ -30,8 +40,8 @@ ANN = GuestView("Ann", "1a2b3c4d5e6f", ("keyboard", "mouse"), True)
 WATCHED = DesktopView((ANN,), None, "")
 
 
-def asking(key: int, *, offers_once: bool = True) -> DesktopView:
-    return WATCHED._replace(question=Question(key, f"Allow request {key}?", offers_once))
+def asking(key: int, *, choices: Choices = REQUEST) -> DesktopView:
+    return WATCHED._replace(question=Question(key, f"Allow request {key}?", choices))
 
 
 @pytest.fixture(autouse=True)
@@ -66,7 +76,7 @@ async def test_buttons_work_without_taking_keyboard_focus() -> None:
                 await indicator(display, lambda panel: panel.pixels == small.pixels)
             await click_button(display, "move")
             low = await indicator(display, lambda panel: panel.box.y + panel.box.height == 600)
-            desktop.show(asking(9, offers_once=False))
+            desktop.show(asking(9, choices=CONFIRMATION))
             asked = await indicator(display, lambda panel: "deny" in panel.buttons)
             assert "once" not in asked.buttons
             assert asked.buttons["stop"] == low.buttons["stop"]
@@ -105,6 +115,55 @@ async def test_grant_requires_deliberate_click(monkeypatch: pytest.MonkeyPatch) 
         for name in ("allow", "once", "deny"):
             await xdotool(display, "mousemove", *centre(early.buttons[name]), "click", 1)
         await calls.expect((3, "deny"))
+        desktop.show(asking(4, choices=ADMISSION))
+        early = await indicator(display, lambda panel: panel.disabled == {"watch", "control", "full", "refuse"})
+        for name in (*early.disabled, "stop"):
+            await xdotool(display, "mousemove", *centre(early.buttons[name]), "click", 1)
+        await calls.expect("stop")
+
+
+async def test_marker_takes_no_input_and_never_covers_the_indicator() -> None:
+    async with virtual_display(800, 600) as display, owner_desktop(display) as (desktop, _):
+        desktop.show(WATCHED)
+        stop = await enabled_button(display, "stop")
+        with closing(open_display(display)) as connection:
+            root = connection.screen().root
+            below = root.create_window(0, 200, 800, 400, 0, 0, event_mask=X.ButtonPressMask)
+            below.map()
+            connection.sync()
+            desktop.point({b"a": Pointer("Ann", 100, 300), b"b": Pointer("W" * 99, 300, 400)})
+            await until_marked(display, (100, 300), (300, 400))
+            assert max(box.width for box in find_markers(display)) < 170
+            await xdotool(display, "mousemove", 120, 300, "click", 1)  # on the name
+            await awaited("click", connection.pending_events)
+        desktop.point({b"a": Pointer("Ann", 110, 310), b"b": Pointer("Bob", *stop), b"c": Pointer("Cy", 2**40, -1)})
+        await until_marked(display, (110, 310))
+        desktop.point({b"a": Pointer("Ann", 799, 300)})
+        await awaited("name on the left", lambda: [box.x + box.width for box in find_markers(display)] == [811])
+        desktop.point({})
+        await until_marked(display)
+
+
+async def test_marker_follows_the_shared_monitor_or_window() -> None:
+    pointers = {b"a": Pointer("Ann", 10, 120), b"b": Pointer("Outside", 450, 120)}
+    async with resizable("800x600") as display:
+        await xrandr(display, "--setmonitor", "right", "400/100x400/100+400+200", "none")
+        async with owner_desktop(display, SharedArea(monitor="right")) as (desktop, _):
+            desktop.show(WATCHED)
+            desktop.point(pointers)
+            await until_marked(display, (410, 320))
+        with closing(open_display(display)) as connection:
+            window = connection.screen().root.create_window(50, 300, 400, 200, 0, 0)
+            window.map()
+            connection.sync()
+            async with owner_desktop(display, SharedArea(window=window.id)) as (desktop, _):
+                desktop.show(WATCHED)
+                desktop.point(pointers)
+                await until_marked(display, (60, 420))
+                await xdotool(display, "windowmove", window.id, 70, 250)
+                await until_marked(display, (80, 370))
+                await xdotool(display, "windowunmap", window.id)
+                await until_marked(display)
 
 
 @pytest.mark.parametrize("is_composited", [False, True])
@@ -231,6 +290,6 @@ async def test_sway_shows_indicator_above_full_screen_window() -> None:
                     await indicator(display, lambda panel: panel.is_on_top)
                     await click("stop")
                     await calls.expect("stop")
-            assert desktop.hotkey == ""
+            assert (desktop.hotkey, desktop.has_markers) == ("", False)
             (warning,) = calls.warnings
             assert "Wayland" in warning

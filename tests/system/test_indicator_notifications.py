@@ -10,6 +10,7 @@ import pytest
 import trio
 
 from node.sharing.indicator import DesktopView, Question, view
+from node.sharing.indicator.view import CONFIRMATION, REQUEST, Choices
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.system.indicator import click_button, owner_desktop
@@ -75,8 +76,8 @@ async def click_notification(display: str) -> None:
     await xdotool(display, "mousemove", 30, 580, "click", 1)
 
 
-def asking(key: int, text: str, *, offers_once: bool = True) -> DesktopView:
-    return DesktopView((), Question(key, text, offers_once), "")
+def asking(key: int, text: str, *, choices: Choices = REQUEST) -> DesktopView:
+    return DesktopView((), Question(key, text, choices), "")
 
 
 async def test_notification_action_answers_matching_prompt(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -88,8 +89,8 @@ async def test_notification_action_answers_matching_prompt(tmp_path: Path, monke
         owner_desktop(display) as (desktop, calls),
     ):
 
-        async def ask(key: int, text: str, *, offers_once: bool = True) -> str:
-            desktop.show(asking(key, f"{text} #{key}", offers_once=offers_once))
+        async def ask(key: int, text: str, *, choices: Choices = REQUEST) -> str:
+            desktop.show(asking(key, f"{text} #{key}", choices=choices))
             await awaited("notification", lambda: "\n}" in log.read_text().partition(f"#{key}")[2])
             await until_displayed(1)
             return log.read_text().rpartition("appname")[2]
@@ -100,10 +101,10 @@ async def test_notification_action_answers_matching_prompt(tmp_path: Path, monke
             await calls.expect((key, decision))
 
         await ask(3, "replaced")
-        received = await ask(4, "<b>A\u202e&\nB</b> click: deny", offers_once=False)
+        received = await ask(4, "<b>A\u202e&\nB</b> click: deny", choices=CONFIRMATION)
         assert "&lt;b&gt;A&amp; B&lt;/b&gt;" in received
         assert "CRITICAL" in received
-        assert '"Allow"' in received
+        assert '"Confirm"' in received
         assert '"Once"' not in received
         number = received.partition("\tid: ")[2].split()[0]
         await trio.run_process(

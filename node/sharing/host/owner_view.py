@@ -13,6 +13,7 @@ from node.sharing.connections.confirmations import ANSWER_S, DRAIN_S
 from node.sharing.connections.guests import Guest
 from node.sharing.host.host_commands import HostCommand, HostCommandHandler
 from node.sharing.indicator import Decision, DesktopView, GuestView, OwnerDesktop, Question
+from node.sharing.indicator.view import CONFIRMATION, REQUEST
 from pipeline.proofs.rights import CONTROL, Right
 
 NO_INDICATOR: Final = "This desktop shows no indicator, so notifications tell you when a guest joins, leaves or writes."
@@ -118,14 +119,14 @@ class OwnerView:
     def _question(self) -> tuple[Question | None, tuple[Right, ...]]:
         """Return the open confirmation, or else the oldest request and the right that it is for."""
         if (pending := self._orders.confirmations.pending) is not None:
-            return Question(pending.number, f"Confirm: {pending.text}", offers_once=False), ()
+            return Question(pending.number, f"Confirm: {pending.text}", CONFIRMATION), ()
         if (request := self._request()) is None:
             return None, ()
         node, right = request
         guest = next(guest for guest in self._shared.guests if guest.node == node)
         text = f"{guest.title} asks for: {right}. Allow it?"
         key = -self._shared.grants.asked[request]
-        return Question(key, text, offers_once=True, blocks_input=self._blocks_input), (right,)
+        return Question(key, text, REQUEST, blocks_input=self._blocks_input), (right,)
 
     def _request(self) -> tuple[NodeId, Right] | None:
         """Return the oldest request to show. A confirmation hides all of them.
@@ -138,7 +139,7 @@ class OwnerView:
         waiting = (request for request in grants.asked if request not in self._unanswered)
         return None if is_hidden else next(waiting, None)
 
-    def _answer(self, key: int, decision: Decision) -> None:
+    def _answer(self, key: int | bytes, decision: Decision) -> None:
         question, rights = self._question()
         pending = self._orders.confirmations.pending
         if question is None or question.key != key:

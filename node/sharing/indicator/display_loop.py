@@ -1,9 +1,9 @@
-"""Runs the indicator and the hotkey in a thread, so that a stalled X server cannot stall the session."""
+"""Runs the indicator, the markers and the hotkey in a thread, so that a stalled X server cannot stall the session."""
 
 import select
 import socket
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack, closing, suppress
 from typing import Any, Final, NamedTuple
 
@@ -11,8 +11,8 @@ from Xlib import error
 
 from node.sharing.indicator.canvas import CannotDrawError
 from node.sharing.indicator.hotkey import Hotkey
-from node.sharing.indicator.panel import Action
-from node.sharing.indicator.view import DesktopView, Question
+from node.sharing.indicator.markers import Markers, can_mark
+from node.sharing.indicator.view import Action, DesktopView, Pointer, Question, SharedArea
 from node.sharing.indicator.window import IndicatorWindow
 from pipeline.sources.x11.display import NoDisplayError, open_display
 
@@ -27,19 +27,21 @@ class DisplayCallbacks(NamedTuple):
     """The callbacks through which the on-screen indicator reports to the session. They run in its thread."""
 
     view: Callable[[], DesktopView]
+    pointers: Callable[[], Mapping[bytes, Pointer]]
     on_action: Callable[[Action, Question | None], None]
     on_ready: Callable[[str], None]
     """Called with the hotkey's name after each attempt to connect."""
     warn: Callable[[str], None]
-    on_indicator: Callable[[bool], None]
-    """Called with whether the indicator can be shown. It cannot until the first call."""
+    on_indicator: Callable[[bool, bool], None]
+    """Called with whether the indicator can be shown, and whether markers can. Neither can until the first call."""
 
 
 class DisplayLoop:
     """The indicator's event loop. A byte on `wakeups` announces new content; closing the other end stops the loop."""
 
-    def __init__(self, display: str, wakeups: socket.socket, callbacks: DisplayCallbacks) -> None:
+    def __init__(self, display: str, area: SharedArea, wakeups: socket.socket, callbacks: DisplayCallbacks) -> None:
         self._display = display
+        self._area = area
         self._wakeups = wakeups
         self._callbacks = callbacks
         self._is_shared = callbacks.view().is_shared
@@ -67,7 +69,7 @@ class DisplayLoop:
         with ExitStack() as stack:
             stack.callback(_disconnect, connection)
             hotkey = Hotkey(connection) if self._is_shared else None
-            window = None
+            window = markers = None
             if hotkey and hotkey.problem:
                 self._callbacks.warn(
                     f"There is no hotkey to revoke all rights, because {hotkey.problem}: "
@@ -75,7 +77,9 @@ class DisplayLoop:
                 )
             try:
                 window = stack.enter_context(closing(IndicatorWindow(connection, self._on_click)))
-                self._callbacks.on_indicator(True)
+                if self._is_shared and can_mark(connection):
+                    markers = stack.enter_context(closing(Markers(connection, self._area)))
+                self._callbacks.on_indicator(True, markers is not None)
             except CannotDrawError as problem:
                 self._warn_of_no_indicator(problem)
             self._callbacks.on_ready(hotkey.name if hotkey else "")
@@ -85,18 +89,22 @@ class DisplayLoop:
                 if window and (self._is_outdated or time.monotonic() >= check_at):
                     self._is_outdated = False
                     window.update(view, is_at_top=self._is_at_top)
+                    if markers:
+                        markers.update(self._callbacks.pointers(), window.box, window.scale)
                     checked_at = time.monotonic()
                     check_at = checked_at + (CHECK_S if window.is_arming else UNPROMPTED_S)
                 connection.flush()
                 while connection.pending_events():
-                    event = connection.next_event()
                     check_at = min(check_at, checked_at + CHECK_S)
-                    if hotkey and hotkey.is_pressed(event):
-                        self._callbacks.on_action("revoke", None)
-                    elif window:
-                        window.handle(event)
+                    self._handle(connection.next_event(), hotkey, window)
                 is_visible = window and view.is_visible
                 self._wait([connection], max(0, check_at - time.monotonic()) if is_visible else None)
+
+    def _handle(self, event: Any, hotkey: Hotkey | None, window: IndicatorWindow | None) -> None:
+        if hotkey and hotkey.is_pressed(event):
+            self._callbacks.on_action("revoke", None)
+        elif window:
+            window.handle(event)
 
     def _wait(self, connections: list[Any], seconds: float | None) -> None:
         poll = select.poll()
@@ -113,7 +121,7 @@ class DisplayLoop:
             self._callbacks.on_action(action, question)
 
     def _warn_of_no_indicator(self, problem: Exception) -> None:
-        self._callbacks.on_indicator(False)
+        self._callbacks.on_indicator(False, False)
         what = "who is connected" if self._is_shared else "that it is being recorded"
         self._callbacks.warn(f"Your desktop cannot show {what}, because {problem}")
 

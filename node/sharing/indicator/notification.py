@@ -11,7 +11,7 @@ from jeepney.io.trio import open_dbus_connection
 
 from consensus.errors import LucidError
 from node.sharing.indicator import view as rules
-from node.sharing.indicator.view import Decision, Question, plain_text
+from node.sharing.indicator.view import DELIBERATE, Choices, Decision, Question, plain_text
 
 SERVICE: Final = "org.freedesktop.Notifications"
 SERVER: Final = DBusAddress("/org/freedesktop/Notifications", SERVICE, SERVICE)
@@ -100,9 +100,9 @@ async def notify(question: Question, on_decision: Callable[[Decision], None]) ->
 
 
 async def _ask(bus: Any, question: Question, capabilities: list[str]) -> Decision | None:
-    """Show one notification. Return None if the owner's approval came too early to count, which also closes it."""
+    """Show one notification. Return None if the owner's answer came too early to count, which also closes it."""
     with trio.CancelScope(shield=True):  # a cancellation before the reply would leave the notification open
-        reply = await _call(bus, _notification(question.text, capabilities, question.decisions))
+        reply = await _call(bus, _notification(question.text, capabilities, question.choices))
     (number,), server = reply.body, reply.header.fields[HeaderFields.sender]
     arms_at = trio.current_time() + rules.ARMING_S
     invoked = MatchRule(type="signal", sender=server, interface=SERVICE, member="ActionInvoked")
@@ -112,9 +112,9 @@ async def _ask(bus: Any, question: Question, capabilities: list[str]) -> Decisio
             message = await bus.receive()
             if question.blocks_input and closed.matches(message) and message.body == (number, DISMISSED):
                 return "deny"
-            for decision in question.decisions:
+            for decision, _ in question.choices:
                 if invoked.matches(message) and message.body == (number, decision):
-                    return decision if decision == "deny" or trio.current_time() >= arms_at else None
+                    return decision if decision not in DELIBERATE or trio.current_time() >= arms_at else None
     finally:
         await _close(bus, reply)
 
@@ -127,10 +127,12 @@ async def _close(bus: Any, reply: Any) -> None:
         await _call(bus, new_method_call(owner, "CloseNotification", "u", reply.body))
 
 
-def _notification(text: str, capabilities: list[str], decisions: tuple[Decision, ...], replaces: int = 0) -> Any:
+def _notification(text: str, capabilities: list[str], choices: Choices, replaces: int = 0) -> Any:
     text = plain_text(text)
     body = html.escape(text, quote=False) if "body-markup" in capabilities else text
-    actions = [word for decision in decisions for word in (decision, decision.capitalize())]
+    # Many servers show only three buttons, and the last choice, which declines, must be among them.
+    granting = choices[:-1]
+    actions = [word for choice in (*granting[:2], *choices[-1:], *granting[2:]) for word in choice]
     arguments = (
         "Lucid",
         replaces,
@@ -138,8 +140,8 @@ def _notification(text: str, capabilities: list[str], decisions: tuple[Decision,
         TITLE if "body" in capabilities else text,
         body,
         actions if "actions" in capabilities else [],
-        {"urgency": ("y", CRITICAL if decisions else NORMAL)},
-        0 if decisions else -1,  # a question never expires, and the server decides for the others
+        {"urgency": ("y", CRITICAL if choices else NORMAL)},
+        0 if choices else -1,  # a question never expires, and the server decides for the others
     )
     return new_method_call(SERVER, "Notify", "susssasa{sv}i", arguments)
 

@@ -2,7 +2,7 @@
 
 import math
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -11,8 +11,7 @@ import trio
 
 from node.sharing.indicator.display_loop import DisplayCallbacks, DisplayLoop
 from node.sharing.indicator.notification import Announcements, notify
-from node.sharing.indicator.panel import Action
-from node.sharing.indicator.view import Decision, DesktopView, Question
+from node.sharing.indicator.view import Action, Decision, DesktopView, Pointer, Question, SharedArea
 
 START_S: Final = 10.0
 STOP_S: Final = 2.0
@@ -27,14 +26,20 @@ class OwnerDesktop:
         display: str,
         on_stop: Callable[[], None],
         on_revoke: Callable[[], None],
-        on_answer: Callable[[int, Decision], None],
+        on_answer: Callable[[int | bytes, Decision], None],
         warn: Callable[[str], None],
+        *,
+        on_copy: Callable[[], None] = lambda: None,
+        area: SharedArea | None = None,
     ) -> None:
         self._display = display
         self._on_stop = on_stop
         self._on_revoke = on_revoke
         self._on_answer = on_answer
+        self._on_copy = on_copy
         self._warn = warn
+        self._area = area or SharedArea()
+        self._pointers: Mapping[bytes, Pointer] = {}
         self._view = DesktopView((), None, "")
         self._question_changed = trio.Event()
         self._waker: socket.socket | None = None
@@ -42,13 +47,13 @@ class OwnerDesktop:
         self._warnings = set[str]()
         self.hotkey = ""
         """The key combination that revokes all rights, or empty if there is none. Valid once `run` has started."""
-        self.has_indicator = False
-        """Whether the display can show the indicator. Valid once `run` has started."""
+        self.has_indicator = self.has_markers = False
+        """Whether the display can show the indicator, and guests' pointers. Valid once `run` has started."""
         self._announcements = Announcements()
 
-    def announce(self, topic: str, text: str) -> None:
-        """Show text as a notification if there is no indicator. It replaces the previous one on the same topic."""
-        if not self.has_indicator:
+    def announce(self, topic: str, text: str, *, is_urgent: bool = False) -> None:
+        """Show text as a notification if it is urgent or there is no indicator. It replaces the last on its topic."""
+        if is_urgent or not self.has_indicator:
             self._announcements.add(topic, text)
 
     def show(self, view: DesktopView) -> None:
@@ -57,7 +62,17 @@ class OwnerDesktop:
         self._view = view
         if view.question != previous.question:
             self._question_changed.set()
-        if view != previous and self._waker is not None:
+        if view != previous:
+            self._wake()
+
+    def point(self, pointers: Mapping[bytes, Pointer]) -> None:
+        """Set the places at which guests point, by their nodes. This never blocks."""
+        if pointers != self._pointers:
+            self._pointers = pointers
+            self._wake()
+
+    def _wake(self) -> None:
+        if self._waker is not None:
             with suppress(OSError):  # earlier wake-ups are still unread
                 self._waker.send(b"\0")
 
@@ -90,7 +105,8 @@ class OwnerDesktop:
         self._waker.setblocking(False)
         callbacks = self._on_action, self._on_ready, self._warn_once, self._on_indicator
         handlers = (partial(in_trio, callback) for callback in callbacks)
-        loop = DisplayLoop(self._display, wakeups, DisplayCallbacks(lambda: self._view, *handlers))
+        state = lambda: self._view, lambda: self._pointers
+        loop = DisplayLoop(self._display, self._area, wakeups, DisplayCallbacks(*state, *handlers))
         trio.lowlevel.start_thread_soon(loop.run, lambda outcome: on_exit(outcome.unwrap), name="indicator")
         try:
             async for call in receive:
@@ -117,6 +133,8 @@ class OwnerDesktop:
             self._on_stop()
         elif action == "revoke":
             self._on_revoke()
+        elif action == "copy":
+            self._on_copy()
         elif action != "move" and question is not None and question == self._view.question:
             self._on_answer(question.key, action)
 
@@ -124,8 +142,8 @@ class OwnerDesktop:
         self.hotkey = hotkey
         self._ready.set()
 
-    def _on_indicator(self, is_shown: bool) -> None:
-        self.has_indicator = is_shown
+    def _on_indicator(self, is_shown: bool, has_markers: bool) -> None:
+        self.has_indicator, self.has_markers = is_shown, has_markers
 
     def _warn_once(self, message: str) -> None:
         kind = message.partition(", because")[0]  # the cause may vary between attempts

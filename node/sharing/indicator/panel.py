@@ -1,11 +1,9 @@
-"""Lays the indicator out: a header with the buttons, a row for each guest, and the open question."""
+"""Lays the indicator out: a header with the buttons, a row for each guest, notices and the open question."""
 
-from typing import Final, Literal, NamedTuple
+from typing import Final, NamedTuple
 
 from node.sharing.indicator.canvas import Box, Canvas, Label, Shape
-from node.sharing.indicator.view import Decision, DesktopView, GuestView, Question, plain_text
-
-Action = Literal["stop", "revoke", "move"] | Decision
+from node.sharing.indicator.view import DELIBERATE, Action, DesktopView, GuestView, Question, plain_text
 
 WIDTH = 420
 ROW = 18
@@ -47,6 +45,7 @@ def lay_out(canvas: Canvas, view: DesktopView, placement: PanelPosition, *, is_a
     if placement.is_at_top:
         builder.add_header(view)
         builder.add_guests(view.guests)
+    builder.add_notices(view)
     if view.question is not None:
         builder.add_question(view.question, is_armed=is_armed)
     if not placement.is_at_top:
@@ -95,14 +94,26 @@ class _PanelBuilder:
             self._add_guest(guest)
         self.y += self._gap
 
+    def add_notices(self, view: DesktopView) -> None:
+        for notice in view.notices:
+            self._add_paragraph(Label(notice, self._font, lines=QUESTION_LINES_MAX))
+            self.y += self._gap
+        if view.copy_label:
+            self._add_button("copy", view.copy_label, GREY, self._right)
+            self.y += self._button + self._gap
+
     def add_question(self, question: Question, *, is_armed: bool) -> None:
         self._add_paragraph(Label(plain_text(question.text), self._font, is_bold=True, lines=QUESTION_LINES_MAX))
         self.y += self._gap
-        left = self._right
-        for decision in reversed(question.decisions):
-            colour = GREY if decision == "deny" else GREEN if is_armed else DISABLED
-            left = self._add_button(decision, decision.capitalize(), colour, left)
-        self.y += self._button + self._gap
+        space = self._right - self._left
+        fits = sum(self._button_width(text) + self._gap for _, text in question.choices) <= space
+        for row in [question.choices] if fits else [(choice,) for choice in question.choices]:
+            left = self._right
+            for decision, text in reversed(row):
+                colour = GREY if decision in {"deny", "refuse"} else GREEN
+                is_enabled = is_armed or decision not in DELIBERATE
+                left = self._add_button(decision, text, colour if is_enabled else DISABLED, left, 0 if fits else space)
+            self.y += self._button + self._gap
 
     def _add_guest(self, guest: GuestView) -> None:
         """Draw the name as a separate label, so that it can neither reorder nor displace the text after it."""
@@ -113,7 +124,8 @@ class _PanelBuilder:
             space = self._right - left - self._canvas.measure(label, self.width)[0] - self._gap
             left = self._add_word(Label(name, self._font, is_bold=True), TEXT, left, space)
         left = self._add_word(label, MUTED, left, self._right - left) + self._gap
-        rights = Label(", ".join(guest.rights) or ("view only" if guest.watches else "no rights"), self._font, lines=2)
+        allowed = ", ".join(guest.rights) or ("view only" if guest.watches else "" if guest.state else "no rights")
+        rights = Label(": ".join(filter(None, (guest.state, allowed))), self._font, lines=2)
         if self._canvas.measure(rights, self.width)[0] <= self._right - left:
             self._add_word(rights, TEXT, left, self._right - left)
             self.y += self._row
@@ -132,11 +144,14 @@ class _PanelBuilder:
         self.shapes.append(Shape(Box(self._left, self.y, width, height), TEXT, label))
         self.y += height
 
-    def _add_button(self, action: Action, text: str, colour: int, right: int) -> int:
+    def _button_width(self, text: str) -> int:
+        return self._canvas.measure(Label(text, self._font), self.width)[0] + 4 * self._gap
+
+    def _add_button(self, action: Action, text: str, colour: int, right: int, width: int = 0) -> int:
         """Add a button that ends at `right`, and return where the one to its left ends."""
         label = Label(text, self._font)
         padding = 2 * self._gap
-        width = self._canvas.measure(label, self.width)[0] + 2 * padding
+        width = width or self._button_width(text)
         box = self.buttons[action] = Box(right - width, self.y, width, self._button)
         self.shapes += Shape(box, colour), Shape(box._replace(x=box.x + padding), TEXT, label)
         return box.x - self._gap

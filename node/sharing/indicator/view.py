@@ -3,10 +3,23 @@
 import unicodedata
 from typing import Final, Literal, NamedTuple
 
-Decision = Literal["allow", "once", "deny"]
+Decision = Literal["allow", "once", "deny", "watch", "control", "full", "refuse"]
+Action = Literal["stop", "revoke", "move", "copy"] | Decision
+Choices = tuple[tuple[Decision, str], ...]
+"""The answers to a question with their labels, in the order of the buttons."""
 
+REQUEST: Final[Choices] = (("allow", "Allow"), ("once", "Once"), ("deny", "Deny"))
+CONFIRMATION: Final[Choices] = (("allow", "Confirm"), ("deny", "Cancel"))
+ADMISSION: Final[Choices] = (
+    ("watch", "Admit to watch"),
+    ("control", "Admit to control"),
+    ("full", "Admit to control with clipboard and files"),
+    ("refuse", "Refuse"),
+)
+DELIBERATE: Final = frozenset({"allow", "once", "watch", "control", "full", "refuse"})
+"""The answers that grant something or cannot be taken back."""
 ARMING_S: Final = 0.5
-"""Allow and Once ignore clicks for this long after a question appears: such a click was aimed at something else."""
+"""Those answers ignore clicks for this long after a question appears: such a click was aimed at something else."""
 MARKS_MAX: Final = 4
 """Combining marks on one character. Real scripts need no more, and a taller stack would overprint other lines."""
 _JOINERS: Final = "\u200c\u200d"
@@ -14,27 +27,39 @@ _JOINERS: Final = "\u200c\u200d"
 
 
 class GuestView(NamedTuple):
-    """A connected guest. `name` is unverified text and may be empty; `node` is a prefix of the node ID."""
+    """A listed guest. `name` is unverified text and may be empty; `node` is a prefix of the node ID."""
 
     name: str
     node: str
     rights: tuple[str, ...]
     watches: bool
+    state: str = ""
+    """A short state such as "away". It is empty for a guest who is simply connected."""
 
 
 class Question(NamedTuple):
     """A request that waits for the owner's decision. `key` identifies it in the answer."""
 
-    key: int
+    key: int | bytes
     text: str
-    offers_once: bool
+    choices: Choices
     blocks_input: bool = False
-    """Whether guests wait for the answer. Dismissing the notification then declines."""
+    """Whether guests wait for the answer. Dismissing the notification then answers "deny"."""
 
-    @property
-    def decisions(self) -> tuple[Decision, ...]:
-        """List the possible answers in the order of their buttons."""
-        return ("allow", "once", "deny") if self.offers_once else ("allow", "deny")
+
+class Pointer(NamedTuple):
+    """The place at which a guest points, in pixels of the shared area. `name` is unverified text."""
+
+    name: str
+    x: int
+    y: int
+
+
+class SharedArea(NamedTuple):
+    """The monitor or the window that guests see. With neither, they see the whole screen."""
+
+    monitor: str = ""
+    window: int = 0
 
 
 class DesktopView(NamedTuple):
@@ -47,6 +72,10 @@ class DesktopView(NamedTuple):
     """False for a recording without guests, which has no rights to revoke."""
     stays: bool = False
     """Whether it is shown even without guests, because no terminal reminds the owner of the session."""
+    notices: tuple[str, ...] = ()
+    """Sentences for the owner. They contain no text of a guest."""
+    copy_label: str = ""
+    """The label of the button that puts a link on the clipboard, or empty for no such button."""
 
     @property
     def is_visible(self) -> bool:

@@ -15,9 +15,9 @@ from Xlib import X, Xatom, Xutil, error
 from Xlib.ext import randr
 
 from node.sharing.indicator import view as rules
-from node.sharing.indicator.canvas import Box, Canvas
-from node.sharing.indicator.panel import WIDTH, Action, PanelLayout, PanelPosition, lay_out
-from node.sharing.indicator.view import DesktopView, Question
+from node.sharing.indicator.canvas import Box, Canvas, Shape
+from node.sharing.indicator.panel import WIDTH, PanelLayout, PanelPosition, lay_out
+from node.sharing.indicator.view import DELIBERATE, Action, DesktopView, Question
 from pipeline.sources.x11.monitors import is_xwayland, monitors, select_monitor
 
 WINDOW_CLASS: Final = "lucid-indicator"
@@ -45,7 +45,7 @@ class IndicatorWindow:
         self._question: Question | None = None
         self._pressed: tuple[Action, Question | None] | None = None
         self._arms_at = 0.0
-        """When to draw Allow and Once as enabled, on the monotonic clock."""
+        """When to draw the deliberate answers as enabled, on the monotonic clock."""
         self._appeared_ms: int | None = None
         """When the question appeared, on the X server's clock. Clicks count by their timestamp, not their arrival."""
         self._stamps_pending = 0
@@ -59,6 +59,16 @@ class IndicatorWindow:
     def is_arming(self) -> bool:
         """Whether a later `update` has yet to draw the buttons as enabled."""
         return self._drawn is not None and not self._drawn[2]
+
+    @property
+    def box(self) -> Box | None:
+        """The window's place on the screen, or None while it is not shown."""
+        return self._panel and self._panel.box
+
+    @property
+    def scale(self) -> float:
+        """The scale factor with which it is drawn."""
+        return self._drawn[1].scale if self._drawn else 1
 
     def update(self, view: DesktopView, *, is_at_top: bool) -> None:
         """Bring the window up to date, and restore it if it was moved, hidden, covered or destroyed."""
@@ -116,7 +126,7 @@ class IndicatorWindow:
         for action, box in self._panel.buttons.items() if self._panel else ():
             is_inside = 0 <= event.event_x < box.width and 0 <= event.event_y < box.height
             if event.window == self._buttons[action] and is_inside:
-                return action if action not in {"allow", "once"} or self._is_armed(event.time) else None
+                return action if action not in DELIBERATE or self._is_armed(event.time) else None
         return None
 
     def _is_armed(self, event_ms: int) -> bool:
@@ -132,7 +142,7 @@ class IndicatorWindow:
         self._window.set_wm_icon_name("Lucid")
         self._stamps_pending += 1
         self._appeared_ms = None
-        if self._pressed and self._pressed[0] in {"allow", "once"}:
+        if self._pressed and self._pressed[0] in DELIBERATE:
             self._pressed = None
         self._connection.sync()
         self._arms_at = time.monotonic() + rules.ARMING_S
@@ -198,20 +208,8 @@ class IndicatorWindow:
         self._stamps_pending = 0
 
     def _draw(self, panel: PanelLayout) -> None:
-        """Set the rendered panel as the window's background, which the server repaints automatically."""
         window = self._window
-        (_, _, width, height) = panel.box
-        pixels = self._canvas.render(width, height, panel.shapes)
-        pixmap = self._root.create_pixmap(width, height, self._depth)
-        context = pixmap.create_gc()
-        stride = len(pixels) // height
-        rows = _REQUEST_BYTES // stride
-        for top in range(0, height, rows):
-            part = pixels[top * stride : (top + rows) * stride]
-            pixmap.put_image(context, 0, top, width, len(part) // stride, X.ZPixmap, self._depth, 0, part)
-        window.change_attributes(background_pixmap=pixmap)
-        context.free()
-        pixmap.free()
+        paint(window, self._depth, self._canvas, panel.box, panel.shapes)
         for action in self._buttons.keys() - panel.buttons.keys():
             self._buttons.pop(action).destroy()
         for action, box in panel.buttons.items():
@@ -225,6 +223,22 @@ class IndicatorWindow:
         window.map()
         window.clear_area()
         self._panel = panel
+
+
+def paint(window: Any, depth: int, canvas: Canvas, box: Box, shapes: tuple[Shape, ...]) -> None:
+    """Render shapes as a window's background, which the server repaints automatically."""
+    _, _, width, height = box
+    pixels = canvas.render(width, height, shapes)
+    pixmap = window.create_pixmap(width, height, depth)
+    context = pixmap.create_gc()
+    stride = len(pixels) // height
+    rows = _REQUEST_BYTES // stride
+    for top in range(0, height, rows):
+        part = pixels[top * stride : (top + rows) * stride]
+        pixmap.put_image(context, 0, top, width, len(part) // stride, X.ZPixmap, depth, 0, part)
+    window.change_attributes(background_pixmap=pixmap)
+    context.free()
+    pixmap.free()
 
 
 def _box(geometry: Any) -> Box:

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from node.sharing.indicator import DesktopView, GuestView, Question
 from node.sharing.indicator.canvas import Box, Canvas
 from node.sharing.indicator.panel import PanelPosition, lay_out
-from node.sharing.indicator.view import plain_text
+from node.sharing.indicator.view import ADMISSION, plain_text
 
 pytestmark = pytest.mark.component
 
@@ -36,7 +36,7 @@ def test_plain_text_keeps_scripts_and_drops_controls(text: str, plain: str) -> N
 @example("Z" + "\u0489" * 199)
 def test_guest_name_cannot_break_the_layout(name: str) -> None:
     guest = GuestView("A" + name, "1a2b3c4d5e6f", ("keyboard",), True)
-    view = DesktopView((guest,), Question(1, f'Allow "{name}" to use the keyboard?', True), "")
+    view = DesktopView((guest,), Question(1, f"Admit {name}? Code 939 462", ADMISSION), "")
     with closing(Canvas(24)) as canvas:
         panel = lay_out(canvas, view, SCREEN, is_armed=True)
         width, height = panel.box.width, panel.box.height
@@ -47,7 +47,7 @@ def test_guest_name_cannot_break_the_layout(name: str) -> None:
             box, _, label = labels[text]
             assert canvas.measure(label, 10_000)[0] <= box.width
             assert box.x + box.width <= width
-        assert all(box.y + box.height <= height for box in panel.buttons.values())
+        assert all(box.x >= 0 and box.y + box.height <= height for box in panel.buttons.values())
 
 
 def test_guests_with_rights_come_first_and_overflow_is_counted() -> None:
