@@ -56,6 +56,9 @@ def _trail() -> bytes:
         (96, "upload", {"node": node, "name": "setup.exe", "size": 1_200_000, "digest": "ef" * 32}),
         *((100 + number / 100, "program", {"name": f"step-{number}", "pid": number}) for number in range(600)),
         (135, "left", {"node": node}),
+        (135.1, "arrive", {"node": "b2" * 32}),
+        (135.2, "arrive", {"node": "c3" * 32}),
+        (135.3, "wait", {"node": "c3" * 32}),
         (136, "novel", {"field": 1}),
     ]
     return b"".join(line(kind, Millis(STARTED + round(1000 * at)), **fields) for at, kind, fields in events)

@@ -67,6 +67,9 @@ async def check_report(page: Browser) -> None:
     await page.type(PHRASE + ENTER)
     for words in (
         "“Ann” (Guest 3b6a27bc) was connected from",
+        "1 guest connected",
+        "Guest b2b2b2b2 did not agree to the recording",
+        "Guest c3c3c3c3 agreed to the recording, but never joined",
         ": Clipboard changes are not fully recorded",
         "The audit trail is incomplete",
     ):
@@ -76,7 +79,7 @@ async def check_report(page: Browser) -> None:
 async def check_events(page: Browser) -> None:
     for words in ("Ann uploaded setup.exe (1.2 MB)", "12 key presses, 3 clicks, 5 scroll steps in 2 seconds", MARKUP):
         await page.says(words)
-    await page.says("Events 1–500 of 612")
+    await page.says("Events 1–500 of 615")
     await page.says("No video for 1 minute 30 seconds: the screen was locked")
     await page.press("#events li:nth-child(6)")
     await shows(page, UPPER)

@@ -15,7 +15,10 @@ pytestmark = pytest.mark.component
 SCRIPT = """const [module, language, events] = process.argv.slice(1)
 Object.defineProperty(globalThis, "navigator", { value: { language } })
 const { describeEntry } = await import(module)
-console.log(JSON.stringify(JSON.parse(events).map((event) => describeEntry({ event, name: "Ann" }))))"""
+console.log(JSON.stringify(JSON.parse(events).map((event) => {
+  const ann = { name: "Ann" }
+  return describeEntry({ event, ...ann, recipients: event.nodes?.map(() => ann) })
+})))"""
 NOT_COMPARED = {"key", "button", "clock", "agreement"}
 """Input is folded before it is described, and the page has formats of its own for dates and unknown fields."""
 

@@ -48,7 +48,14 @@ class Sentences:
             "clock": self._clock,
             "rate": self._rate,
             "breach": lambda event: _because(self._("The policy was violated, which ended the session"), event),
+            "arrive": lambda event: self._("{guest} used a link or an invitation", guest=self._who(event)),
+            "reused": lambda event: self._("{guest} tried a link that was already used", guest=self._who(event)),
+            "wait": lambda event: self._("{guest} agreed to the recording and waited", guest=self._who(event)),
+            "unanswered": self._unanswered,
+            "admit": self._admitted,
+            "ended": self._shut_out,
             "guest": self._joined,
+            "point": lambda event: self._("{guest} pointed at the screen", guest=self._who(event)),
             "left": lambda event: self._("{guest} left", guest=self._who(event)),
             "name": self._named,
             "chat": self._chat,
@@ -56,7 +63,7 @@ class Sentences:
             "again": lambda event: self._("{guest} returned with standing access", guest=self._who(event)),
             "ask": self._asked,
             "allow": self._allowed,
-            "deny": lambda event: self._("Guests may no longer {action}", action=self._action(event)),
+            "deny": self._denied,
             "seen": self._seen,
             "received": self._received,
             "paste": self._pasted,
@@ -172,6 +179,29 @@ class Sentences:
 
     # Guests
 
+    def _unanswered(self, event: Event) -> str:
+        guest = self._who(event)
+        by_question = {
+            "consent": self._("{guest} did not answer the recording notice in time", guest=guest),
+            "admission": self._("The owner did not decide in time whether to admit {guest}", guest=guest),
+        }
+        return by_question[event["question"]]
+
+    def _shut_out(self, event: Event) -> str:
+        guest, text = self._who(event), printable(event["reason"])
+        return self._("{guest} was shut out with the message “{text}”", guest=guest, text=text)
+
+    def _admitted(self, event: Event) -> str:
+        """Name the owner's choice. A policy can leave out some of its rights, so `allow` events list those given."""
+        guest = self._who(event)
+        by_level = {
+            "": self._("The owner admitted {guest}", guest=guest),
+            "watch": self._("The owner admitted {guest} to watch", guest=guest),
+            "control": self._("The owner admitted {guest} and chose control", guest=guest),
+            "full": self._("The owner admitted {guest} and chose control with clipboard and files", guest=guest),
+        }
+        return by_level[event.get("level") or ""]
+
     def _joined(self, event: Event) -> str:
         if event.get("watches"):
             return self._("{guest} joined to watch only", guest=self._who(event))
@@ -194,9 +224,24 @@ class Sentences:
         return self._("{guest} asked to {action}", guest=self._who(event), action=self._action(event))
 
     def _allowed(self, event: Event) -> str:
+        action = self._action(event)
+        if "node" in event and event.get("once"):
+            return self._("{guest} was allowed to {action} once", guest=self._who(event), action=action)
+        if "node" in event:
+            return self._("{guest} was allowed to {action}", guest=self._who(event), action=action)
         if event.get("once"):
-            return self._("Guests were allowed to {action} once", action=self._action(event))
-        return self._("Guests were allowed to {action}", action=self._action(event))
+            return self._("Guests were allowed to {action} once", action=action)
+        return self._("Guests were allowed to {action}", action=action)
+
+    def _denied(self, event: Event) -> str:
+        action = self._action(event)
+        if "node" in event and event.get("spent"):
+            return self._("{guest} used up the permission to {action} once", guest=self._who(event), action=action)
+        if "node" in event:
+            return self._("{guest} may no longer {action}", guest=self._who(event), action=action)
+        if event.get("spent"):
+            return self._("The permission for guests to {action} once was used up", action=action)
+        return self._("Guests may no longer {action}", action=action)
 
     def _seen(self, event: Event) -> str:
         return self.ngettext(
@@ -232,21 +277,43 @@ class Sentences:
         return self._("{guest} pasted the image {file}", guest=guest, file=self._sized(event))
 
     def _copied(self, event: Event) -> str:
+        if "characters" in event and event.get("nodes"):
+            return self.ngettext(
+                "{count} character was copied to {guests}",
+                "{count} characters were copied to {guests}",
+                event["characters"],
+                guests=", ".join(self.guest(node, event["t"]) for node in event["nodes"]),
+            )
         if "characters" in event:
             return self.ngettext(
                 "{count} character was copied to the guests",
                 "{count} characters were copied to the guests",
                 event["characters"],
             )
-        return self._("{guest} copied the image {file}", guest=self._who(event), file=self._sized(event))
+        copied = self._("{guest} copied the image {file}", guest=self._who(event), file=self._sized(event))
+        return self._resumed(copied, event)
 
     def _downloaded(self, event: Event) -> str:
-        return self._("{guest} downloaded {file}", guest=self._who(event), file=self._sized(event))
+        downloaded = self._("{guest} downloaded {file}", guest=self._who(event), file=self._sized(event))
+        return self._resumed(downloaded, event)
+
+    def _resumed(self, transfer: str, event: Event) -> str:
+        if not event.get("at"):
+            return transfer
+        return self._("{transfer}, resuming at {offset}", transfer=transfer, offset=self._locale.size(event["at"]))
 
     def _refused(self, event: Event) -> str:
         guest, file = self._who(event), printable(event["name"])
         if event["right"] in {"upload", "paste"}:
             failed = self._("{guest} could not upload {file}", guest=guest, file=file)
+        elif event.get("passed") and (event.get("at") or event["passed"] >= event["size"]):  # the guest may have it all
+            sent = self._(
+                "{guest} was sent {size} of {file} without confirming it",
+                guest=guest,
+                size=self._locale.size(event["passed"]),
+                file=self._sized(event),
+            )
+            return _because(self._resumed(sent, event), event)
         else:
             failed = self._("{guest} could not download {file}", guest=guest, file=file)
         if event.get("passed"):

@@ -27,7 +27,10 @@ WHEEL: Final = frozenset("4567")
 
 Topic = Literal["guests", "rights", "transfers", "applications", "input", "gaps", "receipts", "other"]
 _KINDS: Final[dict[Topic, tuple[str, ...]]] = {
-    "guests": ("guest", "left", "name", "chat", "agreement", "again"),
+    "guests": (
+        *("arrive", "reused", "wait", "unanswered", "admit", "ended"),
+        *("guest", "left", "name", "chat", "point", "agreement", "again"),
+    ),
     "rights": ("ask", "allow", "deny"),
     "transfers": ("upload", "download", "refused", "paste", "copy"),
     "applications": ("focus", "clipboard", "program", "file"),

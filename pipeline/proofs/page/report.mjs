@@ -4,6 +4,7 @@ import { hex } from "./cbor.mjs"
 import { createElement, formatEnd, formatLength, formatSize, formatTime, plainText } from "./dom.mjs"
 import { describeEntry, describeGap, unnamed } from "./sentences.mjs"
 import { label, translate } from "./texts.mjs"
+import { stayedOutside } from "./trail.mjs"
 import { isPlayable } from "./watching.mjs"
 
 /** Further items of a list are folded away. */
@@ -68,21 +69,28 @@ function when({ opening: { started }, manifest: { ended }, anchored }, found, ha
   return section("when", paragraph(label("recorded", period, formatLength(Number(ended) - Number(started)))), ...list([...timestampItems(found.timestamps), ...anchors]))
 }
 
+const withNames = (key, guest) => (guest?.names.length ? label("named", [...new Set(guest.names)].join(" / "), unnamed(key)) : unnamed(key))
+
 function describeGuest(key, found, guest) {
-  const who = guest?.names.length ? label("named", [...new Set(guest.names)].join(" / "), unnamed(key)) : unnamed(key)
   const visits = (guest?.visits ?? []).map(({ joined, left, watches }) => {
     const period = left === null ? label("untilEnd", formatTime(joined)) : label("period", formatTime(joined), formatEnd(joined, left))
     return watches ? `${period} ${label("watchedOnly")}` : period
   })
   const consent = label(found.link_guests.includes(key) ? "cameByLink" : found.guests.includes(key) ? "cameByNode" : "onlyInTrail")
-  return ["plain", plainText(`${who}${visits.length ? ` ${label("wasPresent", visits.join("; "))}` : ""}. ${consent}`)]
+  return ["plain", plainText(`${withNames(key, guest)}${visits.length ? ` ${label("wasPresent", visits.join("; "))}` : ""}. ${consent}`)]
 }
 
 function whoWasPresent(verdict, found, trail) {
-  const keys = [...new Set([...found.guests, ...(trail?.guests.keys() ?? [])])]
-  const known = !keys.length ? [] : [paragraph(label(trail ? "namesUnverified" : isPlayable(verdict) ? "namesLocked" : "namesAbsent"))]
+  const everyone = [...new Set([...found.guests, ...(trail?.guests.keys() ?? [])])]
+  const keys = everyone.filter((key) => !stayedOutside(trail?.guests.get(key)))
+  const outsiders = [...(trail?.guests.values() ?? [])].filter(stayedOutside).map((one) => {
+    const hasAgreed = one.agreed || found.guests.includes(one.key)
+    return ["plain", plainText(`${withNames(one.key, one)} ${label(hasAgreed ? "neverJoined" : "neverAgreed")}`)]
+  })
+  const outside = outsiders.length ? [paragraph(label("outsiders")), ...list(outsiders)] : []
+  const known = !everyone.length ? [] : [paragraph(label(trail ? "namesUnverified" : isPlayable(verdict) ? "namesLocked" : "namesAbsent"))]
   const guests = list(keys.map((key) => describeGuest(key, found, trail?.guests.get(key))))
-  return section("present", paragraph(keys.length ? label("guests", keys.length) : label("noGuests")), ...guests, ...known, paragraph(label("bystanders")))
+  return section("present", paragraph(keys.length ? label("guests", keys.length) : label("noGuests")), ...guests, ...outside, ...known, paragraph(label("bystanders")))
 }
 
 /** Lists what the recording lacks, and last what the recorder noted without losing anything. */

@@ -21,6 +21,7 @@ function sized({ name, size, files: count }) {
   return `${name} (${count === undefined ? "" : `${files(count)}, `}${formatSize(size)})`
 }
 
+const resumed = (transfer, { at }) => (at ? say(`${transfer}, resuming at ${formatSize(at)}`, `${transfer}, fortgesetzt bei ${formatSize(at)}`) : transfer)
 const action = ({ right }) => (Object.hasOwn(ACTIONS, right) ? say(...ACTIONS[right]) : right)
 
 const UNOBSERVED = new Map([
@@ -30,7 +31,14 @@ const UNOBSERVED = new Map([
   ["files", say("Opened files are not fully recorded", "Geöffnete Dateien werden nicht vollständig aufgezeichnet")],
 ])
 
-// Each function takes the event, and what to call its guest.
+const ADMITTED = new Map([
+  ["", ["", "eingelassen"]],
+  ["watch", [" to watch", "zum Zusehen eingelassen"]],
+  ["control", [" and chose control", "eingelassen und Steuerung gewählt"]],
+  ["full", [" and chose control with clipboard and files", "eingelassen und Steuerung mit Zwischenablage und Dateien gewählt"]],
+])
+
+// Each function takes the event, what to call its guest, and what to call the guests in its `nodes`.
 const BY_KIND = {
   input({ t, until, keys, clicks, steps }) {
     const parts = [
@@ -65,6 +73,20 @@ const BY_KIND = {
       ? because(say(`The frame rate was limited to ${event.fps} per second`, `Die Bildrate wurde auf ${event.fps} pro Sekunde begrenzt`), event)
       : say("The frame rate is no longer limited", "Die Bildrate ist nicht mehr begrenzt"),
   breach: (event) => because(say("The policy was violated, which ended the session", "Ein Verstoß gegen die Richtlinie beendete die Sitzung"), event),
+  arrive: (_, who) => say(`${who} used a link or an invitation`, `${who} hat einen Link oder eine Einladung benutzt`),
+  reused: (_, who) => say(`${who} tried a link that was already used`, `${who} hat einen bereits benutzten Link versucht`),
+  wait: (_, who) => say(`${who} agreed to the recording and waited`, `${who} hat der Aufzeichnung zugestimmt und gewartet`),
+  unanswered({ question }, who) {
+    if (question === "consent") return say(`${who} did not answer the recording notice in time`, `${who} hat den Hinweis auf die Aufzeichnung nicht rechtzeitig beantwortet`)
+    if (question === "admission") return say(`The owner did not decide in time whether to admit ${who}`, `Der Eigentümer hat nicht rechtzeitig entschieden, ob ${who} eingelassen wird`)
+    throw new TypeError("the question is unknown")
+  },
+  admit({ level }, who) {
+    const [english, german] = ADMITTED.get(level ?? "")
+    return say(`The owner admitted ${who}${english}`, `Der Eigentümer hat ${who} ${german}`)
+  },
+  ended: ({ reason }, who) => say(`${who} was shut out with the message “${reason}”`, `${who} wurde mit der Meldung „${reason}“ ausgeschlossen`),
+  point: (_, who) => say(`${who} pointed at the screen`, `${who} hat auf den Bildschirm gezeigt`),
   guest: ({ watches }, who) => (watches ? say(`${who} joined to watch only`, `${who} ist nur zum Zusehen beigetreten`) : say(`${who} joined`, `${who} ist beigetreten`)),
   left: (_, who) => say(`${who} left`, `${who} hat die Sitzung verlassen`),
   name: ({ node, name }) => say(`${unnamed(node)} gave the name “${name}” (not verified)`, `${unnamed(node)} hat den Namen „${name}“ angegeben (nicht geprüft)`),
@@ -72,22 +94,38 @@ const BY_KIND = {
   agreement: ({ until }, who) => say(`${who} was given standing access until ${formatTime(until)}`, `${who} hat dauerhaften Zugang bis ${formatTime(until)} erhalten`),
   again: (_, who) => say(`${who} returned with standing access`, `${who} ist mit dauerhaftem Zugang zurückgekehrt`),
   ask: (event, who) => say(`${who} asked to ${action(event)}`, `${who} wollte ${action(event)}`),
-  allow: (event) => say(`Guests were allowed to ${action(event)}${event.once ? " once" : ""}`, `Gäste dürfen jetzt ${event.once ? "einmal " : ""}${action(event)}`),
-  deny: (event) => say(`Guests may no longer ${action(event)}`, `Gäste dürfen nicht mehr ${action(event)}`),
+  allow(event, who) {
+    const whom = "node" in event ? say(`${who} was`, `${who} darf`) : say("Guests were", "Gäste dürfen")
+    return say(`${whom} allowed to ${action(event)}${event.once ? " once" : ""}`, `${whom} jetzt ${event.once ? "einmal " : ""}${action(event)}`)
+  },
+  deny(event, who) {
+    const what = action(event)
+    if ("node" in event && event.spent) return say(`${who} used up the permission to ${what} once`, `${who} hat die einmalige Erlaubnis verbraucht: ${what}`)
+    if ("node" in event) return say(`${who} may no longer ${what}`, `${who} darf nicht mehr ${what}`)
+    if (event.spent) return say(`The permission for guests to ${what} once was used up`, `Die einmalige Erlaubnis für Gäste wurde verbraucht: ${what}`)
+    return say(`Guests may no longer ${what}`, `Gäste dürfen nicht mehr ${what}`)
+  },
   seen: (event, who) => say(`${who} signed a receipt for seeing ${frames(event.frames)}`, `${who} hat quittiert, ${counted(event.frames, "Bild", "Bilder")} gesehen zu haben`),
   received: (event, who) => say(`${who} signed a receipt for receiving ${frames(event.frames)}`, `${who} hat den Empfang von ${frames(event.frames)} quittiert`),
   paste(event, who) {
     const what = "characters" in event ? characters(event.characters) : "files" in event ? files(event.files) : `${say("the image", "das Bild")} ${sized(event)}`
     return say(`${who} pasted ${what}`, `${who} hat ${what} eingefügt`)
   },
-  copy: (event, who) =>
+  copy: (event, who, whom) =>
     "characters" in event
-      ? say(`${counted(event.characters, "character was", "characters were")} copied to the guests`, `${counted(event.characters, "Zeichen wurde", "Zeichen wurden")} zu den Gästen kopiert`)
-      : say(`${who} copied the image ${sized(event)}`, `${who} hat das Bild ${sized(event)} kopiert`),
+      ? say(`${counted(event.characters, "character was", "characters were")} copied to ${whom || "the guests"}`, `${counted(event.characters, "Zeichen wurde", "Zeichen wurden")} zu ${whom || "den Gästen"} kopiert`)
+      : resumed(say(`${who} copied the image ${sized(event)}`, `${who} hat das Bild ${sized(event)} kopiert`), event),
   upload: (event, who) => say(`${who} uploaded ${sized(event)}`, `${who} hat ${sized(event)} hochgeladen`),
-  download: (event, who) => say(`${who} downloaded ${sized(event)}`, `${who} hat ${sized(event)} heruntergeladen`),
-  refused({ right, name, passed, reason }, who) {
-    const verb = right === "upload" || right === "paste" ? say("upload", "hochladen") : say("download", "herunterladen")
+  download: (event, who) => resumed(say(`${who} downloaded ${sized(event)}`, `${who} hat ${sized(event)} heruntergeladen`), event),
+  refused(event, who) {
+    const { right, name, size, at, passed, reason } = event
+    const isUpload = right === "upload" || right === "paste"
+    if (!isUpload && passed && (at || passed >= size)) {
+      // The guest may have the whole file.
+      const sent = say(`${who} was sent ${formatSize(passed)} of ${sized(event)} without confirming it`, `An ${who} wurden ${formatSize(passed)} von ${sized(event)} ohne Bestätigung gesendet`)
+      return because(resumed(sent, event), event)
+    }
+    const verb = isUpload ? say("upload", "hochladen") : say("download", "herunterladen")
     const partly = passed ? say(` (${formatSize(passed)} had passed)`, ` (${formatSize(passed)} waren übertragen)`) : ""
     return because(say(`${who} could not ${verb} ${name}`, `${who} konnte ${name} nicht ${verb}`) + partly, { reason })
   },
@@ -98,6 +136,8 @@ export const shortKey = (key) => plainText(key.slice(0, KEY_DIGITS))
 /** Returns what to call a guest whose name is not known. */
 export const unnamed = (key) => `${say("Guest", "Gast")} ${shortKey(key)}`
 
+const nameOf = ({ guest, name }) => name ?? guest?.names[0] ?? unnamed(guest?.key ?? "?")
+
 /** Describes a gap of the manifest, with its times. */
 export function describeGap({ stream, first, last, reason }) {
   const period = label("period", formatTime(first), formatEnd(first, last))
@@ -105,14 +145,14 @@ export function describeGap({ stream, first, last, reason }) {
 }
 
 /** Describes an entry of a trail. An event of an unknown kind or with unexpected fields is listed as it is. */
-export function describeEntry({ event, guest, name, gap }) {
+export function describeEntry({ event, guest, name, gap, recipients = [] }) {
   if (gap) {
     const [nothing, length] = [label("nothingOf")[gap.stream], formatLength(Number(gap.last) - Number(gap.first))]
     return plainText(because(say(`${nothing} for ${length}`, `${length} lang ${nothing.replace("Kein", "kein")}`), gap))
   }
   const { t: _, k: kind, ...fields } = event
   try {
-    if (Object.hasOwn(BY_KIND, kind)) return plainText(BY_KIND[kind](event, name ?? guest?.names[0] ?? unnamed(guest?.key ?? "?")))
+    if (Object.hasOwn(BY_KIND, kind)) return plainText(BY_KIND[kind](event, nameOf({ guest, name }), recipients.map(nameOf).join(", ")))
   } catch {} // listed below
   const listed = Object.entries(fields).map(([field, value]) => `${field} ${JSON.stringify(value)}`)
   return plainText(because(say(`Event “${kind}”`, `Ereignis „${kind}“`), { reason: listed.join(", ") }))

@@ -11,6 +11,9 @@ const WHEEL = ["4", "5", "6", "7"]
 
 export const isReceipt = ({ k }) => k === "seen" || k === "received"
 
+/** Returns whether someone has only tried to get in. Trails up to 0.3.0 do not record that. */
+export const stayedOutside = (guest) => Boolean(guest?.arrived) && !guest.visits.length
+
 /** Returns the trail of a recording. Throws DamagedChunkError. */
 export async function readTrail(recording, signal) {
   const trail = new Trail()
@@ -32,9 +35,9 @@ export async function readTrail(recording, signal) {
 }
 
 class Trail {
-  /** Each has the `event`, and its `guest` with the `name` that the guest had then, or a `gap` of the manifest. */
+  /** Each has the `event`, and its `guest` with the `name` that the guest had then, and such `recipients`; or a `gap` of the manifest. */
   entries = []
-  /** By key: the `names` that a guest gave, and the `visits`. */
+  /** By key: the `names` that a guest gave, the `visits`, and whether they `arrived` with a link or an invitation and `agreed`. */
   guests = new Map()
   /** The notes of events that could not be observed. */
   unobserved = []
@@ -56,7 +59,9 @@ class Trail {
     if (event.k === "dropped") this.dropped += Number(event.n) || 0
     if (!isReceipt(event)) this.#input = null
     const guest = typeof event.node === "string" && event.node !== "owner" ? this.#guestOf(event) : null
-    this.#list({ event, guest, name: guest?.names.at(-1) })
+    const named = (one) => ({ guest: one, name: one?.names.at(-1) })
+    const recipients = Array.isArray(event.nodes) ? event.nodes.map((node) => named(this.#guestOf({ node: String(node) }))) : undefined
+    this.#list({ event, ...named(guest), recipients })
   }
 
   #list(entry) {
@@ -68,6 +73,8 @@ class Trail {
     if (!this.guests.has(node)) this.guests.set(node, { key: node, names: [], visits: [] })
     const guest = this.guests.get(node)
     if (k === "name" && name && name !== guest.names.at(-1)) guest.names.push(String(name))
+    if (k === "arrive" || k === "reused") guest.arrived = true
+    if (k === "wait" || k === "admit") guest.agreed = true
     if (k === "guest") guest.visits.push({ joined: t, left: null, watches })
     if (k === "left" && guest.visits.length) guest.visits.at(-1).left = t
     return guest

@@ -18,6 +18,7 @@ ANN = "a1" * 32
 HOURS = VideoPeriod(0, 8 * 3600)
 ENGLISH = Localizer("en")
 FILE = {"node": ANN, "name": "setup.exe", "size": 1_200_000, "digest": "f0" * 32}
+LOST = FILE | {"right": "download", "reason": "lost"}
 SENTENCES = [
     ("key", {"n": {"char": 2, "enter": 1}, "m": {}}, "3 key presses"),
     ("button", {"n": {"1": 1, "5": 4}}, "1 click, 4 scroll steps"),
@@ -40,6 +41,23 @@ SENTENCES = [
     ("breach", {"reason": "a shell"}, "The policy was violated, which ended the session: a shell"),
     ("guest", {"node": "b2" * 32, "watches": True}, "Guest b2b2b2b2 joined to watch only"),
     ("left", {"node": ANN}, "Ann left"),
+    ("arrive", {"node": ANN}, "Ann used a link or an invitation"),
+    ("reused", {"node": ANN}, "Ann tried a link that was already used"),
+    ("wait", {"node": ANN}, "Ann agreed to the recording and waited"),
+    ("unanswered", {"node": ANN, "question": "consent"}, "Ann did not answer the recording notice in time"),
+    ("unanswered", {"node": ANN, "question": "admission"}, "The owner did not decide in time whether to admit Ann"),
+    ("admit", {"node": ANN}, "The owner admitted Ann"),
+    ("admit", {"node": ANN, "level": "watch"}, "The owner admitted Ann to watch"),
+    ("admit", {"node": ANN, "level": "control"}, "The owner admitted Ann and chose control"),
+    ("admit", {"node": ANN, "level": "full"}, "The owner admitted Ann and chose control with clipboard and files"),
+    ("ended", {"node": ANN, "reason": "refused"}, "Ann was shut out with the message “refused”"),
+    ("point", {"node": ANN}, "Ann pointed at the screen"),
+    ("allow", {"node": ANN, "right": "mouse"}, "Ann was allowed to use the mouse"),
+    ("allow", {"node": ANN, "right": "upload", "once": True}, "Ann was allowed to upload files once"),
+    ("deny", {"node": ANN, "right": "mouse"}, "Ann may no longer use the mouse"),
+    ("deny", {"node": ANN, "right": "upload", "spent": True}, "Ann used up the permission to upload files once"),
+    ("deny", {"right": "upload", "spent": True}, "The permission for guests to upload files once was used up"),
+    ("copy", {"characters": 9, "nodes": [ANN]}, "9 characters were copied to Ann"),
     ("ask", {"node": ANN, "right": "mouse"}, "Ann asked to use the mouse"),
     ("allow", {"right": "upload", "once": True}, "Guests were allowed to upload files once"),
     ("deny", {"right": "keyboard"}, "Guests may no longer use the keyboard"),
@@ -56,6 +74,10 @@ SENTENCES = [
     ("upload", FILE | {"name": "a\u202egpj.exe"}, "Ann uploaded a\ufffdgpj.exe"),
     ("download", FILE | {"files": 3}, "Ann downloaded setup.exe (3 files, 1.2\u00a0MB)"),
     ("refused", FILE | {"right": "upload", "passed": 0, "reason": "big"}, "Ann could not upload setup.exe: big"),
+    ("refused", LOST | {"passed": 345_600}, "Ann could not download setup.exe (345.6\u00a0kB had passed): lost"),
+    ("refused", LOST | {"passed": 1_200_000}, "Ann was sent 1.2\u00a0MB of setup.exe (1.2\u00a0MB) without confirming"),
+    ("refused", LOST | {"passed": 345_600, "at": 854_400}, "Ann was sent 345.6\u00a0kB of setup.exe"),
+    ("download", FILE | {"at": 345_600}, "Ann downloaded setup.exe (1.2\u00a0MB), resuming at 345.6\u00a0kB"),
     ("teleport", {"to": "Mars", "n": {"a": 1}}, 'Event “teleport”: n {"a": 1}, to Mars'),
     ("upload", {"size": "large"}, "Event “upload”: size large"),
 ]
