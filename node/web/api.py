@@ -2,8 +2,9 @@
 
     GET /api/v1/sessions?limit=50     POST /api/v1/label {"session": …, "text": …}     GET /api/v1/events
 
-`/openapi.json` and docs/api.md describe every route. Results are passed on exactly as the daemon sent them. Their
-declared types only document them, so a schema can neither drop a field nor fail a response.
+`/openapi.json` and docs/api.md describe every route. Results are passed on as the daemon sent them, except that
+verification codes require `operate`. Their declared types only document them, so a schema can neither drop a field nor
+fail a response.
 
 Source: OpenAPI 3.1.
 """
@@ -31,13 +32,14 @@ from node.sessions.listing import Selection, list_sessions
 from node.sessions.local import LocalSessions
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import opened_at
+from node.sharing.calls import DESKS
 from node.web import log_api
 from node.web.accounts import Scope
 from node.web.auth import Authenticated, needs, rate_limit_key, still_has_scope
 from node.web.daemon_client import DaemonClientDep
-from node.web.events import KINDS, ChangeFeed, EventStream
+from node.web.events import KINDS, ChangeFeed, EventStream, without_codes
 from node.web.openapi import ERROR_RESPONSES, arguments_model, result_model
-from node.web.proofs import build_bundle
+from node.web.proofs import build_bundle, warning_headers
 from node.web.request_log import actor_of
 from node.web.session_pages.search import api_router as search_router
 from node.web.session_pages.sessions import selection
@@ -76,8 +78,9 @@ def _add_route(call: DaemonCall[Any, Any], route: HttpRoute) -> None:
         actor = {"actor": actor_of(who)} if "actor" in call.arguments.__annotations__ else {}
         return JSONResponse(await ask(call, arguments.model_dump(exclude_none=True) | actor))
 
-    async def forward_without_arguments(ask: DaemonClientDep) -> Response:
-        return JSONResponse(await ask(call))
+    async def forward_without_arguments(ask: DaemonClientDep, who: Authenticated) -> Response:
+        answer = await ask(call)
+        return JSONResponse(without_codes(answer) if call is DESKS and Scope.OPERATE not in who.scopes else answer)
 
     result: type = call.result
     source = Query() if route.method == "GET" else Body()
@@ -180,12 +183,16 @@ async def proof(
     chunks: Annotated[bool, Query(description="Include the sealed chunks.")] = False,
     page: Annotated[bool, Query(description="Wrap the bundle in an HTML page that verifies it in a browser.")] = False,
 ) -> Response:
-    """Return a closed session's proof bundle, as `lucid-node export` writes it. Requires the scope `read:proofs`."""
-    name, parts = await trio.to_thread.run_sync(partial(build_bundle, ask.home, session, with_chunks=chunks))
+    """Return a closed session's proof bundle, as `lucid-node export` writes it.
+
+    If `export` would warn, the header `Lucid-Warnings` holds a JSON object with the reasons that apply: `no_anchors`,
+    `not_final`, and the first items of the lists `damage` and `timestamps`. Requires the scope `read:proofs`.
+    """
+    name, parts, warnings = await trio.to_thread.run_sync(partial(build_bundle, ask.home, session, with_chunks=chunks))
+    file = f"{name}.html" if page else f"{name}.tar"
+    headers = {"content-disposition": f'attachment; filename="{file}"', **warning_headers(warnings)}
     if page:
-        headers = {"content-disposition": f'attachment; filename="{name}.html"'}
         return HTMLResponse(await trio.to_thread.run_sync(page_with, parts), headers=headers)
-    headers = {"content-disposition": f'attachment; filename="{name}.tar"'}
     return StreamingResponse(parts, media_type="application/x-tar", headers=headers)
 
 
@@ -212,5 +219,6 @@ async def events(
     kinds = frozenset(only.split(",")) if only else KINDS
     if not kinds <= KINDS:
         raise UsageError(f"the parameter `only` accepts these kinds of events: {', '.join(sorted(KINDS))}")
-    stream = changes.stream(last, lambda: still_has_scope(request, Scope.READ_SESSIONS), kinds)
+    may = partial(still_has_scope, request, Scope.READ_SESSIONS)
+    stream = changes.stream(last, may, kinds, with_codes=Scope.OPERATE in who.scopes)
     return EventStream(stream, changes.watching, rate_limit_key(who))

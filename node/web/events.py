@@ -88,10 +88,13 @@ class ChangeFeed:
         self.watching = Counter[str]()
         """The number of open streams, by account or token."""
 
-    async def stream(self, last: str, may: Callable[[], bool], kinds: frozenset[str] = KINDS) -> AsyncIterator[str]:
+    async def stream(
+        self, last: str, may: Callable[[], bool], kinds: frozenset[str] = KINDS, *, with_codes: bool = False
+    ) -> AsyncIterator[str]:
         """Yield the events after the ID `last`, for as long as `may` returns true.
 
         If `last` is "now", yield only future changes. If it is unknown, start with the current state of everything.
+        `with_codes` includes the guests' verification codes.
         """
         life, _, number = last.partition("-")
         seen = int(number) if life == self._life and number.isdecimal() else 0
@@ -115,7 +118,7 @@ class ChangeFeed:
                 if is_listed and at > seen and kind in kinds
             )
             for seen, kind, data in events:
-                yield self._event(seen, kind, data)
+                yield self._event(seen, kind, without_codes(data) if kind == "desk" and not with_codes else data)
             if events:
                 quiet_since = trio.current_time()
             elif trio.current_time() - quiet_since > KEEPALIVE_S:
@@ -216,6 +219,16 @@ class ChangeFeed:
             self._number += 1
             self._latest.pop((kind, name), None)  # keeps the dict ordered by change number
             self._latest[kind, name] = self._number, data
+
+
+def without_codes(value: Any) -> Any:
+    """Remove the verification codes from a description of shared desktops, for a client that cannot admit guests.
+
+    Someone who has intercepted a link could use the code to pass for the intended guest.
+    """
+    if isinstance(value, dict):
+        return {name: without_codes(part) for name, part in value.items() if name != "code"}
+    return [*map(without_codes, value)] if isinstance(value, list) else value
 
 
 def _node_fields(status: Mapping[str, object]) -> dict[str, object]:

@@ -1,6 +1,8 @@
 """Proof downloads, and links that give an auditor without an account access to one proof."""
 
+import json
 from collections.abc import Iterable
+from dataclasses import asdict
 from functools import partial
 from typing import Final
 
@@ -20,12 +22,24 @@ from node.web.rendering import page, see_other
 from node.web.request_log import add_log_details
 
 router: Final = APIRouter(include_in_schema=False)
+_ITEMS_IN_HEADER: Final = 3
+"""The number of items of each list of warnings in a response header, whose size clients and proxies limit."""
 
 
-def build_bundle(home: Home, session: str, *, with_chunks: bool) -> tuple[str, Iterable[bytes]]:
-    """Return the file name and the parts of a closed session's proof bundle. Blocks; raises CommandError."""
+def build_bundle(home: Home, session: str, *, with_chunks: bool) -> tuple[str, Iterable[bytes], BundleWarnings]:
+    """Return the file name, parts and warnings of a closed session's proof bundle. Blocks; raises CommandError."""
     name, prepared = _prepare_download(home, session, with_chunks=with_chunks)
-    return name, prepared.parts() if with_chunks else list(prepared.parts())
+    return name, prepared.parts() if with_chunks else list(prepared.parts()), prepared.warnings
+
+
+def warning_headers(warnings: BundleWarnings) -> dict[str, str]:
+    """Return the response header that carries a bundle's warnings, if it has any."""
+    given = {
+        name: value[:_ITEMS_IN_HEADER] if isinstance(value, tuple) else value
+        for name, value in asdict(warnings).items()
+        if value
+    }
+    return {"lucid-warnings": json.dumps(given)} if given else {}
 
 
 def playable_download(home: Home, session: str, handover: bytes) -> tuple[str, str, Iterable[bytes]]:
@@ -83,6 +97,6 @@ async def show(request: Request, ask: DaemonClientDep, secret: str) -> Response:
     session = accounts(request).session_of_link(secret)
     add_log_details(request, session=session)
     request.app.state.pace.take(f"proof {session}")
-    _, parts = await ask.run_in_thread(partial(build_bundle, with_chunks=False), session)
+    _, parts, _ = await ask.run_in_thread(partial(build_bundle, with_chunks=False), session)
     # The page has its own policy, which allows its one script and no connections. Only a header can forbid framing.
     return HTMLResponse(page_with(parts), headers={"content-security-policy": "frame-ancestors 'none'"})

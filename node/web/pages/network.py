@@ -17,7 +17,7 @@ from node.network_spec.membership import joined_network
 from node.network_spec.timeline import calendar_of
 from node.sessions.calls import DEVICES, DeviceRow
 from node.web.accounts import Scope
-from node.web.auth import Authenticated, Form, needs
+from node.web.auth import Authenticated, Form, check_totp, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import page, restart_page
 from node.web.settings.forms import form_page
@@ -73,9 +73,15 @@ async def show_network(request: Request, ask: DaemonClientDep, who: Authenticate
 
 @router.post("/join", dependencies=[needs(Scope.OPERATE)])
 async def join_from_form(request: Request, ask: DaemonClientDep, who: Authenticated, sent: Form) -> Response:
-    """Join a network with an invitation or a network file. The daemon notices it and restarts."""
+    """Join a network with an invitation or a network file. The daemon notices it and restarts.
+
+    An account confirms this with its TOTP code. A sign-in link has none, and is how a new user first joins.
+    """
     try:
-        name = await ask.run_in_thread(join, *_read_join_form(sent))
+        data, replicas_gb = _read_join_form(sent)
+        if who.csrf and who.name:
+            await check_totp(request, who, sent)
+        name = await ask.run_in_thread(join, data, replicas_gb)
     except CommandError as error:
         if not who.csrf or ask.home.network.exists():
             raise

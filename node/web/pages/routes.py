@@ -39,6 +39,7 @@ from node.web.payout_pages.payout_requests import router as payout_requests
 from node.web.payout_pages.payout_stages import router as payout_stages
 from node.web.payout_pages.payouts import payouts
 from node.web.payout_pages.payouts import router as paying
+from node.web.proofs import bundle_warnings
 from node.web.rendering import page, see_other
 from node.web.request_log import actor_of
 from node.web.session_pages.deleting import router as deleting
@@ -90,10 +91,12 @@ async def list_sessions(request: Request, ask: DaemonClientDep) -> Response:
 
 
 @router.get("/sessions/{wanted}")
-async def show(request: Request, ask: DaemonClientDep, wanted: str) -> Response:
+async def show(request: Request, ask: DaemonClientDep, who: Authenticated, wanted: str) -> Response:
     """Show one session."""
     values = await ask.run_in_thread(session, wanted)
-    return page(request, "session.html", **values, links=accounts(request).proof_links(values["row"]["session"]))
+    name = values["row"]["session"]
+    warnings = await ask.run_in_thread(bundle_warnings, name) if Scope.READ_PROOFS in who.scopes else None
+    return page(request, "session.html", **values, links=accounts(request).proof_links(name), warnings=warnings)
 
 
 @router.post("/sessions/{wanted}", dependencies=[needs(Scope.OPERATE)])

@@ -1,5 +1,6 @@
 """Export, verification and extraction as Python functions, and the warnings that the web UI shares with them."""
 
+import json
 from pathlib import Path
 
 import httpx
@@ -43,7 +44,7 @@ async def test_web_ui_shows_the_warnings_of_an_export(recorded: str, home: Path,
         return {"sessions": {}, "desks": []}
 
     control = ControlServer(home)
-    for call in ("annotations", "desks"):
+    for call in ("annotations", "desks", "anchors"):
         control.add(call, no_annotations)
     headers = {"authorization": f"Bearer {Accounts(Home(home).web).issue_token('all', frozenset(Scope))}"}
     transport = httpx.ASGITransport(make_app(Home(home)))
@@ -61,11 +62,20 @@ async def test_web_ui_shows_the_warnings_of_an_export(recorded: str, home: Path,
         monkeypatch.setattr(bundles, "check_records", lambda *_: "witnessed")
         monkeypatch.setattr(bundles, "finality_obstacle", lambda _home: "two voters are offline")
         second = (await client.get(f"{path}/export")).text
+        session_page = (await client.get(path)).text
+        downloads = [await client.get(f"/api/v1{path}/proof{query}") for query in ("", "?page=true", "?chunks=true")]
         nursery.cancel_scope.cancel()
-    for text in (first, link):
+    for download in downloads:
+        given = json.loads(download.headers["lucid-warnings"])
+        assert (given.keys(), given["not_final"]) == (
+            {"no_anchors", "not_final", "timestamps"},
+            "two voters are offline",
+        )
+    for text in (first, link, session_page):
         assert "This proof has no anchors" in text
         assert "This node has joined no network" in text
     assert "Dieser Nachweis enthält keine Anker" in german
     for warning in ("Damaged timestamps were left out", "is not final on the chain", "Two voters are offline"):
         assert warning not in first
         assert warning in second
+        assert warning in session_page

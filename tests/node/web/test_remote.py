@@ -1,8 +1,10 @@
 """The shared desktops page: who may perform which actions, and their effects."""
 
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import pytest
 import trio
 
 from node.home.data_directory import Home
@@ -14,6 +16,7 @@ from tests.node.web.test_app import bearer, events, served, signed_in
 from tests.system.waiting import PATIENCE_S
 
 GUEST = {"node": "ab" * 32, "since": 1_798_031_258_000, "watches": False, "ms": 321, "signed": 7}
+LISTED = {"node": "ab" * 32, "name": "Bob", "state": "admitted", "watches": False, "rights": [], "once": []}
 DESK: dict[str, Any] = {
     "session": "cd" * 32,
     "answers": True,
@@ -103,3 +106,24 @@ async def test_filtered_events_report_guest_requests_but_not_latency_changes(tmp
         for headers, status in ((reads, 403), (operates, 200)):
             assert (await client.post("/api/v1/desk", headers=headers, json=sent)).status_code == status
         assert node.asked == [sent]
+
+
+@pytest.mark.parametrize("scope", [Scope.WATCH, Scope.OPERATE])
+async def test_only_an_operator_gets_verification_codes(tmp_path: Path, scope: Scope) -> None:
+    async with served(tmp_path) as (client, accounts, node):
+        by_link = {"by_link": True, "code": "939 462"}
+        node.shared = [DESK | {"guests": [GUEST | by_link], "guest_list": [LISTED | by_link]}]
+        client.headers["authorization"] = (
+            f"Bearer {accounts.issue_token('one', frozenset({Scope.READ_SESSIONS, scope}))}"
+        )
+        answers = [await client.get(path) for path in ("/api/v1/desks", "/remote")]
+
+        def revoke_at_second_poll() -> Iterator[list[dict[str, Any]]]:
+            yield node.shared
+            accounts.revoke("one")
+
+        node.coming = revoke_at_second_poll()
+        client.app.state.changes = ChangeFeed(DaemonClient(Home(tmp_path)), look_s=0.01)
+        answers.append(await client.get("/api/v1/events?only=desk"))
+    for answer in answers:
+        assert (GUEST["node"] in answer.text, "939 462" in answer.text) == (True, scope is Scope.OPERATE)

@@ -295,3 +295,12 @@ async def test_onion_service_requires_a_code_until_it_has_stopped(ann: Operator,
 async def test_mistyped_invitation_returns_to_the_form(ann: Operator) -> None:
     status, page = await ann.post("/join", {"gb": "1", "invitation": "lucid-network:typo"})
     assert (status, 'role="alert"' in page, 'action="/join"' in page) == (400, True, True)
+
+
+async def test_an_account_joins_a_network_only_with_its_code(ann: Operator) -> None:
+    sent = {"gb": "1", "network": "no network file"}
+    assert 'name="code"' in (await ann.client.get("/network")).text.partition("</form>\n<h2>Create")[0]
+    assert (await ann.post("/join", sent | {"code": ""}))[0] == 403
+    assert (await ann.post("/join", sent))[0] == 400, "the file is read"
+    csrf = await signed_in(ann.client, ann.accounts)
+    assert (await ann.client.post("/join", data=sent | {"csrf": csrf})).status_code == 400, "a link has no code"

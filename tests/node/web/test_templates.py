@@ -108,6 +108,7 @@ def test_session_page_shows_gaps_guests_incidents_and_deletion() -> None:
         recorded=[chunk],
         chunk_count=300,
         links=[],
+        warnings=None,
         size=5,
         said={"label": "", "notes": [{"text": "n", "at": AT}], "holds": [held]},
         chain=None,
