@@ -13,14 +13,14 @@ TEXTS: Final = frozenset(
         *("session", "reason", "stream", "out"),
         *("name", "role", "scope", "scopes"),
         *("right", "rights", "allow", "node", "nodes", "days"),
-        *("amount", "percent", "month", "batch", "proposal", "support"),
+        *("amount", "percent", "month", "batch", "proposal", "support", "level"),
         *("what", "choice", "version", "area"),
     }
 )
 FLAGS: Final = frozenset(
     {
         *("playable", "chunks", "with_chunks", "page", "in_page", "unknown"),
-        *("link", "fresh", "once", "watch"),
+        *("link", "fresh", "once", "watch", "only"),
         *("account", "lucid", "pause", "end", "force", "dry_run", "look", "withdraw"),
     }
 )

@@ -18,6 +18,19 @@ class GuestRow(TypedDict):
     code: NotRequired[Annotated[str, "For a guest with a link: the verification code to compare by phone."]]
 
 
+class ListedGuestRow(TypedDict):
+    """Someone who has used a link or an invitation, connected or not."""
+
+    node: Hex
+    name: Annotated[str, "The display name, which is not verified."]
+    state: Annotated[str, "`invited` (has not agreed to the recording), `waiting`, `admitted`, `away` or `ended`."]
+    watches: Annotated[bool, "Whether the guest is view-only."]
+    rights: Annotated[list[str], "The guest's own rights and those of the session; none before admission."]
+    once: Annotated[list[str], "Those of them that are granted for one use."]
+    by_link: NotRequired[Annotated[bool, "For a guest with a link: whether a browser made the key, not a node."]]
+    code: NotRequired[Annotated[str, "For a guest with a link: the verification code to compare by phone."]]
+
+
 class RightRequest(TypedDict):
     """A guest's pending request for a right, such as use of the keyboard."""
 
@@ -41,9 +54,12 @@ class DesktopRow(TypedDict):
     answers: Annotated[
         bool, "False if its process does not respond. The fields below are then absent, and `since` is 0."
     ]
-    guests: NotRequired[list[GuestRow]]
+    guests: NotRequired[Annotated[list[GuestRow], "The guests who are admitted and connected."]]
+    guest_list: NotRequired[list[ListedGuestRow]]
+    admit: NotRequired[Annotated[str, "`ask` if guests wait for the owner, else `auto`."]]
+    reused: NotRequired[Annotated[int, "How often someone presented a link or an invitation that was already used."]]
     asks: NotRequired[list[RightRequest]]
-    allowed: NotRequired[Annotated[list[str], "The rights that guests have."]]
+    allowed: NotRequired[Annotated[list[str], "The rights that are allowed for the whole session."]]
     once: NotRequired[Annotated[list[str], "The rights that are granted for one use."]]
     possible: NotRequired[Annotated[list[str], "The rights that the policy permits."]]
     refused: NotRequired[Annotated[dict[str, str], "The rights that this desktop cannot give, each with the reason."]]
@@ -77,11 +93,15 @@ class DeskArguments(TypedDict):
     """The arguments of `desk`, the call that sends an owner's command to a shared desktop."""
 
     session: Annotated[str, "The session's ID or ID prefix."]
-    do: Annotated[str, "`allow`, `deny`, `invite`, `end`, `again`, `say`, `stop`, `confirm` or `cancel`."]
+    do: Annotated[
+        str, "`admit`, `refuse`, `allow`, `deny`, `invite`, `end`, `again`, `say`, `stop`, `confirm` or `cancel`."
+    ]
     rights: NotRequired[Annotated[list[str], "For `allow` (default: keyboard and mouse) and `deny` (default: all)."]]
     once: NotRequired[Annotated[bool, "For `allow`: grant the rights for one use."]]
     watch: NotRequired[Annotated[bool, "For `invite`: make the invitation view-only."]]
-    node: NotRequired[Annotated[str, "For `end` and `again`: the guest's ID or ID prefix."]]
+    level: NotRequired[Annotated[str, "For `admit`: `watch`, `control` or `full` (default: the session's rights)."]]
+    node: NotRequired[Annotated[str, "The guest's ID or ID prefix. For `admit` and `refuse`, default: whoever waits."]]
+    only: NotRequired[Annotated[bool, "For `allow` and `deny`: change the rights of the guest `node` alone."]]
     days: NotRequired[Annotated[int, "For `again`: how long the guest may reconnect."]]
     text: NotRequired[Annotated[str, "For `say`: the chat message."]]
     interactive: NotRequired[Annotated[bool, "Return a `confirmation` instead of making a grant.", SOCKET_ONLY]]
@@ -106,7 +126,7 @@ DESK: Final = DaemonCall(
     "desk",
     DeskArguments,
     DeskResult,
-    "Control a shared desktop: grant or revoke rights, invite or remove a guest, or stop.",
+    "Control a shared desktop: invite, admit or remove a guest, grant or revoke rights, or stop.",
     http=HttpRoute("POST", "operate"),
     early=True,
 )

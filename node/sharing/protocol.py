@@ -2,8 +2,8 @@
 
     kind u8 ‖ length u32, big-endian ‖ content            on a WebSocket: kind ‖ content
 
-A guest sends HELLO and receives the session's details. Once the guest's node has signed them, the guest is admitted and
-receives frames.
+A guest sends HELLO and receives the session's details. Once the guest's node has signed them and the owner has
+admitted the guest, it receives frames.
 """
 
 from collections.abc import Awaitable, Callable
@@ -19,6 +19,8 @@ AGAIN: Final = "again"
 OWNER: Final = "owner"
 """The socket for the owner's commands, with the protocol of the daemon's control socket."""
 GUESTS_MAX: Final = 16
+DIALOG_S: Final = 600.0
+"""Time that a person gets for any dialog, which is enough for a phone call."""
 GUEST_BYTES_MAX: Final = 256 << 10
 """The maximum size of a guest's message. The owner's messages can be larger, because they contain frames."""
 READ_BYTES: Final = 1 << 16
@@ -38,7 +40,7 @@ class SharingMessageKind(IntEnum):
     CONSENT = ord("C")
     """Guest: the signature."""
     WELCOME = ord("W")
-    """Owner: {watches, network, began, received, owner, session, guest, features}. The guest is admitted."""
+    """Owner: {watches, network, began, received, owner, session, guest, features}, and `waiting` until admission."""
     NO = ord("N")
     """Owner: the reason for ending the connection, as a JSON string."""
     EPOCH = ord("E")
@@ -50,7 +52,8 @@ class SharingMessageKind(IntEnum):
 
     These are the guest's current, grantable and requested rights, the number of guests, the time at which the guest
     connected, the latency, and the reason if there is no video. While input is dropped, also {suspended, paused}.
-    `refused` gives the reason for each right that the policy allows but this desktop cannot give.
+    `refused` gives the reason for each right that the policy allows but this desktop cannot give. `waiting` is
+    set until the owner admits the guest. `expired` announces a NO after which the guest can try again.
     """
     MONITORS = ord("M")
     """Owner: the desktop's monitors, as [{name, x, y, width, height}]."""
@@ -87,6 +90,8 @@ class SharingMessageKind(IntEnum):
     """Guest: a line of text. Owner: {n, at, from, name, text}."""
     RESIZE = ord("Z")
     """Guest: {width, height}, the room that the viewer has for the picture."""
+    POINT = ord("p")
+    """Guest: {x, y}, a place to show to the owner, or null to stop pointing."""
     # Files:
     LIST = ord("l")
     """Owner: the files that a guest may download, as [{name, size}]."""

@@ -18,7 +18,7 @@ from node.commands.options import CommandParser, SingleValue
 from node.console import Console
 from node.home.data_directory import Home
 from node.jobs.options import SHARE
-from node.sharing.host.request import INVITATION_S, ShareRequest
+from node.sharing.host.request import ADMISSIONS, INVITATION_S, ShareRequest
 from node.sharing.host.share import share
 from node.wallet.vault import Secrets
 from pipeline.proofs.rights import RIGHT_NAMES, Right
@@ -29,6 +29,7 @@ def run_share(args: argparse.Namespace, home: Home, console: Console) -> int:
     options = {field.name: getattr(args, field.name) for field in fields(ShareRequest)} | {
         "policy": policy_from_options(args, console),
         "allow": tuple(map(Right, args.allow or ())),
+        "admit": args.admit or ("ask" if console.is_interactive and not (args.allow or console.as_json) else "auto"),
         "files": Path(args.files) if args.files else None,
     }
     request = ShareRequest(**options).resolve(home)
@@ -58,7 +59,7 @@ def define_share(parser: CommandParser) -> None:
         "With --link, or if you have joined no network, prints a link that your guest opens in Tor Browser. That "
         "needs no running node, and creates the data directory if there is none. Otherwise prints an invitation, "
         "which a member of your network passes to `lucid-node connect`; both nodes must be running.",
-        "Guests can only watch until you allow more, and you can withdraw a permission at any time. "
+        "At a terminal you admit each guest and choose what they may do, and you can withdraw that at any time. "
         "Type `help` while sharing to list the commands.",
         examples=[
             "lucid-node share --link",
@@ -92,6 +93,12 @@ def define_share(parser: CommandParser) -> None:
         action="append",
         choices=RIGHT_NAMES,
         help="grant this permission from the start; can be repeated (default: grant permissions at the terminal)",
+    )
+    parser.add_argument(
+        "--admit",
+        choices=ADMISSIONS,
+        help="ask: each guest waits until you admit them; auto: whoever has the link gets in "
+        "(default: ask at a terminal, unless you give --allow or --json)",
     )
     parser.add_argument(
         "--for",

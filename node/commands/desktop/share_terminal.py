@@ -13,30 +13,44 @@ from consensus.ids import NodeId, SessionId
 from node.commands.desktop.record_terminal import RecordTerminal, status_line
 from node.commands.logged import log_host_command
 from node.commands.qr import render_qr
-from node.console import Console, clock, format_time, size
+from node.console import Console, clock, format_time, size, span
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
 from node.sessions.recording.recorder import Recorder
+from node.sharing.connections.guest_list import GuestState, ListedGuest
 from node.sharing.connections.guest_rights import Grants
 from node.sharing.connections.guests import LinkGuest
 from node.sharing.host.host_commands import HostCommand, HostCommandHandler, parse_command
 from node.sharing.host.observer import IssuedInvitation, ShareObserver
 from pipeline.proofs.rights import RIGHT_NAMES, Right
 
-HELP: Final = """allow            let guests use keyboard and mouse, or name other rights:
+NAME_S: Final = 2.0
+"""How long the question about a waiting guest waits for the name, which older viewers send a round trip later."""
+HELP: Final = """admit            let the waiting guest watch; `admit control` adds keyboard and mouse, and
+                 `admit full` also the clipboard and files; add NODE if several are waiting
+refuse           turn the waiting guest away
+allow            let all guests use keyboard and mouse, or name other rights:
                  `allow paste` to paste here, `allow copy` to receive what is copied here,
                  `allow upload` to send files, `allow download` to fetch files from the shared directory,
                  `allow sound` to hear the recorded sound
 allow … once     allow one text or file, or keyboard and mouse until the last guest leaves
+allow … for NODE allow it for one guest; `deny … for NODE` works too
 deny             revoke every right at once, or `deny keyboard` and so on
-who              list the guests and their round-trip times
+who              list the guests, including those who are away
 say TEXT         write to the guests; the chat is recorded
 invite           invite one more guest; `invite watch` invites an observer
-end NODE         disconnect a guest
+end NODE         end a guest's visit, even if the guest is away
 again NODE       let a guest join later sessions without an invitation, for 30 days;
                  `again NODE 90` for 90 days (at most 730)
 Ctrl-C           end the session"""
+STATES: Final = {
+    GuestState.INVITED: "has not agreed to the recording",
+    GuestState.WAITING: "waits for you to admit them",
+    GuestState.ADMITTED: "admitted",
+    GuestState.AWAY: "away, can return",
+    GuestState.ENDED: "ended",
+}
 
 
 class ShareTerminal(RecordTerminal, ShareObserver):
@@ -51,12 +65,13 @@ class ShareTerminal(RecordTerminal, ShareObserver):
         """Print a link or an invitation with its QR code."""
         console, text = self._console, invitation.text
         guest = f"one {'view-only ' if invitation.watches else ''}guest"
+        lifetime = span(1000 * lasts_s)
         console.draw(partial(render_qr, text if invitation.is_link else text.upper()))
         if invitation.is_link:
-            console.say(f"Link for {guest}, to be opened in Tor Browser within {clock(lasts_s)}:\n")
+            console.say(f"Link for {guest}, to be opened in Tor Browser within {lifetime}:\n")
             console.say(f"  {text}\n")
         else:
-            console.say(f"Invitation for {guest}, valid for {clock(lasts_s)}:\n")
+            console.say(f"Invitation for {guest}, valid for {lifetime}:\n")
             console.say(f"  lucid-node connect {text}\n")
         texts = {"link": text, "invitation": text} if invitation.is_link else {"invitation": text}
         console.result(
@@ -88,7 +103,9 @@ class ShareTerminal(RecordTerminal, ShareObserver):
     def on_link_opened(self, session: SessionId, guest: LinkGuest, grants: Grants) -> None:
         """Print the verification code."""
         advice = "Ask your guest to read theirs to you before you allow anything."
-        if grants.allowed:
+        if grants.guest_list.asks:
+            advice = "Ask your guest to read theirs to you before you admit them."
+        elif grants.allowed:
             advice = f"Guests may already use: {grants.describe()}. Type `deny` if you have not compared the codes."
         self.say(
             f"{guest.key.hex()[:12]} has opened the link {'in a browser' if guest.in_browser else 'with a node'}. "
@@ -104,13 +121,17 @@ class ShareTerminal(RecordTerminal, ShareObserver):
         """Print the guests' rights, and read the owner's commands until cancelled."""
         grants = commands.desktop.grants
         rights = f"may use: {grants.describe()}" if grants.allowed else "may do nothing until you `allow` it here"
-        self.say(f"Guests see this desktop and {rights}; `help` lists the commands.")
+        if grants.guest_list.asks:
+            self.say("Nobody sees this desktop until you admit them here; `help` lists the commands.")
+        else:
+            self.say(f"Guests see this desktop and {rights}; `help` lists the commands.")
         if web_address.startswith("http"):
             self.say(f"You can also manage guests in the web UI: {web_address}remote")
         prompt = _Prompt(commands, self._console, recorder, self._names)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(prompt.run)
             nursery.start_soon(prompt.report_pauses)
+            nursery.start_soon(prompt.ask_for_admissions)
 
 
 class _Prompt:
@@ -143,6 +164,34 @@ class _Prompt:
                 self._console.say("Paused: guests see and do nothing." if was_paused else "The recording continues.")
             await desktop.changed.wait()
 
+    async def ask_for_admissions(self) -> None:
+        """Ask about each guest who starts to wait, until cancelled."""
+        desktop = self._orders.desktop
+        asked = list[ListedGuest]()
+        while True:
+            asked = [guest for guest in asked if guest.state is GuestState.WAITING]
+            if (guest := next((guest for guest in desktop.guest_list.waiting if guest not in asked), None)) is None:
+                await desktop.changed.wait()
+                continue
+            with trio.move_on_after(NAME_S):
+                while not guest.name and guest.state is GuestState.WAITING:
+                    await desktop.changed.wait()
+            if guest.state is GuestState.WAITING:
+                asked.append(guest)
+                self._ask_admission(guest)
+
+    def _ask_admission(self, guest: ListedGuest) -> None:
+        desktop = self._orders.desktop
+        whom = f" {guest.node.hex()[:6]}" if len(desktop.guest_list.waiting) > 1 else ""
+        more = "" if guest.watches else f", `admit control{whom}`, `admit full{whom}` (with clipboard and files)"
+        rights = desktop.grants.describe(guest.node) if desktop.grants.held(guest.node) else "watch only"
+        self._console.say(guest.question)
+        self._console.say(f"  Type `admit{whom}` ({rights}){more} or `refuse{whom}`.")
+        code = {"code": guest.link.code} if guest.link else {}
+        self._console.result(
+            {"session": desktop.opening.session, "guest": guest.node, "waiting": True, "name": guest.name, **code}
+        )
+
     async def _execute(self, typed: str, *, is_interactive: bool) -> None:
         line = typed.lower()
         orders = self._orders
@@ -157,6 +206,8 @@ class _Prompt:
             await orders.execute(
                 HostCommand("cancel") if line in {"", "n", "no"} else HostCommand("confirm", code=code)
             )
+        elif line in {"y", "yes", "n", "no"} and orders.desktop.guest_list.waiting:
+            await self._execute("admit" if line.startswith("y") else "refuse", is_interactive=is_interactive)
         elif line == "say":
             self._console.say("Type your message after it: `say TEXT`.")
         elif line.split()[:1] in (["allow"], ["deny"]):
@@ -178,13 +229,17 @@ class _Prompt:
 
     def _list_guests(self) -> None:
         self._console.say(status_line(self._recorder, has_pictures=True))
-        for guest in self._orders.desktop.guests:
-            since = clock((self._recorder.now() - guest.since) / 1000)
+        desktop = self._orders.desktop
+        connections = {guest.node: guest for guest in desktop.guests}
+        for guest in desktop.guest_list:
+            if connection := connections.get(guest.node):
+                since = clock((self._recorder.now() - connection.since) / 1000)
+                state = f"connected for {since}  {connection.connection_summary}"
+            else:
+                state = STATES[guest.state] + (f"  code {guest.link.code}" if guest.link and not guest.ending else "")
             name = self._names.get(guest.node.hex())
             title = f"{name}: {guest.title}" if name else guest.title
-            self._console.say(
-                f"  {title}  connected for {since}  {guest.connection_summary}{'  observer' * guest.watches}"
-            )
+            self._console.say(f"  {title}  {state}{'  observer' * guest.watches}")
         self._console.say(self._orders.describe_rights())
 
 
@@ -213,7 +268,18 @@ def describe_event(kind: str, fields: Mapping[str, object], names: PeerNames) ->
             return f"{node} has disconnected."
         case "ask", {"right": right}:
             what = "clipboard" if right in {Right.PASTE, Right.COPY} else right
-            return f"{node} asks for the {what}: `allow {right}`, `allow {right} once`, or do nothing."
+            whom = f"for {str(fields['node'])[:6]}"
+            return f"{node} asks for the {what}: `allow {right} {whom}`, `allow {right} once {whom}`, or do nothing."
+        case "reused", _:
+            return (
+                f"{node} has tried a link or invitation that someone else has already used. "
+                "If that was your guest, end the other one's visit and send a new link."
+            )
+        case "unanswered", {"question": question}:
+            what = "has not answered the recording notice" if question == "consent" else "has had no answer from you"
+            return f"{node} {what} within ten minutes, and can try again."
+        case "ended", _:
+            return f"The visit of {node} has ended: they cannot return without a new link or invitation."
         case "agreement", {"until": int(until)}:
             return f"{node} may reconnect until {format_time(until)}; use `lucid-node grants` to list or revoke grants."
         case "again", _:

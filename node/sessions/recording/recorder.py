@@ -67,6 +67,7 @@ if TYPE_CHECKING:
 READ_BYTES: Final = 1 << 18
 NOTES_MAX: Final = 256
 """The number of wall clock changes that a manifest lists; the audit trail has all of them."""
+HOLD_S: Final = 10.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,6 +166,7 @@ class Recorder:
         """Informational incidents for the manifest, which do not mark the session as damaged."""
         self._append_audit_line: Callable[[bytes], None] = lambda _line: None
         """The function that appends a line to the audit trail."""
+        self._trail_released: trio.Event | None = None
         self._guest_input = AuditBuffer(self.now, WINDOW_MS)
 
     @contextmanager
@@ -270,6 +272,21 @@ class Recorder:
     def log_event(self, kind: str, **fields: object) -> None:
         """Append an event with the current time to the audit trail."""
         self._append_audit_line(line(kind, self.now(), **fields))
+
+    @contextmanager
+    def hold_trail(self) -> Iterator[None]:
+        """Keep the audit trail open after `stop` until the context exits, but for at most HOLD_S."""
+        self._trail_released = released = trio.Event()
+        try:
+            yield
+        finally:
+            released.set()
+
+    async def _wait_for_last_event(self) -> None:
+        await self.stop.wait()
+        if self._trail_released is not None:
+            with trio.move_on_after(HOLD_S):
+                await self._trail_released.wait()
 
     def count_input(self, kind: str, what: str, *, held: bool = False) -> None:
         """Count a guest's press of a key class or button, for an audit trail that cannot observe it. Thread-safe."""
@@ -485,7 +502,7 @@ class Recorder:
                 await self._breaks.source(watch, self._on_trail_entry)(send)
             except* NoDisplayError as errors:
                 await emit(line("end", self.now(), reason=str(cause(errors))))
-            await self.stop.wait()
+            await self._wait_for_last_event()
             lines.close()
         await emit(line("end", self.now()))
         if self.breached:
@@ -497,7 +514,7 @@ class Recorder:
         self._append_audit_line = partial(_send, lines)
 
         async def close() -> None:
-            await self.stop.wait()
+            await self._wait_for_last_event()
             self.log_event("end")
             lines.close()
 

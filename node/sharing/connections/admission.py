@@ -1,80 +1,20 @@
-"""Admission of guests, which requires a valid invitation and a signature on the recording notice."""
+"""A guest's consent to the recording, and its place in the manifest."""
 
 import json
-import secrets
-from dataclasses import dataclass
+from collections.abc import Callable, Sequence
 from typing import Final
 
 import trio
 
-from consensus.ids import Millis, NodeId
+from consensus.ids import NodeId
 from consensus.signing import verify
-from node.sharing.calls import UnusedInvitation
+from node.sharing.connections.guest_list import ListedGuest
 from node.sharing.connections.guests import GuestRefusedError
 from node.sharing.protocol import SharingMessage, SharingMessageKind, SharingMessageReader
-from pipeline.proofs.manifest import Opening, consent
+from pipeline.proofs.manifest import Opening, Participant, consent
 
-SECRET_BYTES: Final = 16
-
-
-@dataclass(slots=True)
-class _Entry:
-    watches: bool
-    expires: Millis
-    node: NodeId | None = None
-    """The first node that used the invitation; no other may."""
-
-
-class Invitations:
-    """The invitations to one shared session. Each is a secret that admits the first node to present it."""
-
-    def __init__(self) -> None:
-        self._entries = dict[bytes, _Entry]()
-
-    def add(self, expires: Millis, *, watches: bool) -> bytes:
-        """Create an invitation and return its secret."""
-        secret = secrets.token_bytes(SECRET_BYTES)
-        self._entries[secret] = _Entry(watches, expires)
-        return secret
-
-    def reserve(self, secret: bytes, node: NodeId) -> None:
-        """Bind an unused invitation to a node, so that `revoke` withdraws it."""
-        self._entries[secret].node = node
-
-    def redeem(self, secret: bytes, node: NodeId, now: Millis, objection: str) -> bool:
-        """Bind an invitation to a node, and return whether it is for a view-only observer. Raises GuestRefusedError.
-
-        `objection` is the policy's reason to refuse this node, if any. It is disclosed only if the secret is valid.
-        """
-        entry = self._entries.get(secret)
-        if entry is None or entry.node not in {None, node}:
-            raise GuestRefusedError(
-                "this link or invitation was already used, or was not copied exactly: "
-                "check it, or ask the owner for a new one"
-            )
-        if objection:
-            raise GuestRefusedError(objection)
-        if entry.node is None and now > entry.expires:
-            raise GuestRefusedError("this link or invitation has expired: ask the desktop's owner for a new one")
-        entry.node = node
-        return entry.watches
-
-    def unused(self, now: Millis) -> list[UnusedInvitation]:
-        """Describe the invitations that can still be redeemed."""
-        entries = [entry for entry in self._entries.values() if entry.node is None and entry.expires > now]
-        return [{"watches": entry.watches, "expires": entry.expires} for entry in entries]
-
-    def is_guest(self, node: NodeId) -> bool:
-        """Return whether a node has redeemed an invitation as a non-observer, whether or not it is connected now."""
-        return any(entry.node == node and not entry.watches for entry in self._entries.values())
-
-    def revoke(self, node: NodeId) -> None:
-        """Withdraw the invitations of a node."""
-        self._entries = {secret: entry for secret, entry in self._entries.items() if entry.node != node}
-
-    def clear(self) -> None:
-        """Withdraw all invitations."""
-        self._entries.clear()
+PARTICIPANTS_MAX: Final = 64
+"""The maximum number of participants in a manifest."""
 
 
 async def ask_consent(
@@ -96,3 +36,36 @@ async def ask_consent(
     if not verify(node, signature, "consent", of.network, consent(of.session, of.policy, of.started)):
         raise GuestRefusedError("your node has not signed the recording notice, which is required of every guest")
     return signature
+
+
+def check_room(participants: Sequence[Participant], guest: ListedGuest) -> None:
+    """Raise GuestRefusedError if the manifest cannot name a guest."""
+    if len(participants) >= PARTICIPANTS_MAX and not _is_named(participants, guest):
+        raise GuestRefusedError(
+            "this recording has reached its maximum number of participants: ask the owner to start a new session"
+        )
+
+
+async def name_in_manifest(
+    participants: list[Participant],
+    guest: ListedGuest,
+    mark_link_guest: Callable[[NodeId], None],
+    keep: Callable[[Sequence[Participant]], None] | None,
+) -> None:
+    """Name a guest in the manifest, even if the recorder crashes. Raises GuestRefusedError."""
+    check_room(participants, guest)
+    try:
+        if guest.link and guest.link.in_browser:  # first, so that no manifest presents a browser's key as a node's
+            mark_link_guest(guest.node)
+        if not _is_named(participants, guest):
+            participants.append(Participant(guest.role, guest.node, guest.signature))
+        if keep:
+            await trio.to_thread.run_sync(keep, tuple(participants))
+    except OSError as error:
+        raise GuestRefusedError(
+            f"the owner's disk cannot be written to ({error.strerror}): contact the owner"
+        ) from error
+
+
+def _is_named(participants: Sequence[Participant], guest: ListedGuest) -> bool:
+    return any((participant.role, participant.key) == (guest.role, guest.node) for participant in participants)

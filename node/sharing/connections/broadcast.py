@@ -31,8 +31,11 @@ class FrameControl(Protocol):
 class Broadcast:
     """Sends frames to viewers. `guests` is the desktop's own list, which changes as guests connect and leave."""
 
-    def __init__(self, guests: list[Guest], pacing: FrameControl, fps: int) -> None:
+    def __init__(
+        self, guests: list[Guest], pacing: FrameControl, fps: int, recipients: Callable[[], Sequence[Guest]]
+    ) -> None:
         self._guests = guests
+        self._recipients = recipients
         self._pacing = pacing
         self._fps_max = fps
         self._fps = fps
@@ -57,7 +60,7 @@ class Broadcast:
         """Offer a recorded frame to all viewers, and return whether it starts a segment."""
         epoch, frame, is_key = split_fragment(fragment.data)
         self._epoch, self._number = epoch or self._epoch, self._number + 1
-        for guest in (*self._guests, *self._owners):
+        for guest in (*self._recipients(), *self._owners):
             if epoch:
                 guest.new_segment()
             guest.offer(self._epoch, self._number, frame, is_key=is_key)

@@ -24,10 +24,10 @@ def chat_text(text: str) -> str:
 
 
 class Chat:
-    """Sends chat lines to the guests. `guests` is the desktop's own list, which changes as guests connect."""
+    """Sends chat lines to the guests. `recipients` returns those who may read them now."""
 
-    def __init__(self, guests: Sequence[Guest], now: Callable[[], Millis]) -> None:
-        self._guests = guests
+    def __init__(self, recipients: Callable[[], Sequence[Guest]], now: Callable[[], Millis]) -> None:
+        self._recipients = recipients
         self._now = now
         self._lines = deque[dict[str, object]](maxlen=REPLAYED_LINES)
         self._count = 0
@@ -46,6 +46,11 @@ class Chat:
         """Start sending lines to a guest who has asked for them, beginning with the recent ones."""
         if not guest.has_chat:
             guest.has_chat = True
+            self.replay(guest)
+
+    def replay(self, guest: Guest) -> None:
+        """Send the recent lines to a guest who has asked for them and is in."""
+        if guest.has_chat and guest in self._recipients():
             for line in self._lines:
                 guest.enqueue(SharingMessageKind.CHAT, line)
 
@@ -58,6 +63,6 @@ class Chat:
         if sender is not None:
             for listener in self._listeners:
                 listener(sender, text)
-        for guest in self._guests:
+        for guest in self._recipients():
             if guest.has_chat:
                 guest.enqueue(SharingMessageKind.CHAT, line)

@@ -12,11 +12,13 @@ from typing import Final, Generic, NamedTuple, TypeVar
 import trio
 
 from node.sharing.host.desktop import SharedDesktop
+from node.sharing.protocol import DIALOG_S
 
 T = TypeVar("T")
 DRAIN_S: Final = 0.3
 """Time for keys and clicks that were already injected to reach their application."""
 ANSWER_S: Final = 60.0
+"""How long a guest's request may block the input of all guests. The request stays open afterwards."""
 CODE_DIGITS: Final = 4
 
 
@@ -51,7 +53,7 @@ class Confirmations(Generic[T]):
             digits = CODE_DIGITS + min(self._unconfirmed, 2 * CODE_DIGITS)
             self._count, self._unconfirmed = self._count + 1, self._unconfirmed + 1
             self.pending = Confirmation(self._count, text, f"{secrets.randbelow(10**digits):0{digits}}")
-            self._order, self._deadline = order, trio.current_time() + ANSWER_S
+            self._order, self._deadline = order, trio.current_time() + DIALOG_S
             self._desktop.suspend(is_confirming=True)
             return self.pending
 
@@ -76,4 +78,4 @@ class Confirmations(Generic[T]):
                 await trio.sleep_until(self._deadline)
             else:
                 self.answer("")
-                say(f"No answer within {ANSWER_S:.0f} seconds, so nothing was granted.")
+                say(f"No answer within {DIALOG_S / 60:.0f} minutes, so nothing was granted.")

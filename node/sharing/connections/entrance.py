@@ -1,12 +1,13 @@
-"""Serves a guest's connection to a shared desktop, from its first message to its end.
+"""Serves a guest's stream to a shared desktop, from its first message to its end.
 
-Before the first frame, the guest's node signs a recording notice, and the signature goes into the manifest.
+Before anything passes, the guest signs a recording notice, the owner admits the guest, and the manifest names the
+guest. The guest list keeps that state, so a guest who reconnects repeats none of it.
 """
 
 import json
-from collections.abc import Callable, Sequence
-from contextlib import suppress
-from dataclasses import KW_ONLY, dataclass
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import KW_ONLY, dataclass, field
 from typing import Final
 
 import trio
@@ -14,8 +15,9 @@ import trio
 from consensus.ids import NodeId
 from consensus.signing import KeyPair
 from node.net.nursery import bare_nursery
-from node.sharing.connections.admission import SECRET_BYTES, ask_consent
+from node.sharing.connections.admission import ask_consent, check_room, name_in_manifest
 from node.sharing.connections.deliveries import Deliveries
+from node.sharing.connections.guest_list import SECRET_BYTES, ListedGuest
 from node.sharing.connections.guest_messages import handle_message
 from node.sharing.connections.guests import Guest, GuestRefusedError
 from node.sharing.files.file_transfer import TransferStream
@@ -23,6 +25,7 @@ from node.sharing.files.shared_folder import SharedFiles
 from node.sharing.host.desktop import SharedDesktop
 from node.sharing.protocol import (
     BY_RDP,
+    DIALOG_S,
     GUEST_BYTES_MAX,
     GUESTS_MAX,
     BadMessageError,
@@ -30,16 +33,42 @@ from node.sharing.protocol import (
     SharingMessageKind,
     SharingMessageReader,
 )
-from pipeline.proofs.manifest import Participant, Role
+from pipeline.proofs.manifest import Participant
 from pipeline.proofs.policy import policy_digest
 
-PARTICIPANTS_MAX: Final = 64
-"""The maximum number of participants in a manifest."""
 HELLO_S: Final = 60.0
-READ_S: Final = 600.0
-"""Time allowed for a guest to read and accept the policy."""
-GOODBYE_S: Final = 2.0
+GOODBYE_S: Final = 5.0
 """Time allowed for a guest who is being disconnected to send a last view receipt."""
+NOT_AGREED: Final = "the recording notice was not answered within ten minutes: connect again"
+NOT_ADMITTED: Final = "the owner has not answered within ten minutes: connect again"
+
+
+class OpenStreams:
+    """The streams that can still add to the audit trail."""
+
+    def __init__(self) -> None:
+        self._scopes = set[trio.CancelScope]()
+        self._closed = trio.Event()
+
+    @contextmanager
+    def track(self) -> Iterator[None]:
+        """Count a stream during the block, which `drain` may cancel."""
+        with trio.CancelScope() as scope:
+            self._scopes.add(scope)
+            try:
+                yield
+            finally:
+                self._scopes.remove(scope)
+                self._closed.set()
+
+    async def drain(self) -> None:
+        """Return when every stream has closed, which each gets GOODBYE_S to do by itself."""
+        deadline = trio.current_time() + GOODBYE_S
+        while self._scopes:
+            for scope in self._scopes:
+                scope.deadline = deadline
+            self._closed = trio.Event()
+            await self._closed.wait()
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,84 +87,79 @@ class Entrance:
     mark_link_guest: Callable[[NodeId], None] = lambda _node: None
     """Records for the manifest that a browser made a guest's key. Blocks, and raises OSError."""
     on_refused: Callable[[], None] = lambda: None
+    streams: OpenStreams = field(default_factory=OpenStreams)
 
 
 async def serve_guest(entrance: Entrance, node: NodeId, stream: trio.abc.Stream) -> None:
     """Serve one stream from an authenticated node until it ends."""
-    desktop, files = entrance.desktop, entrance.files
-    transfers = {SharingMessageKind.OFFER: files.receive, SharingMessageKind.FETCH: files.send} if files else {}
     async with stream:
-        reader = SharingMessageReader(stream.receive_some, GUEST_BYTES_MAX)
         # These errors mean that the guest disconnected or violated the protocol.
         with suppress(BadMessageError, ValueError, RecursionError, trio.BrokenResourceError):
             try:
-                with trio.fail_after(HELLO_S):
-                    first = await reader.next()
-                if (serve := transfers.get(first.kind)) is not None and desktop.is_guest(node):
-                    await serve(node, TransferStream(stream, reader), first)
-                    return
-                if first.kind is not SharingMessageKind.HELLO:
-                    raise BadMessageError("the guest's connection did not start with a hello message")
-                with trio.fail_after(READ_S if desktop.signed else HELLO_S):
-                    guest = await _enter(entrance, node, stream, reader, first.content)
-            except (GuestRefusedError, trio.TooSlowError) as error:
+                await _serve_stream(entrance, node, stream)
+            except GuestRefusedError as error:
                 entrance.on_refused()
-                why = str(error) or "the desktop timed out waiting for your answer: connect again"
-                await stream.send_all(SharingMessage(SharingMessageKind.NO, json.dumps(why).encode()).pack())
-                return
-            if guest is not None:
-                await _host(desktop, guest, reader)
+                await _send(stream, SharingMessageKind.NO, str(error))
+
+
+async def _serve_stream(entrance: Entrance, node: NodeId, stream: trio.abc.Stream) -> None:
+    reader, files = SharingMessageReader(stream.receive_some, GUEST_BYTES_MAX), entrance.files
+    try:
+        with trio.fail_after(HELLO_S):
+            first = await reader.next()
+    except trio.TooSlowError:
+        raise GuestRefusedError("the desktop timed out waiting for your answer: connect again") from None
+    transfers = {SharingMessageKind.OFFER: files.receive, SharingMessageKind.FETCH: files.send} if files else {}
+    if (transfer := transfers.get(first.kind)) and (listed := entrance.desktop.guest_list.get(node)):
+        if listed.refusal:  # here, so that someone who is not in cannot fill the audit trail
+            raise GuestRefusedError(listed.refusal)
+        with entrance.streams.track():
+            await transfer(node, TransferStream(stream, reader), first)
+    elif first.kind is not SharingMessageKind.HELLO:
+        raise BadMessageError("the guest's connection did not start with a hello message")
+    elif guest := await _enter(entrance, node, stream, reader, first.content):
+        with entrance.streams.track():
+            await _host(entrance, guest, reader)
+
+
+async def _send(stream: trio.abc.Stream, kind: SharingMessageKind, fields: object) -> None:
+    await stream.send_all(SharingMessage(kind, json.dumps(fields).encode()).pack())
 
 
 async def _enter(
     entrance: Entrance, node: NodeId, stream: trio.abc.Stream, reader: SharingMessageReader, hello: bytes
 ) -> Guest | None:
-    """Admit a guest. Return None for an RDP client that must retry after a pause. Raises GuestRefusedError."""
+    """Welcome a guest. Return None for an RDP client that must retry after a pause. Raises GuestRefusedError."""
     desktop = entrance.desktop
     secret = hello.removesuffix(BY_RDP) if len(hello) > SECRET_BYTES else hello
-    watches = desktop.redeem(secret, node)
-    guest = _guest_factory(entrance, hello)(node, desktop.now(), stream.send_all, watches=watches)
-    guest.link = desktop.link_guests.get(node)
-    by_link = guest.link is not None and guest.link.in_browser
+    listed = desktop.redeem(secret, node)
+    guest = _guest_factory(entrance, hello)(node, desktop.now(), stream.send_all, watches=listed.watches)
+    guest.link = listed.link
     if desktop.grants.is_paused and not guest.gets_frames:
-        await stream.send_all(
-            SharingMessage(SharingMessageKind.RIGHTS, json.dumps(desktop.rights_of(guest)).encode()).pack()
-        )
+        await _send(stream, SharingMessageKind.RIGHTS, desktop.rights_of(guest))
         return None
-    role = Role.OBSERVER if watches else Role.CLIENT
-    if all((participant.role, participant.key) != (role, node) for participant in desktop.participants):
-        if len(desktop.participants) >= PARTICIPANTS_MAX:
-            raise GuestRefusedError(
-                "this recording has reached its maximum number of participants: ask the owner to start a new session"
-            )
-        signature = await _consent(desktop, node, stream, reader)
-        _check_entry(desktop, secret, node)  # only a guest who is admitted is named in the manifest
-        await _add_participant(entrance, Participant(role, node, signature), by_link=by_link)
-    _check_entry(desktop, secret, node)
-    for former in [guest for guest in desktop.guests if guest.node == node]:
-        # This is not delivered if the earlier connection is broken.
-        former.enqueue(SharingMessageKind.NO, "you have connected to this desktop again from somewhere else")
-        desktop.leave(former)
-    of = desktop.opening
+    check_room(desktop.participants, listed)
+    desktop.guest_list.agree(listed, listed.signature or await _consent(desktop, listed, guest, stream, reader))
+    _check_entry(desktop, listed)
+    if listed.is_approved:
+        await _let_in(entrance, listed)
     if entrance.identity and guest.gets_frames:
-        guest.deliveries = Deliveries(of, entrance.identity, node, guest.since, by_link=by_link)
-    guest.enqueue(SharingMessageKind.WELCOME, _welcome(entrance, guest))
-    desktop.join(guest)
+        by_link = guest.link is not None and guest.link.in_browser
+        guest.deliveries = Deliveries(desktop.opening, entrance.identity, node, guest.since, by_link=by_link)
+    guest.enqueue(SharingMessageKind.WELCOME, _welcome(entrance, guest) | ({} if listed.is_in else {"waiting": True}))
+    desktop.connect(guest, listed)
     return guest
 
 
-async def _add_participant(entrance: Entrance, participant: Participant, *, by_link: bool) -> None:
-    """Name a guest in the manifest, even if the recorder crashes. Raises GuestRefusedError."""
-    try:
-        if by_link:  # first, and without yielding, so that no manifest presents a browser's key as a node's
-            entrance.mark_link_guest(NodeId(participant.key))
-        entrance.desktop.participants.append(participant)
-        if entrance.keep_participants:
-            await trio.to_thread.run_sync(entrance.keep_participants, tuple(entrance.desktop.participants))
-    except OSError as error:
-        raise GuestRefusedError(
-            f"the owner's disk cannot be written to ({error.strerror}): contact the owner"
-        ) from error
+async def _let_in(entrance: Entrance, listed: ListedGuest) -> None:
+    """Name an approved guest in the manifest, and only then open the ways in. Raises GuestRefusedError."""
+    desktop = entrance.desktop
+    while not listed.is_in and listed.is_approved:
+        role = listed.role
+        await name_in_manifest(desktop.participants, listed, entrance.mark_link_guest, entrance.keep_participants)
+        _check_entry(desktop, listed)
+        if listed.role is role:
+            desktop.guest_list.let_in(listed, desktop.now())
 
 
 def _welcome(entrance: Entrance, guest: Guest) -> dict[str, object]:
@@ -150,14 +174,15 @@ def _welcome(entrance: Entrance, guest: Guest) -> dict[str, object]:
         "owner": of.identity.hex(),
         "session": of.session.hex(),
         "guest": guest.node.hex(),
-        "features": [name for name, is_offered in features.items() if is_offered],
+        "features": [*(name for name, is_offered in features.items() if is_offered), "point"],
     }
 
 
-def _check_entry(desktop: SharedDesktop, secret: bytes, node: NodeId) -> None:
-    """Check that a guest can still be admitted: the owner may have ended the visit while it was pending."""
-    desktop.redeem(secret, node)
-    if sum(guest.node != node for guest in desktop.guests) >= GUESTS_MAX:
+def _check_entry(desktop: SharedDesktop, listed: ListedGuest) -> None:
+    """Check that a guest can still come in: much can change while a dialog is open or the disk is written."""
+    if why := listed.ending or desktop.grants.policy_refusal(listed.node):
+        raise GuestRefusedError(why)
+    if sum(guest.node != listed.node for guest in desktop.connections) >= GUESTS_MAX:
         raise GuestRefusedError(f"the limit of {GUESTS_MAX} guests has been reached: try again later")
 
 
@@ -170,19 +195,58 @@ def _guest_factory(entrance: Entrance, hello: bytes) -> Callable[..., Guest]:
 
 
 async def _consent(
-    desktop: SharedDesktop, node: NodeId, stream: trio.abc.Stream, reader: SharingMessageReader
+    desktop: SharedDesktop, listed: ListedGuest, guest: Guest, stream: trio.abc.Stream, reader: SharingMessageReader
 ) -> bytes:
-    """Obtain the node's signature on the recording notice."""
+    """Obtain the guest's signature on the recording notice. Raises GuestRefusedError."""
     of = desktop.opening
     if of.policy != (policy_digest(desktop.policy, of.network) if desktop.signed else bytes(32)):
         desktop.breach("the policy at work is not the one that the session was opened under")
         raise GuestRefusedError(
             "this desktop's policy differs from the one that the session started with, so the session is ending"
         )
-    return await ask_consent(node, stream, reader, of, desktop.signed)
+    with trio.move_on_after(DIALOG_S):
+        async with bare_nursery() as nursery:
+            nursery.start_soon(_refuse_when_ended, desktop, listed)
+            signature = await ask_consent(listed.node, stream, reader, of, desktop.signed)
+            nursery.cancel_scope.cancel()
+        return signature
+    if not listed.signature:  # otherwise this connection is one that the guest has given up
+        desktop.guest_list.time_out(listed)
+    await _send(stream, SharingMessageKind.RIGHTS, desktop.rights_of(guest) | {"expired": True})
+    raise GuestRefusedError(NOT_AGREED)
 
 
-async def _host(desktop: SharedDesktop, guest: Guest, reader: SharingMessageReader) -> None:
+async def _refuse_when_ended(desktop: SharedDesktop, listed: ListedGuest) -> None:
+    while not listed.ending:
+        await desktop.changed.wait()
+    raise GuestRefusedError(listed.ending)
+
+
+async def _await_admission(entrance: Entrance, guest: Guest) -> None:
+    """Move a waiting guest's connection in when the owner admits the guest, or close it after DIALOG_S."""
+    desktop = entrance.desktop
+    listed = desktop.guest_list.get(guest.node)
+    assert listed is not None
+    with trio.move_on_after(DIALOG_S):
+        while guest in desktop.lobby and not listed.is_approved:
+            await desktop.changed.wait()
+    try:
+        if guest in desktop.lobby:
+            await _let_in(entrance, listed)
+    except GuestRefusedError as error:
+        await desktop.disconnect([guest], str(error))
+    if guest not in desktop.lobby:
+        return
+    if listed.is_in:
+        desktop.join(guest)
+    else:
+        desktop.guest_list.time_out(listed)
+        guest.enqueue(SharingMessageKind.RIGHTS, desktop.rights_of(guest) | {"expired": True})
+        await desktop.disconnect([guest], NOT_ADMITTED)
+
+
+async def _host(entrance: Entrance, guest: Guest, reader: SharingMessageReader) -> None:
+    desktop = entrance.desktop
     try:
         async with bare_nursery() as nursery:
 
@@ -191,11 +255,12 @@ async def _host(desktop: SharedDesktop, guest: Guest, reader: SharingMessageRead
                 nursery.cancel_scope.deadline = trio.current_time() + GOODBYE_S
 
             nursery.start_soon(serve)
+            nursery.start_soon(_await_admission, entrance, guest)
             async for message in reader:
                 await handle_message(desktop, guest, message)
             nursery.cancel_scope.cancel()
     finally:
-        if guest in desktop.guests:
+        if guest in desktop.connections:
             desktop.leave(guest)
             with trio.CancelScope(shield=True):
                 await desktop.release()

@@ -1,11 +1,12 @@
-"""Handles the messages that an admitted guest sends to a shared desktop."""
+"""Handles the messages that a connected guest sends to a shared desktop."""
 
 import json
-from typing import Any
+from typing import Any, Final
 
 from node.exits import UsageError
 from node.sharing.clipboards.clipboard import TEXT_BYTES_MAX
 from node.sharing.connections.chat import chat_text
+from node.sharing.connections.guest_rights import GuestChannel
 from node.sharing.connections.guests import Guest, display_name
 from node.sharing.files.file_transfer import parse_fields
 from node.sharing.host.desktop import SharedDesktop
@@ -17,6 +18,8 @@ from node.sharing.protocol import (
 from node.sharing.view_receipts import receipt_fields, verify_view_receipt
 from pipeline.proofs.rights import Right, known_rights
 
+COORDINATE_MAX: Final = 32_767
+
 
 async def handle_message(desktop: SharedDesktop, guest: Guest, message: SharingMessage) -> None:
     """Handle a guest's message, as far as the guest's rights allow."""
@@ -26,16 +29,14 @@ async def handle_message(desktop: SharedDesktop, guest: Guest, message: SharingM
             guest.inputs += 1
             desktop.received[guest.node] = {"since": guest.since, "count": guest.inputs}
     match message.kind:
-        case SharingMessageKind.RDP if guest in desktop.guests:
+        case SharingMessageKind.RDP if guest in desktop.connections:
             await guest.handle_rdp_data(message.content)
         case SharingMessageKind.SHOWN:
             guest.acknowledge(int.from_bytes(message.content, "big"))
             desktop.broadcast.ask_for_keyframe([guest])
-        case SharingMessageKind.HELLO if (name := display_name(message.content.decode(errors="replace"))) != guest.name:
-            _note(desktop, guest, "name", name=name)
-            guest.name = name
-            desktop.send_status()
-        case SharingMessageKind.INPUT if not guest.watches and guest in desktop.guests:
+        case SharingMessageKind.HELLO if guest in desktop.connections:
+            _set_name(desktop, guest, display_name(message.content.decode(errors="replace")))
+        case SharingMessageKind.INPUT if not guest.watches and _may(desktop, guest, GuestChannel.VIDEO):
             done = json.loads(message.content)
             if isinstance(done, list):
                 await desktop.inject(guest, done)
@@ -48,21 +49,33 @@ async def handle_message(desktop: SharedDesktop, guest: Guest, message: SharingM
         case SharingMessageKind.ASK:
             for right in known_rights([message.content.decode()]):
                 _request_right(desktop, guest, right)
-        case _ if guest in desktop.guests:
+        case _ if guest in desktop.connections:
             _handle_optional(desktop, guest, message)
         case _:
             pass
 
 
+def _may(desktop: SharedDesktop, guest: Guest, channel: Right | GuestChannel) -> bool:
+    """Return whether this is the guest's current connection, and may use a channel."""
+    return guest in desktop.guests and not desktop.refusal(guest.node, channel)
+
+
+def _set_name(desktop: SharedDesktop, guest: Guest, name: str) -> None:
+    if name != guest.name and (listed := desktop.guest_list.get(guest.node)):
+        _note(desktop, guest, "name", name=name)
+        guest.name = listed.name = name
+        desktop.send_status()
+
+
 async def _paste(desktop: SharedDesktop, guest: Guest, content: bytes) -> None:
-    if Right.PASTE not in desktop.allowed:
+    if Right.PASTE not in desktop.grants.held(guest.node):
         _request_right(desktop, guest, Right.PASTE)
-    elif desktop.grants.may(Right.PASTE) and not guest.watches and guest in desktop.guests:
+    elif _may(desktop, guest, Right.PASTE):
         text = content.decode()
         if len(content) <= TEXT_BYTES_MAX:
             _note(desktop, guest, "paste", characters=len(text))
+            desktop.spend(guest.node, Right.PASTE)  # first, so that no other guest can use it meanwhile
             await desktop.clipboard.put(text)
-            desktop.note_use(Right.PASTE)
 
 
 def _handle_optional(desktop: SharedDesktop, guest: Guest, message: SharingMessage) -> None:
@@ -73,7 +86,7 @@ def _handle_optional(desktop: SharedDesktop, guest: Guest, message: SharingMessa
                 guest.request_statements()
             if "chat" in wanted:
                 desktop.chat.subscribe(guest)
-        case SharingMessageKind.CHAT:
+        case SharingMessageKind.CHAT if _may(desktop, guest, GuestChannel.CHAT):
             try:
                 text = chat_text(message.content.decode())
             except UsageError as error:
@@ -84,19 +97,35 @@ def _handle_optional(desktop: SharedDesktop, guest: Guest, message: SharingMessa
             size = parse_fields(message, width=int, height=int)
             if guest is next((other for other in desktop.guests if not other.watches), None):
                 desktop.resize(size["width"], size["height"])
+        case SharingMessageKind.POINT if _may(desktop, guest, GuestChannel.POINTER):
+            _point(desktop, guest, message)
         case _:
             pass
 
 
+def _point(desktop: SharedDesktop, guest: Guest, message: SharingMessage) -> None:
+    if json.loads(message.content) is None:
+        desktop.point(guest.node, None)
+        return
+    position = parse_fields(message, x=int, y=int)
+    if not guest.has_pointed:
+        guest.has_pointed = True
+        _note(desktop, guest, "point")
+    x, y = (max(0, min(position[axis], COORDINATE_MAX)) for axis in "xy")
+    desktop.point(guest.node, (x, y))
+
+
 async def _keep_receipt(desktop: SharedDesktop, guest: Guest, fields: Any) -> None:
-    if (receipt := verify_view_receipt(guest.node, desktop.opening, fields)) is not None:
+    was_in = any(participant.key == guest.node for participant in desktop.participants)
+    if was_in and (receipt := verify_view_receipt(guest.node, desktop.opening, fields)) is not None:
         guest.signed += receipt.seen.frames
         _note(desktop, guest, receipt.claim.domain, **receipt_fields(receipt.seen, receipt.signature))
         await guest.countersign(receipt)
 
 
 def _request_right(desktop: SharedDesktop, guest: Guest, right: Right) -> None:
-    if right in desktop.possible and right not in desktop.allowed and not guest.watches and guest in desktop.guests:
+    is_open = right in desktop.possible and right not in desktop.grants.held(guest.node)
+    if is_open and not guest.watches and _may(desktop, guest, GuestChannel.VIDEO):
         _note(desktop, guest, "ask", right=right)
         desktop.grants.asked.setdefault((guest.node, right), desktop.now())
         desktop.send_status()

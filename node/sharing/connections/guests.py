@@ -47,6 +47,11 @@ def display_name(text: str) -> str:
     return unicodedata.normalize("NFC", "".join(kept))[:NAME_CHARACTERS_MAX].strip()
 
 
+def guest_title(node: NodeId, name: str) -> str:
+    """Return the name by which messages refer to a guest."""
+    return f"{node.hex()[:12]} “{name}” (unverified)" if name else node.hex()[:12]
+
+
 class Guest:
     """A connected guest, or an observer (a guest who can only watch)."""
 
@@ -75,7 +80,7 @@ class Guest:
         """Set if the guest came through a link."""
         self.deliveries: Deliveries | None = None
         """Signs what this guest is sent, if the desktop has the owner's key."""
-        self.has_chat = False
+        self.has_chat = self.has_pointed = False
         self._has_ended = False
 
     def may_be_noted(self) -> bool:
@@ -93,7 +98,7 @@ class Guest:
     @property
     def title(self) -> str:
         """The name by which messages refer to the guest."""
-        return f"{self.node.hex()[:12]} “{self.name}” (unverified)" if self.name else self.node.hex()[:12]
+        return guest_title(self.node, self.name)
 
     @property
     def connection_summary(self) -> str:
@@ -212,9 +217,9 @@ class Guest:
                 out += message.pack()
                 if message.kind is SharingMessageKind.CHAT and self.deliveries:
                     self.deliveries.add_item(trio.current_time(), tagged_box(CHAT_TAG, message.content))
-            while self._sounds:
+            while self._sounds and not ended:
                 out += SharingMessage(SharingMessageKind.SOUND, self._sounds.popleft()).pack()
-            out += self._take_frame()
+            out += b"" if ended else self._take_frame()
             out += self._statements(ends=ended)
             if out:
                 await self._send(bytes(out))

@@ -5,24 +5,26 @@
 
 A guest sees exactly the bytes that are recorded. A guest's slow connection lowers the recorded frame rate. An
 observer's does not: the observer skips to the next keyframe instead. Input is injected only while video is being
-recorded (guest_rights.py). entrance.py admits guests, and guest_messages.py handles what they send.
+recorded. guest_list.py knows who the guests are, guest_rights.py what they may do, entrance.py lets them in, and
+guest_messages.py handles what they send.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
+from math import inf
 from typing import Any, Final, TypeVar
 
 import trio
 
 from consensus.ids import Millis, NodeId
 from node.sharing.clipboards.clipboard import Clipboard
-from node.sharing.connections.admission import Invitations
 from node.sharing.connections.broadcast import Broadcast, FrameControl
 from node.sharing.connections.chat import Chat, chat_text
-from node.sharing.connections.guest_rights import Grants
-from node.sharing.connections.guests import Guest, LinkGuest
+from node.sharing.connections.guest_list import ENDED, WAITING, GuestList, ListedGuest
+from node.sharing.connections.guest_rights import Grants, GuestChannel, Level
+from node.sharing.connections.guests import Guest
 from node.sharing.input.input_queue import InputInjector
-from node.sharing.policies.policy import UNRESTRICTED, focused_classes, guest_refusal, matches_any
+from node.sharing.policies.policy import UNRESTRICTED, focused_classes, matches_any
 from node.sharing.protocol import SharingMessageKind
 from pipeline.proofs.manifest import Opening, Participant
 from pipeline.proofs.policy import Policy
@@ -39,6 +41,9 @@ STATUS_S: Final = 5.0
 """Interval at which guests are sent their connection's latency."""
 GAP_PATIENCE_S: Final = 3.0
 """How long input waits for the video to resume, so that a brief capture gap loses no keys."""
+POLICY_S: Final = 1.0
+"""Interval at which idle connections are checked against the policy's hours."""
+REPLACED: Final = "you have connected to this desktop again from somewhere else"
 
 
 class SharedDesktop:
@@ -61,30 +66,34 @@ class SharedDesktop:
         refusals: Mapping[Right, str] | None = None,
         resize: Callable[[int, int], None] | None = None,
         on_used_up: Callable[[Right], None] = lambda _right: None,
+        asks: bool = False,
     ) -> None:
         """Create the state of one shared session, with no guests yet.
 
         `audit` is called with the kind and the fields of each audit event. Admitted guests are appended to
         `participants`. `signed` is the signed policy, as sent to guests. `breach` is called to end the session if the
         policy is violated. `refusals` explains the rights that the devices cannot provide. `resize` requests a new
-        size without blocking. `on_used_up` is called when a right that was allowed once has ended.
+        size without blocking. `on_used_up` is called when a right that was allowed once has ended. With `asks`,
+        each guest waits for `admit`.
         """
         self.opening = opening
         self.participants = participants
-        self.policy = policy
-        self.grants = Grants(policy, audit, refusals or {})
+        self.guest_list = GuestList(audit, asks=asks)
+        self.grants = Grants(self.guest_list, policy, now, audit, refusals or {})
+        self.refusal = self.grants.refusal
         self.guests = list[Guest]()
+        """The connections of the guests who are in."""
+        self.lobby = list[Guest]()
+        """The connections of the guests who wait for the owner."""
         self.allowed = self.grants.allowed
         self.signed = signed
         self.breach = breach
-        self._came = dict[NodeId, Millis]()
         self._front = ""
-        self.broadcast = Broadcast(self.guests, pacing, fps)
+        self.broadcast = Broadcast(self.guests, pacing, fps, partial(self.recipients, GuestChannel.VIDEO))
         self._hands = hands
         self.clipboard = clipboard
         self.now = now
         self.audit = audit
-        self.invitations = Invitations()
         self._gap_patience = 0.0
         self.received = dict[NodeId, dict[str, int]]()
         """Each node's last connection that delivered input, and its message count. The viewer resends the rest."""
@@ -94,13 +103,30 @@ class SharedDesktop:
         """Set, and replaced, when guests, rights or requests change."""
         self._one_at_a_time = trio.CapacityLimiter(1)
         self._on_used_up = on_used_up
-        self.link_guests = dict[NodeId, LinkGuest]()
-        """The guests whom the gateway has authenticated."""
+        self.pointers = dict[NodeId, tuple[int, int]]()
+        """Where guests point, in the coordinates of their mouse events."""
+        self.pointed = trio.Event()
+        """Set, and replaced, when `pointers` changes."""
         self.resize = resize
-        self.chat = Chat(self.guests, now)
+        self.chat = Chat(partial(self.recipients, GuestChannel.CHAT), now)
         self._checked_at, self._suspension = 0.0, ""
         """When the guests were last checked, and why their input was suspended then."""
         self._until_check = trio.CancelScope()
+
+    @property
+    def policy(self) -> Policy:
+        """The session's policy."""
+        return self.grants.policy
+
+    @property
+    def connections(self) -> list[Guest]:
+        """The connections of all guests, admitted or waiting."""
+        return [*self.guests, *self.lobby]
+
+    @property
+    def reused(self) -> int:
+        """How often someone has presented a link or an invitation that someone else had used."""
+        return self.guest_list.reused
 
     @property
     def possible(self) -> list[Right]:
@@ -112,11 +138,18 @@ class SharedDesktop:
     def invite(self, lasts_ms: int, *, watches: bool = False) -> tuple[bytes, Millis]:
         """Create an invitation for the first node that presents it. Return its secret and its expiry time."""
         expires = Millis(self.now() + lasts_ms)
-        return self.invitations.add(expires, watches=watches), expires
+        return self.guest_list.invite(expires, watches=watches), expires
 
-    def allow(self, right: Right, *, yes: bool = True, once: bool = False) -> None:
-        """Allow or deny a right with immediate effect, optionally for one use. Raises PolicyViolationError."""
-        if self.grants.change(self.policy, right, yes=yes, once=once):
+    def admit(self, guest: ListedGuest, level: Level | None = None) -> None:
+        """Admit a guest with the rights of a level, or else with the session's. Raises UsageError."""
+        self.guest_list.approve(guest, **{"level": level} if level else {})
+        if level:
+            self.grants.give(guest.node, level)
+        self.send_status()
+
+    def allow(self, right: Right, *, yes: bool = True, once: bool = False, node: NodeId | None = None) -> None:
+        """Allow or deny a right at once, optionally for one use or one guest. Raises PolicyViolationError."""
+        if self.grants.change(right, yes=yes, once=once, node=node):
             self.send_status()
 
     def say(self, text: str) -> None:
@@ -153,33 +186,35 @@ class SharedDesktop:
             self.grants.missing = missing
             self.send_status()
 
-    def is_guest(self, node: NodeId) -> bool:
-        """Return whether a node is an admitted non-observer whose visit has not ended, even if it is disconnected."""
-        return self.invitations.is_guest(node)
+    def recipients(self, channel: Right | GuestChannel) -> list[Guest]:
+        """Return the connections that may use a channel now."""
+        return [guest for guest in self.guests if not self.refusal(guest.node, channel)]
 
-    def refusal(self, node: NodeId, right: Right) -> str:
-        """Return why a guest's node may not use a right, such as upload, now; an empty string if it may."""
-        if not self.is_guest(node):
-            return "only a current guest of this desktop may do that, and not an observer"
-        if right not in self.allowed:
-            return f"the desktop's owner has not allowed this ({right})"
-        return "" if self.grants.may(right) else self.grants.withheld.get(right) or self.grants.suspension
-
-    async def wait_until_refused(self, node: NodeId, right: Right) -> str:
-        """Wait until a node may no longer use a right, and return the reason."""
-        while not (why := self.refusal(node, right)):
-            await self.changed.wait()
+    async def wait_until_refused(self, node: NodeId, channel: Right | GuestChannel, item: str = "") -> str:
+        """Wait until a node may no longer use a channel, and return the reason."""
+        while not (why := self.refusal(node, channel, item)):
+            with trio.move_on_after(POLICY_S if self.policy.hours or self.policy.visit_s else inf):
+                await self.changed.wait()
         return why
+
+    async def wait_until_allowed(self, node: NodeId, channel: Right | GuestChannel) -> None:
+        """Wait until a node may use a channel."""
+        while self.refusal(node, channel):
+            await self.changed.wait()
 
     async def wait_changed(self) -> None:
         """Wait until guests, rights or requests may have changed."""
         await self.changed.wait()
 
-    def note_use(self, right: Right) -> None:
-        """Note that a guest has used a right, and revoke it if it was allowed once."""
-        if right in self.grants.once:
-            self.allow(right, yes=False)
+    def spend(self, node: NodeId | None, right: Right, item: str = "") -> None:
+        """Note that data has started to move, which ends a right that was allowed once for all but this item."""
+        if self.grants.spend(node, right, item):
+            self.send_status()
             self._on_used_up(right)
+
+    def finish(self, node: NodeId, right: Right, item: str) -> None:
+        """Note that an item has arrived, so that a right that was spent on it cannot fetch it again."""
+        self.grants.finish(node, right, item)
 
     def process_audit(self, trail: bytes) -> None:
         """Inspect new audit trail lines. The session may end if an application that the policy forbids gets focus."""
@@ -193,34 +228,35 @@ class SharedDesktop:
     async def enforce_time_limits(self) -> None:
         """Disconnect guests when the policy no longer admits them, until cancelled."""
         while True:
-            while not (self.guests and (self.policy.hours or self.policy.visit_s)):
+            while not (self.connections and (self.policy.hours or self.policy.visit_s)):
                 await self.changed.wait()
-            await trio.sleep(1)
-            for guest in tuple(self.guests):
-                if why := self._policy_refusal(guest.node):
-                    await self._disconnect([guest], why)
-
-    def _policy_refusal(self, node: NodeId) -> str:
-        now = self.now()
-        return guest_refusal(self.policy, node, self._came.get(node, now), now)
+            await trio.sleep(POLICY_S)
+            for guest in self.connections:
+                if why := self.grants.policy_refusal(guest.node):
+                    await self.disconnect([guest], why)
 
     async def close(self, why: str = "the owner of the desktop has ended the session") -> None:
         """Revoke all invitations, and disconnect all guests with immediate effect."""
-        self.invitations.clear()
-        await self._disconnect(self.guests, why)
+        self.guest_list.close(why)
+        await self.disconnect(self.connections, why)
 
-    async def end(self, node: NodeId) -> None:
-        """End a guest's visit with immediate effect, and revoke the guest's invitations."""
-        self.invitations.revoke(node)
-        connections = [guest for guest in self.guests if guest.node == node]
-        await self._disconnect(connections, "the owner of the desktop has ended your visit")
+    async def end(self, node: NodeId, why: str = ENDED) -> None:
+        """End a guest's visit with immediate effect, whether or not the guest is connected."""
+        self.guest_list.end(node, why)
+        self.grants.forget(node)
+        await self.disconnect([guest for guest in self.connections if guest.node == node], why)
 
-    async def _disconnect(self, guests: Sequence[Guest], why: str) -> None:
-        for guest in tuple(guests):
-            guest.enqueue(SharingMessageKind.NO, why)
-            self.leave(guest)
+    async def disconnect(self, guests: Sequence[Guest], why: str) -> None:
+        """Close connections with a reason. That alone does not keep their guests from returning."""
+        self._dismiss(guests, why)
         self.send_status()  # a disconnected guest may still have file transfers
         await self.release()
+
+    def _dismiss(self, guests: Sequence[Guest], why: str) -> None:
+        for guest in guests:
+            if guest in self.connections:
+                guest.enqueue(SharingMessageKind.NO, why)
+                self.leave(guest)
 
     # ------------------------------------------------------------------ video, sound and clipboard
 
@@ -242,9 +278,8 @@ class SharedDesktop:
 
     def sound(self, fragment: Fragment) -> None:
         """Send a recorded sound fragment to the guests, if sound is allowed."""
-        if self.grants.may(Right.SOUND):
-            for guest in self.guests:
-                guest.enqueue_sound(fragment.data)
+        for guest in self.recipients(Right.SOUND):
+            guest.enqueue_sound(fragment.data)
 
     async def share_clipboard(self, keep: Callable[[bytes], None]) -> None:
         """Send clipboard content to guests while copying is allowed, until cancelled.
@@ -253,22 +288,24 @@ class SharedDesktop:
         """
 
         def copied(text: str) -> None:
-            if self.grants.may(Right.COPY) and (here := [guest for guest in self.guests if not guest.watches]):
-                self.audit("copy", characters=len(text))
-                for guest in here:
-                    guest.enqueue(SharingMessageKind.COPIED, text)
-                self.note_use(Right.COPY)
+            if here := self.recipients(Right.COPY):
+                self.audit("copy", characters=len(text), nodes=[guest.node.hex() for guest in here])
+            for guest in here:
+                guest.enqueue(SharingMessageKind.COPIED, text)
+            for guest in here:
+                self.spend(guest.node, Right.COPY)
 
         def announce(picture: dict[str, int]) -> None:
-            for guest in self.guests if self.grants.may(Right.COPY) else ():
-                if not guest.watches:
-                    guest.enqueue(SharingMessageKind.PICTURE, picture)
+            for guest in self.recipients(Right.COPY):
+                guest.enqueue(SharingMessageKind.PICTURE, picture)
 
         def pictured(picture: bytes) -> None:
             keep(picture)
             announce({"size": len(picture)})
 
-        may_leave = partial(self.grants.may, Right.COPY)
+        def may_leave() -> bool:
+            return bool(self.recipients(Right.COPY))
+
         await self.clipboard.watch(may_leave, copied, pictured, lambda most: announce({"most": most}), self.send_status)
 
     async def monitor_guests(self) -> None:
@@ -287,7 +324,7 @@ class SharedDesktop:
                 await self.release()
             if self._monitors is None:
                 self._monitors = await self._in_input_thread(self._hands.monitors)
-                for guest in self.guests:
+                for guest in self.recipients(GuestChannel.VIDEO):
                     self._send_monitors(guest)
             if trio.current_time() - status_at >= STATUS_S or self._input_state() != input_state:
                 status_at = trio.current_time()
@@ -306,28 +343,59 @@ class SharedDesktop:
 
     # ------------------------------------------------------------------ guests
 
-    def redeem(self, secret: bytes, node: NodeId) -> bool:
-        """Bind an invitation to a node, and return whether it is for an observer. Raises GuestRefusedError."""
-        return self.invitations.redeem(secret, node, self.now(), self._policy_refusal(node))
+    def redeem(self, secret: bytes, node: NodeId) -> ListedGuest:
+        """Bind an invitation to a node, and return its guest. Raises GuestRefusedError."""
+        try:
+            listed = self.guest_list.redeem(secret, node, self.now(), self.grants.policy_refusal(node))
+        finally:
+            self._wake()
+        if not listed.is_in:  # an observer who has become a guest
+            self._dismiss([guest for guest in self.guests if guest.node == node], REPLACED)
+        return listed
+
+    def connect(self, guest: Guest, listed: ListedGuest) -> None:
+        """Add the connection of a guest who has agreed, in place of any earlier one."""
+        self._dismiss([former for former in self.connections if former.node == guest.node], REPLACED)
+        self.guest_list.set_connected(listed, is_connected=True)
+        self.lobby.append(guest)
+        if listed.is_in:
+            self.join(guest)
+        else:
+            self.send_status()
 
     def join(self, guest: Guest) -> None:
-        """Add a guest who has been admitted, and start the video."""
-        self._came.setdefault(guest.node, guest.since)
+        """Move a connection out of the lobby, and start the video."""
+        self.lobby.remove(guest)
         self.guests.append(guest)
         self._check_focused_application()
         self.audit("guest", node=guest.node.hex(), watches=guest.watches)
         self.send_status()
         self._send_monitors(guest)
         self.broadcast.join(guest)
+        self.chat.replay(guest)
 
     def leave(self, guest: Guest) -> None:
-        """Remove a guest, and end the rights that were allowed once if it was the last."""
-        self.guests.remove(guest)
+        """Remove a connection. Single uses end with it: the guest's own, and the session's if it was the last."""
+        was_in = guest in self.guests
+        (self.guests if was_in else self.lobby).remove(guest)
+        if listed := self.guest_list.get(guest.node):
+            self.guest_list.set_connected(listed, is_connected=False)
         self.grants.asked = {key: at for key, at in self.grants.asked.items() if key[0] != guest.node}
         self.audit("left", node=guest.node.hex())
-        for right in () if self.guests else tuple(self.grants.once):
-            self.note_use(right)
+        if was_in:
+            for right in self.grants.single_uses(guest.node):
+                self.spend(guest.node, right)
+            for right in () if self.guests else sorted(self.grants.once):
+                self.spend(None, right)
+        self.point(guest.node, None)
         self.send_status()
+
+    def point(self, node: NodeId, position: tuple[int, int] | None) -> None:
+        """Move or hide a guest's pointer."""
+        if self.pointers.pop(node, None) or position:
+            self.pointers |= {node: position} if position else {}
+            self.pointed.set()
+            self.pointed = trio.Event()
 
     async def wait_out_gap(self) -> None:
         """Wait for missing video to resume, as long as input may be held back for that."""
@@ -339,14 +407,14 @@ class SharedDesktop:
     async def inject(self, guest: Guest, done: list[Any]) -> None:
         """Inject a guest's input events, each only if it is allowed at that moment."""
         self.broadcast.note_input()
-        may = self.grants.may if self._hands.needs_video else self.grants.may_inject
-        if self.grants.missing and not self._hands.needs_video:
-            done = [
-                action for action in done if isinstance(action, list) and action[:1] == ["m"]
-            ]  # wakes a blanked screen
-        await self._in_input_thread(
-            partial(self._hands.inject, done, lambda right: may(right) and guest in self.guests)
-        )
+        wakes = not self._hands.needs_video
+        if self.grants.missing and wakes:  # a movement wakes a blanked screen
+            done = [action for action in done if isinstance(action, list) and action[:1] == ["m"]]
+
+        def may(right: Right) -> bool:
+            return guest in self.guests and not self.refusal(guest.node, right, despite_gap=wakes)
+
+        await self._in_input_thread(partial(self._hands.inject, done, may))
 
     async def release(self) -> None:
         """Release the mouse buttons that guests are holding, for example after a right has been revoked."""
@@ -355,33 +423,40 @@ class SharedDesktop:
     async def _in_input_thread(self, act: Callable[[], T]) -> T:
         return await trio.to_thread.run_sync(act, limiter=self._one_at_a_time)
 
-    def send_status(self) -> None:
-        """Send the current state to the guests, and wake the tasks that wait for `changed`."""
+    def _wake(self) -> None:
         self.changed.set()
         self.changed = trio.Event()
+
+    def send_status(self) -> None:
+        """Send the current state to the guests, and wake the tasks that wait for `changed`."""
+        self._wake()
         if self.grants.suspension != self._suspension:
             self._until_check.cancel()
-        for guest in self.guests:
-            self.grants.had_control |= not guest.watches and any(map(self.grants.may, CONTROL))
+        self.grants.had_control |= any(map(self.recipients, CONTROL))
+        for guest in self.connections:
             guest.enqueue(SharingMessageKind.RIGHTS, self.rights_of(guest))
+            if self.refusal(guest.node, GuestChannel.POINTER):
+                self.point(guest.node, None)
             if self.grants.is_paused and not guest.gets_frames:  # xrdp would keep showing the desktop
                 guest.hang_up()
 
     def rights_of(self, guest: Guest) -> dict[str, object]:
         """Return the content of a RIGHTS message for a guest."""
         grants = self.grants
-        refused = {right: why for right, why in grants.withheld.items() if right in grants.allowed} | grants.refusals
+        common = {"possible": self.possible, "since": guest.since, "ms": guest.lag_ms}
+        if guest in self.lobby:
+            return {**common, "allowed": [], "asked": [], "guests": 0, "missing": WAITING, "waiting": True}
+        held = grants.held(guest.node)
+        refused = {right: why for right, why in grants.withheld.items() if right in held} | grants.refusals
         return {
-            "allowed": [] if guest.watches else grants.usable(),
-            "possible": self.possible,
+            **common,
+            "allowed": [] if guest.watches else sorted(right for right in held if not self.refusal(guest.node, right)),
             **({"refused": refused} if refused else {}),
             "asked": [right for node, right in grants.asked if node == guest.node],
             "guests": len(self.guests),
-            "since": guest.since,
-            "ms": guest.lag_ms,
             "missing": grants.suspension if grants.is_paused else grants.missing,
             **({"suspended": grants.suspension, "paused": grants.is_paused} if grants.suspension else {}),
-            **({} if guest.watches or CONTROL.isdisjoint(grants.allowed) else self._input_state()),
+            **(self._input_state() if CONTROL & held and guest in self.guests else {}),
         }
 
     def _send_monitors(self, guest: Guest) -> None:

@@ -9,8 +9,10 @@ from typing import Final, NamedTuple
 
 from node.exits import CheckFailedError, UsageError
 from node.sessions.recording.recorder import Recorder
-from node.sharing.calls import DeskArguments, DeskResult, DesktopRow
+from node.sharing.calls import DeskArguments, DeskResult, DesktopRow, ListedGuestRow
 from node.sharing.connections.confirmations import Confirmations
+from node.sharing.connections.guest_list import ENDED, ListedGuest
+from node.sharing.connections.guest_rights import Level
 from node.sharing.connections.guests import Guest
 from node.sharing.files.shared_folder import SharedFiles
 from node.sharing.host.desktop import SharedDesktop
@@ -23,8 +25,9 @@ from pipeline.proofs.rights import RIGHT_NAMES, Right, known_rights
 from pipeline.stream import Stream
 
 ONCE: Final = "once"
-COMMANDS: Final = ("allow", "deny", "invite", "end", "again", "say", "stop", "confirm", "cancel")
+COMMANDS: Final = ("admit", "refuse", "allow", "deny", "invite", "end", "again", "say", "stop", "confirm", "cancel")
 GRANTS: Final = ("allow", "invite", "again")
+REFUSED: Final = "the owner of the desktop has not admitted you"
 
 
 class HostCommand(NamedTuple):
@@ -37,7 +40,7 @@ class HostCommand(NamedTuple):
     watch: bool = False
     """Whether to invite an observer."""
     node: str = ""
-    """The node ID of a connected guest, or a prefix of it."""
+    """A guest's node ID, a prefix of it, or the guest's name."""
     days: int = DAYS
     interactive: bool = False
     """Whether it was typed or clicked where a guest could have done so. A grant then needs a confirmation."""
@@ -45,6 +48,10 @@ class HostCommand(NamedTuple):
     """The confirmation code, for `confirm`."""
     text: str = ""
     """The chat message, for `say`."""
+    level: Level | None = None
+    """The rights for `admit`. The default is those of the session."""
+    only: bool = False
+    """Whether `allow` or `deny` concerns only the guest `node`."""
 
 
 def parse_command(line: str) -> HostCommand | None:
@@ -54,6 +61,14 @@ def parse_command(line: str) -> HostCommand | None:
             return HostCommand("say", text=line.split(maxsplit=1)[1])
         case ["allow" | "deny" as do, *named] if {*named} <= {*RIGHT_NAMES, ONCE}:
             return HostCommand(do, tuple(Right(word) for word in named if word != ONCE), once=ONCE in named)
+        case ["allow" | "deny", *_, "for", node] if order := parse_command(line.rsplit(maxsplit=2)[0]):
+            return order._replace(node=node, only=True)
+        case ["admit", level, *node] if level in {*Level}:
+            return HostCommand("admit", node=" ".join(node), level=Level(level))
+        case ["admit", *node, level] if level in {*Level}:
+            return HostCommand("admit", node=" ".join(node), level=Level(level))
+        case ["admit" | "refuse" as do, *node]:
+            return HostCommand(do, node=" ".join(node))
         case ["invite", *how] if how in ([], ["watch"]):
             return HostCommand("invite", watch=bool(how))
         case ["end", node]:
@@ -67,7 +82,9 @@ def parse_command(line: str) -> HostCommand | None:
 def command_from_args(args: DeskArguments) -> HostCommand:
     """Build a command from the arguments of a daemon call. Raises UsageError."""
     rights = args.get("rights", [])
-    for name, words, choices in (("do", [args["do"]], COMMANDS), ("rights", rights, RIGHT_NAMES)):
+    levels = [args["level"]] if "level" in args else []
+    checks = ("do", [args["do"]], COMMANDS), ("rights", rights, RIGHT_NAMES), ("level", levels, tuple(Level))
+    for name, words, choices in checks:
         if wrong := [word for word in words if word not in choices]:
             raise UsageError(f"invalid value {wrong[0][:40]!r} for {name}: choose from {', '.join(choices)}")
     return HostCommand(
@@ -80,6 +97,8 @@ def command_from_args(args: DeskArguments) -> HostCommand:
         interactive=args.get("interactive", False),
         code=args.get("code", ""),
         text=args.get("text", ""),
+        level=Level(levels[0]) if levels else None,
+        only=args.get("only", False),
     )
 
 
@@ -119,7 +138,11 @@ class HostCommandHandler:
         `is_relayed` marks a command from the web UI or the API, which log it themselves. Raises CheckFailedError or
         UsageError.
         """
-        if order.interactive and order.do in GRANTS:
+        if order.interactive and (
+            order.do in GRANTS or (order.do == "admit" and self.desktop.grants.someone_has_control)
+        ):
+            if order.do == "admit" or order.only:  # the answer must be for this guest, whoever arrives meanwhile
+                order = order._replace(node=self._addressee(order).node.hex())
             question = await self.confirmations.open(order._replace(interactive=False), self._question(order))
             return {"confirmation": {"text": question.text, "code": question.code}}
         if order.do == "confirm":
@@ -142,6 +165,11 @@ class HostCommandHandler:
             case "cancel":
                 self.confirmations.answer("")
                 self._say(f"Nothing was granted. {self.describe_rights()}")
+            case "admit":
+                self._admit(order)
+            case "refuse":
+                listed = self._addressee(order)
+                await self.desktop.end(listed.node, ENDED if listed.is_in else REFUSED)
             case "allow" | "deny":
                 await self._permit(order)
             case "invite":
@@ -149,7 +177,7 @@ class HostCommandHandler:
             case "say":
                 self.desktop.say(order.text)
             case "end":
-                await self.desktop.end(self._find_guest(order.node).node)
+                await self.desktop.end(self._addressee(order).node)
             case "again":
                 guest = self._reconnecting_guest(order)
                 self._door.offer(guest.node, Role.OBSERVER if guest.watches else Role.CLIENT, order.days)
@@ -168,6 +196,8 @@ class HostCommandHandler:
                 "Create an invitation for "
                 f"{'an observer' if order.watch else 'a guest'}?{given}{seen * bool(self.desktop.guests)}"
             )
+        if order.do == "admit":
+            return f"{self._addressee(order).question} ({order.level or 'with the rights of the session'})."
         if order.do == "again":
             return f"Let {self._reconnecting_guest(order).title} join later sessions for {order.days} days?"
         rights = order.rights or (Right.KEYBOARD, Right.MOUSE)
@@ -175,29 +205,56 @@ class HostCommandHandler:
         if not possible:
             never = f"the policy of this session never allows {' or '.join(rights)}"
             raise CheckFailedError(self.desktop.grants.refusals.get(rights[0], never))
-        return f"Allow guests: {', '.join(possible)}{' (once)' if order.once else ''}?"
+        whom = self._addressee(order).title if order.only else "guests"
+        return f"Allow {whom}: {', '.join(possible)}{' (once)' if order.once else ''}?"
 
     def _reconnecting_guest(self, order: HostCommand) -> Guest:
         if not 0 < order.days <= DAYS_MAX:
             raise UsageError(f"a guest can be allowed to reconnect for 1 to {DAYS_MAX} days")
-        guest = self._find_guest(order.node)
-        if guest.link:
+        listed = self._addressee(order)
+        if listed.link:
             raise CheckFailedError("a guest who came by link cannot get standing access: send a new link next time")
-        return guest
+        for guest in self.desktop.guests:
+            if guest.node == listed.node:
+                return guest
+        raise UsageError(f"{listed.title} is {listed.state}: offer standing access while the guest is connected")
 
     def describe_rights(self) -> str:
-        """Describe the guests' rights, and whether they are suspended."""
+        """Describe the session's rights, those of guests who have others, and whether they are suspended."""
         grants = self.desktop.grants
-        suspended = f" Their input is blocked now: {grants.suspension}." if grants.suspension and grants.allowed else ""
-        return f"Guests may use: {grants.describe()}.{suspended}"
+        exceptions = "".join(
+            f" {guest.title} may use: {grants.describe(guest.node)}."
+            for guest in self.desktop.guest_list
+            if guest.is_approved
+            and not (guest.watches or guest.ending)
+            and grants.labels(guest.node) != grants.labels()
+        )
+        suspended = f" Their input is blocked now: {grants.suspension}." if grants.suspension and grants.in_use else ""
+        others = f"{exceptions} Other guests".lstrip() if exceptions else "Guests"
+        return f"{others} may use: {grants.describe()}.{suspended}"
+
+    def _admit(self, order: HostCommand) -> None:
+        guest, grants = self._addressee(order), self.desktop.grants
+        rights = order.level.rights if order.level else frozenset()
+        if rights:
+            _check_is_no_observer(guest)
+        self.desktop.admit(guest, order.level)
+        self._on_allow(rights)
+        self._say(f"{guest.title} is admitted, sees this desktop and may use: {grants.describe(guest.node)}.")
+        for why in dict.fromkeys(filter(None, map(grants.impossibility, sorted(rights)))):
+            self._say(f"Left out, because {why}.")
+        self.print_hints()
 
     async def _permit(self, order: HostCommand) -> None:
         is_allowed = order.do == "allow"
+        guest = self._addressee(order) if order.only else None
+        if guest and is_allowed and order.rights != (Right.SOUND,):
+            _check_is_no_observer(guest)
         refusals = list[str]()
         rights = order.rights or ((Right.KEYBOARD, Right.MOUSE) if is_allowed else tuple(Right))
         for right in rights:
             try:
-                self.desktop.allow(right, yes=is_allowed, once=order.once)
+                self.desktop.allow(right, yes=is_allowed, once=order.once, node=guest.node if guest else None)
             except PolicyViolationError as error:
                 refusals.append(str(error))
         if is_allowed:
@@ -211,21 +268,21 @@ class HostCommandHandler:
         if refusals:
             raise CheckFailedError(refusals[-1])
 
-    def _find_guest(self, node: str) -> Guest:
-        matches = [guest for guest in self.desktop.guests if node and guest.node.hex().startswith(node.lower())]
-        if len(matches) == 1:
-            return matches[0]
-        raise UsageError(
-            f"the IDs of {len(matches)} guests start with {node}: type more of the ID"
-            if matches
-            else f"no connected guest has an ID that starts with {node[:64] or 'nothing'}: the guest may have just left"
-        )
+    def _addressee(self, order: HostCommand) -> ListedGuest:
+        """Return the guest whom a command is about. Raises UsageError."""
+        guest_list = self.desktop.guest_list
+        if order.node or order.do not in {"admit", "refuse"}:
+            return guest_list.find(order.node)
+        if len(waiting := guest_list.waiting) == 1:
+            return waiting[0]
+        names = ", ".join(guest.title for guest in waiting)
+        raise UsageError(f"several guests are waiting: add the ID of one of {names}" if names else "nobody is waiting")
 
     def print_hints(self) -> None:
         """Print the hints that apply to the current rights."""
-        if Right.SOUND in self.desktop.allowed and Stream.SOUND not in self.desktop.opening.streams:
+        if Right.SOUND in self.desktop.grants.in_use and Stream.SOUND not in self.desktop.opening.streams:
             self._say("Sound is not being recorded: end this session and run `lucid-node share --sound`.")
-        if self.desktop.allowed & {Right.UPLOAD, Right.DOWNLOAD}:
+        if self.desktop.grants.in_use & {Right.UPLOAD, Right.DOWNLOAD}:
             self._say(f"Files exchanged with guests are stored in {self._files.ready()}")
 
     def to_json(self) -> DesktopRow:
@@ -237,15 +294,36 @@ class HostCommandHandler:
             "since": opening.started,
             "answers": True,
             "guests": [guest.to_json() for guest in sorted(desktop.guests, key=lambda guest: guest.since)],
+            "guest_list": [*map(self._guest_row, desktop.guest_list)],
+            "admit": "ask" if desktop.guest_list.asks else "auto",
+            "reused": desktop.reused,
             "asks": [{"node": node.hex(), "right": right, "at": at} for (node, right), at in grants.asked.items()],
             "allowed": [*known_rights(grants.allowed)],
             "once": [*known_rights(grants.once)],
             "possible": [*desktop.policy.rights],
             "refused": {right.value: why for right, why in grants.refusals.items()},
-            "invitations": desktop.invitations.unused(desktop.now()),
+            "invitations": [*desktop.guest_list.unused(desktop.now()).values()],
             "missing": grants.missing,
             "paused": grants.is_paused,
             "sound": Stream.SOUND in opening.streams,
             "files": str(self._files.folder),
             "policy": [*describe_policy(desktop.policy)] if any(opening.policy) else [],
         }
+
+    def _guest_row(self, guest: ListedGuest) -> ListedGuestRow:
+        grants = self.desktop.grants
+        rights = sorted(grants.held(guest.node)) if guest.is_approved else []
+        row = ListedGuestRow(
+            node=guest.node.hex(),
+            name=guest.name,
+            state=guest.state,
+            watches=guest.watches,
+            rights=[*rights],
+            once=[right for right in rights if grants.is_once(guest.node, right)],
+        )
+        return {**row, "by_link": guest.link.in_browser, "code": guest.link.code} if guest.link else row
+
+
+def _check_is_no_observer(guest: ListedGuest) -> None:
+    if guest.watches:
+        raise UsageError(f"{guest.title} has a view-only invitation: send an ordinary one to give more rights")

@@ -60,7 +60,7 @@ class PortalConsent:
             if self._is_asking:
                 self._conclude()
             wanted, self._wanted = self._wanted, set()
-            if wanted & desktop.allowed & desktop.grants.withheld.keys():
+            if wanted & desktop.grants.in_use & desktop.grants.withheld.keys():
                 self._say("Your desktop has to allow this too, and asks you again.")
                 self._is_asking = True
                 portal.ask_again()
@@ -69,7 +69,7 @@ class PortalConsent:
         """Revoke the rights that the dialog has left out, so that guests can ask again, and report the outcome."""
         self._is_asking = False
         desktop = self._desktop
-        refused = sorted(desktop.allowed & desktop.grants.withheld.keys())
+        refused = sorted(desktop.grants.in_use & desktop.grants.withheld.keys())
         for right in refused:
             desktop.allow(right, yes=False)
         outcome = (

@@ -168,7 +168,14 @@ class RdpServer:
         self._connection.flush()
 
     def admit(
-        self, hear: MessageHandler, node: NodeId, since: Millis, send: Callable[[bytes], Any], *, watches: bool
+        self,
+        hear: MessageHandler,
+        wait_until_allowed: Callable[[NodeId], Awaitable[None]],
+        node: NodeId,
+        since: Millis,
+        send: Callable[[bytes], Any],
+        *,
+        watches: bool,
     ) -> Guest:
         """Create the Guest for an RDP client. Raises GuestRefusedError."""
         if watches:
@@ -178,14 +185,20 @@ class RdpServer:
                 "another guest is using the only RDP connection: run the command again without --rdp"
             )
         self._guest = node
-        return RdpGuest(self, hear, node, since, send)
+        return RdpGuest(self, hear, partial(wait_until_allowed, node), node, since, send)
 
 
 class RdpGuest(Guest):
     """A guest whose client talks to xrdp. The desktop itself sends it only control messages."""
 
     def __init__(
-        self, server: RdpServer, hear: MessageHandler, node: NodeId, since: Millis, send: Callable[[bytes], Any]
+        self,
+        server: RdpServer,
+        hear: MessageHandler,
+        wait_until_allowed: Callable[[], Awaitable[None]],
+        node: NodeId,
+        since: Millis,
+        send: Callable[[bytes], Any],
     ) -> None:
         alone = trio.Lock()
 
@@ -197,6 +210,7 @@ class RdpGuest(Guest):
         self.gets_frames = False
         self._server = server
         self._hear = hear
+        self._wait_until_allowed = wait_until_allowed
         self._rights = list[Right]()
         self._copied, self._to_copy = trio.open_memory_channel[str](1)
         self._begun = trio.Event()
@@ -233,6 +247,13 @@ class RdpGuest(Guest):
 
     async def serve(self) -> None:
         """Forward xrdp's data to the client until the guest is disconnected."""
+        async with bare_nursery() as nursery:
+            nursery.start_soon(self._relay)
+            await super().serve()
+            nursery.cancel_scope.cancel()
+
+    async def _relay(self) -> None:
+        await self._wait_until_allowed()
         async with self._server.taken, await trio.open_unix_socket(str(self._server.door)) as self._xrdp:
             self._begun.set()
             self._server.allow(self._rights)
@@ -243,8 +264,6 @@ class RdpGuest(Guest):
                     nursery.start_soon(
                         self._server.clipboard.watch, lambda: Right.PASTE in self._rights, partial(self._paste, nursery)
                     )
-                    await super().serve()
-                    nursery.cancel_scope.cancel()
             finally:
                 self._begun = trio.Event()
                 self._server.allow(())
@@ -260,6 +279,7 @@ class RdpGuest(Guest):
 
     async def _pass_on(self) -> None:
         while data := await self._xrdp.receive_some(READ_BYTES):
+            await self._wait_until_allowed()  # xrdp's picture does not stop when the recording has a gap
             await self._send(SharingMessage(SharingMessageKind.RDP, bytes(data)).pack())
         raise trio.BrokenResourceError("xrdp has closed the connection")
 

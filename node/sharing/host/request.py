@@ -17,6 +17,7 @@ from pipeline.proofs.rights import CONTROL, Right
 FPS: Final = 25
 """The frame rate if neither the request nor record.fps sets one. It is high enough for guests to see smooth video."""
 INVITATION_S: Final = 3600
+ADMISSIONS: Final = ("ask", "auto")
 WINDOW_ONLY: Final = "a single window is shared view-only, because keys would follow the focus into unrecorded windows"
 
 
@@ -37,6 +38,8 @@ class ShareRequest:
     """Invite by a link for Tor Browser. A node that has joined no network always does."""
     allow: tuple[Right, ...] = ()
     """The rights that guests have from the start."""
+    admit: str = "auto"
+    """With "ask", each guest waits until the owner admits them. With "auto", agreeing to the recording is enough."""
     policy: Policy | None = None
     files: Path | None = None
     """The directory for uploads and downloads. The default is a new one in the downloads directory."""
@@ -87,6 +90,7 @@ class ShareRequest:
         check_field("invitation_lasts", self.invitation_lasts, float, value_parsers.duration)
         check_field("fresh", None if isinstance(self.fresh, bool) else self.fresh, tuple, value_parsers.screen, "x")
         check_choices("allow", self.allow, [*Right])
+        check_choices("admit", [self.admit], ADMISSIONS)
 
     def _check_source(self, policy: Policy) -> None:
         if self.display and self.is_virtual:

@@ -23,6 +23,7 @@ from node.sessions.recording.recorder import Recorder
 from node.sharing.calls import AGREE, MEET, AgreeArguments, MeetArguments
 from node.sharing.connections.entrance import Entrance, serve_guest
 from node.sharing.connections.guest_messages import handle_message
+from node.sharing.connections.guest_rights import GuestChannel
 from node.sharing.files.shared_folder import Permission, SharedFiles
 from node.sharing.host.calls import ADDRESSES
 from node.sharing.host.desktop import SharedDesktop
@@ -89,11 +90,12 @@ class SharingHost:
         desktop = self._desktop = self._create_desktop(devices)
         self._files = self._create_files()
         on_refused = RefusedGuests(recorder.now, partial(queue_alert, home)).note
+        may_see_rdp = partial(desktop.wait_until_allowed, channel=GuestChannel.RDP)
         self._entrance = Entrance(
             desktop,
             files=self._files,
             identity=context.identity,
-            admit_rdp=partial(rdp.admit, partial(handle_message, desktop)) if rdp else None,
+            admit_rdp=partial(rdp.admit, partial(handle_message, desktop), may_see_rdp) if rdp else None,
             keep_participants=partial(save_participants, folder),
             mark_link_guest=self._mark_link_guest,
             on_refused=on_refused,
@@ -139,6 +141,7 @@ class SharingHost:
             refusals=devices.refusals,
             resize=context.display.resizer.request if context.display.resizer else None,
             on_used_up=lambda right: context.observer.say(f"`{right}` was allowed once, and has ended."),
+            asks=context.request.admit == "ask",
         )
 
     def _create_files(self) -> SharedFiles:
@@ -147,7 +150,7 @@ class SharingHost:
         def report_transfer(kind: str, **fields: object) -> None:
             self._report_event(kind, **fields)
             for right in known_rights([kind]):
-                desktop.note_use(right)
+                desktop.spend(NodeId(bytes.fromhex(str(fields["node"]))), right)
 
         return SharedFiles(
             Path(named or downloads() / f"lucid-{self._opening.session.hex()[:12]}").absolute(),
@@ -155,7 +158,7 @@ class SharingHost:
                 desktop.refusal,
                 desktop.wait_until_refused,
                 partial(file_refusal, desktop.policy),
-                lambda right: right in desktop.grants.once,
+                lambda right: any(desktop.grants.is_once(guest.node, right) for guest in desktop.guest_list),
             ),
             report_transfer,
             desktop.clipboard.offer,
@@ -230,10 +233,13 @@ class SharingHost:
             await nursery.start(view.run)
 
     async def _close_when_stopped(self) -> None:
-        await self._recorder.stop.wait()
-        portal = self._recorder.portal
-        reason = self._recorder.breached or (portal.interruption if portal and portal.ended.is_set() else "")
-        await (self._desktop.close(f"the session is over: {reason}") if reason else self._desktop.close())
+        recorder = self._recorder
+        with recorder.hold_trail():  # for the guests' last receipts, and the bytes of interrupted transfers
+            await recorder.stop.wait()
+            portal = recorder.portal
+            reason = recorder.breached or (portal.interruption if portal and portal.ended.is_set() else "")
+            await (self._desktop.close(f"the session is over: {reason}") if reason else self._desktop.close())
+            await self._entrance.streams.drain()
 
     def _report_event(self, kind: str, **fields: object) -> None:
         self._recorder.log_event(kind, **fields)
@@ -258,7 +264,7 @@ class SharingHost:
     def _readmit(self, role: Role, node: NodeId) -> Invitation:
         """Create an invitation that is tied to a node, so that ending the node's visit revokes it even if unused."""
         secret, expires = self._create_secret(role)
-        self._desktop.invitations.reserve(secret, node)
+        self._desktop.guest_list.reserve(secret, node)
         return self._invitation(secret, expires)
 
     def _create_secret(self, role: Role) -> tuple[bytes, Millis]:

@@ -28,6 +28,7 @@ from node.net.http import HttpConnection, HttpRequest, NoHttp, PrefixedStream
 from node.net.nursery import bare_nursery
 from node.net.serving import ConnectionServer
 from node.sharing.connections.entrance import Entrance, serve_guest
+from node.sharing.connections.guest_list import GuestState
 from node.sharing.connections.guests import GuestRefusedError, LinkGuest
 from node.sharing.guest.guest_files import FILES, GuestFiles
 from node.sharing.links.link_handshake import OwnerHandshake
@@ -205,8 +206,10 @@ class Gateway:
         guest = self._handshake.finish(challenge, await socket.expect(SharingMessageKind.KEY))
         connection.is_desktop = True
         self._connections.authenticate(connection, guest.key)
-        if guest.key not in self._desktop.link_guests:
-            self._desktop.link_guests[guest.key] = guest
+        listed = self._desktop.guest_list.get(guest.key)
+        assert listed is not None  # the handshake has redeemed the link
+        if listed.link is None:
+            listed.link = guest
             self._announce(guest)
         files = GuestFiles(partial(self._open_stream, guest.key), partial(_report_transfer, socket))
         self._files[challenge.token] = guest.key, files
@@ -214,7 +217,7 @@ class Gateway:
             await serve_guest(self._entrance, guest.key, socket)
         finally:
             del self._files[challenge.token]
-        if guest.in_browser and all(participant.key != guest.key for participant in self._desktop.participants):
+        if guest.in_browser and listed.state is GuestState.INVITED and not listed.has_timed_out:
             self._on_declined(guest.key)
 
     @asynccontextmanager

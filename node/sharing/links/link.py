@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from node.exits import UsageError
-from node.sharing.connections.admission import SECRET_BYTES
+from node.sharing.connections.guest_list import SECRET_BYTES
 from node.tor.onion import BadOnionError, Onion, parse_onion
 
 PORT: Final = 80

@@ -20,7 +20,7 @@ from blake3 import blake3
 from consensus.ids import NO_NETWORK, Network, NodeId, SessionId
 from consensus.signing import KeyPair, verify
 from node.exits import CheckFailedError
-from node.sharing.connections.admission import SECRET_BYTES
+from node.sharing.connections.guest_list import SECRET_BYTES
 from node.sharing.connections.guests import GuestRefusedError, LinkGuest
 from node.sharing.links.link import Link
 from node.sharing.protocol import BadMessageError

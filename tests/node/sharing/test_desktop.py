@@ -207,7 +207,7 @@ async def test_guest_input_is_injected_only_while_allowed() -> None:
         while stage.trail[-1][0] != "left":
             await trio.sleep(0.001)
         assert stage.devices.done == [["t", "yes"]]
-        assert [kind for kind, _ in stage.trail] == ["guest", "ask", "allow", "deny", "left"]
+        assert [kind for kind, _ in stage.trail] == ["arrive", "guest", "ask", "allow", "deny", "left"]
 
 
 async def test_clipboard_text_is_transferred_only_while_allowed() -> None:
@@ -281,7 +281,7 @@ async def test_guest_without_valid_consent_is_refused() -> None:
         guest = stage.connect(KEYS[0])
         await guest.join(secret, signs=False)
         assert "has not signed" in json.loads(await guest.expect(SharingMessageKind.NO))
-        assert (stage.participants, stage.trail) == ([], [])
+        assert (stage.participants, stage.trail) == ([], [("arrive", {"node": KEYS[0].public.hex()})])
 
 
 async def test_observer_input_and_requests_are_ignored() -> None:
@@ -340,7 +340,7 @@ async def test_guest_limit_is_enforced_and_removed_guest_cannot_return() -> None
         assert "guests has been reached" in json.loads(await late.expect(SharingMessageKind.NO))
         await stage.desk.end(NodeId(KEYS[GUESTS_MAX - 1].public))
         assert "ended your visit" in json.loads(await guests[-2].expect(SharingMessageKind.NO))
-        assert "already used" in await stage.connect(KEYS[GUESTS_MAX - 1]).refused(secrets[-2])
+        assert "ended your visit" in await stage.connect(KEYS[GUESTS_MAX - 1]).refused(secrets[-2])
 
 
 @pytest.mark.parametrize("nonsense", [b"GET / HTTP/1.1\r\n\r\n", b"H\xff\xff\xff\xff", b"I\0\0\0\2[]", b""])

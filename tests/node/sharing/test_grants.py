@@ -7,11 +7,10 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from node.exits import CheckFailedError
-from node.sharing.connections.confirmations import ANSWER_S
 from node.sharing.connections.guests import display_name
 from node.sharing.host.desktop import GAP_PATIENCE_S
 from node.sharing.input.input_queue import LostKeys
-from node.sharing.protocol import SharingMessageKind
+from node.sharing.protocol import DIALOG_S, SharingMessageKind
 from tests.node.sharing.test_desktop import KEYS, at_once, desktop_harness
 from tests.node.sharing.test_host_commands import Owner
 
@@ -94,7 +93,7 @@ async def test_pending_confirmation_ends_on_denial_or_timeout(tmp_path, autojump
         guest, owner = await guest_with_rights(stage), Owner(stage, tmp_path)
         nursery.start_soon(owner.orders.confirmations.expire, owner.output.append)
         await owner.execute(do="allow", rights=["copy"], interactive=True)
-        assert await try_all_input(stage, guest, ANSWER_S - 2) == []
+        assert await try_all_input(stage, guest, DIALOG_S - 2) == []
         await trio.sleep(4)
         assert ("nothing was granted" in owner.output[-1], await try_all_input(stage, guest)) == (True, EVERYTHING)
         await owner.execute(do="allow", rights=["copy"], interactive=True)

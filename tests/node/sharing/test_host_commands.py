@@ -89,7 +89,7 @@ async def test_owner_allows_and_denies_requests_and_removes_guest(tmp_path: Path
         await guest.join(secret)
         for right in (b"mouse", b"keyboard", b"mouse", b"everything"):
             await guest.send(SharingMessageKind.ASK, right)
-        while len(stage.trail) < 4:
+        while len(stage.trail) < 5:
             await guest.expect(SharingMessageKind.RIGHTS)
         result = owner.orders.to_json()
         assert [(one["node"], one["right"]) for one in result["asks"]] == [
@@ -109,10 +109,12 @@ async def test_owner_allows_and_denies_requests_and_removes_guest(tmp_path: Path
         entries = [(kind, fields.get("right")) for kind, fields in stage.trail]
         asked = [("ask", "mouse"), ("ask", "keyboard"), ("ask", "mouse")]
         assert entries == [
+            ("arrive", None),
             ("guest", None),
             *asked,
             ("allow", "mouse"),
             ("deny", "keyboard"),
+            ("ended", None),
             ("left", None),
             ("deny", "mouse"),
         ]
@@ -122,11 +124,11 @@ async def test_owner_allows_and_denies_requests_and_removes_guest(tmp_path: Path
 async def test_impossible_commands_fail_with_specific_errors(tmp_path: Path) -> None:
     async with desktop_harness() as stage:
         owner = Owner(stage, tmp_path)
-        stage.desk.policy = replace(UNRESTRICTED, rights=("mouse",))
+        stage.desk.grants.policy = replace(UNRESTRICTED, rights=("mouse",))
         for args, kind, message in (
             ({"do": "allow", "rights": ["keyboard"]}, CheckFailedError, "never allows keyboard"),
-            ({"do": "end", "node": "ab"}, UsageError, "no connected guest has an ID that starts with ab"),
-            ({"do": "end"}, UsageError, "no connected guest"),
+            ({"do": "end", "node": "ab"}, UsageError, "no guest has an ID that starts with ab"),
+            ({"do": "end"}, UsageError, "no guest"),
             ({"do": "again", "node": "ab", "days": 731}, UsageError, "1 to 730 days"),
         ):
             with pytest.raises(kind, match=message):

@@ -80,7 +80,7 @@ async def test_one_time_right_ends_on_first_use_or_when_last_guest_leaves() -> N
         assert stage.trail[-3:] == [
             ("allow", {"right": "mouse"}),
             ("paste", {"node": KEYS[0].public.hex(), "characters": 3}),
-            ("deny", {"right": "paste"}),
+            ("deny", {"right": "paste", "spent": True}),
         ]
         await guest.stream.aclose()
         while "keyboard" in stage.desk.allowed:

@@ -27,7 +27,7 @@ from node.sharing.guest import guest_files
 from node.sharing.guest.guest_files import GuestFiles
 from node.sharing.policies.policy import UNRESTRICTED, file_refusal
 from node.sharing.protocol import PIECE_BYTES, SharingMessage, SharingMessageKind
-from pipeline.proofs.rights import Right
+from pipeline.proofs.rights import RIGHT_NAMES, Right
 from tests.node.sharing.test_desktop import KEYS, DesktopHarness, desktop_harness
 from tests.system.waiting import PATIENCE_S
 
@@ -83,7 +83,8 @@ class TransferHarness:
 
     def audit(self, kind: str, **fields: object) -> None:
         self.stage.trail.append((kind, fields))
-        self.stage.desk.note_use(kind)
+        if kind in RIGHT_NAMES:
+            self.stage.desk.spend(bytes.fromhex(fields["node"]), kind)
 
     async def paste(self, what: dict[str, bytes]) -> None:
         self.pasted.append(what)
