@@ -174,7 +174,7 @@ def _welcome(entrance: Entrance, guest: Guest) -> dict[str, object]:
         "owner": of.identity.hex(),
         "session": of.session.hex(),
         "guest": guest.node.hex(),
-        "features": [*(name for name, is_offered in features.items() if is_offered), "point"],
+        "features": [*(name for name, is_offered in features.items() if is_offered), "point", "resume"],
     }
 
 

@@ -52,7 +52,7 @@ REASON_BYTES_MAX: Final = 123
 """The maximum length of a WebSocket close reason."""
 FROM_PAGE: Final = frozenset(
     {SharingMessageKind.RDP, SharingMessageKind.INPUT, SharingMessageKind.PASTE, SharingMessageKind.ASK}
-    | {SharingMessageKind.OPTIONS, SharingMessageKind.CHAT, SharingMessageKind.RESIZE}
+    | {SharingMessageKind.OPTIONS, SharingMessageKind.CHAT, SharingMessageKind.RESIZE, SharingMessageKind.POINT}
 )
 DECLINED: Final = (
     "you did not agree to the policy of this desktop, so nothing was signed: connect again if you change your mind"
@@ -283,7 +283,7 @@ class Visit:
     async def _relay(self, page: Page) -> None:
         async with self.open_stream() as desktop, bare_nursery() as nursery:
             self._claim = ReceiptClaim.SHOWN
-            self._has_expired = self._has_sent_name = False
+            self._is_waiting = self._has_expired = self._has_sent_name = False
             run = ShownFrames(self._invitation.session)
 
             async def up() -> None:

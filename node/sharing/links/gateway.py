@@ -42,6 +42,8 @@ _CORS: Final = (
     (b"access-control-allow-headers", b"content-type"),
 )
 """The standalone viewer has no origin. The token in the path authorises a request, not the origin or a cookie."""
+_ESCAPED_FRAGMENT: Final = ("/%23", "/%25")
+"""The start of the path if a messenger has escaped the link's #, once or more. The viewer finds the secret there."""
 STRANGERS_MAX: Final = 64
 STRANGER_BYTES_MAX: Final = 32 << 10
 STRANGER_S: Final = 60.0
@@ -184,7 +186,7 @@ class Gateway:
         if request.method == b"GET" and path == "/desk":
             await self._serve_websocket(connection, PrefixedStream(connection, http.read))
             return False
-        if request.method == b"GET" and path.partition("?")[0] == "/":
+        if request.method == b"GET" and (path.partition("?")[0] == "/" or path.startswith(_ESCAPED_FRAGMENT)):
             return await send_viewer(http, request)
         return await http.answer(404, b"there is no such page\n")
 

@@ -48,7 +48,8 @@ async def test_client_waits_while_daemon_is_down_then_is_forwarded() -> None:
         with socket.socket(fileno=os.dup(fd)) as desk:
             received.append(desk.recv(100))
             desk.sendall(SharingMessage(SharingMessageKind.WELCOME, b'{"network": "00"}').pack())
-            desk.sendall(SharingMessage(SharingMessageKind.RIGHTS, b'{"allowed": []}').pack())
+            for rights in (b'{"allowed": [], "waiting": true}', b'{"allowed": []}'):
+                desk.sendall(SharingMessage(SharingMessageKind.RIGHTS, rights).pack())
             received.append(desk.recv(100))
             desk.sendall(SharingMessage(SharingMessageKind.RDP, b"an answer").pack())
             desk.recv(100)
@@ -67,6 +68,8 @@ async def test_client_waits_while_daemon_is_down_then_is_forwarded() -> None:
     hello, question = filter(None, received)
     assert hello == SharingMessage(SharingMessageKind.HELLO, INVITATION.secret + b"rdp").pack()
     assert question == SharingMessage(SharingMessageKind.RDP, b"a question").pack()
+    assert messages[-3].startswith("Waiting for the owner to admit you. If your RDP client gives up")
+    assert messages[-2:] == ["The owner has admitted you.", "You may use: nothing."]
     assert [sentence for sentence in messages if "unreachable" in sentence] == [
         "The desktop is unreachable: no daemon runs. Your client will retry."
     ]
