@@ -11,7 +11,7 @@ import shlex
 import sys
 import time
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -44,6 +44,7 @@ from netsim.results.png import can_draw
 from netsim.results.run import Run, write
 from netsim.scenario_kinds import KINDS, Instrumentation, build, kind_of
 from netsim.scenarios import from_file, recipe
+from node.console import Console
 from node.exits import UNAVAILABLE, UnavailableError, UsageError
 from node.overlay.feeds.entries import LogName
 from node.overlay.feeds.own_log import Append
@@ -76,7 +77,7 @@ def perform(made: Any, what: Recipe, *, as_lines: bool = False) -> tuple[float, 
 def run(args: argparse.Namespace) -> int:
     """Run a scenario (`lucid-netsim run`)."""
     if args.example:
-        print(explaining.example(named(args.scenario or "bootstrap")), end="")
+        Console().print_document(explaining.example(named(args.scenario or "bootstrap")))
         return HELD
     if args.scenario is None:
         raise UnknownScenarioError(
@@ -84,7 +85,7 @@ def run(args: argparse.Namespace) -> int:
         )
     base, settings, more, what = _read_run(args)
     for fault in late_faults(more, what.duration_ms):
-        print(f"lucid-netsim: warning: {describe_late_fault(fault, what.duration_ms)}", file=sys.stderr)
+        Console().warn(f"lucid-netsim: warning: {describe_late_fault(fault, what.duration_ms)}")
     out = Path(args.out) if args.out else None
     command = _command(args.scenario, what, settings)
     if out is not None:
@@ -99,7 +100,7 @@ def run(args: argparse.Namespace) -> int:
     if interrupted:
         return UNAVAILABLE
     if more.faults and numbers["broken"] and numbers["broken"]["check"] == FaultsTook.__name__:
-        print(INEFFECTIVE_FAULT, file=sys.stderr)
+        Console().warn(INEFFECTIVE_FAULT)
     if numbers["broken"] and kind.leaves_tape:
         _save_replay(what, made.broken, made.world.digest(), out or Path(), shrink=args.shrink)
     return BROKE if numbers["broken"] else HELD
@@ -172,7 +173,7 @@ def _run_seeds(args: argparse.Namespace, out: Path | None) -> int:
             folder = Path() if out is None else batch.folder(out, result["seed"])
             path = _tape_in(folder, result["scenario"], result["seed"])
             kept = f" To reproduce: lucid-netsim replay {path}" if path.exists() else ""
-            print(f"seed {result['seed']}: {broken['check']}: {broken['sentence']}.{kept}", file=sys.stderr)
+            Console().warn(f"seed {result['seed']}: {broken['check']}: {broken['sentence']}.{kept}")
     return UNAVAILABLE if played.partial else HELD if played.ok else BROKE
 
 
@@ -232,18 +233,18 @@ def _save_replay(what: Recipe, broken: Broken, digest: str, folder: Path, *, shr
     kept, runs = tape.capture_minimal(what, build, broken, digest, shrink)
     if runs:
         faults = kept.recipe.plan.faults
-        print(f"{len(faults)} of {len(what.plan.faults)} faults suffice ({runs} runs):", file=sys.stderr)
+        Console().warn(f"{len(faults)} of {len(what.plan.faults)} faults suffice ({runs} runs):")
         for fault in faults:
-            print(f"  {without_empty_field(format_fault(fault))}", file=sys.stderr)
+            Console().warn(f"  {without_empty_field(format_fault(fault))}")
     path = _tape_in(folder, what.scenario, what.seed)
     tape.write(path, kept)
-    print(f"{broken.check}: {broken.sentence}. To reproduce: lucid-netsim replay {path}", file=sys.stderr)
+    Console().warn(f"{broken.check}: {broken.sentence}. To reproduce: lucid-netsim replay {path}")
 
 
 def _print_result(numbers: dict[str, Any], lines: list[str], out: Path | None, *, as_json: bool) -> None:
     if out is not None:
         lines = [*lines, f"  report: {out / page.NAME}", *_png_note()]
-    print(json.dumps(numbers, ensure_ascii=False) if as_json else "\n".join(lines))
+    _print(numbers, lines, as_json=as_json)
 
 
 def _png_note() -> list[str]:
@@ -266,12 +267,14 @@ def replay(args: argparse.Namespace) -> int:
     broken = kept.broken
     result = {"scenario": kept.recipe.scenario, "seed": kept.recipe.seed, "digest": world.digest(), **broken._asdict()}
     if args.json:
-        print(json.dumps(result))
+        Console(as_json=True).result(result)
     else:
-        print(f"{kept.recipe.scenario}, seed {kept.recipe.seed}: reproduced the same violation at {broken.now}:")
-        print(f"  {broken.check}: {broken.sentence}")
+        Console().say(
+            f"{kept.recipe.scenario}, seed {kept.recipe.seed}: reproduced the same violation at {broken.now}:",
+            f"  {broken.check}: {broken.sentence}",
+        )
         if out is not None:
-            print(f"  report: {out / page.NAME}")
+            Console().say(f"  report: {out / page.NAME}")
     return BROKE
 
 
@@ -299,7 +302,7 @@ def compare(args: argparse.Namespace) -> int:
     lines = format_with_table(summary, table)
     if out is not None:
         lines.append(f"  page: {beside.write(out, runs, (a, b), summary, table)}")
-    print(json.dumps(result) if args.json else "\n".join(lines))
+    _print(result, lines, as_json=args.json)
     return HELD
 
 
@@ -316,15 +319,15 @@ def list_scenarios(args: argparse.Namespace) -> int:
             }
             for scenario in SCENARIOS.values()
         ]
-        print(json.dumps({"scenarios": rows}))
+        Console(as_json=True).result({"scenarios": rows})
         return HELD
     wide = max(map(len, SCENARIOS)) + 2
     for scenario in SCENARIOS.values():
-        print(f"{scenario.name:<{wide}}{scenario.shows}")
+        Console().say(f"{scenario.name:<{wide}}{scenario.shows}")
         options = ", ".join(f"{key}={value}" for key, value in scenario.options.items())
-        print(f"{'':<{wide}}{scenario.minutes} min" + (f"; {options}" if options else ""))
-    print("\nEach scenario is shown with its default duration and options.")
-    print("To see what the options mean, run `lucid-netsim explain SCENARIO`.")
+        Console().say(f"{'':<{wide}}{scenario.minutes} min" + (f"; {options}" if options else ""))
+    Console().say("", "Each scenario is shown with its default duration and options.")
+    Console().say("To see what the options mean, run `lucid-netsim explain SCENARIO`.")
     return HELD
 
 
@@ -339,9 +342,8 @@ def hunt(args: argparse.Namespace) -> int:
         counts[prey.recipe.scenario] += 1
         overwrite(f"{sum(counts.values())} simulations, {time.monotonic() - spent:.0f} s")
         if prey.is_found and prey.broken is not None:
-            print(
-                f"simulation {prey.world}, {prey.recipe.scenario}: {prey.broken.check}: {prey.broken.sentence}",
-                file=sys.stderr,
+            Console().warn(
+                f"simulation {prey.world}, {prey.recipe.scenario}: {prey.broken.check}: {prey.broken.sentence}"
             )
 
     worlds = None if args.world is None else [args.world]
@@ -359,7 +361,7 @@ def hunt(args: argparse.Namespace) -> int:
                 "of": of,
             }
         )
-        print(f"{left} of {of} faults suffice. To reproduce: lucid-netsim replay {path}", file=sys.stderr)
+        Console().warn(f"{left} of {of} faults suffice. To reproduce: lucid-netsim replay {path}")
     result = {
         "seed": args.seed,
         "worlds": sum(counts.values()),
@@ -367,9 +369,9 @@ def hunt(args: argparse.Namespace) -> int:
         "broken": tapes,
     }
     if args.json:
-        print(json.dumps(result))
+        Console(as_json=True).result(result)
     else:
-        print(
+        Console().say(
             f"{result['worlds']} simulations from seed {args.seed} in {time.monotonic() - spent:.0f} s: "
             f"{len(failures)} failed"
         )
@@ -389,18 +391,18 @@ def safety(args: argparse.Namespace) -> int:
             saved = (
                 "" if out is None else f". To reproduce: lucid-netsim replay {fuzz.save_failure(result, build, out)[0]}"
             )
-            print(f"seed {result.world}: {result.broken.check}: {result.broken.sentence}{saved}", file=sys.stderr)
+            Console().warn(f"seed {result.world}: {result.broken.check}: {result.broken.sentence}{saved}")
 
     failed, happened = run_clubs(range(args.seed, args.seed + args.runs), report_result, args.lies_from)
     if args.json:
         broken = {str(result.world): result.broken._asdict() for result in failed if result.broken}
-        print(
-            json.dumps({"seed": args.seed, "runs": args.runs, "ok": not failed, "broken": broken, "happened": happened})
+        Console(as_json=True).result(
+            {"seed": args.seed, "runs": args.runs, "ok": not failed, "broken": broken, "happened": happened}
         )
     else:
         outcome = f"{len(failed)} BROKEN" if failed else "every invariant held"
-        print(f"{args.runs:,} clubs from seed {args.seed}: {outcome}")
-        print("\n".join(f"  {count:>7,} {what}" for what, count in happened.items()))
+        Console().say(f"{args.runs:,} clubs from seed {args.seed}: {outcome}")
+        Console().say(*(f"  {count:>7,} {what}" for what, count in happened.items()))
     return BROKE if failed else HELD
 
 
@@ -415,23 +417,23 @@ def rehearse(args: argparse.Namespace) -> int:
         broke |= bool(outcome.complaints)
         result.append({"seed": seed, **outcome._asdict()})
         if not args.json:
-            print("\n".join(rehearsal.format_summary(seed, args.nodes, outcome)))
+            Console().say(*rehearsal.format_summary(seed, args.nodes, outcome))
     if args.json:
-        print(json.dumps({"nodes": args.nodes, "rehearsals": result, "ok": not broke}))
+        Console(as_json=True).result({"nodes": args.nodes, "rehearsals": result, "ok": not broke})
     return BROKE if broke else HELD
 
 
 def explain(args: argparse.Namespace) -> int:
     """Describe a scenario's model (`lucid-netsim explain`)."""
     result = explaining.describe_scenario(named(args.scenario))
-    print(json.dumps(result, ensure_ascii=False) if args.json else "\n".join(explaining.format_description(result)))
+    _print(result, explaining.format_description(result), as_json=args.json)
     return HELD
 
 
 def what_if(args: argparse.Namespace) -> int:
     """Forecast a described network (`lucid-netsim what-if`). The exit code is 1 if any run violated an invariant."""
     if args.example:
-        print(whatif.example(), end="")
+        Console().print_document(whatif.example())
         return HELD
     if args.file is None:
         raise UnknownScenarioError("what-if requires a FILE: use --example to print one")
@@ -452,7 +454,7 @@ def what_if(args: argparse.Namespace) -> int:
     lines = [*whatif_report.format_summary(result)]
     if out is not None:
         lines.append(f"  report: {whatif_report.write(out, result)}")
-    print(json.dumps(result, ensure_ascii=False) if args.json else "\n".join(lines))
+    _print(result, lines, as_json=args.json)
     return HELD if result["ok"] else BROKE
 
 
@@ -469,15 +471,21 @@ HANDLERS: Final = {
 }
 
 
+def _print(result: Mapping[str, object], lines: Iterable[str], *, as_json: bool) -> None:
+    console = Console(as_json)
+    console.say(*lines)
+    console.result(result)
+
+
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command. An error is printed as one line on stderr and, with --json, also as an object on stdout."""
     entrypoint.open_streams()
     words = sys.argv[1:] if argv is None else argv
 
     def report_error(sentence: str, code: int) -> None:
-        print(f"lucid-netsim: {sentence}", file=sys.stderr)
+        Console().warn(f"lucid-netsim: {sentence}")
         if "--json" in words:
-            print(json.dumps({"error": sentence, "code": code}))
+            Console(as_json=True).result({"error": sentence, "code": code})
 
     def work() -> int:
         args = parser(HANDLERS).parse_args(words)

@@ -1,4 +1,8 @@
-"""Command output: text on stdout, one JSON object as the last line with --json, and progress on a terminal."""
+"""Command output: text on stdout, one JSON object as the last line with --json, and progress on a terminal.
+
+Text can come from a guest, a bundle or a peer. Each string is therefore printed as exactly one line, in which nothing
+can move the cursor or reverse the text. Callers pass several lines as several strings, and escape nothing.
+"""
 
 import json
 import os
@@ -15,6 +19,8 @@ from typing import Final, TextIO
 from node.exits import UnavailableError, UsageError, reason
 
 _SUGGESTION: Final = re.compile(r"(?:`|: +|^ +)lucid-node (?![^`]*--(?:home|help))\w")
+_CONTROLS: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
+"""Control characters, line and paragraph separators, and direction embeddings, overrides and isolates."""
 
 
 @dataclass
@@ -50,11 +56,14 @@ class Console:
         if failures:
             raise _write_failure(failures[0])
 
-    def say(self, sentence: str = "") -> None:
-        """Print a line of text, unless JSON was requested."""
-        if not self.as_json:
-            self._note_suggestion(sentence)
-            self._print(_escape_controls(sentence))
+    def say(self, *lines: str) -> None:
+        """Print each string as one line, unless JSON was requested."""
+        if lines and not self.as_json:
+            self._print(self._format(lines))
+
+    def print_document(self, text: str) -> None:
+        """Print a text of Lucid's own, such as a script, with its line breaks. It must not quote foreign text."""
+        self.say(*text.rstrip("\n").split("\n"))
 
     def report(self, sentence: str, **_data: object) -> None:
         """Print an event that matters without a terminal too. The web UI gets its facts, or else the sentence."""
@@ -64,8 +73,9 @@ class Console:
         """Print what the command is waiting for. In the web UI, it replaces the previous such line."""
         self.report(sentence, progress=sentence)
 
-    def _note_suggestion(self, sentence: str) -> None:
-        self.has_suggested |= _SUGGESTION.search(sentence) is not None
+    def _format(self, lines: Sequence[str]) -> str:
+        self.has_suggested |= any(map(_SUGGESTION.search, lines))
+        return "\n".join(map(one_line, lines))
 
     def result(self, data: Mapping[str, object]) -> None:
         """Print the result as one line of JSON, if that was requested. Bytes are encoded as lowercase hex."""
@@ -73,7 +83,8 @@ class Console:
         if self.as_json:
             # Use JSON's own escapes unless the stream is UTF-8: Python's backslashreplace escapes are not valid JSON.
             is_whole = (getattr(self.out, "encoding", None) or "utf-8").lower().replace("-", "") == "utf8"
-            self._print(json.dumps(data, default=_json_default, ensure_ascii=not is_whole))
+            text = json.dumps(data, default=_json_default, ensure_ascii=not is_whole)
+            self._print(_CONTROLS.sub(lambda control: f"\\u{ord(control[0]):04x}", text))
 
     def _print(self, text: str) -> None:
         try:
@@ -100,13 +111,13 @@ class Console:
     def redraw(self, lines: Sequence[str], over: int) -> int:
         """Overwrite the last `over` lines with these, and return the number of lines drawn."""
         up = f"\x1b[{over}A" if over else ""
-        print(up + "".join([f"\x1b[2K{line}\n" for line in lines]), end="", file=self.out, flush=True)
+        print(up + "".join([f"\x1b[2K{one_line(line)}\n" for line in lines]), end="", file=self.out, flush=True)
         return len(lines)
 
-    def warn(self, sentence: str) -> None:
-        """Print a line on stderr, whatever the form of the output. A closed stderr does not interrupt the work."""
-        self._note_suggestion(sentence)
-        _try_write(self.err, f"{_escape_controls(sentence)}\n")
+    def warn(self, *lines: str) -> None:
+        """Print each string as one line on stderr, even with JSON. A closed stderr does not interrupt the work."""
+        if lines:
+            _try_write(self.err, f"{self._format(lines)}\n")
 
     def confirm(self, question: str, undone: str, *, yes: bool) -> bool:
         """Ask for confirmation on the terminal, unless `--yes` is set. Raise UsageError if prompting is impossible."""
@@ -153,12 +164,9 @@ def _try_write(stream: TextIO, text: str) -> None:
         print(text, end="", file=stream, flush=True)
 
 
-_CONTROL_ESCAPES: Final = {code: f"\\x{code:02x}" for code in (*range(32), *range(127, 160)) if chr(code) not in "\n\t"}
-
-
-def _escape_controls(text: str) -> str:
-    """Escape control characters, so that a file name or a label cannot send commands to the terminal."""
-    return text.translate(_CONTROL_ESCAPES)
+def one_line(text: str) -> str:
+    """Replace each character that can end a line or control a terminal with its escape, as Python writes it."""
+    return _CONTROLS.sub(lambda control: control[0].encode("unicode_escape").decode(), text)
 
 
 def _json_default(value: object) -> object:
@@ -188,13 +196,13 @@ class Progress:
         rate = done / elapsed
         left = f", {clock((self.total - done) / rate)} left" if self.total and rate else ""
         share = f" of {size(self.total)}" if self.total else ""
-        _try_write(self.out, f"\r\x1b[K{self.what}: {size(done)}{share}, {size(rate)}/s{left} {note}")
+        _try_write(self.out, "\r\x1b[K" + one_line(f"{self.what}: {size(done)}{share}, {size(rate)}/s{left} {note}"))
 
     def show(self, text: str) -> None:
         """Show arbitrary text instead, truncated to the terminal's width."""
         if self.out is not None:
             self.shown = time.monotonic()
-            _try_write(self.out, f"\r\x1b[K{text[: shutil.get_terminal_size().columns - 1]}")
+            _try_write(self.out, f"\r\x1b[K{one_line(text)[: shutil.get_terminal_size().columns - 1]}")
 
     def end(self) -> None:
         """Clear the line."""

@@ -103,4 +103,4 @@ def _plain(value: object) -> object:
 
 def _word(value: object) -> str:
     text = json.dumps(value) if not isinstance(value, str) else value
-    return json.dumps(text) if any(letter in text for letter in ' "\n\r\t=') or not text else text
+    return json.dumps(text) if any(letter in text for letter in ' "=') or not (text and text.isprintable()) else text

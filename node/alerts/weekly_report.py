@@ -45,13 +45,18 @@ class NodeWeek:
 
 def report(week: NodeWeek) -> str:
     """Return the text of the weekly activity report, or an empty string if nothing happened."""
+    return "\n".join(report_lines(week))
+
+
+def report_lines(week: NodeWeek) -> list[str]:
+    """Return the lines of the report; none if nothing happened."""
     did = [*_describe_sessions(week), *_describe_storage(week), *_describe_alerts(week)]
     if not did and not week.wanted:
-        return ""
+        return []
     more = [] if not week.wanted else ["", "What to do next:", *[f"- {advice}." for advice in week.wanted[:WANTED_MAX]]]
     if len(week.wanted) > WANTED_MAX:
         more.append(f"- {len(week.wanted) - WANTED_MAX} more: run `lucid-node doctor` to list them.")
-    return "\n".join([f"Your node from {_day(week.since)} to {_day(week.until)}", "", *did, *more])
+    return [f"Your node from {_day(week.since)} to {_day(week.until)}", "", *did, *more]
 
 
 def _describe_sessions(week: NodeWeek) -> Iterator[str]:

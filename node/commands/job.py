@@ -67,11 +67,10 @@ class JobConsole(Console):
                 self._status["is_ending"] = True
                 self.error = "" if data["complete"] else f"the recording ended early: {data['reason']}"
 
-    def warn(self, sentence: str) -> None:
-        """Keep a warning."""
+    def warn(self, *lines: str) -> None:
+        """Keep each line as a warning."""
         with self._lock:
-            if sentence not in self._warnings:
-                self._warnings.append(sentence)
+            self._warnings.extend([line for line in lines if line not in self._warnings])
 
     def fail(self, message: str, _code: int) -> None:
         """Keep the error that ended the command. A start that was cancelled is no failure."""

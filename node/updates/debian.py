@@ -108,7 +108,7 @@ def package(
         command = ["dpkg-deb", "--root-owner-group", "-Zzstd", "-z3", "--build", str(root), str(target)]
         done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
-        raise UnavailableError(f"dpkg-deb could not build {target.name}: {done.stderr.strip()}")
+        raise UnavailableError(f"dpkg-deb could not build {target.name}: {' '.join(done.stderr.split())}")
     return target
 
 

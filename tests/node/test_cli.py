@@ -60,6 +60,15 @@ def recorded(home: Path, typed: Typed, tmp_path: Path) -> str:
     return session
 
 
+def test_status_expects_no_storage_nodes_without_a_network(
+    recorded: str, home: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["--home", str(home), "status"]) == 3
+    printed = capsys.readouterr().out
+    assert recorded[:12] in printed
+    assert "waiting for storage nodes" not in printed
+
+
 def test_recording_is_listed_verified_exported_and_played(
     recorded: str, typed: Typed, tmp_path: Path, home: Path
 ) -> None:

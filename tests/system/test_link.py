@@ -63,7 +63,7 @@ async def test_two_new_installations_share_a_desktop_and_both_keep_evidence(fold
                 assert header.partition(b"avcC")[2][1] == 66  # the Baseline profile
                 assert header.partition(b"avcC")[2][8:20] in await watch(page, b"F")  # the SPS is repeated
                 await page.send_message("cGrüße\nto you".encode())
-                assert await share.until("writes: ") == "writes: Grüße to you"
+                assert await share.until("writes: ") == r"writes: Grüße\nto you"
                 await watch(page, b"c")
                 await share.type("say Hello, Ann")
                 assert json.loads(await watch(page, b"c"))["text"] == "Hello, Ann"

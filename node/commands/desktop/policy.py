@@ -25,7 +25,7 @@ def check(args: argparse.Namespace, home: Home, console: Console) -> int:
             console.say(f"  {setting:<20} {value}")
     if policy.covered or policy.applications:
         console.say("A window pattern matches a whole class or title: write *bank* to match a part.")
-    console.say()
+    console.say("")
     for sentence in describe_policy(policy):
         console.say(sentence)
     console.say(f"Sessions shared under this policy identify it by the hash {digest}.")

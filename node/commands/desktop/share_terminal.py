@@ -68,11 +68,9 @@ class ShareTerminal(RecordTerminal, ShareObserver):
         lifetime = span(1000 * lasts_s)
         console.draw(partial(render_qr, text if invitation.is_link else text.upper()))
         if invitation.is_link:
-            console.say(f"Link for {guest}, to be opened in Tor Browser within {lifetime}:\n")
-            console.say(f"  {text}\n")
+            console.say(f"Link for {guest}, to be opened in Tor Browser within {lifetime}:", "", f"  {text}", "")
         else:
-            console.say(f"Invitation for {guest}, valid for {lifetime}:\n")
-            console.say(f"  lucid-node connect {text}\n")
+            console.say(f"Invitation for {guest}, valid for {lifetime}:", "", f"  lucid-node connect {text}", "")
         texts = {"link": text, "invitation": text} if invitation.is_link else {"invitation": text}
         console.result(
             {"session": invitation.session, **texts, "watches": invitation.watches, "expires": invitation.expires}
@@ -213,7 +211,9 @@ class _Prompt:
         elif line.split()[:1] in (["allow"], ["deny"]):
             self._console.say(f"“{line[:40]}” names an unknown right: choose from {', '.join(RIGHT_NAMES)}.")
         elif line:
-            self._console.say(HELP if line in {"help", "?"} else f"{HELP}\n“{line[:40]}” is not one of these commands.")
+            self._console.print_document(HELP)
+            if line not in {"help", "?"}:
+                self._console.say(f"“{line[:40]}” is not one of these commands.")
 
     def _ask(self) -> None:
         question = self._orders.confirmations.pending
@@ -262,8 +262,8 @@ def describe_event(kind: str, fields: Mapping[str, object], names: PeerNames) ->
             return f"{node} has connected{' as an observer' if watches else ''}."
         case "name", {"name": name}:
             return f"{node} gives the name “{name}”, which is not verified."
-        case "chat", {"text": str(text)}:  # on one line, so that it cannot pose as a message of `share`
-            return f"{'You write' if node == 'owner' else f'{node} writes'}: {' '.join(text.split())}"
+        case "chat", {"text": str(text)}:
+            return f"{'You write' if node == 'owner' else f'{node} writes'}: {text}"
         case "left", _:
             return f"{node} has disconnected."
         case "ask", {"right": right}:
@@ -287,6 +287,6 @@ def describe_event(kind: str, fields: Mapping[str, object], names: PeerNames) ->
         case "upload" | "download", {"name": name, "size": int(count)}:
             return f"{node} has {kind}ed {name}, {size(count)}."
         case "refused", {"name": name, "right": right, "reason": reason}:
-            return f"{name} was not transferred ({right} by {node}): {reason}"
+            return f"The file {name} was not transferred ({right} by {node}): {reason}"
         case _:
             return ""

@@ -198,7 +198,7 @@ def _sessions(status: NodeStatus) -> Iterator[str]:
             f"copies     {wanted} of each session, one on each other member that offers disk space; "
             f"up to {REPLICAS} as more members join"
         )
-    if status["replicas_owed"]:
+    if status["replicas_owed"] and status["network"]:
         yield (
             f"pending    {format_count(status['replicas_owed'], 'replica')} of "
             f"{format_count(status['chunks_owed'], 'chunk')} "

@@ -46,7 +46,7 @@ def complete(args: argparse.Namespace, _home: Home, console: Console) -> int:
     if args.shell is None:
         raise UsageError(f"name a shell ({', '.join(PATHS)}), or use --install for all of them")
     text = script(args.full_parser(), args.shell)
-    console.say(text.rstrip("\n"))
+    console.print_document(text)
     console.result({"shell": args.shell, "script": text})
     return DONE
 

@@ -72,8 +72,9 @@ def _result_lines(results: SearchResults, names: PeerNames, *, is_one_session: b
         yield f"{short}  {started}  {session['label']}".rstrip()
         for hit in session["hits"]:
             position = "" if hit["second"] is None else clock(hit["second"])
-            text = f"{hit['snippet']} {_guest(hit, names)}".strip()
-            yield f"  {position:>8}  {hit['kind']:<11}  " + text.replace("\n", "\n" + " " * 25)
+            first, *rest = f"{hit['snippet']} {_guest(hit, names)}".strip().split("\n")
+            yield f"  {position:>8}  {hit['kind']:<11}  {first}"
+            yield from (" " * 25 + line for line in rest)
         if session["more"] and not is_one_session:
             yield f"  This session has more hits: add --session {short}"
     if not results["sessions"]:

@@ -42,7 +42,9 @@ def show(args: argparse.Namespace, home: Home, console: Console) -> int:
         try:
             for name, address in list_signers(home, kind, args.passphrase_file):
                 keys.append({"signer": name, "account": address, "tron": format_address(address)})
-                console.say(f"{name}\n  on this network 0x{address.hex()}\n  on TRON         {format_address(address)}")
+                console.say(
+                    name, f"  on this network 0x{address.hex()}", f"  on TRON         {format_address(address)}"
+                )
         except CommandError as error:
             if kind == "vault":
                 raise  # every node has a vault
@@ -58,7 +60,7 @@ def new(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     name, address = create_token_key(home, args.place)
     console.say(f"Created the key {name}. It cannot be copied: if the token is lost, so is the key.")
-    console.say(f"  on this network 0x{address.hex()}\n  on TRON         {format_address(address)}")
+    console.say(f"  on this network 0x{address.hex()}", f"  on TRON         {format_address(address)}")
     console.result({"signer": name, "account": address, "tron": format_address(address)})
     return DONE
 

@@ -35,12 +35,12 @@ def alerts(_args: argparse.Namespace, home: Home, console: Console) -> int:
             else "No health check has run yet. A running node checks itself every five minutes."
         )
     if history:
-        console.say("\nRecent alerts:")
+        console.say("", "Recent alerts:")
     for line in map(_line, history[-SHOWN:]):
         console.say(line)
     channels = _channels(home)
     if not channels:
-        console.say("\nAlerts are not delivered anywhere: set a file or a webhook under [alerts] in config.toml.")
+        console.say("", "Alerts are not delivered anywhere: set a file or a webhook under [alerts] in config.toml.")
     firing = [{"alert": name, "since": one.since, "says": one.says} for name, one in last.firing.items()]
     listed = [{**alert_to_json(one.alert, ""), "told": one.told or None, "taken": one.taken} for one in history]
     for row in listed:
@@ -67,7 +67,7 @@ def test(_args: argparse.Namespace, home: Home, console: Console) -> int:
 def rules(_args: argparse.Namespace, _home: Home, console: Console) -> int:
     """Print the Prometheus alerting rules."""
     text = alerting_rules()
-    console.say(text.rstrip("\n"))
+    console.print_document(text)
     console.result({"rules": text})
     return DONE
 

@@ -16,7 +16,7 @@ def metrics(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the values of `status` in Prometheus text format."""
     home.check()
     text = format_metrics(ask(home.path, STATUS), load_health_state(home))
-    console.say(text.rstrip("\n"))
+    console.print_document(text)
     console.result({"metrics": text})
     return DONE
 

@@ -4,7 +4,7 @@ import argparse
 from functools import partial
 
 from node import value_parsers
-from node.alerts.weekly_report import report as written
+from node.alerts.weekly_report import report_lines
 from node.commands.options import CommandParser
 from node.console import Console, format_count
 from node.exits import DONE
@@ -16,9 +16,9 @@ from pipeline.clock import wall_ms
 def report(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the report for the requested number of days."""
     home.check()
-    text = written(collect_report_data(home, wall_ms(), args.days))
-    console.say(text or f"No recordings, stored replicas or alerts in the last {format_count(args.days, 'day')}.")
-    console.result({"report": text})
+    lines = report_lines(collect_report_data(home, wall_ms(), args.days))
+    console.say(*lines or [f"No recordings, stored replicas or alerts in the last {format_count(args.days, 'day')}."])
+    console.result({"report": "\n".join(lines)})
     return DONE
 
 

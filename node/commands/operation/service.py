@@ -20,7 +20,7 @@ def install(args: argparse.Namespace, home: Home, console: Console) -> int:
     if args.print:
         made = service.describe_service(home, args.user, closed=_is_closed(home))
         text = unit(made)
-        console.say(text.rstrip("\n"))
+        console.print_document(text)
         console.result({"unit": text, "user": made.user, "reach": made.reach.value})
         return DONE
     service.require_systemd()

@@ -44,7 +44,7 @@ def members(_args: argparse.Namespace, home: Home, console: Console) -> int:
     width = max(len(seen) for _, seen, _, _ in table)
     for node, seen, address, role in table:
         console.say(f"{node:<{node_width}}  {seen:<{width}}  {address:<7}  {role}")
-    console.say()
+    console.say("")
     if any(row["admitted"] is False for row in members["members"]):
         console.say(_DISMISSAL)
     others = [row for row in members["members"] if row["node"] != members["node"]]

@@ -335,7 +335,8 @@ class Visit:
                     )
                 if any(bytes.fromhex(terms["policy"])) and terms["policy"] != self._agreed_policy:
                     words, self.agreed = self._policy(terms), trio.Event()
-                    self._print("\n  ".join(("This desktop has a policy:", *words)))
+                    for line in ("This desktop has a policy:", *(f"  {sentence}" for sentence in words)):
+                        self._print(line)
                     await self.consent(words, page)
                     await self.agreed.wait()
                     self._agreed_policy = terms["policy"]
